@@ -53,7 +53,11 @@ from watchdog.guardian.reload.plan_change import PlanChange, PlanChangeContext
 from watchdog.guardian.reload.protected_vips import ProtectedVips
 from watchdog.guardian.resources.admin_launcher import AdminLauncher
 from watchdog.guardian.resources.keeper_handler import KeeperHandler
-from watchdog.guardian.resources.terminators import PostgresTerminator, ServiceTerminator
+from watchdog.guardian.resources.terminators import (
+    PostgresTerminator,
+    ServiceTerminator,
+    kill_leftover,
+)
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import needs_restart, policy_of
@@ -146,16 +150,17 @@ class Machine:
         """True if the nftables VIP filter exists. A reload adding the first VIP may create it."""
         return self._protected.gate is not None
 
-    def clean(self, *, had_vips: bool) -> None:
-        """Remove the VIPs, processes and nftables rules that a previous guardian left.
+    def clean(self, server: str, *, had_vips: bool) -> None:
+        """Remove the VIPs, primary (`server`), processes and nftables rules of a dead guardian.
 
         `had_vips` means that it had VIPs, even if none is configured now. No process is started
         here, so `node.lock` is not needed yet.
         """
         problem = self._vips.remove()
+        kill_leftover(server, self._log)  # deleting the gate would let clients reach it again
         if problem:
             self._log.alarm("leftover", vip=problem)
-        elif self._plan.held_vips or had_vips:
+        elif self._plan.has_gated_traffic or had_vips:
             self._warn_if("leftover_gate", clear(tag_of(self._plan.node.data_dir)))
         self._hooks.clean()
         self._helpers.clean()
@@ -233,6 +238,11 @@ class Machine:
         if self._node:
             self._node.signal(signal.SIGKILL)
         self._log.alarm("abandoned", left=problem or "nothing")
+
+    def gate_server(self, *, is_gated: bool) -> None:
+        """Apply `Deadline.is_port_gated`. Call it after each step, before that step's actions."""
+        if self._protected.gate:
+            self._protected.gate.cover_ports(self._server.ports if is_gated else ())
 
     def perform(self, action: act.Action) -> None:
         match action:

@@ -97,7 +97,9 @@ class Guardian:
         for _ in range(STEPS_MAX):
             if not self._inputs or self.machine.exit:
                 return
-            for action in self._deadline.step(clock.now(), self._inputs.popleft()):
+            actions = self._deadline.step(clock.now(), self._inputs.popleft())
+            self.machine.gate_server(is_gated=self._deadline.is_port_gated)
+            for action in actions:
                 self.machine.perform(action)
         raise AssertionError("the guardian is in an infinite feedback loop")
 
@@ -191,7 +193,9 @@ def _run(
     _check_backstops(plan)
     guardian = Guardian(plan, log)
     inherited = marks.own()
-    guardian.machine.clean(had_vips=_remove_former_vips(plan))
+    targets = ledger.read_server(os.path.join(plan.node.data_dir, ledger.SERVER))
+    server, _ = ledger.split_targets(targets)
+    guardian.machine.clean(server, had_vips=_remove_former_vips(plan))
     if guardian.machine.needs_subreaper:
         libc.become_subreaper()
     node_lock, killed = locks.take_node_lock(plan.node.data_dir, plan.node.run_dir, inherited)
@@ -265,7 +269,7 @@ def _write_run_record(
 
 
 def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
-    if not plan.held_vips or plan.node.gate == "none":
+    if not plan.has_gated_traffic or plan.node.gate == "none":
         return None
     created, why = gate.attempt(plan.held_vips, tag, plan.node.scheduling)
     if not created and plan.node.gate == "nft":
@@ -289,7 +293,7 @@ def _remove_former_vips(plan: Plan) -> bool:
 def _store_vips(plan: Plan, log: GuardianLog) -> None:
     """Record the VIPs on disk. On failure, a later clean-up relies on the configuration file."""
     stored_vips.forget(plan.node.data_dir)
-    why = stored_vips.write(plan.node.data_dir, plan.held_vips) if plan.held_vips else ""
+    why = stored_vips.write(plan.node.data_dir, plan.held_vips) if plan.has_gated_traffic else ""
     if why:
         log.warning("vips_not_stored", why=why)
 

@@ -362,6 +362,12 @@ class Plan:
     def held_vips(self) -> tuple[VipPlan, ...]:
         return () if self.node.is_witness else self.vips
 
+    @property
+    def has_gated_traffic(self) -> bool:
+        """True if the kernel gate has something to block: VIPs, or a PostgreSQL primary's port."""
+        server = None if self.node.is_witness else self.node.postgresql
+        return bool(self.held_vips or (server and server.takes_over))
+
 
 def parse_plan(document: str | bytes) -> Plan:
     """Decode the validated configuration from JSON. Raises ValueError for an unknown schema."""

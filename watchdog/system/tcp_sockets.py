@@ -26,6 +26,7 @@ _REQUEST: Final = struct.Struct("=BBxxI48s")
 """inet_diag_req_v2: family, protocol, states, socket ID (endpoints, interface, cookie)."""
 _REPLY: Final = struct.Struct("=BBxx48s")
 """The start of inet_diag_msg: family, state, socket ID."""
+_INODE: Final = struct.Struct("=68xI")
 
 
 class TcpEndpoints(NamedTuple):
@@ -62,7 +63,7 @@ def open_connections(addresses: Collection[bytes]) -> Iterator[TcpEndpoints]:
     The kernel walks all its sockets, so do not call this from an event loop.
     """
     for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
-        for socket_id in _dump(family):
+        for socket_id, _ in _dump(family):
             local_port, remote_port, local, remote = _ENDPOINTS.unpack_from(socket_id)
             local = local[:size].removeprefix(_V4_MAPPED)
             if local in addresses:
@@ -73,9 +74,19 @@ def open_connections(addresses: Collection[bytes]) -> Iterator[TcpEndpoints]:
 def listeners() -> Iterator[tuple[bytes, int]]:
     """Yield the address and port of each listening socket. Raises OSError."""
     for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
-        for socket_id in _dump(family, _LISTENING):
+        for socket_id, _ in _dump(family, _LISTENING):
             port, _, address, _ = _ENDPOINTS.unpack_from(socket_id)
             yield address[:size].removeprefix(_V4_MAPPED), port
+
+
+def listening_ports(files: Collection[str]) -> set[int]:
+    """Return the ports of the listeners among `files`, targets of /proc/PID/fd. Raises OSError."""
+    return {
+        _ENDPOINTS.unpack_from(socket_id)[0]
+        for family in (socket.AF_INET, socket.AF_INET6)
+        for socket_id, inode in _dump(family, _LISTENING)
+        if f"socket:[{inode}]" in files
+    }
 
 
 def accepted_count() -> int | None:
@@ -124,13 +135,14 @@ def _find(
     return None
 
 
-def _dump(family: int, states: int = OPEN_STATES) -> Iterator[bytes]:
+def _dump(family: int, states: int = OPEN_STATES) -> Iterator[tuple[bytes, int]]:
+    """Yield the ID and the inode number of each socket."""
     with _open_netlink() as kernel:
         kernel.send(_request(SOCK_DIAG_BY_FAMILY, netlink.NLM_F_DUMP, family, b"", states))
         while True:
             for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE)):
                 if message.kind == SOCK_DIAG_BY_FAMILY:
-                    yield _REPLY.unpack_from(message.body)[2]
+                    yield _REPLY.unpack_from(message.body)[2], _INODE.unpack_from(message.body)[0]
                 elif code := netlink.error_of(message.body):
                     raise OSError(code, os.strerror(code))
                 else:

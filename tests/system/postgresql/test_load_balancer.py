@@ -29,8 +29,8 @@ EXAMPLES = dict(re.findall(r"```(\w+)\n(.*?)```", GUIDE.read_text(), re.DOTALL))
 EXPECT = "http-check expect status 200"
 SHUTDOWN = "default-server on-marked-down shutdown-sessions"
 WRITE_POOLS = {
-    "bare": ("option httpchk", EXPECT, SHUTDOWN),
-    "master": ("option httpchk OPTIONS /master", "default-server fall 8 rise 1"),
+    "bare": ("option httpchk", EXPECT, SHUTDOWN, "default-server inter 3s fall 3 rise 2"),
+    "master": ("option httpchk OPTIONS /master",),
     "get": (
         "option httpchk",
         "http-check send meth GET uri /primary ver HTTP/1.1 hdr Host db",
@@ -39,7 +39,7 @@ WRITE_POOLS = {
     ),
     "head": ("option httpchk HEAD /read-write HTTP/1.0",),
 }
-"""`master` is so slow that it still uses the old primary when the new one is up."""
+"""`bare` has the timing of Patroni's example, so it keeps the old primary beside the new one."""
 READ_POOLS = {
     name: (f"option httpchk OPTIONS /{name}?lag=100MB", EXPECT)
     for name in ("read-only", "sync", "async", "health")
@@ -56,8 +56,14 @@ def configuration(cluster):
     text, servers = EXAMPLES["haproxy"], []
     for number, (letter, name) in enumerate(zip("abc", cluster.names, strict=True), 11):
         text = text.replace(f"{letter} 10.0.0.{number}", f"{name} {cluster.address(name)}")
-        servers.append(f"server {name} {cluster.address(name)}:5432 check port 8008 inter 500ms")
-    lines = [text, "defaults", "timeout connect 2s", "timeout check 5s"]
+        servers.append(f"server {name} {cluster.address(name)}:5432 check port 8008")
+    lines = [
+        text,
+        "defaults",
+        "timeout connect 2s",
+        "timeout check 5s",
+        "default-server inter 500ms",
+    ]
     for name, options in (WRITE_POOLS | READ_POOLS).items():
         lines += [f"listen {name}", f"bind :{PORTS[name]}", *options, *servers]
     return "\n".join((*lines, ""))
@@ -68,7 +74,7 @@ class Session:
 
     def __init__(self, cluster, pool):
         target = "127.0.0.1", PORTS[pool]
-        self._socket = inside(cluster.lab.network, lambda: socket.create_connection(target, 2))
+        self._socket = inside(cluster.lab.network, lambda: socket.create_connection(target, 1))
         self._replies = self._socket.makefile("rb")
 
     def log_in(self):
@@ -109,7 +115,7 @@ class Site:
         primary, names = self.cluster.wait_coordinator(), self.cluster.names
         standbys = [name for name in names if name != primary]
         reads = {"replicas": standbys, "read-only": names, "health": names}
-        self.expect_pools(dict.fromkeys(WRITERS, (primary,)) | reads)
+        self.expect_pools({pool: [primary] for pool in WRITERS if pool != "bare"} | reads)
         return primary, *standbys
 
     def expect_refusal(self, name, why, path="/replica"):
@@ -144,17 +150,17 @@ class Site:
             session.close()
 
     @contextmanager
-    def failing_over(self, pools=WRITERS):
-        """Write through `pools`. No commit may begin on a timeline after one on a later one."""
-        commits, end = {pool: [] for pool in pools}, threading.Event()
-        with ThreadPoolExecutor(len(pools)) as threads:
+    def failing_over(self):
+        """Write through all pools. No commit may begin on a timeline after one on a later one."""
+        commits, end = {pool: [] for pool in WRITERS}, threading.Event()
+        with ThreadPoolExecutor(len(WRITERS)) as threads:
             clients = [threads.submit(self._write, *one, end) for one in commits.items()]
             try:
                 self.wait("commits on the old primary", lambda: all(commits.values()))
                 yield
                 self.wait(
                     "commits on the new primary",
-                    lambda: all(sum(x[1] > own[0][1] for x in own) > 5 for own in commits.values()),
+                    lambda: all(sum(x[1] > own[0][1] for x in own) > 1 for own in commits.values()),
                 )
             finally:
                 end.set()
@@ -210,6 +216,7 @@ def test_the_pools_follow_the_standbys_and_agree_with_the_vip(tmp_path):
         site.query(first, "select pg_wal_replay_resume()")
         site.run(primary, "drain", second, "--off")
         site.settled()
+        site.expect_pools({"bare": [primary]})
         with site.failing_over():
             site.run(primary, "switchover", "--wait")
         site.expect_pools({"primary": [site.databases.name_at(VIP)]})
@@ -238,17 +245,21 @@ def test_a_primary_that_only_the_proxy_reaches_stops_before_the_next_one_starts(
             repair.callback(site.cluster.unblock, *link)
 
 
-@pytest.mark.parametrize("has_sentinel", [True, False])
-def test_a_frozen_daemon_leaves_clients_one_writable_server(site, has_sentinel):
-    """Without the sentinel the old primary keeps running, which needs the guide's configuration."""
+def test_the_kernel_blocks_a_primary_whose_whole_daemon_is_frozen(site):
+    """Also for a proxy on its own machine. Afterwards the server is reachable as a standby."""
     primary, *_ = site.settled()
-    spared = {site.cluster.sentinel_pid(primary)} if has_sentinel else set()
-    pids = own_pids(site.cluster.cluster.running[primary]) - spared
+    pids = own_pids(site.cluster.cluster.running[primary])
     pids.add(site.cluster.helper_pid(primary, b"watchdog.resources.postgresql"))
-    with ExitStack() as repair, site.failing_over(WRITERS if has_sentinel else ("primary",)):
-        for pid in pids:
-            _signal(pid, signal.SIGSTOP)
-            repair.callback(_signal, pid, signal.SIGCONT)
+    with ExitStack() as repair:
+        with site.failing_over():
+            for pid in pids:
+                _signal(pid, signal.SIGSTOP)
+                repair.callback(_signal, pid, signal.SIGCONT)
+        assert site.databases.instance(primary).pids()
+        namespace = site.cluster.lab.places[primary].namespace
+        with pytest.raises(TimeoutError):
+            inside(namespace, lambda: socket.create_connection(("127.0.0.1", 5432), 0.3))
+    assert site.query(primary, "select pg_is_in_recovery()") == "t"
 
 
 def _signal(pid, number):

@@ -133,7 +133,9 @@ def _neighbours(report: ConfigReport) -> None:
 
 
 def _audit(report: ConfigReport) -> None:
-    has_gate = report.config.cluster.gate != "none" and report.config.vip
+    server = report.config.postgresql
+    has_traffic = report.config.vip or (server and server.failover == "auto")
+    has_gate = report.config.cluster.gate != "none" and has_traffic
     if report.may_lead_here and has_gate and is_recorded():
         report.warn([audit_problem(report.config)])
 

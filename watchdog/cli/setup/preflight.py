@@ -349,7 +349,7 @@ def _socket_key(plan: Plan, account: users.Account | None) -> OptionProblem | No
 
 
 def _gate(plan: Plan) -> OptionProblem | None:
-    if plan.node.gate != "nft" or not plan.held_vips:
+    if plan.node.gate != "nft" or not plan.has_gated_traffic:
         return None
     from watchdog.guardian.network import gate  # slow to import
 

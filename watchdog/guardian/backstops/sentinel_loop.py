@@ -142,7 +142,7 @@ class SentinelLoop:
         self._wake = context.wake
         self._log = log
         self._vips = VipSet.unwatched(context.plan.held_vips)
-        self._had_vips = bool(context.plan.held_vips)
+        self._had_vips = context.plan.has_gated_traffic
         self._orphans = OrphanKiller(context.plan, context.tag, context.mark, context.guardian)
         self._timer = Timer()
         self._guardian = guardian

@@ -4,6 +4,10 @@ In nftables, the lease is a set element with a timeout. Each renewal must consum
 short-lived element that was added before the heartbeat was sent. A stalled process finds its ticket
 expired, so it cannot renew late (docs/internals/election.md, "The kernel gate").
 
+The gate also covers the port of a PostgreSQL primary, on all addresses. Those rules are added only
+after a renewal, so they never block a server that has not had the lease, and before its reply, so
+no server is promoted without them.
+
 All nftables calls run in a thread, because other programs' transactions may delay them. Each
 request to add a ticket or the lease gets exactly one reply, in order, signalled through `fd`.
 """
@@ -104,6 +108,7 @@ class Gate:
         self._kernel = NftSocket()
         self._tables = tables.GateTables(ruleset.table_name(tag), vips, self._kernel)
         self._tables.make()
+        self._ports: tuple[int, ...] = ()
         self._class = scheduling_class
         self._backlog = GateJobQueue()
         self._lock = _thread.allocate_lock()
@@ -142,6 +147,12 @@ class Gate:
         assert not self._changed, "two changes at once"
         self._changed.append(done)
         self._ask(UpdateTables(vips))
+
+    def cover_ports(self, ports: tuple[int, ...]) -> None:
+        """Filter these local TCP ports from the next renewal on. Without any, unblock them now."""
+        is_freed, self._ports = bool(self._ports and not ports), ports
+        if is_freed:
+            self.check()
 
     def read_replies(self, feed: Callable[[act.Input], None]) -> None:
         if not self._is_ended:
@@ -204,6 +215,8 @@ class Gate:
             case act.CloseGate():
                 self._report(self._tables.close())
             case act.CheckMachine():
+                if not self._ports:
+                    self._report(self._tables.cover_ports(()))
                 self._report(self._tables.check())
             case UpdateTables(vips):
                 checked = self._tables.check()
@@ -224,6 +237,8 @@ class Gate:
         else:
             ahead_ms = min(job.ahead_ns // MS, TIMEOUT_MAX_MS)
             outcome = self._tables.arm(job.no, job.round, timeout_ms, job.ahead, ahead_ms)
+            if not outcome.why:
+                outcome = self._tables.cover_ports(self._ports)
         self._report(outcome)
         self._reply(job, outcome.why)
 

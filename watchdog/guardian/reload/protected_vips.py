@@ -41,9 +41,9 @@ class ProtectedVips:
         self._feed = feed
         self._jobs = jobs
         self._targets = CleanupTargets(
-            plan.held_vips, policy_of(plan).has_hooks, bool(plan.held_vips), plan.node.log_json
+            plan.held_vips, policy_of(plan).has_hooks, plan.has_gated_traffic, plan.node.log_json
         )
-        self._is_gate_tried = bool(plan.held_vips) or plan.node.gate == "none"
+        self._is_gate_tried = plan.has_gated_traffic or plan.node.gate == "none"
         self._is_complete = True
         """False if a failed update may have left the safeguards with different VIP lists."""
         self._sentinel: Sentinel | None = None

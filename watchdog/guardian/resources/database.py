@@ -23,7 +23,7 @@ from typing import Final, NamedTuple, Self
 from watchdog.guardian import scheduling
 from watchdog.guardian.hooks.hook_group import find_mount, own_path
 from watchdog.guardian.programs import processes
-from watchdog.system import libc, procfs
+from watchdog.system import libc, procfs, tcp_sockets
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 
@@ -93,6 +93,24 @@ def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
         raise ProcessLookupError(0, f"process {pid} has ended")
     ids = status.st_uid, status.st_gid, group_id
     return ServerIdentity(processes.boot_id(), pid, found.start, *ids, group, directory)
+
+
+def ports_of(server: ServerIdentity) -> tuple[int, ...]:
+    """Return the TCP ports on which the postmaster listens, without disk access. Raises OSError."""
+    try:
+        files = _open_files(server.pid)
+    except PermissionError:  # without CAP_SYS_PTRACE, only the owner can read the links
+        with libc.as_user(server.uid, server.gid):
+            files = _open_files(server.pid)
+    return tuple(sorted(tcp_sockets.listening_ports(files)))
+
+
+def _open_files(pid: int) -> set[str]:
+    found = set()
+    for name in os.listdir(f"/proc/{pid}/fd"):
+        with contextlib.suppress(FileNotFoundError):
+            found.add(os.readlink(f"/proc/{pid}/fd/{name}"))
+    return found
 
 
 class ProcessKiller:

@@ -37,6 +37,8 @@ class PostgresTerminator:
         """The uid whose servers the PostgreSQL manager may register; 0 for any."""
         self.store: Callable[[str], None] = lambda _: None
         """Passes the server's identity to the backup (sentinel) process."""
+        self.ports: tuple[int, ...] = ()
+        """The TCP ports of the primary that was registered last."""
         self._loop = loop
         self._log = log
         self._feed = feed
@@ -60,6 +62,10 @@ class PostgresTerminator:
             if not text:
                 return f"its paths are too long, or not printable: {server.directory!r}"
             self._killers[text] = ProcessKiller(server)
+            try:
+                self.ports = database.ports_of(server)
+            except OSError as error:
+                self._log.warning("gate_unavailable", why=f"cannot find PostgreSQL's port: {error}")
         for other in self._killers.keys() - {text, self._killing}:
             self._forget(other)
         self.store(text)
@@ -99,6 +105,14 @@ class PostgresTerminator:
         killer = self._killers.pop(text, None)
         if killer:
             killer.close()
+
+
+def kill_leftover(server: str, log: GuardianLog) -> None:
+    """Send SIGKILL to a dead guardian's primary. The first teardown waits for its exit."""
+    if killer := ProcessKiller.of(server):
+        if left := killer.end():
+            log.warning("server_killed", left=left)
+        killer.close()
 
 
 class ServiceTerminator:

@@ -332,6 +332,13 @@ class ClaimState:
         is_stored = durable is not None and durable.server == self._server != ""
         return is_stored and self.phase in ACTIVE and epoch == self.epochs.last
 
+    @property
+    def is_port_gated(self) -> bool:
+        """True from the arming of the gate until the primary has exited or is unregistered."""
+        if self._teardown:
+            return bool(self._teardown.server)
+        return self.phase in (ClaimPhase.ARMING, *ACTIVE) and bool(self._server)
+
     def on_server_killed(self, server: str) -> None:
         if self._server == server:
             self._server = ""

@@ -107,6 +107,11 @@ class Deadline:
         """True if this node holds the VIPs and its escalation hook has succeeded."""
         return self._claims.is_settled
 
+    @property
+    def is_port_gated(self) -> bool:
+        """True if the kernel must block PostgreSQL's port unless it has the lease."""
+        return self._claims.is_port_gated
+
     def is_server_bound(self, epoch: int) -> bool:
         """Return True if PostgreSQL is sure to be killed when the lease of `epoch` expires."""
         return self._claims.is_server_bound(epoch)

@@ -170,10 +170,11 @@ class Teardown:
         return [*actions, act.KillServices()] if self.are_services_left else actions
 
     def _remove_vips(self) -> list[act.Action]:
-        if not self._policy.has_vips or self._is_removing:
+        if self._is_removing:
             return []
         self._is_removing = True
-        return [act.RemoveVips(), act.CloseGate()] if self._policy.has_gate else [act.RemoveVips()]
+        actions: list[act.Action] = [act.RemoveVips()] if self._policy.has_vips else []
+        return [*actions, act.CloseGate()] if self._policy.has_gate else actions
 
     def _start_hook(self, now: Instant) -> list[act.Action]:
         self._now = now

@@ -33,7 +33,7 @@ class VipReconciler:
         self._next_answer: Due | None = None
         self._next_conflict_alarm: Due | None = None
         self._refresh: Due | None = None
-        self._check = Due(now, CHECK_GAP_NS) if policy.has_vips else None
+        self._check = Due(now, CHECK_GAP_NS) if policy.has_vips or policy.has_gate else None
         self._is_checking = False
         self._left_out = ""
         self._extra_check: Due | None = None

@@ -81,6 +81,8 @@ class GateSetup(NamedTuple):
     table: str
     vips: tuple[VipPlan, ...]
     interfaces: tuple[str, ...]
+    ports: tuple[int, ...] = ()
+    """The TCP ports of a PostgreSQL primary, which are filtered on every local address."""
 
     @property
     def families(self) -> tuple[int, ...]:
@@ -120,7 +122,8 @@ def creation(setup: GateSetup) -> list[NftRequest]:
 
 def object_count(setup: GateSetup) -> int:
     """Return how many tables, named sets, chains and rules `creation` leaves in the kernel."""
-    return len(_containers(setup)) - 2 * len(setup.families) + len(_rules(setup))
+    rules = len(_rules(setup)) + len(_port_requests(setup))
+    return len(_containers(setup)) - 2 * len(setup.families) + rules
 
 
 def _containers(setup: GateSetup) -> list[NftRequest]:
@@ -234,10 +237,24 @@ def _rule_requests(setup: GateSetup) -> list[NftRequest]:
         else:
             requests += _anonymous_set(setup, rule, keys, set_id)
             match = on.payload_in(*rule.field, len(keys[0]), set_id)
-        steps = rule.before + match + rule.after + on.unless_in(LEASE) + on.drop()
-        attributes = text(1, setup.table) + text(2, rule.chain) + nest(4, steps)
-        requests.append(NftRequest(NEWRULE, NLM_F_CREATE | NLM_F_APPEND, rule.family, attributes))
+        requests.append(_drop(setup, rule.family, rule.chain, rule.before + match + rule.after))
+    return requests + _port_requests(setup)
+
+
+def _port_requests(setup: GateSetup) -> list[NftRequest]:
+    """Loopback is not exempt, because a proxy or a pooler on this host connects through it."""
+    requests, is_tcp = [], on.meta(on.META_L4PROTO, bytes([socket.IPPROTO_TCP]))
+    for port in setup.ports:
+        is_from, is_to = (is_tcp + on.payload(on.TRANSPORT, at, port.to_bytes(2)) for at in (0, 2))
+        requests.append(_drop(setup, INET, "prerouting", is_to + on.is_to_this_machine()))
+        requests.append(_drop(setup, INET, "output", is_from))
     return requests
+
+
+def _drop(setup: GateSetup, family: int, chain: str, match: bytes) -> NftRequest:
+    steps = match + on.unless_in(LEASE) + on.drop()
+    attributes = text(1, setup.table) + text(2, chain) + nest(4, steps)
+    return NftRequest(NEWRULE, NLM_F_CREATE | NLM_F_APPEND, family, attributes)
 
 
 def _anonymous_set(

@@ -40,6 +40,7 @@ class GateTables:
         self._kernel = kernel
         self._interfaces: dict[str, int] = {}
         """The index of each interface when the tables were created. Recreating one changes it."""
+        self._ports: tuple[int, ...] = ()
         self._prepare(vips)
         self._created: tuple[listing.NftObject, ...] = ()
         self._generation = 0
@@ -61,7 +62,7 @@ class GateTables:
     def make(self) -> None:
         """Create all tables, blocking the VIPs. Raises OSError, naming the rejected object."""
         self._interfaces = _present(self._vips)
-        setup = ruleset.GateSetup(self._table, self._vips, tuple(self._interfaces))
+        setup = ruleset.GateSetup(self._table, self._vips, tuple(self._interfaces), self._ports)
         self._do(ruleset.creation(setup))
         self._remember(setup)
 
@@ -70,9 +71,23 @@ class GateTables:
 
         Call `check` first; otherwise another program's changes would be accepted as ours.
         """
+        return self._replace(vips, self._ports)
+
+    def cover_ports(self, ports: tuple[int, ...]) -> GateResult:
+        """Filter exactly these local TCP ports, keeping the lease unless the tables are damaged."""
+        if ports == self._ports:
+            return GateResult("")
+        try:
+            why = self._missing() or self._replace(self._vips, ports)
+        except OSError as error:
+            why = _text_of(error)
+        self._ports = ports
+        return self._remake(why) if why else GateResult("")
+
+    def _replace(self, vips: tuple[VipPlan, ...], ports: tuple[int, ...]) -> str:
         interfaces = _present(vips)
         old = ruleset.GateSetup(self._table, self._vips, tuple(self._interfaces))
-        new = ruleset.GateSetup(self._table, vips, tuple(interfaces))
+        new = ruleset.GateSetup(self._table, vips, tuple(interfaces), ports)
         try:
             self._do(ruleset.replacement(old, new))
             self._interfaces, self._created = interfaces, ()

@@ -30,6 +30,28 @@ def test_the_server_is_killed_immediately_and_off_waits_for_its_exit() -> None:
     assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(5, dirty=False)
 
 
+@pytest.mark.parametrize("has_vips", [True, False])
+def test_the_port_is_gated_from_the_first_lease_until_the_primary_has_exited(has_vips) -> None:
+    rig = Rig(policy(**VIP_ONLY | {"has_vips": has_vips}, has_server=True, has_gate=True)).start()
+    rig.feed(act.ServerRegistered(OLD))
+    assert not rig.deadline.is_port_gated
+    rig.open()
+    rig.silent = {act.ArmGate, act.KillServer}
+    (arm,) = only(act.ArmGate, rig.escalate())
+    assert rig.deadline.is_port_gated
+    rig.feed(act.GateArmed(arm.no, arm.round, True, ""))
+    assert "CloseGate" in names(rig.deescalate())
+    assert rig.deadline.is_port_gated
+    rig.feed(act.ServerKilled(OLD))
+    assert not rig.deadline.is_port_gated
+
+
+def test_the_port_of_a_released_server_is_not_gated() -> None:
+    rig = on()
+    rig.feed(act.ServerRegistered(""))
+    assert not rig.deadline.is_port_gated
+
+
 def test_every_cause_of_teardown_kills_the_server() -> None:
     for event in (act.TimerFired(), act.NodeExited(-9), act.StopRequested()):
         rig = on()
