@@ -33,13 +33,16 @@ def read_settings(instance: Installation) -> dict[str, str]:
     return values
 
 
-def login(settings: Mapping[str, str], address: str, owner: DataOwner) -> RemoteLogin:
+def login(
+    settings: Mapping[str, str], address: str, owner: DataOwner, major: int = 0
+) -> RemoteLogin:
     """Return the client login with which `owner` reaches the server at `address`.
 
     It is derived from `primary_conninfo` in `settings`. Raises OSError, ValueError.
     """
+    options = topology.routed(settings["primary_conninfo"], _route(settings, address))
     with owner.privileges():
-        return RemoteLogin(topology.routed(settings["primary_conninfo"], _route(settings, address)))
+        return RemoteLogin(options, major=major)
 
 
 def standby_settings(settings: Mapping[str, str], address: str, node: str) -> dict[str, str]:

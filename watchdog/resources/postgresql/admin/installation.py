@@ -14,7 +14,7 @@ from watchdog.resources.postgresql import binaries, diverged_wal, postmaster
 from watchdog.resources.postgresql.admin import commands, durable
 from watchdog.resources.postgresql.admin.owner import AdminError, DataOwner, as_root
 from watchdog.resources.postgresql.admin.state import LastStart
-from watchdog.resources.postgresql.client.remote_login import SESSION_OPTIONS
+from watchdog.resources.postgresql.client.remote_login import session_options
 from watchdog.resources.postgresql.rules import command_line, settings
 
 DEBIAN: Final = Path("/etc/postgresql")
@@ -73,7 +73,7 @@ class Installation(NamedTuple):
             return ""
         host = server.socket_path.rpartition("/")[0] or server.host
         args = ["-XAtqw", "-h", host, "-p", str(server.port), "-d", "postgres", "-c", statement]
-        extra = {"PGOPTIONS": SESSION_OPTIONS, "PGUSER": self.owner.name}
+        extra = {"PGOPTIONS": session_options(), "PGUSER": self.owner.name}
         try:
             return self.run("psql", *args, extra=extra, limit_s=QUERY_S).strip()
         except AdminError:

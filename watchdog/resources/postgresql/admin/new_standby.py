@@ -190,7 +190,7 @@ class NewStandby:
         ((self.source_node, self.source),) = found.items()
         self._address = self._request.sources[self.source_node]
         self._refuse_primary(self.local, self.source.system)
-        version = str(int(self.source.replication("SHOW server_version_num")) // 10000)
+        version = str(self.source.major)
         for problem in requirements.version_problems(int(version)):
             raise AdminError(f"{problem.cause}\n{problem.remedy}")
         self.instance = destination.find(self._data, self.instance.owner, self._state, version)

@@ -75,8 +75,12 @@ class SourceServer:
         self._sessions = ExitStack()
         self.login = connection.login(settings, address, instance.owner)
         # Version 13 has no in_hot_standby, but a standby's transactions are always read-only.
-        answer = self.replication("SHOW transaction_read_only", "IDENTIFY_SYSTEM")
-        read_only, identity = answer.splitlines()
+        answer = self.replication(
+            "SHOW transaction_read_only", "SHOW server_version_num", "IDENTIFY_SYSTEM"
+        )
+        read_only, version, identity = answer.splitlines()
+        self.major = int(version) // 10000
+        self.login = connection.login(settings, address, instance.owner, self.major)
         there, timeline, position, _ = identity.split("|")
         self.system = int(there)
         if system not in (0, self.system):

@@ -13,11 +13,6 @@ from typing import Final
 
 from watchdog.resources.postgresql.rules import conninfo, session_settings
 
-SESSION_OPTIONS: Final = " ".join(
-    f"-c {name}=" + value.replace(" ", "\\ ")
-    for name, value in session_settings.FOR_ANY_ROLE.items()
-)
-"""Session settings that override any database or role defaults, in the format of PGOPTIONS."""
 KEEPALIVES: Final = {"keepalives_idle": "10", "keepalives_interval": "5", "keepalives_count": "4"}
 REWIND_FUNCTIONS: Final = (
     "pg_ls_dir(text, boolean, boolean)",
@@ -30,18 +25,27 @@ MAY_REWIND: Final = "SELECT " + " AND ".join(
 )
 
 
+def session_options(major: int = 0) -> str:
+    """Return PGOPTIONS that override the defaults of a server of version `major`; 0 suits any."""
+    values = session_settings.for_version(major, is_superuser=False)
+    return " ".join(f"-c {name}=" + value.replace(" ", "\\ ") for name, value in values.items())
+
+
 class RemoteLogin:
     """Connection strings and environment for running client programs against another member.
 
     Create it as the user who runs the programs, and keep it for as long as they run.
     """
 
-    def __init__(self, options: Mapping[str, str], timeout_s: int = 10) -> None:
-        """`options` are libpq parameters, including the peer's host and port. Raises OSError."""
+    def __init__(self, options: Mapping[str, str], timeout_s: int = 10, major: int = 0) -> None:
+        """`options` are libpq parameters, including the peer's host and port. Raises OSError.
+
+        A long session needs the peer's `major` version, to disable the timeouts that it has.
+        """
         account = pwd.getpwuid(os.geteuid())
         public = {**KEEPALIVES, **options, "connect_timeout": str(timeout_s)}
         public["application_name"] = "quorumdog"
-        public["options"] = f"{options.get('options', '')} {SESSION_OPTIONS}".strip()
+        public["options"] = f"{options.get('options', '')} {session_options(major)}".strip()
         public.pop("replication", None)
         self.user = options.get("user") or account.pw_name
         self.environment: dict[str, str] = {}
