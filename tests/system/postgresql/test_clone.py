@@ -223,14 +223,48 @@ def test_the_old_data_outlasts_kills_and_a_copy_that_does_not_start(servers):
     with pytest.raises(LabError):
         servers.start("b")
     sockets = servers.folder / "sockets"
-    unstartable = f"unix_socket_directories={servers.folder}/b,{sockets}"
-    assert "the old data is in" in clone(servers, "--yes", "-c", unstartable, code=1)
-    assert (data / OLD / "global/pg_control").read_bytes() == control
     make_directory(sockets)
+    obstacle = sockets / f".s.PGSQL.{servers.port}.lock"
+    obstacle.mkdir()
+    unstartable = f"unix_socket_directories={servers.folder}/b,{sockets}"
+    output = clone(servers, "--yes", "-c", unstartable, code=1)
+    assert "the old data is in" in output
+    assert f"WAL:            {servers.folder}/b/wal" in output
+    assert (data / OLD / "global/pg_control").read_bytes() == control
+    obstacle.rmdir()
     assert "an earlier clone" in clone(servers)
     assert servers.ask("b", ROWS) == "1"
     assert (data / "pg_wal").is_symlink()
     assert not list(servers.folder.rglob(STAGE))
+
+
+def test_the_directories_that_the_server_needs_are_created_or_requested_before_the_copy(servers):
+    servers.ask("a", "alter system set logging_collector = on")
+    servers.ask("a", f"alter system set log_directory = '{servers.folder}/roots/log'")
+    (servers.folder / "roots").mkdir()
+    assert f"{servers.folder}/roots/log`, or add -c log_directory" in refusal(servers)
+    clone(servers, "-c", "log_directory=log/server")
+    assert list(servers.data("b").glob("log/server/*.log"))
+
+
+@pytest.mark.postgresql_short
+def test_the_timeouts_of_the_primary_do_not_end_the_session_that_retains_wal(servers):
+    role = replication_role(servers)
+    known = "select name from pg_settings where name ~ '(session|statement|transaction)_timeout'"
+    for name in servers.ask("a", known).split():
+        servers.ask("a", f"alter system set {name} = '2s'")
+    servers.ask("a", "select pg_reload_conf()")
+    with cloning(servers, *SLOW, **role):
+        holder = "pg_replication_slots join pg_stat_activity on pid = active_pid"
+        is_old = "slot_name ~ 'clone' and now() - backend_start > '3s'"
+        servers.wait("a", f"select count(*) from {holder} where {is_old}", "1")
+
+
+def test_a_file_that_the_primary_cannot_read_is_reported_with_its_node(servers):
+    (servers.data("a") / "postgresql.conf.bak").touch(0o600)
+    output = clone(servers, code=1)
+    assert "./postgresql.conf.bak" in output
+    assert "in the data directory on a" in output
 
 
 def recycle_wal(servers):

@@ -146,6 +146,19 @@ def test_a_production_server_is_prepared_with_consent_and_logs_no_secret(site):
     assert "alpha already has the primary" in site.prepare(name="beta", code=1)
 
 
+def test_what_a_clone_would_fail_on_or_omit_is_pointed_out(site):
+    site.create()
+    assert "warning" not in site.prepare("--dry-run")
+    data, wal = site.alpha.data, site.alpha.data.with_name("wal")
+    site.alpha.stop("fast")
+    (data / "pg_wal").symlink_to((data / "pg_wal").rename(wal))
+    (data / "lost+found").mkdir(0o700)
+    site.alpha.start()
+    output = site.prepare("--dry-run")
+    assert "cannot read lost+found" in output
+    assert f"the WAL is kept apart, in {wal}" in output
+
+
 def test_a_server_that_patroni_has_left_keeps_its_role(site):
     site.create("synchronous_standby_names = absent\n", "-o", "--listen_addresses=localhost")
     md5 = "set synchronous_commit = local; set password_encryption = md5"

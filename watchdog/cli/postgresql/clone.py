@@ -297,6 +297,8 @@ class _Run:
             self._finish(job)
         except ExitStatusError as error:
             name, _, cause = str(error).partition(": ")
+            if re.search(r"[^\w./]\./", cause):  # the primary's messages may be translated
+                cause += f"\nfirst correct that in the data directory on {job.source_node}"
             self.exit(REFUSED_CODE, f"{name} failed: {cause.replace(f'{name}: error: ', '')}")
         except (AdminError, OSError, ValueError) as error:
             self.exit(REFUSED_CODE, str(error))
@@ -360,6 +362,7 @@ def _plan(job: NewStandby, request: CloneRequest) -> Iterator[str]:
     yield f"data:           {request.data} {present}"
     if local.is_running:
         yield "                its server runs until the copy is complete"
+    yield f"WAL:            {(request.data / 'pg_wal').resolve()}"
     for one in job.backup.tablespaces:
         note = "" if one.directory.exists() else " will be created"
         yield f"tablespace:     {one.directory}{note}"

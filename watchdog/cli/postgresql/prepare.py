@@ -19,7 +19,7 @@ from watchdog.resources.postgresql import binaries, postmaster, prepared_file, s
 from watchdog.resources.postgresql.admin import adoption, durable, installation, primary, standby
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.owner import AdminError, as_root, owner_of
-from watchdog.resources.postgresql.admin.preparing import Preparer, require_space
+from watchdog.resources.postgresql.admin.preparing import Preparer, copy_warnings, require_space
 from watchdog.resources.postgresql.admin.state import LastStart
 from watchdog.resources.postgresql.client import host_lookup
 from watchdog.resources.postgresql.rules import access, preparation, requirements
@@ -224,6 +224,7 @@ class PrepareRun:
         needs_mark = not (mark.exists() or request.is_standby)
         if needs_mark:
             lines.append("mark this database as the cluster's; no other can become the primary")
+        _print(*(f"warning: {text}" for text in copy_warnings(local.data)))
         if lines:
             server.require_writable(steps, facts)
             _print_plan(lines)

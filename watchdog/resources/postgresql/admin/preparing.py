@@ -9,12 +9,12 @@ import json
 import os
 import secrets
 import shutil
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
-from watchdog.resources.postgresql import alter_system, postmaster
+from watchdog.resources.postgresql import alter_system, files, postmaster
 from watchdog.resources.postgresql.admin import durable
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.owner import AdminError
@@ -221,6 +221,20 @@ class Preparer:
                 "database postgres as a superuser without a password,\n"
                 f"as with `local all {owner} peer` at the top of pg_hba.conf"
             ) from None
+
+
+def copy_warnings(data: Path) -> Iterator[str]:
+    """Yield what a base backup of `data` fails on or omits. `clone` cannot see that from afar."""
+    for problem in requirements.rejoin_problems(
+        "copy", files.unreadable_entries(data), can_rewind=True
+    ):
+        yield f"`clone` will fail: {problem.cause}; {problem.remedy}"
+    wal = data / "pg_wal"
+    if wal.is_symlink() or wal.is_mount():
+        yield (
+            f"the WAL is kept apart, in {wal.resolve()}, and a standby does not inherit that; "
+            "make its pg_wal a link or a mount point before `clone`"
+        )
 
 
 def require_space(directory: Path, size: int = requirements.FREE_MIN) -> None:

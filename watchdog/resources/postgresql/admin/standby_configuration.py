@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from watchdog.resources.postgresql import diverged_wal, prepared_file
-from watchdog.resources.postgresql.admin import durable, node_files
+from watchdog.resources.postgresql.admin import durable, node_files, volumes
 from watchdog.resources.postgresql.admin.commands import ExitStatusError
 from watchdog.resources.postgresql.admin.installation import CHANGED, CONFIGURATION, Installation
 from watchdog.resources.postgresql.admin.owner import AdminError
@@ -198,7 +198,22 @@ class StandbyConfiguration:
                         f"{name} in shared_preload_libraries is not installed here\n"
                         "install the same PostgreSQL packages as on the primary"
                     )
+        self._provide_directories(values, {} if writes is None else writes)
         self._validate(values)
+
+    def _provide_directories(self, values: Mapping[str, str], writes: Writes) -> None:
+        data, owner = self._instance.data, self._instance.owner.name
+        for name, value in requirements.writable_directories(values):
+            path = Path(os.path.normpath(data / value))
+            is_writable = path.is_relative_to(data)
+            with suppress(PermissionError):
+                is_writable |= os.access(volumes.nearest(path), os.W_OK, effective_ids=True)
+            if not is_writable:
+                raise AdminError(
+                    f"{name} has {path}, which is missing here or not writable for {owner}\n"
+                    f"run `install -d -o {owner} {path}`, or add -c {name}=PATH"
+                )
+            writes[path] = None
 
     def _validate(self, values: Mapping[str, str]) -> None:
         with TemporaryDirectory(prefix="quorumdog-") as scratch:

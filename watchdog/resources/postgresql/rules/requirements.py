@@ -120,6 +120,18 @@ def tls_files(settings: Mapping[str, str]) -> dict[str, str]:
     return {name: settings[name] for name in TLS_FILES if settings.get(name)}
 
 
+def writable_directories(settings: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield each directory in which the server must write in order to start, after its setting."""
+    if settings.get("logging_collector", "off").lower() not in FALSE:
+        yield "log_directory", settings.get("log_directory", "log")
+    for name in ("unix_socket_directories", "stats_temp_directory"):
+        for entry in settings.get(name, "").split(","):
+            path = entry.strip(' \t"')
+            # @ is the abstract namespace. The unit or pg_ctlcluster creates a directory in /run.
+            if path and not path.startswith(("@", "/run/", "/var/run/")):
+                yield name, path
+
+
 def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, list[str]]:
     """Map each of `shared_preload_libraries` to the paths where the server searches for it."""
     directories = settings.get("dynamic_library_path", "$libdir").split(":")

@@ -2,6 +2,7 @@
 
 import pytest
 
+from watchdog.resources.postgresql.rules import requirements
 from watchdog.resources.postgresql.rules.cloning import (
     LocalData,
     is_primary,
@@ -85,3 +86,13 @@ def test_the_slot_and_the_recovery_target_of_the_primary_are_not_inherited(is_me
 )
 def test_a_failed_login_has_a_remedy_for_its_cause(error, remedy):
     assert remedy in login_advice(error, "b", "a", "5432", "/secret").splitlines()[1]
+
+
+def test_a_start_needs_the_directories_in_use_that_no_unit_creates():
+    settings = {
+        "log_directory": "/unused",
+        "unix_socket_directories": '/var/run/postgresql, @abstract, "/srv/sockets"',
+        "stats_temp_directory": "/srv/stats",
+    }
+    found = [path for _, path in requirements.writable_directories(settings)]
+    assert found == ["/srv/sockets", "/srv/stats"]
