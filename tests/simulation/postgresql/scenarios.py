@@ -708,6 +708,24 @@ def the_prepared_server_is_down_at_the_first_start(world, alpha, beta, gamma):
 
 
 @scenario()
+def the_prepared_server_was_replaced_before_the_first_start(world, alpha, *standbys):
+    _reinstall(alpha)
+    alpha.data.setup = SetupState.FIRST_PRIMARY
+    world.expect_commits(FAILOVER_NS)
+    world.advance(10 * SECOND)
+    backups = [server.machine.keeper.stored for server in standbys]
+    _reinstall(*standbys)
+    for server in (alpha, *standbys):
+        server.machine.power_on()
+    world.advance(30 * SECOND)
+    if alpha.instance is not None:
+        raise Violation(EXPECTATION, "the old primary was started")
+    for server, stored in zip(standbys, backups, strict=True):
+        server.machine.lose_power()
+        server.machine.keeper.stored = stored
+
+
+@scenario()
 def the_replaced_first_primary_and_a_voter_have_lost_their_state(world, alpha, *standbys):
     """They are a quorum that knows no primary, but the missing server has newer commits."""
     _reinstall(alpha)

@@ -24,7 +24,7 @@ _MANUAL: Final = r"( off)?"
 _read: Final = re.compile(rf"{_RECORD}{_ANSWER}{_POSITION}{_REACHED}{_MANUAL}(?: (.*))?")
 """The first word is the version. Keepers of 0.2.0 ignore the JSON object at the end."""
 NO_RECORD: Final = "1"
-"""The payload of a running PostgreSQL manager that has not recorded any primary yet."""
+"""How the payload of a running PostgreSQL manager begins; see `without_record`."""
 _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
 BRANCHES_MAX: Final = 16
 EVERY_MS: Final = 1000
@@ -102,6 +102,17 @@ class KeeperPayload(NamedTuple):
 def header(record: PrimaryRecord) -> str:
     """Encode `record` as the prefix of the state that a node sends in its heartbeats."""
     return f"1 {record.epoch} {record.system:x} {record.timeline} {record.node}"
+
+
+def without_record(timeline: int) -> str:
+    """Return the payload of a manager that has recorded no primary, with its server's timeline."""
+    return f"{NO_RECORD} {timeline}" if timeline > 1 else NO_RECORD
+
+
+def is_blank(text: str, timeline: int) -> bool:
+    """Return True if the sender has neither a primary record nor a timeline after `timeline`."""
+    found = re.fullmatch(rf"{NO_RECORD}(?: (\d{{1,10}}))?", text)
+    return found is not None and int(found[1] or 0) <= timeline
 
 
 def write(payload: KeeperPayload) -> str:

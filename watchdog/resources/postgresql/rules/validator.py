@@ -295,7 +295,8 @@ class PrimaryValidator:
         if epoch and not reason and is_primary and self._is_agreed():
             self._confirmed = self._own_record()
             self.hold.on_confirmed()
-        takeover, payload = self._takeover, payload_format.NO_RECORD
+        takeover = self._takeover
+        payload = payload_format.without_record(self._server.extent.timeline)
         registered_in = takeover.promotion.registered_in if takeover else 0
         if record is not None:
             payload = payload_format.write(self._payload(record, published))

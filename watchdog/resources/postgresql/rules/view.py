@@ -7,7 +7,7 @@ from typing import NamedTuple
 from watchdog.resources.api import ClusterView
 from watchdog.resources.postgresql.rules.durability import CommitPolicy
 from watchdog.resources.postgresql.rules.pair_note import PairNote
-from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperPayload
+from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperPayload, is_blank
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord, is_same, newest
 from watchdog.resources.postgresql.rules.recovery_policy import is_fork
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
@@ -93,8 +93,12 @@ class KeeperView(NamedTuple):
         return self.cluster.has_quorum({self.node, *running}, self.node)
 
     def is_new_cluster(self, servers: Iterable[str]) -> bool:
-        """Return True if a quorum that includes all `servers` has never recorded a primary."""
-        blank = {self.node, *(one.node for one in self.cluster.others if one.note == NO_RECORD)}
+        """Return True if a quorum that includes all `servers` has never recorded a primary.
+
+        A later timeline shows a promotion without a record, such as one by an operator.
+        """
+        own = self.server.extent.timeline
+        blank = {self.node, *(one.node for one in self.cluster.others if is_blank(one.note, own))}
         return self.last_record is None and self.hears_quorum and blank.issuperset(servers)
 
     def has_primary(self, record: PrimaryRecord) -> bool:
