@@ -196,6 +196,15 @@ def test_an_existing_standby_gets_the_login_without_a_copy_or_patronis_options(s
     assert beta.postmaster_pid() == pid
 
 
+def test_initdb_follows_no_link_of_the_owner_with_the_privileges_of_root(site):
+    home = site.alpha.data
+    make_directory(home)
+    (home / "of_root").mkdir()
+    (home / "link").symlink_to("of_root")
+    site.prepare(f"--yes --initdb --set=postgresql.data={home}/link/new", code=1)
+    assert not any((home / "of_root").iterdir())
+
+
 def test_bad_input_is_refused_and_a_failed_restart_is_undone(site):
     assert "is a witness" in site.prepare(name="gamma", code=1)
     make_directory(site.alpha.data)

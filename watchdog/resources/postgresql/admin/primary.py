@@ -15,7 +15,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.resources.postgresql import binaries, postmaster, start_lock
-from watchdog.resources.postgresql.admin import commands, durable, standby, starting, units
+from watchdog.resources.postgresql.admin import (
+    commands,
+    destination,
+    durable,
+    standby,
+    starting,
+    units,
+)
 from watchdog.resources.postgresql.admin.installation import CONFIGURATION, DEBIAN, Installation
 from watchdog.resources.postgresql.admin.owner import AdminError, DataOwner, as_root
 from watchdog.resources.postgresql.rules import command_line, requirements
@@ -71,10 +78,8 @@ def create(new: Installation) -> None:
     if argv[0] == "pg_createcluster":
         commands.run(*argv, popen_args={"cwd": "/", "umask": 0o022}, limit_s=LIMIT_S)
         return
-    for parent in reversed(data.parents):
-        durable.make_directory(parent, 0o755)
-    durable.make_directory(data)
-    os.chown(data, owner.uid, owner.gid, follow_symlinks=False)
+    with owner.privileges():
+        destination.create(data, owner)
     locale = {key: value for key, value in os.environ.items() if key.startswith(("LANG", "LC_"))}
     commands.run(*argv, popen_args=owner.popen_args(locale) | {"cwd": "/"}, limit_s=LIMIT_S)
 
