@@ -155,6 +155,37 @@ def test_a_default_cluster_becomes_a_standby_with_tablespaces_that_a_rejoin_copi
     assert not list(servers.folder.rglob(STAGE))
 
 
+def test_a_tablespace_that_the_old_standby_shares_with_the_primary_is_left_alone(servers):
+    servers.ask("a", "create role plain login replication")
+    servers.copy()
+    theirs, ours = (servers.folder / name / "space" for name in "ab")
+    make_directory(theirs)
+    servers.ask("a", f"create tablespace space location '{theirs}'")
+    wait("the standby's link", lambda: volumes.links(servers.data("b")))
+    servers.stop("b")
+    servers.ask("a", f"set default_tablespace = space; {TABLE}")
+    before = {path: path.stat().st_ino for path in theirs.rglob("*")}
+    assert "same storage" in clone(servers, "--yes", login="user=plain", code=1)
+    clone(servers, "--yes", f"--tablespace-mapping={theirs}={ours}")
+    assert {path: path.stat().st_ino for path in theirs.rglob("*")} == before
+    assert servers.ask("a", ROWS) == servers.ask("b", ROWS) == "1"
+
+
+def test_a_rejoin_keeps_the_data_that_a_clone_has_replaced_with_an_unusable_copy(servers):
+    default_cluster(servers)
+    servers.stop("b")
+    data = servers.data("b")
+    control = (data / "global/pg_control").read_bytes()
+    clone(servers, "--yes", prelude=CRASH.format("clone.install", "True"), code=-9)
+    unusable = (
+        "from watchdog.resources.postgresql.admin import diagnosis\n"
+        "diagnosis.divergence = lambda *_: diagnosis.RebuildCause('its WAL is gone', None)\n"
+    )
+    crash = CRASH.format("clone.install", "True")
+    assert servers.work("rejoin", "b", "a", prelude=unusable + crash) == "killed"
+    assert (data / OLD / "global/pg_control").read_bytes() == control
+
+
 def test_bad_input_is_explained_before_anything_is_changed(servers):
     role, data = replication_role(servers), servers.data("b")
     assert "rejects the login" in refusal(servers, login="user=repl", password="wrong")

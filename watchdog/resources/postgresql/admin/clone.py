@@ -38,6 +38,12 @@ TABLESPACES: Final = f"{STAGE}/tablespaces"
 UNTOUCHED: Final = frozenset(
     (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", standby.SIGNAL)
 )
+INSTALLED: Final = f"{STAGE}/installed"
+"""Exists while OLD has data that an operator's clone has replaced."""
+SHARED: Final = (
+    "the primary uses the same storage for {}; give this server its own directory with "
+    "`quorumdog postgresql clone --tablespace-mapping`"
+)
 RENEW_S: Final = 30.0
 """How often the slot is replaced, so that a long copy does not fill the primary's disk."""
 _progress: Final = re.compile(r"(\d+)/(\d+) kB \(\d+%\)")
@@ -55,6 +61,8 @@ class BaseBackup:
         """Check the layout and the free space, without changing anything."""
         self._instance, self._data, self._source = instance, instance.data, source
         self.tablespaces = list(tablespaces)
+        self._shared: set[Path] = set()
+        """The old tablespace directories that are also the primary's."""
         for name in _entries(self._data) - node_files.names(instance):
             if (self._data / name).is_symlink() or (self._data / name).is_mount():
                 raise AdminError(
@@ -73,7 +81,8 @@ class BaseBackup:
         """Fetch the copy. It is discarded unless the `with` block calls `commit`."""
         try:
             self._make_stage()
-            self._fetch(on_progress, max_rate_kib)
+            with self._finding_shared_storage():
+                self._fetch(on_progress, max_rate_kib)
             self._relink_tablespaces()
             for lock in (self._data / NEW).glob(".s.PGSQL.*.lock"):
                 lock.unlink()  # it prevents a start if the primary's pid is in use here
@@ -98,10 +107,33 @@ class BaseBackup:
             is_shared = self._source.has_file(f"pg_tblspc/{one.oid}/{probe}")
             (one.directory / probe).unlink()
             if is_shared:
-                raise AdminError(
-                    f"the primary uses the same storage for {one.directory}; give each server its "
-                    "own tablespace directory"
-                )
+                raise AdminError(SHARED.format(one.directory))
+
+    @contextmanager
+    def _finding_shared_storage(self) -> Iterator[None]:
+        """Mark the old tablespaces during the copy. A mark that arrives in it is the primary's too.
+
+        The swap would delete the primary's tables there. Unlike the early test in `_make_stage`,
+        this needs no privilege. The marks are empty directories, which PostgreSQL tolerates.
+        """
+        marks = [
+            directory.resolve() / name / f"quorumdog-{os.urandom(8).hex()}"
+            for directory in volumes.links(self._data).values()
+            for name in volumes.contents(directory, self._instance)
+        ]
+        try:
+            for mark in marks:
+                mark.mkdir()
+            yield
+        finally:
+            for mark in marks:
+                durable.remove(mark)
+        for mark in marks:
+            for copied in list((self._data / NEW).glob(f"pg_tblspc/*/*/{mark.name}")):
+                copied.rmdir()
+                self._shared.add(mark.parents[1])
+        if used := self._shared & {one.directory.resolve() for one in self.tablespaces}:
+            raise AdminError(SHARED.format(min(used)))
 
     def _fetch(self, on_progress: CopyProgress, max_rate_kib: int) -> None:
         """Run `pg_basebackup`. Its slot ends with it, so another one overlaps it if possible."""
@@ -161,7 +193,7 @@ class BaseBackup:
         foreign = {entry.name for entry in (data / NEW).iterdir() if node_files.is_node_file(entry)}
         skipped = node_files.names(self._instance) | foreign
         old = FAILED if _has_old_data(data) else OLD
-        linked = {path.resolve() for path in volumes.links(data).values()}
+        linked = {path.resolve() for path in volumes.links(data).values()} - self._shared
         renames = []
         for volume in _volumes(data):
             durable.make_directory(volume / old)

@@ -38,6 +38,7 @@ from watchdog.resources.postgresql.admin import (
     units,
     volumes,
 )
+from watchdog.resources.postgresql.admin.clone import INSTALLED
 from watchdog.resources.postgresql.admin.commands import ExitStatusError
 from watchdog.resources.postgresql.admin.following import StandbyStarter
 from watchdog.resources.postgresql.admin.installation import DEBIAN, Installation
@@ -65,7 +66,6 @@ STALL_S: Final = 60.0
 """How long a consistent standby may neither replay nor stream."""
 CHECK_S: Final = 2.0
 POLL_S: Final = 0.1
-INSTALLED: Final = f"{clone.STAGE}/installed"
 LOCALES: Final = "SELECT datcollate FROM pg_database UNION SELECT datctype FROM pg_database"
 STATE: Final = """
 SELECT CASE WHEN EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'

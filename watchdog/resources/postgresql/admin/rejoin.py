@@ -146,7 +146,10 @@ class DataRebuild:
         if self._allowed == "rewind":
             raise AdminError(f'{obstacle}; set rejoin = "copy", or {BY_HAND}')
         instance, own = self._instance, volumes.links(self._instance.data)
-        clone.remove_stage(instance.data)
+        if (instance.data / clone.INSTALLED).exists():  # no copy has become consistent yet
+            clone.discard_unfinished(instance.data)
+        else:
+            clone.remove_stage(instance.data)
         try:
             tablespaces = volumes.tablespaces(instance, self._source.tablespaces() or own, own)
             return clone.BaseBackup(instance, self._source, tablespaces)
