@@ -124,6 +124,8 @@ class PostgresqlPlan:
     replication_user: Annotated[str, PlainOption("string")] = "quorumdog_replication"
     password_file: Annotated[str | None, PlainOption("path"), LOCAL] = None
     """The file with that role's password; None if replication was set up manually."""
+    first_primary: Annotated[str | None, PlainOption("string")] = None
+    """The only node whose database may be prepared for a new cluster; None allows any."""
 
     @property
     def handover_ms(self) -> int:

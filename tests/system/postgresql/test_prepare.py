@@ -13,7 +13,7 @@ from harness.postgresql import Instance, make_directory, postgresql, psql, run_a
 from tests.system.operator_actions import configure, members_only
 from tests.system.versions import major_version
 from watchdog.cli.demo.lab import LabError
-from watchdog.resources.postgresql import postmaster, start_lock
+from watchdog.resources.postgresql import postmaster, prepared_file, start_lock
 from watchdog.resources.postgresql.rules import synchronous
 
 pytestmark = pytest.mark.root
@@ -311,6 +311,12 @@ def test_only_the_prepared_database_becomes_the_primary_whatever_starts_first(si
     default.start()
     before = default.postmaster_pid(), (default.data / "postgresql.auto.conf").read_text()
     site.create()
+    for file in map(cluster.cluster.config, cluster.names):
+        table = '[postgresql]\nfirst_primary = "alpha"'
+        file.write_text(file.read_text().replace("[postgresql]", table))
+    assert "names alpha as the first primary" in site.prepare(name="beta", code=1)
+    # As if beta had been prepared before the option was corrected.
+    default.configure(prepared_file.content(default.data, "beta"), prepared_file.FILE)
     for name in ("beta", "gamma", "alpha"):
         cluster.start(name)
 
@@ -329,5 +335,11 @@ def test_only_the_prepared_database_becomes_the_primary_whatever_starts_first(si
     assert not start_lock.is_locked(default.data)
     assert before == (default.postmaster_pid(), (default.data / "postgresql.auto.conf").read_text())
     assert "alpha has the primary" in site.prepare(name="beta", code=1)
+    (default.data / prepared_file.FILE).unlink()
     site.run("postgresql clone --yes", "beta")
     site.run("wait --healthy --timeout 60", "gamma")
+
+    (default.data / prepared_file.FILE).unlink()  # as by pg_upgrade, or a restore
+    site.run("switchover beta --wait")
+    assert "mark this database" in site.prepare(name="beta")
+    assert "nothing to change" in site.prepare(name="beta")

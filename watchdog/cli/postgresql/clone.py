@@ -22,10 +22,10 @@ from watchdog.cli.postgresql.shared import (
     ServerNode,
     confirm,
     exit_on_failure,
+    keeper_record,
     replication_password,
     server_node,
 )
-from watchdog.guardian.programs.helpers import KEEPER_STATE
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.admin import clone, new_standby, state
 from watchdog.resources.postgresql.admin.commands import ExitStatusError
@@ -33,8 +33,6 @@ from watchdog.resources.postgresql.admin.new_standby import CloneRequest, NewSta
 from watchdog.resources.postgresql.admin.owner import AdminError
 from watchdog.resources.postgresql.admin_requests import REPORT
 from watchdog.resources.postgresql.rules import conninfo, synchronous
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
-from watchdog.resources.postgresql.state_file import KeeperStateFile
 
 INTERRUPTED_CODE: Final = 130
 RATES_KIB: Final = range(32, (1 << 20) + 1)
@@ -184,22 +182,13 @@ def _request(server: ServerNode, login: dict[str, str]) -> CloneRequest:
         vips=[vip.address for vip in server.plan.vips],
         sources=sources,
         hosts=hosts,
-        record=_stored_record(server),
+        record=keeper_record(server).line,
         login=credentials | login,
         password_source=password_source,
         settings={},
         tablespaces={},
         keeps_configuration=False,
     )
-
-
-def _stored_record(server: ServerNode) -> PrimaryRecord | None:
-    own = server.plan.node
-    with suppress(FileNotFoundError):
-        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
-        with os.fdopen(os.open(Path(own.data_dir, KEEPER_STATE), flags)) as file:
-            return KeeperStateFile(file.fileno(), own.cluster_id, own.name).load()[0].line
-    return None
 
 
 class CopyMeter:

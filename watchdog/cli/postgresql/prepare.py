@@ -73,6 +73,8 @@ def prepare(
         os.chdir("/")
         if choices.standby:
             _require_standby(local.data, choices)
+        else:
+            _require_first_primary(local)
         is_new = not (local.data / "PG_VERSION").exists()
         if is_new:
             _create(local, password, choices)
@@ -129,6 +131,20 @@ def _require_standby(data: Path, choices: Choices) -> None:
         raise AdminError(
             f"no standby runs in {data}\nstart it, or create one with `quorumdog postgresql clone`;"
             " on the primary, omit --standby"
+        )
+
+
+def _require_first_primary(local: ServerNode) -> None:
+    """Refuse to prepare a second database. The cluster's own one may have moved to this node."""
+    first = local.postgresql.first_primary
+    if first in (None, local.name) or prepared_file.read(local.data, first):
+        return
+    if not shared.keeper_record(local).member_in:
+        raise AdminError(
+            f"the configuration names {first} as the first primary, not {local.name}\n"
+            "to make this node a standby, run `quorumdog postgresql clone`;\n"
+            f'if it has the data to keep, set first_primary = "{local.name}" in [postgresql] '
+            "on all nodes, and restart any running daemons"
         )
 
 
@@ -221,7 +237,9 @@ class PrepareRun:
         if restarts:
             lines += self._describe_restart(steps)
         mark = local.data / prepared_file.FILE
-        needs_mark = not (mark.exists() or request.is_standby)
+        origins = local.postgresql.first_primary, local.name
+        is_marked = any(prepared_file.read(local.data, node) for node in origins)
+        needs_mark = not (is_marked or request.is_standby)
         if needs_mark:
             lines.append("mark this database as the cluster's; no other can become the primary")
         _print(*(f"warning: {text}" for text in copy_warnings(local.data)))

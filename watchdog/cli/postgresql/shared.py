@@ -3,7 +3,7 @@
 import json
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -18,9 +18,12 @@ from watchdog.cli.members.stored import read_stored_state
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import LoadedConfig
 from watchdog.config.plan import resolve
+from watchdog.guardian.programs.helpers import KEEPER_STATE
 from watchdog.plan.model import Plan, PostgresqlPlan, parse_plan
 from watchdog.resources.postgresql.admin.owner import AdminError
 from watchdog.resources.postgresql.client.session import PG_ERRORS
+from watchdog.resources.postgresql.rules.record import KeeperRecord
+from watchdog.resources.postgresql.state_file import KeeperStateFile
 from watchdog.status.parse import normalize
 from watchdog.status.reply import StatusReply
 
@@ -88,6 +91,16 @@ def _status(config: str, plan: Plan, settings: tuple[str, ...]) -> StatusReply |
         if isinstance(error.__cause__, FileNotFoundError | ConnectionRefusedError):
             return None
         daemon.fail_unreachable(error)
+
+
+def keeper_record(local: ServerNode) -> KeeperRecord:
+    """Return what the daemon has stored about the local server. Raises OSError."""
+    own = local.plan.node
+    with suppress(FileNotFoundError):
+        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+        with os.fdopen(os.open(Path(own.data_dir, KEEPER_STATE), flags)) as file:
+            return KeeperStateFile(file.fileno(), own.cluster_id, own.name).load()[0]
+    return KeeperRecord()
 
 
 def replication_password(local: ServerNode) -> str:

@@ -182,7 +182,8 @@ def command(
     loaded, server = _validated_text(text), None
     if secrets[1:]:
         server = init_postgresql.choose(pgdata)
-        text += init_postgresql.tables(server, secrets[1], loaded.config)
+        first = _servers(members, roles)[0]
+        text += init_postgresql.tables(server, first, secrets[1], loaded.config)
         loaded = _validated_text(text)
         click.echo(f"using {server}")
     _refuse_unwritable(target)
@@ -472,6 +473,13 @@ def _print_resources(resources: clusters.ClusterDefaults) -> None:
     click.echo(f"open between the nodes: port {resources.port} (TCP and UDP)")
 
 
+def _servers(members: dict[str, str], witnesses: Sequence[str]) -> list[str]:
+    """Return the members that are not witnesses, beginning with this machine."""
+    here = machine_addresses()
+    names = (name for name in members if name not in witnesses)
+    return sorted(names, key=lambda name: not is_local(members[name], here))
+
+
 def _print_next_steps(
     members: dict[str, str],
     witnesses: Sequence[str],
@@ -496,7 +504,7 @@ def _print_next_steps(
     else:
         template, unit = f"quorumdog {{}} --config {shlex.quote(str(file))}", ""
     if server:
-        names = sorted((x for x in members if x not in witnesses), key=others.__contains__)
+        names = _servers(members, witnesses)
         prepare = template.format("postgresql prepare" + ("" if server.version else " --initdb"))
         click.echo(f"then on {names[0]}:\n  {prepare}" if others else f"  {prepare}")
         if standbys := " and ".join(names[1:]):

@@ -113,10 +113,11 @@ def _ask(servers: list[LocalServer]) -> LocalServer:
     return servers[chosen - 1]
 
 
-def tables(server: LocalServer, secret: Path, config: Config) -> str:
+def tables(server: LocalServer, node: str, secret: Path, config: Config) -> str:
     """Return `[postgresql]`, and a `[timing]` if the lease in `config` is too short for it."""
     lines = ["", "[postgresql]", f"data = {json.dumps(str(server.data), ensure_ascii=False)}"]
     lines.append(f'password_file = "{secret}"  # not needed on a witness')
+    lines.append(f'first_primary = "{node}"  # the node whose database the cluster starts with')
     timing = timing_of(config.cluster, config.hooks, config.timing)
     limits = stats.LeaseTimes(timing.soft_ns // MS, timing.slack_ns // MS, timing.hard_ms)
     if (hard := stats.hard_needed(server.memory, limits)) > limits.hard:

@@ -106,11 +106,13 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
             DriftProbe(data, user, node.name, servers.addresses, state, promotes=promotes)
         )
     validator = PrimaryValidator(node.name, stored, has_server=bool(data), takeover=takeover)
+    first_primary = node.postgresql.first_primary
 
     def setup_of(path: Path) -> SetupState:
         # Later the primary record decides, so a restore or an upgrade may lose the file.
-        is_known = validator.was_member
-        return SetupState.PREPARED if is_known else prepared_file.setup_of(path, node.name)
+        if validator.was_member:
+            return SetupState.PREPARED
+        return prepared_file.setup_of(path, node.name, first_primary)
 
     inspect = setup_of if node.postgresql.password_file else None
     monitor = ServerMonitor(data, user, registration, inspect) if data else None

@@ -2,6 +2,9 @@
 
 Packages create and start an empty database on every machine. Without the mark, whichever node
 started first would make its own one the primary. Copies of the database inherit the file.
+
+`prepare` cannot detect a mark on a machine that is down. So only a mark from the node that the
+configuration names as `first_primary` counts.
 """
 
 from contextlib import suppress
@@ -20,11 +23,18 @@ def content(data: Path, node: str) -> str:
     return f"{node} {files.control_of(data).timeline}\n"
 
 
-def setup_of(data: Path, node: str) -> SetupState:
-    """Raises OSError."""
+def read(data: Path, made_on: str | None) -> str:
+    """Return the mark if it is from the node `made_on` (None: any), else "". Raises OSError."""
     try:
         text = (data / FILE).read_text(encoding="latin-1")
     except FileNotFoundError:
+        return ""
+    return text if made_on in (None, text.partition(" ")[0]) else ""
+
+
+def setup_of(data: Path, node: str, first_primary: str | None) -> SetupState:
+    """Raises OSError."""
+    if not (text := read(data, first_primary)):
         # A standby is promoted only if it has the data of a recorded primary.
         is_standby = (data / standby_signal.FILE).exists()
         return SetupState.PREPARED if is_standby else SetupState.UNPREPARED
