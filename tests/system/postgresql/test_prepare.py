@@ -339,7 +339,14 @@ def test_only_the_prepared_database_becomes_the_primary_whatever_starts_first(si
     site.run("postgresql clone --yes", "beta")
     site.run("wait --healthy --timeout 60", "gamma")
 
+    # The guide's change of the password. The old primary needs the new one to follow.
+    (cluster.folder / "secret").write_text("another s3cret\n")
+    site.prepare("--reset-password --yes")
+    site.prepare("--standby --yes", "beta")
+    site.run("wait --healthy --timeout 60")
     (default.data / prepared_file.FILE).unlink()  # as by pg_upgrade, or a restore
     site.run("switchover beta --wait")
     assert "mark this database" in site.prepare(name="beta")
     assert "nothing to change" in site.prepare(name="beta")
+    streams = "select count(*) from pg_stat_replication where state = 'streaming'"
+    cluster.wait("the old primary", lambda: site.ask(streams, "beta") == "1", PATIENCE_S)

@@ -375,7 +375,8 @@ class PrepareRun:
 @contextmanager
 def _uninterrupted() -> Iterator[None]:
     """Ctrl-C or a lost terminal must not leave the server stopped. SIG_IGN would be inherited."""
-    before = {one: signal.signal(one, lambda *_: None) for one in (signal.SIGINT, signal.SIGHUP)}
+    caught = signal.SIGINT, signal.SIGHUP, signal.SIGTERM
+    before = {one: signal.signal(one, lambda *_: None) for one in caught}
     try:
         yield
     finally:
