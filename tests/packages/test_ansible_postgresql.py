@@ -48,7 +48,7 @@ def test_no_server_is_restarted_or_replaced_without_its_variable(databases):
     assert "beta has another database" in deployment.play(succeeds=False, **variables)
     ask(beta, "create table precious as select 1")
     variables["quorumdog_postgresql_replace"] = ["beta"]
-    assert "--accept-loss" in deployment.play(succeeds=False, **variables)
+    assert "a clone never replaces" in deployment.play(succeeds=False, **variables)
     assert ask(beta, started) == before[1]
 
 
