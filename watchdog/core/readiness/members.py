@@ -283,7 +283,9 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
         ):
             impact = Impact.NONE
         cause, remedy = detail, remedy.format(node=name)
-        is_vip_fault = code == FailoverCode.CANNOT_ESCALATE and detail.startswith("VIP ")
+        # The self-test also finds a missing interface, but later and in other words.
+        self_test = dict(findings).get(FailoverCode.CANNOT_ESCALATE, "")
+        is_repeated = code == FailoverCode.VIP_LINK_DOWN and self_test.startswith("VIP ")
         if code in (FailoverCode.CANNOT_ESCALATE, FailoverCode.AGENT_UNUSABLE):
             cause, advice = split_remedy(detail)
             remedy = f"on {name}, {advice}" if advice else remedy
@@ -296,7 +298,7 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
             text if what else attributed(name, detail)[0],
             remedy,
             SEVERITIES.get(code, Severity.PROBLEM),
-            explains=(FailoverCode.VIP_LINK_DOWN,) if is_vip_fault else (),
+            explains=(FailoverCode.CANNOT_ESCALATE,) if is_repeated else (),
             allows_switchover=code in ONLY_FAILOVER and (row["eligible"] or row["heir"]),
         )
 

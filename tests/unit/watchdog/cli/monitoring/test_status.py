@@ -870,7 +870,8 @@ def test_a_missing_interface_is_one_problem_with_one_remedy() -> None:
         ("vip_link_down", "eth1 does not exist (VIP main)"),
         ("cannot_escalate", "VIP main 10.1.0.100/24 on eth1: there is no such interface"),
     )
-    assert piped(with_beta(findings=findings)).count("eth1") == 1
+    text = piped(with_beta(findings=findings))
+    assert text.count("eth1") == text.count("eth1 does not exist") == 1
 
 
 def test_the_remedy_for_an_unsafe_hook_is_not_part_of_the_cause() -> None:
