@@ -27,7 +27,7 @@ from lifecheck.probes.log_match import LogMatchProbe
 from lifecheck.probes.pattern import BoundedPattern
 from watchdog.guardian.network.gate import Gate
 from watchdog.guardian.network.nft import tables
-from watchdog.guardian.network.nft.kernel import NftSocket
+from watchdog.guardian.network.nft.tables import NftSocket
 from watchdog.guardian.resources.database import ProcessKiller, identify
 from watchdog.guardian.rules.actions import Input
 from watchdog.history.entry import pack

@@ -20,9 +20,9 @@ from bench.peers.analysis import judge
 from bench.peers.testbed import PeerTestbed, open_testbed
 from harness.hosts import NODES
 from ipc.client import call
+from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.lab import VIP, LabError
-from watchdog.cli.demo.processes import RunningNode
 from watchdog.system.libc import PR_SET_CHILD_SUBREAPER
 
 REPS: Final = 5

@@ -19,13 +19,12 @@ from harness.hosts import NAMES, Hosts, create_hosts
 from harness.journal_reader import JournalReader
 from harness.safety import Check, SafetyViolation, guarded
 from watchdog.cli.demo import timeline
-from watchdog.cli.demo.cluster import DemoCluster, DemoServices
+from watchdog.cli.demo.cluster import NODE_MODULE, DemoCluster, DemoServices, RunningNode, runs
 from watchdog.cli.demo.interrupt import Interrupt, TooLateError
 from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import VIP, VIP6
-from watchdog.cli.demo.namespaces import ObserverProcess
-from watchdog.cli.demo.observer_loop import ObserverSpec
-from watchdog.cli.demo.processes import NODE_MODULE, RunningNode, runs
+from watchdog.cli.demo.observer import ObserverSpec
+from watchdog.cli.demo.scenes import ObserverProcess
 from watchdog.guardian.programs import run_record
 from watchdog.history import writer
 

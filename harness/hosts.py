@@ -15,7 +15,7 @@ from harness.lab import FaultLab
 from harness.release import use_release
 from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.interrupt import Interrupt
-from watchdog.cli.demo.namespaces import built
+from watchdog.cli.demo.scenes import built
 from watchdog.cli.setup.privileges import best_scheduling
 
 NAMES: Final = ("alpha", "beta", "gamma", "delta", "epsilon")

@@ -18,7 +18,7 @@ from typing import Final, Self
 
 import pytest
 
-from lifecheck.processes import cgroups
+from lifecheck.processes import matching
 from lifecheck.processes.accelerators import EXIT_TRACEPOINT, NAMES, PROCESS_CONNECTOR, Accelerators
 from lifecheck.processes.counter import MatchCounts
 from lifecheck.processes.matching import ProcessRule
@@ -270,7 +270,7 @@ class Stopped:
 @contextlib.contextmanager
 def control_group(name: str) -> Iterator[Path]:
     """A control group like that of a unit. At the end its processes return to the root."""
-    root = Path(cgroups.roots()[0])
+    root = Path(matching.roots()[0])
     group = root / name
     group.mkdir()
     try:

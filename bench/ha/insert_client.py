@@ -21,7 +21,7 @@ from harness import pgwire
 from harness.postgresql import USER
 from harness.processes import HelperProcess
 from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.observer_loop import NICE
+from watchdog.cli.demo.observer import NICE
 
 CREATE: Final = "CREATE TABLE IF NOT EXISTS written (at timestamptz DEFAULT now())"
 INSERT: Final = "INSERT INTO written DEFAULT VALUES RETURNING 1, current_setting('data_directory')"

@@ -23,7 +23,7 @@ from typing import Any, Final
 from watchdog.cli.demo import observer
 from watchdog.cli.demo.client import VipClient
 from watchdog.cli.demo.journal import Journal, now_ns
-from watchdog.cli.demo.observer_loop import NICE, inside
+from watchdog.cli.demo.observer import NICE, inside
 
 MS: Final = 1_000_000
 WIRE_PER_ASK: Final = 2

@@ -17,10 +17,10 @@ from bench.peers.analysis import State
 from bench.peers.observer import Spec
 from harness.hosts import NODES, Hosts, create_hosts
 from harness.processes import HelperProcess
+from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import Journal, now_ns, read
 from watchdog.cli.demo.lab import NETNS_FOLDER, VIP, LabError
-from watchdog.cli.demo.processes import RunningNode
 
 END_S: Final = 5.0
 PIDFILE: Final = "service.pid"

@@ -4,6 +4,8 @@ A process must meet all configured conditions. A check may list several command-
 is counted separately, because a service needs every kind of its processes. The command line is
 compared with a space after each argument, so the prefix `prog -x ` does not match `prog -xy`. This
 module does not decide whether a process is alive; its pidfd does.
+
+The processes of a systemd unit are found by its cgroup, trying cgroup v2 before v1.
 """
 
 import os
@@ -11,9 +13,48 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from lifecheck.processes import cgroups
 from watchdog.system import procfs
 from watchdog.timing import clock
+
+CGROUPS_MAX: Final = 20_000
+SUFFIXES: Final = (".service", ".scope", ".slice")
+
+
+def roots() -> list[str]:
+    """Return the cgroup mount points, version 2 first."""
+    named = [where for where, options in procfs.mounts("cgroup") if "name=systemd" in options]
+    return [where for where, _ in procfs.mounts("cgroup2")] + named
+
+
+def find(unit: str) -> str | None:
+    """Return the cgroup directory of a systemd unit, or None if the unit is not running."""
+    names = {unit} if unit.endswith(SUFFIXES) else {f"{unit}.service"}
+    seen = 0
+    for root in roots():
+        for directory, below, _ in os.walk(root):
+            for name in names.intersection(below):
+                path = f"{directory}/{name}"
+                if members(path):
+                    return path
+            seen += 1
+            if seen > CGROUPS_MAX:
+                return None
+    return None
+
+
+def members(directory: str) -> frozenset[int]:
+    """Return the pids in a cgroup and its descendants."""
+    found: set[int] = set()
+    for count, (inner, _, _) in enumerate(os.walk(directory)):
+        if count > CGROUPS_MAX:
+            break
+        found.update(_procs(inner))
+    return frozenset(found)
+
+
+def _procs(directory: str) -> list[int]:
+    return [int(line) for line in procfs.read_all(f"{directory}/cgroup.procs").split()]
+
 
 SEARCH_AGAIN_MS: Final = 2_000
 """Minimum time between two searches for the cgroup of a systemd unit that is not running."""
@@ -177,15 +218,15 @@ class Matcher:
         return frozenset({number})
 
     def _from_unit(self, index: int, unit: str) -> frozenset[int]:
-        found = cgroups.members(self._cgroup_dirs[index]) if index in self._cgroup_dirs else EMPTY
+        found = members(self._cgroup_dirs[index]) if index in self._cgroup_dirs else EMPTY
         if found:
             return found
         now_ms = clock.now_ms()
         if now_ms - self._searched_ms.get(index, -SEARCH_AGAIN_MS) >= SEARCH_AGAIN_MS:
             self._searched_ms[index] = now_ms
-            if folder := cgroups.find(unit):
+            if folder := find(unit):
                 self._cgroup_dirs[index] = folder
-                return cgroups.members(folder)
+                return members(folder)
         self._errors[index] = f"unit {unit}: no control group with processes has this name"
         return EMPTY
 

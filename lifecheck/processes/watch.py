@@ -14,10 +14,9 @@ from typing import Final, Protocol, TypeVar
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.processes.accelerators.sources import AcceleratorSet
 from lifecheck.processes.counter import MatchCounts, ProcessCounter, ScanResult
-from lifecheck.processes.exit_status import ExitStatusReader
 from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.new_pids import YOUNG_MAX
-from lifecheck.processes.pidfds import TrackedProcess
+from lifecheck.processes.pidfds import ExitStatusReader, TrackedProcess
 from watchdog.system import procfs
 from watchdog.timing import clock
 

@@ -204,7 +204,7 @@ PURE = (
     "watchdog.guardian.network.arp",
     "watchdog.guardian.network.challenge",
     "watchdog.guardian.network.nft.backlog",
-    "watchdog.guardian.network.nft.expressions",
+    "watchdog.guardian.network.nft.encoding",
     "watchdog.shell.probes.results",
     "watchdog.shell.views.health",
     "watchdog.shell.views.pgpool",

@@ -13,7 +13,7 @@ from harness.cluster import SystemCluster
 from harness.fleet import PATIENCE_S, Fleet, Mend
 from tests.system.observers import QUIET_S, Scenario
 from watchdog.cli.demo.lab import VIP
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 
 ANSWER_S: Final = 1.0
 ANSWER_MAX: Final = 4096

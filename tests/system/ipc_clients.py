@@ -20,7 +20,7 @@ from harness.cluster import LOG_LINES, SystemCluster
 from ipc.client import Subscription, subscribe
 from tests.system.observers import PATIENCE_S, HolderEvents
 from watchdog.cli.demo.lab import INTERFACE, run
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 
 WD_CLI: Final = "/usr/sbin/wd_cli"
 PORT: Final = 9000

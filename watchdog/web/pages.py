@@ -14,9 +14,8 @@ from aiohttp import web
 from watchdog.timing import clock
 from watchdog.web import metrics, page, patroni
 from watchdog.web.answers import CHECKS, HealthAnswer
-from watchdog.web.collector import PageCollector
+from watchdog.web.collector import HistoryClient, PageCollector, history_page, why_page
 from watchdog.web.connection_limiter import ConnectionLimiter
-from watchdog.web.history import HistoryClient, history_page, why_page
 from watchdog.web.log import LibraryLog
 from watchdog.web.node_client import NodeClient, StatusResult
 

@@ -11,12 +11,10 @@ from ipc.key import clean
 from watchdog.plan.feed import PlanFeed, PlanUpdate
 from watchdog.plan.model import HttpPlan, Listen, NodePlan
 from watchdog.web.agent import AgentServer
-from watchdog.web.collector import PageCollector
+from watchdog.web.collector import HistoryClient, OtherNodes, PageCollector
 from watchdog.web.connection_limiter import ConnectionLimiter
-from watchdog.web.history import HistoryClient
 from watchdog.web.log import LibraryLog, WebLog
 from watchdog.web.node_client import NodeClient
-from watchdog.web.other_nodes import OtherNodes
 from watchdog.web.pages import HttpRoutes
 from watchdog.web.server import HttpServer, WebListenError, accept, listen, sweep
 

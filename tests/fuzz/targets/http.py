@@ -22,12 +22,10 @@ from watchdog.history.moves import NodeHistory
 from watchdog.history.reading import MoveDetails
 from watchdog.plan.model import HttpPlan
 from watchdog.status.parse import parse
-from watchdog.web.collector import PageCollector
+from watchdog.web.collector import HistoryClient, OtherNodes, PageCollector
 from watchdog.web.connection_limiter import ClientConnection, ConnectionLimiter
-from watchdog.web.history import HistoryClient
 from watchdog.web.log import HTTP, LibraryLog, WebLog
 from watchdog.web.node_client import NodeClient, StatusResult
-from watchdog.web.other_nodes import OtherNodes
 from watchdog.web.pages import HttpRoutes
 from watchdog.web.server import HttpServer
 

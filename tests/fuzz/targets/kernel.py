@@ -20,8 +20,8 @@ from tests.fuzz.texts import pieces_sample
 from watchdog.guardian.hooks import hook_group
 from watchdog.guardian.network import addresses as network_addresses
 from watchdog.guardian.network import arp, challenge
-from watchdog.guardian.network.nft import attributes as attribute
-from watchdog.guardian.network.nft import batch, listing
+from watchdog.guardian.network.nft import encoding, tables
+from watchdog.guardian.network.nft import encoding as attribute
 from watchdog.shell.monitors.interfaces import Interfaces, RtnetlinkType
 from watchdog.system import netlink, procfs
 
@@ -242,18 +242,18 @@ def nft_answers() -> Target:
     name, counts = attribute.text(1, "quorumdog"), attribute.u32(2, 0) + attribute.u32(3, 4)
     handle, hook = attribute.u64(4, 9), attribute.nest(4, attribute.u32(1, 0), attribute.u32(2, 5))
     bodies = {
-        batch.NEWTABLE: name + counts + handle,
-        batch.NEWCHAIN: name
+        encoding.NEWTABLE: name + counts + handle,
+        encoding.NEWCHAIN: name
         + attribute.u64(2, 5)
         + attribute.text(3, "in")
         + hook
         + attribute.u32(5, 1),
-        batch.NEWSET: name + attribute.text(2, "lease") + attribute.u64(16, 3),
-        batch.NEWRULE: name + attribute.text(2, "in") + attribute.u64(3, 7),
-        batch.NEWGEN: attribute.u32(1, 12),
+        encoding.NEWSET: name + attribute.text(2, "lease") + attribute.u64(16, 3),
+        encoding.NEWRULE: name + attribute.text(2, "in") + attribute.u64(3, 7),
+        encoding.NEWGEN: attribute.u32(1, 12),
     }
     samples = [
-        _message(batch.SUBSYSTEM << 8 | kind, bytes((1, 0, 0, 0)) + body)
+        _message(encoding.SUBSYSTEM << 8 | kind, bytes((1, 0, 0, 0)) + body)
         for kind, body in bodies.items()
     ]
     samples += [sample for sample in _rtnetlink_samples() if sample.data[4:6] in {b"\2\0", b"\3\0"}]
@@ -279,24 +279,24 @@ def _judge_nft(data: bytes) -> int:
 
 
 def _outcomes(data: bytes) -> None:
-    for seq, code in batch.outcome(data):
+    for seq, code in encoding.outcome(data):
         assert 0 <= seq < 2**32
         assert 0 <= code <= netlink.ERRNO_MAX
 
 
 def _things(data: bytes) -> None:
-    answers, _ = batch.answers(data, SEQ)
-    batch.was_torn(data)
-    for thing in listing.objects(answers, "quorumdog"):
+    answers, _ = encoding.answers(data, SEQ)
+    encoding.was_torn(data)
+    for thing in tables.objects(answers, "quorumdog"):
         assert len(thing.text) < 70_000
     _demand(answers)
 
 
 def _generation(data: bytes) -> None:
-    listing.generation(batch.answers(data, SEQ)[0])
+    tables.generation(encoding.answers(data, SEQ)[0])
 
 
-def _demand(answers: list[batch.NftReply]) -> None:
+def _demand(answers: list[encoding.NftReply]) -> None:
     """Count an input that produced no answer as rejected early."""
     if not answers:
         raise ValueError("nf_tables: nothing")

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 from typing import Protocol
 
 from tests.nemesis.services.machine import ServiceMachine
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 
 
 class StatementError(OSError):

@@ -37,7 +37,7 @@ from tests.system.ipc_clients import (
 )
 from tests.system.observers import MS, PATIENCE_S, scenario, timing
 from tests.system.operator_actions import quorumdog
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 
 pytestmark = pytest.mark.root
 MINUTE_S = 60.0

@@ -16,7 +16,7 @@ from harness.cluster import VIPS, SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from ipc import client
 from tests.support import REPOSITORY
-from watchdog.cli.common.locate import locate
+from watchdog.cli.common.local import locate
 
 pytestmark = pytest.mark.root
 CLEAR = [sys.executable, "-I", str(REPOSITORY / "packaging" / "clear_vips.py")]

@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 from harness.cluster import SystemCluster
 from harness.safety import SafetyViolation
 from tests.system.observers import SECOND
+from watchdog.cli.demo.cluster import children
 from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.observer_loop import inside
-from watchdog.cli.demo.processes import children
+from watchdog.cli.demo.observer import inside
 
 PORT: Final = 8780
 TABLES: Final = f'[http]\nlisten = "0.0.0.0:{PORT}"'

@@ -16,7 +16,7 @@ from harness.pair import run_pair
 from harness.power_switch import FENCE_LINE, power_switch
 from tests.system.network.test_second_link import PING
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6, bridge_port, run
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 from watchdog.guardian.network import arp
 from watchdog.guardian.network.holders import Suspect, find_holders
 from watchdog.guardian.network.link import BURST

@@ -13,7 +13,7 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import until
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6, run
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 from watchdog.guardian.network import tcp_reset
 from watchdog.plan.model import VipPlan
 from watchdog.shell.connection_reset import BATCH, REPEAT_S

@@ -11,7 +11,7 @@ from harness.cluster import run_cluster
 from harness.deadlines import until
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import INTERFACE, run
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 
 pytestmark = pytest.mark.root
 GATEWAY: Final = "fe80::1"

@@ -15,7 +15,7 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from tests.system.observers import MS, Scenario, scenario
 from tests.system.operator_actions import VERB_S, is_back, quorumdog, restart
-from watchdog.cli.demo.namespaces import ASK_MS
+from watchdog.cli.demo.scenes import ASK_MS
 from watchdog.wire import authkey
 
 pytestmark = pytest.mark.root

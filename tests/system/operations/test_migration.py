@@ -13,8 +13,8 @@ import pytest
 from harness.cluster import VIPS, SystemCluster, run_cluster
 from tests.support import REPOSITORY
 from tests.system.operator_actions import quorumdog
+from watchdog.cli.demo.cluster import RunningNode, children
 from watchdog.cli.demo.lab import VIP, run
-from watchdog.cli.demo.processes import RunningNode, children
 
 pytestmark = pytest.mark.root
 GUIDE = (REPOSITORY / "docs/migrate.md").read_text(encoding="utf-8")

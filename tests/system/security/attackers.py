@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 from watchdog.config import derived
 from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.shell.transport import identity

@@ -20,7 +20,7 @@ from tests.system.security.testbed import CLUSTER, NodeSettings, SecurityTestbed
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.cluster import PORT
 from watchdog.cli.demo.lab import INTERFACE, SUBNET
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 from watchdog.shell.transport.listener import PER_ADDRESS_MAX
 from watchdog.wire import frames
 from watchdog.wire.session import is_round

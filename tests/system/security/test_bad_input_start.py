@@ -24,7 +24,7 @@ from tests.system.security.refusal_checks import steady
 from tests.system.security.testbed import NodeSettings, SecurityTestbed, make_folder, opened
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.cluster import PORT
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 
 pytestmark = pytest.mark.root
 

@@ -16,7 +16,7 @@ from harness.safety import SafetyViolation
 from tests.system.observers import scenario
 from watchdog.cli.demo.interrupt import TooLateError
 from watchdog.cli.demo.lab import LabError
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 
 pytestmark = pytest.mark.root
 PORT: Final = 7000

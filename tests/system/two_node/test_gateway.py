@@ -15,7 +15,7 @@ from harness.pair import has_deciding_vote, peer_of, power_off, power_on, wait_s
 from tests.system.observers import HolderEvents
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import INTERFACE, SUBNET, VIP, VIP6, bridge_port, run
-from watchdog.cli.demo.observer_loop import inside
+from watchdog.cli.demo.observer import inside
 from watchdog.guardian.network.arp import ETH_ARP
 from watchdog.guardian.network.challenge import ETH_IP
 

@@ -1,18 +1,149 @@
-"""Discovers the clusters configured on this host, and their ports and directories.
+"""Discovers the clusters on this host, from their configuration files and running daemons.
 
 The first cluster uses /etc/quorumdog/quorumdog.conf and the default directories. An additional
 cluster NAME has its configuration and key in /etc/quorumdog/NAME, its state in
-/var/lib/quorumdog-NAME, its socket in /run/quorumdog-NAME, and the unit quorumdog@NAME. This module
-parses with tomllib alone, so that `--cluster NAME` does not slow `status` down.
+/var/lib/quorumdog-NAME, its socket in /run/quorumdog-NAME, and the unit quorumdog@NAME.
+
+The files may be damaged, and are parsed with tomllib alone, so that `--cluster NAME` does not slow
+`status` down. A running daemon is found without its file: its main process keeps the validated
+configuration in a memfd, which only root and the daemon's own user can read through /proc.
 """
 
 import contextlib
+import json
 import os
-from collections.abc import Iterable, Iterator
+import re
+import tomllib
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from watchdog.cli.common import running, salvage
+from watchdog.config.text import decode
+
+_HEADER: Final = re.compile(r"\s*\[+\s*[\"']?([\w.-]*)")
+_OPTION: Final = re.compile(r"\s*(name|run_dir|port|authkey_file)\s*=")
+
+
+class SalvagedConfig(NamedTuple):
+    """The readable tables of a configuration file. `problem` is "" if the file is valid TOML."""
+
+    tables: dict[str, Any]
+    problem: str = ""
+    error: OSError | None = None
+    """Why the file could not be opened."""
+
+    def option(self, table: str, name: str) -> object:
+        """Return an option's unvalidated value, or None if it is missing."""
+        found = self.tables.get(table)
+        return found.get(name) if isinstance(found, dict) else None
+
+
+def read(file: Path) -> SalvagedConfig:
+    """Parse a configuration file. If it is invalid, keep the options that locate the daemon."""
+    try:
+        raw = file.read_bytes()
+    except OSError as error:
+        return SalvagedConfig({}, f"cannot read {file}: {error.strerror}", error)
+    text = raw.decode(errors="replace")
+    try:
+        text = decode(raw)
+        tables = tomllib.loads(text)
+    except (ValueError, RecursionError) as error:
+        return SalvagedConfig(_line_by_line(text), f"{file}: {error}")
+    return SalvagedConfig(tables, "" if tables else f"{file} contains no options")
+
+
+def _line_by_line(text: str) -> dict[str, Any]:
+    tables: dict[str, dict[str, Any]] = {}
+    table = "cluster"  # its header may be the damaged line
+    for line in text.splitlines():
+        if header := _HEADER.match(line):
+            table = header[1]
+        elif _OPTION.match(line):
+            with contextlib.suppress(ValueError, RecursionError):
+                tables[table] = tomllib.loads(line) | tables.get(table, {})
+    return tables
+
+
+ARGUMENTS: Final = b"\0-m\0watchdog.guardian\0--plan-fd\0"
+RELOADED_PLAN: Final = "/memfd:plan (deleted)"
+"""The link target in /proc/PID/fd of the configuration that is in effect after any reloads."""
+
+
+class RunningDaemon(NamedTuple):
+    """A local daemon: its configuration file, names, control socket and that socket's key file."""
+
+    file: str
+    """Empty if unknown, or if the path names another file here than in the daemon's container."""
+    cluster: str
+    node: str
+    socket: Path
+    key_file: str | None
+    reloads: int
+
+
+def daemons(uids: Collection[int] = ()) -> list[RunningDaemon]:
+    """Return the daemons of root, the current user and `uids` whose run directory is visible here.
+
+    Processes of other users are ignored, because anyone can imitate a daemon's command line.
+    """
+    trusted = {0, os.geteuid(), *uids}
+    found = []
+    for pid in _pids():
+        with contextlib.suppress(OSError, ValueError, LookupError, TypeError):
+            # Reading the command line of a process that hangs on a disk can block; this cannot.
+            program = os.readlink(f"/proc/{pid}/exe")  # noqa: PTH115 twice as fast as Path
+            if "python" in program and _real_uid(pid) in trusted:
+                daemon = daemon_of(pid)
+                run_dir = daemon.socket.parent
+                if run_dir.samefile(f"/proc/{pid}/root{run_dir}"):  # not in another container
+                    is_ours = _identity(daemon.file) == _identity(f"/proc/{pid}/root{daemon.file}")
+                    found.append(daemon if is_ours else daemon._replace(file=""))
+    # The forks of a main process have its command line, and possibly an older configuration.
+    return list({one.socket: one for one in sorted(found, key=lambda one: one.reloads)}.values())
+
+
+def daemon_of(pid: int) -> RunningDaemon:
+    """Describe the daemon with main process `pid`. Raises OSError, ValueError or LookupError."""
+    process = Path(f"/proc/{pid}")
+    _, _, descriptor = (process / "cmdline").read_bytes().partition(ARGUMENTS)
+    plan = json.loads((process / "fd" / str(int(descriptor.rstrip(b"\0")))).read_bytes())
+    for link in (process / "fd").iterdir():
+        with contextlib.suppress(OSError, ValueError):  # closed or still being written
+            if str(link.readlink()) == RELOADED_PLAN:
+                plan = json.loads(link.read_bytes())
+                break
+    source, ipc = plan.get("source", {}), plan["node_process"]["ipc"]  # 0.1.0 has no source
+    file = source.get("file") or plan["config_file"]
+    return RunningDaemon(
+        file=file if file.startswith("/") else "",  # 0.1.0 may have a relative path
+        cluster=plan["cluster"],
+        node=plan["node"],
+        socket=Path(ipc["path"]),
+        key_file=ipc["authkey_file"],
+        reloads=source.get("number", 0),
+    )
+
+
+def _identity(file: str) -> tuple[int, int] | None:
+    """Return the device and inode of `file`, or None if it is missing or hidden."""
+    try:
+        found = Path(file).stat()
+    except OSError:
+        return None
+    return found.st_dev, found.st_ino
+
+
+def _pids() -> list[int]:
+    try:
+        return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208 speed
+    except OSError:
+        return []
+
+
+def _real_uid(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/status").read_bytes().partition(b"\nUid:")[2].split()[0])
+
 
 DIRECTORY: Final = Path("/etc/quorumdog")
 FILE_NAME: Final = "quorumdog.conf"
@@ -89,7 +220,7 @@ def find(name: str, directory: Path = DIRECTORY) -> Path | None:
         if file := next((c.file for c in known(directory) if c.name == name), None):
             return file
         # The file of a running daemon may be damaged or deleted.
-        files = (Path(daemon.file) for daemon in running.daemons() if daemon.cluster == name)
+        files = (Path(daemon.file) for daemon in daemons() if daemon.cluster == name)
         files = (file for file in files if str(file).startswith(str(directory)))
         return next(files, instance_file if Path(f"{RUN_DIR}-{name}").is_dir() else None)
     return instance_file
@@ -160,7 +291,7 @@ def _is_file(file: Path) -> bool:
 
 def _read(file: Path) -> LocalCluster | None:
     # The defaults are assumed for options that cannot be read.
-    return _cluster(file, salvage.read(file).tables) if _is_file(file) else None
+    return _cluster(file, read(file).tables) if _is_file(file) else None
 
 
 def _cluster(file: Path, data: dict[str, Any]) -> LocalCluster:

@@ -16,7 +16,7 @@ from typing import Any, Final, Unpack
 import click
 
 from ipc import client
-from watchdog.cli.common import clusters, local, running
+from watchdog.cli.common import clusters, local
 from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
 from watchdog.cli.common.local import (
     REFUSED_CODE,
@@ -122,7 +122,7 @@ def _socket_of(pid: int | None) -> str | None:
         return None
     try:
         os.getpgid(pid)  # it exists, even if /proc hides it
-        return str(running.daemon_of(pid).socket)
+        return str(clusters.daemon_of(pid).socket)
     except (PermissionError, FileNotFoundError):
         return None
     except (OSError, ValueError, LookupError):

@@ -3,24 +3,78 @@
 As root, each node has its own network namespace and there is a real VIP. Otherwise the nodes share
 the loopback interface and run only hooks. The demo exits by itself and cleans up, also after
 Ctrl-C. The exit code is 0 only if the cluster survived every fault with at most one VIP holder.
+
+A temporary directory holds hooks and sockets. Its ancestors must be writable only by root and the
+current user, a socket path must fit in 107 bytes, and the node process's user must have access.
 """
 
 import os
+import pwd
 import shutil
+import stat
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Final
 
 import click
 
-from watchdog.cli.demo import journal, loopback, namespaces, scenario, temporary, timeline
+from watchdog.cli.demo import journal, scenario, scenes, timeline
 from watchdog.cli.demo.interrupt import Interrupt, InterruptedDemoError, TooLateError
 from watchdog.cli.demo.lab import LabError
 from watchdog.cli.setup import installation
 from watchdog.cli.setup.privileges import best_scheduling
+
+SIZE_MAX: Final = 40
+"""Maximum length of the temporary directory's path, so that socket paths below it fit."""
+NODE_USER: Final = "quorumdog"
+
+
+def choose(usual: str | None = None) -> str:
+    """Return a directory suitable for the demo's hooks and sockets, or else the default one."""
+    usual = usual or tempfile.gettempdir()
+    home = os.environ.get("HOME", "/")
+    candidates = [usual, "/tmp", "/var/tmp", home]  # noqa: S108 mkdtemp makes this safe
+    is_shared = os.geteuid() == 0 and _has_node_user()
+    return next((path for path in candidates if is_usable(path, is_shared=is_shared)), usual)
+
+
+def is_usable(folder: str, *, is_shared: bool) -> bool:
+    """Return whether hooks and sockets work below `folder`; if `is_shared`, for other users too."""
+    real = Path(folder).resolve()
+    try:
+        ancestors = [parent.stat() for parent in (real, *real.parents)]
+    except OSError:
+        return False
+    is_short = len(os.fsencode(folder)) <= SIZE_MAX
+    return (
+        is_short
+        and os.access(real, os.W_OK | os.X_OK)
+        and _are_trusted(ancestors, is_shared=is_shared)
+    )
+
+
+def _are_trusted(ancestors: Iterable[os.stat_result], *, is_shared: bool) -> bool:
+    for ancestor in ancestors:
+        is_open = (
+            ancestor.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not ancestor.st_mode & stat.S_ISVTX
+        )
+        if is_open or ancestor.st_uid not in {0, os.geteuid()}:
+            return False
+        if is_shared and not ancestor.st_mode & stat.S_IXOTH:
+            return False
+    return True
+
+
+def _has_node_user() -> bool:
+    try:
+        pwd.getpwnam(NODE_USER)
+    except KeyError:
+        return False
+    return True
+
 
 NAMES: Final = ("alpha", "beta", "gamma")
 NOT_WELL: Final = 1
@@ -54,7 +108,7 @@ def command(
     try:
         # The root directory belongs to this user only if `loopback` has set up a chroot.
         is_root_ours = enclosed and os.geteuid() != 0
-        with _run_directory(keep, "/" if is_root_ours else temporary.choose()) as folder:
+        with _run_directory(keep, "/" if is_root_ours else choose()) as folder:
             sys.exit(
                 _run(folder, interrupt, stay=stay, plant=plant, local=is_local, enclosed=enclosed)
             )
@@ -63,7 +117,7 @@ def command(
 
 
 def _reexec_in_namespace() -> None:
-    wrapper, _ = loopback.enclosure()
+    wrapper, _ = scenes.enclosure()
     if wrapper:
         argv = [sys.executable, "-I", "-m", "watchdog", *sys.argv[1:], "--enclosed"]
         sys.stdout.flush()
@@ -122,9 +176,13 @@ def _context(
     if local:
         why = "not as root: " if os.geteuid() != 0 else ""
         click.echo(f"{why}three nodes on 127.0.0.1 to .3, hooks only ({scheduling})")
-        return loopback.scene(folder, NAMES, scheduling, interrupt, _progress, enclosed=enclosed)
+        return scenes.loopback_scene(
+            folder, NAMES, scheduling, interrupt, _progress, enclosed=enclosed
+        )
     click.echo(f"three nodes in network namespaces, with a real VIP (scheduling: {scheduling})")
-    return namespaces.scene(folder, NAMES, scheduling, interrupt, _progress, f"qd{os.getpid()}")
+    return scenes.namespace_scene(
+        folder, NAMES, scheduling, interrupt, _progress, f"qd{os.getpid()}"
+    )
 
 
 def _progress(text: str) -> None:

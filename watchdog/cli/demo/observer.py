@@ -1,17 +1,33 @@
-"""Receives address changes from all network namespaces through one netlink socket.
+"""The demo's observer process: `python -m watchdog.cli.demo.observe SPEC`, with SPEC in JSON.
 
-With NETLINK_LISTEN_ALL_NSID, one socket receives the events of every namespace that has an ID, in
-the order in which the kernel changed the addresses. Two simultaneous holders can therefore be
+It enters each namespace only to open sockets there. A single loop then probes the VIP, answers on
+behalf of the nodes' services and records address changes, so all timestamps are comparable. The
+process exits when its stdin is closed, so it cannot outlive its parent.
+
+With NETLINK_LISTEN_ALL_NSID, one socket receives the address changes of every namespace that has an
+ID, in the order in which the kernel made them. Two simultaneous holders can therefore be
 distinguished from a fast handover, even if the messages are read late. A queue overflow (ENOBUFS)
 is recorded and invalidates the results.
 """
 
+import ctypes
 import errno
+import json
+import os
+import select
 import socket
 import struct
-from collections.abc import Iterator
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
 from ipaddress import ip_address
-from typing import Final, NamedTuple
+from pathlib import Path
+from typing import Any, Final, NamedTuple, TypeVar
+
+from watchdog.cli.demo.client import EchoService, VipClient
+from watchdog.cli.demo.journal import Journal, now_ns
 
 GROUPS: Final = 0x10 | 0x100
 """The netlink multicast groups RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR."""
@@ -90,3 +106,130 @@ def _address(message: bytes) -> str | None:
         offset += (length + 3) & ~3
     raw = found.get(_LOCAL, found.get(_ADDRESS))
     return None if raw is None else str(ip_address(raw))
+
+
+NETNS_FOLDER: Final = Path("/run/netns")
+NICE: Final = -15
+_CLONE_NEWNET: Final = 0x40000000
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class ObserverSpec:
+    """The observer's parameters; `nodes` maps a namespace ID to (node name, namespace name)."""
+
+    journal: str
+    network: str
+    nodes: dict[int, tuple[str, str]]
+    vips: tuple[str, ...]
+    every_ms: int
+    serves: bool = True
+    """Whether the observer answers the probes to the VIP; False if the nodes run a service."""
+
+    def to_json(self) -> str:
+        nodes = list(self.nodes.items())
+        return json.dumps(
+            [self.journal, self.network, nodes, self.vips, self.every_ms, self.serves]
+        )
+
+    @classmethod
+    def from_json(cls, text: str) -> "ObserverSpec":
+        journal, network, nodes, vips, every_ms, serves = json.loads(text)
+        named = {int(nsid): (str(name), str(space)) for nsid, (name, space) in nodes}
+        return cls(journal, network, named, tuple(vips), every_ms, serves)
+
+
+def inside(namespace: str, make: Callable[[], _T]) -> _T:
+    """Call `make` inside a network namespace, to create sockets there. Raises OSError."""
+    before = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+    there = os.open(NETNS_FOLDER / namespace, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        _setns(there)
+        try:
+            return make()
+        finally:
+            _setns(before)
+    finally:
+        os.close(before)
+        os.close(there)
+
+
+def _setns(descriptor: int) -> None:
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.setns(descriptor, _CLONE_NEWNET) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, f"setns: {os.strerror(number)}")
+
+
+class ObserverLoop:
+    def __init__(self, spec: ObserverSpec) -> None:
+        self._spec = spec
+        self._journal = Journal(Path(spec.journal))
+        self._kernel: socket.socket = inside(spec.network, listen)
+        self._client = inside(spec.network, lambda: VipClient(spec.vips[0])) if spec.vips else None
+        self._services = [self._service(name, space) for name, space in spec.nodes.values()]
+
+    def _service(self, name: str, space: str) -> EchoService | None:
+        if not self._spec.vips or not self._spec.serves:
+            return None
+        return inside(space, lambda: EchoService(self._spec.vips[0], name))
+
+    def run(self) -> None:
+        poll = select.poll()
+        handlers: dict[int, Callable[[], None]] = {self._kernel.fileno(): self._changes}
+        if self._client is not None:
+            handlers[self._client.fileno()] = self._answers
+        handlers |= {s.fileno(): s.answer for s in self._services if s is not None}
+        for descriptor in (0, *handlers):
+            poll.register(descriptor, select.POLLIN)
+        self._journal.write("observer", state="ready")
+        sys.stdout.write("ready\n")
+        sys.stdout.flush()
+        period = self._spec.every_ms / 1000
+        due = time.monotonic()
+        while True:
+            for descriptor, _ in poll.poll(max(0.0, due - time.monotonic()) * 1000):
+                if descriptor == 0:
+                    return
+                handlers[descriptor]()
+            if time.monotonic() >= due:
+                due = max(due + period, time.monotonic())
+                self._ask()
+
+    def _ask(self) -> None:
+        if self._client is not None:
+            asked = now_ns()
+            self._journal.write("asked", asked, seq=self._client.ask())
+
+    def _answers(self) -> None:
+        assert self._client is not None
+        seen = now_ns()
+        self._journal.write_all(
+            {"t": seen, "kind": "answer", "seq": seq, "node": node}
+            for seq, node in self._client.answers()
+        )
+
+    def _changes(self) -> None:
+        seen = now_ns()
+        self._journal.write_all(self._change(seen, change) for change in receive(self._kernel))
+
+    def _change(self, seen: int, change: AddressChange | None) -> dict[str, Any]:
+        if change is None:
+            return {"t": seen, "kind": "lost"}
+        name, _ = self._spec.nodes.get(change.nsid, ("network", ""))
+        return {
+            "t": seen,
+            "kind": "address",
+            "node": name,
+            "address": change.address,
+            "up": change.is_up,
+        }
+
+
+def main() -> None:
+    with suppress(OSError):  # unprivileged, so timestamps may be slightly late
+        os.setpriority(os.PRIO_PROCESS, 0, NICE)
+        os.sched_setscheduler(
+            0, os.SCHED_RR, os.sched_param(os.sched_get_priority_min(os.SCHED_RR))
+        )
+    ObserverLoop(ObserverSpec.from_json(sys.argv[1])).run()

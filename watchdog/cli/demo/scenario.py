@@ -11,10 +11,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.cli.demo.cluster import DemoCluster, DemoServices
+from watchdog.cli.demo.cluster import DemoCluster, DemoServices, RunningNode
 from watchdog.cli.demo.journal import Journal, now_ns
 from watchdog.cli.demo.lab import LabError, run
-from watchdog.cli.demo.processes import RunningNode
 
 CALM_S: Final = 0.7
 CUT_S: Final = 1.0

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import click
 
-from watchdog.cli.manual import bash, fish, pages, zsh
+from watchdog.cli.manual import completions, pages
 from watchdog.cli.manual.commands import command_tree
 
 
@@ -21,9 +21,9 @@ def main(reference: Path, directory: Path) -> None:
     files = {
         "man/man8/quorumdog.8": pages.command_page(root),
         "man/man5/quorumdog.conf.5": pages.configuration_page(markdown),
-        "bash-completion/completions/quorumdog": bash.script(root),
-        "zsh/site-functions/_quorumdog": zsh.script(root),
-        "fish/vendor_completions.d/quorumdog.fish": fish.script(root),
+        "bash-completion/completions/quorumdog": completions.bash_script(root),
+        "zsh/site-functions/_quorumdog": completions.zsh_script(root),
+        "fish/vendor_completions.d/quorumdog.fish": completions.fish_script(root),
     }
     for name, text in files.items():
         file = directory / name

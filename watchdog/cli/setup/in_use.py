@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from watchdog.cli.common import running
+from watchdog.cli.common import clusters
 from watchdog.config.errors import OptionProblem
 from watchdog.guardian.storage import locks
 from watchdog.plan.model import NodePlan, Plan
@@ -30,7 +30,7 @@ def runs_elsewhere(node: NodePlan, file: str) -> bool:
     same = node.cluster, Path(node.ipc.path).name
     return any(
         (one.cluster, one.socket.name) == same or Path(one.file).resolve() == Path(file).resolve()
-        for one in running.daemons()
+        for one in clusters.daemons()
         if one.node == node.name
     )
 

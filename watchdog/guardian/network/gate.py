@@ -23,8 +23,8 @@ from typing import Final
 from watchdog.guardian import scheduling
 from watchdog.guardian.network.nft import ruleset, tables
 from watchdog.guardian.network.nft.backlog import DeleteTables, GateJobQueue, Job, UpdateTables
-from watchdog.guardian.network.nft.kernel import NftSocket
-from watchdog.guardian.network.nft.leasing import TIMEOUT_MAX_MS, TIMEOUT_MIN_MS
+from watchdog.guardian.network.nft.ruleset import TIMEOUT_MAX_MS, TIMEOUT_MIN_MS
+from watchdog.guardian.network.nft.tables import NftSocket
 from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import VipPlan
 from watchdog.timing.instant import MS

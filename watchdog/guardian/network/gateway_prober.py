@@ -6,15 +6,24 @@ for one VIP, however many there are; it asks all gateways only after an unanswer
 
 Every answer for that VIP counts, because a proxy may answer instead of forwarding the broadcast.
 For the other VIPs, machines that are known to be outside the cluster are ignored.
+
+A contender's request for a VIP carries its rank in a field that other hosts ignore. It goes to the
+Ethernet broadcast address in both families, because the peer has not joined the VIP's multicast
+group. A holder broadcasts a frame of its own type instead, which solicits no reply and does not
+count toward ARP rate limits.
+
+The frames bypass this host's routes, neighbour table and IP firewall. Nothing here blocks, except
+that closing a packet socket waits for an RCU grace period.
 """
 
 import contextlib
 import os
 import socket
+import struct
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from watchdog.child.packets import (
     ASK_ECHO,
@@ -28,19 +37,181 @@ from watchdog.child.packets import (
 )
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
-from watchdog.guardian.network import challenge, gateway_frames
-from watchdog.guardian.network.arp import VipClaim, key_of
-from watchdog.guardian.network.gateway_frames import (
-    ContenderFrame,
-    EchoReply,
-    HolderFrame,
-    NeighbourFrame,
-)
-from watchdog.guardian.network.gateway_sockets import GatewaySockets
+from watchdog.guardian.network import arp, challenge
+from watchdog.guardian.network.arp import ETH_ARP, ETH_IPV6, ICMPV6, FrameField, VipClaim, key_of
+from watchdog.guardian.network.challenge import ETH_IP, ChallengeSource
 from watchdog.guardian.network.holders import source_for
+from watchdog.guardian.network.link import (
+    FRAME_MAX,
+    PACKET_OTHERHOST,
+    PACKET_OUTGOING,
+    attach_filter,
+)
 from watchdog.guardian.network.vip import packed_of, text_of
 from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import Plan, VipPlan
+
+ETH_HOLDER: Final = 0x88B5
+"""IEEE 802's first EtherType for local use."""
+_MAGIC: Final = 0x0271
+_HOLDER: Final = struct.Struct(">6s6sHH17pQI15x")
+_NONCE: Final = arp.ND_NONCE << 8 | 1
+_SOLICITED: Final = 0x40
+_ARP_BID: Final[list[FrameField]] = [(20, 2, arp.ARP_REQUEST), (32, 2, _MAGIC)]
+_ND_BID: Final[list[FrameField]] = [
+    (20, 1, ICMPV6),
+    (54, 1, arp.ND_SOLICITATION),
+    (78, 2, _NONCE),
+    (80, 2, _MAGIC),
+]
+_ADVERTISEMENT: Final[list[FrameField]] = [(20, 1, ICMPV6), (54, 1, arp.ND_ADVERTISEMENT)]
+_ECHO: Final[list[FrameField]] = [(14, 1, 0x45), (23, 1, 1), (34, 1, 0)]
+_ECHO6: Final[list[FrameField]] = [(20, 1, ICMPV6), (54, 1, 129)]
+
+
+class NeighbourFrame(NamedTuple):
+    """An ARP or NDP frame that states a hardware address. `is_reply`: it answers a request."""
+
+    claim: VipClaim
+    is_reply: bool
+
+
+class HolderFrame(NamedTuple):
+    claim: VipClaim
+    epoch: int
+    rank: int
+
+
+class EchoReply(NamedTuple):
+    sender: bytes
+    number: int
+
+
+class ContenderFrame(NamedTuple):
+    vip: bytes
+    rank: int
+
+
+def vip_request(mac: bytes, sender: bytes, vip: bytes, rank: int) -> bytes:
+    mark = _MAGIC.to_bytes(2) + (rank & 0xFFFF_FFFF).to_bytes(4) if rank else arp.NOBODY
+    return arp.BROADCAST + arp.request(mac, sender, vip, mark)[len(arp.BROADCAST) :]
+
+
+def holder_frame(mac: bytes, vip: bytes, epoch: int, rank: int) -> bytes:
+    return _HOLDER.pack(arp.BROADCAST, mac, ETH_HOLDER, _MAGIC, vip, epoch, rank & 0xFFFF_FFFF)
+
+
+def gateway_request(source: ChallengeSource, gateway: bytes, mac: bytes | None) -> bytes:
+    """Build an ARP or NDP request for `gateway`; unicast if its `mac` is given."""
+    if mac is not None and len(gateway) == 16:
+        return challenge.neighbour_request(source, mac, gateway)
+    frame = arp.request(source.mac, source.packed, gateway)
+    return frame if mac is None else mac + frame[len(mac) :]
+
+
+def filter_for(ether_type: int, addresses: Collection[bytes], echo_id: int) -> bytes:
+    """Build a filter for contenders' requests, echo replies, and frames about `addresses`."""
+    if ether_type == ETH_HOLDER:
+        return arp.filter_of([[(14, 2, _MAGIC)]])
+    if ether_type == ETH_IP:
+        return arp.filter_of([[*_ECHO, (38, 2, echo_id)]])
+    if ether_type == ETH_ARP:
+        senders = [[(28, 4, int.from_bytes(one))] for one in addresses if len(one) == 4]
+        return arp.filter_of([_ARP_BID, *senders])
+    targets = [
+        [*_ADVERTISEMENT, (74, 4, int.from_bytes(one[-4:]))] for one in addresses if len(one) == 16
+    ]
+    return arp.filter_of([_ND_BID, [*_ECHO6, (58, 2, echo_id)], *targets], [(20, 1, ICMPV6)])
+
+
+def parse(frame: bytes) -> NeighbourFrame | HolderFrame | EchoReply | ContenderFrame | None:
+    """Parse a frame that has passed `filter_for`; None if it is truncated."""
+    ether_type = int.from_bytes(frame[12:14])
+    if ether_type == ETH_HOLDER and len(frame) >= _HOLDER.size:
+        _, mac, _, _, vip, epoch, rank = _HOLDER.unpack_from(frame)
+        return HolderFrame(VipClaim(mac, vip), epoch, rank)
+    if ether_type == ETH_IP and len(frame) >= 42:
+        return EchoReply(frame[26:30], int.from_bytes(frame[40:42]))
+    if ether_type == ETH_ARP and (claim := arp.parse_claim(frame)):
+        if _matches(frame, _ARP_BID):
+            return ContenderFrame(frame[38:42], int.from_bytes(frame[34:38]))
+        return NeighbourFrame(claim, int.from_bytes(frame[20:22]) == arp.ARP_REPLY)
+    if ether_type != ETH_IPV6 or len(frame) < 62:
+        return None
+    if _matches(frame, _ECHO6):
+        return EchoReply(frame[22:38], int.from_bytes(frame[60:62]))
+    if _matches(frame, _ND_BID) and len(frame) >= 86:
+        return ContenderFrame(frame[62:78], int.from_bytes(frame[82:86]))
+    claim = arp.parse_advertisement(frame) if _matches(frame, _ADVERTISEMENT) else None
+    return claim and NeighbourFrame(claim, bool(frame[58] & _SOLICITED))
+
+
+def answers_anonymous_request(frame: bytes) -> bool:
+    """Return True if `frame` is the reply to an ARP request without a sender address."""
+    return _matches(frame, [(12, 2, ETH_ARP), (20, 2, arp.ARP_REPLY), (38, 4, 0)])
+
+
+def _matches(frame: bytes, fields: list[FrameField]) -> bool:
+    return all(frame[at : at + size] == value.to_bytes(size) for at, size, value in fields)
+
+
+BURST: Final = 64
+_ETHER_TYPES: Final = ((ETH_ARP, 4), (ETH_IP, 4), (ETH_IPV6, 16), (ETH_HOLDER, None))
+"""Each type of frame, with the size of the addresses for which it is needed."""
+
+
+class GatewaySockets:
+    """Passes each frame to `received`, with True if it was unicast to this host."""
+
+    def __init__(
+        self, interface: str, loop: EventLoop, echo_id: int, received: Callable[[bytes, bool], None]
+    ) -> None:
+        self._interface = interface
+        self._loop = loop
+        self._echo_id = echo_id
+        self._received = received
+        self._sockets: dict[int, socket.socket] = {}
+        self._bound: tuple[int, frozenset[bytes]] | None = None
+
+    def listen(self, addresses: Collection[bytes]) -> None:
+        """Receive frames about `addresses`, also if the interface was recreated. Raises OSError."""
+        wanted = socket.if_nametoindex(self._interface), frozenset(addresses)
+        if wanted == self._bound:
+            return
+        sizes = {len(packed) for packed in addresses}
+        for ether_type, size in _ETHER_TYPES:
+            if size is None or size in sizes:
+                packet = self._sockets.get(ether_type) or self._open(ether_type)
+                attach_filter(packet, filter_for(ether_type, addresses, self._echo_id))
+                packet.bind((self._interface, ether_type))
+        self._bound = wanted
+
+    def _open(self, ether_type: int) -> socket.socket:
+        # Protocol 0 receives nothing, so the filter is attached before the first frame arrives.
+        flags = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
+        packet = self._sockets[ether_type] = socket.socket(socket.AF_PACKET, flags, 0)
+        self._loop.watch(packet.fileno(), self.read)
+        return packet
+
+    def send(self, frame: bytes) -> None:
+        """Raises OSError, after which `listen` binds the sockets again."""
+        bound, self._bound = self._bound, None
+        self._sockets[int.from_bytes(frame[12:14])].send(frame)
+        self._bound = bound
+
+    def read(self) -> None:
+        for packet in self._sockets.values():
+            with contextlib.suppress(OSError):  # no frame is left, or the interface went down
+                for _ in range(BURST):
+                    frame, (_, _, packet_type, *_) = packet.recvfrom(FRAME_MAX)
+                    if packet_type not in (PACKET_OTHERHOST, PACKET_OUTGOING):
+                        self._received(frame, packet_type == socket.PACKET_HOST)
+
+    def close(self) -> None:
+        for packet in self._sockets.values():
+            self._loop.forget(packet.fileno())
+            packet.close()
+
 
 ECHOES_MAX: Final = 4
 REPORTS_MAX: Final = 8
@@ -180,12 +351,12 @@ class GatewayProber:
         toward = vip[:-1] + bytes([vip[-1] ^ 1]) if has_vips else vip
         source = source_for(interface, toward, 0, is_routed=len(vip) == 4)
         if has_vips and rank:
-            frame = gateway_frames.holder_frame(source.mac, vip, self._held_epoch(), rank)
+            frame = holder_frame(source.mac, vip, self._held_epoch(), rank)
             self._holder_frames[interface] = frame
             return frame
         is_anonymous = source.packed in self._vips or (self._count % 2 and not has_vips)
         sender = bytes(len(vip)) if is_anonymous else source.packed
-        return gateway_frames.vip_request(source.mac, sender, vip, rank)
+        return vip_request(source.mac, sender, vip, rank)
 
     def _gateway_request(self, gateway: _Gateway, probe: ProbeGateway) -> bytes:
         source = source_for(gateway.interface, gateway.packed, self._echo_id, is_routed=True)
@@ -200,9 +371,7 @@ class GatewayProber:
         gateway.source, tries_other = source.packed, misses > 0 and misses % 2 == 0
         if len(gateway.packed) == 4 and (source.packed == gateway.ignored_source) != tries_other:
             source = source._replace(packed=bytes(4))
-        return gateway_frames.gateway_request(
-            source, gateway.packed, None if misses else gateway.mac
-        )
+        return gateway_request(source, gateway.packed, None if misses else gateway.mac)
 
     # --- answers
 
@@ -212,7 +381,7 @@ class GatewayProber:
             self._vip_answered(claim)
 
     def _on_frame(self, frame: bytes, is_unicast: bool) -> None:
-        match gateway_frames.parse(frame):
+        match parse(frame):
             case ContenderFrame(vip, rank):
                 if vip in self._vips and rank not in (0, self._own_rank) and not self._has_vips():
                     self._report(ContenderFrame, ContenderSeen(rank))
@@ -229,7 +398,7 @@ class GatewayProber:
                     if is_reply and is_unicast and gateway.rid is not None:
                         self._gateway_answered(gateway, gateway.rid)
                         gateway.rid, gateway.misses = None, 0
-                        if gateway_frames.answers_anonymous_request(frame):
+                        if answers_anonymous_request(frame):
                             gateway.ignored_source = gateway.source
                         elif gateway.ignored_source == gateway.source:
                             gateway.ignored_source = None

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from harness.process_lab import control_group, sleeper, title
-from lifecheck.processes import cgroups
+from lifecheck.processes import matching
 
 
 def test_a_cgroup_hierarchy_is_found() -> None:
     """If both versions are mounted, version 2 is used."""
-    for root in cgroups.roots():
+    for root in matching.roots():
         assert Path(root, "cgroup.procs").exists()
 
 
@@ -22,15 +22,15 @@ def test_a_unit_is_found_while_its_cgroup_has_a_process() -> None:
     with control_group(f"{unit}.slice") as above:
         below = above / f"{unit}.service"
         below.mkdir()
-        assert cgroups.find(unit) is None
+        assert matching.find(unit) is None
         with sleeper(title()) as child:
             (below / "cgroup.procs").write_text(str(child.pid))
-            assert cgroups.find(unit) == cgroups.find(f"{unit}.service") == str(below)
-            assert cgroups.members(str(below)) == {child.pid}
-            assert cgroups.members(str(above)) == {child.pid}
+            assert matching.find(unit) == matching.find(f"{unit}.service") == str(below)
+            assert matching.members(str(below)) == {child.pid}
+            assert matching.members(str(above)) == {child.pid}
 
 
 def test_a_deleted_cgroup_has_no_processes() -> None:
     """systemd deletes the cgroup of a unit that has ended."""
-    assert cgroups.members("/nowhere") == frozenset()
-    assert cgroups.find(f"{title()}-{os.getpid()}") is None
+    assert matching.members("/nowhere") == frozenset()
+    assert matching.find(f"{title()}-{os.getpid()}") is None

@@ -8,9 +8,9 @@ import subprocess
 import pytest
 
 from harness.process_lab import prefix, sleeper, state, title, until, watching
-from lifecheck.processes import exit_status
+from lifecheck.processes import pidfds
 from lifecheck.processes.accelerators import NAMES, PROCESS_CONNECTOR
-from lifecheck.processes.exit_status import describe, reaped_status, zombie_status
+from lifecheck.processes.pidfds import describe, reaped_status, zombie_status
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def test_the_signal_is_logged_after_the_exit_is_reported(names):
 
 @pytest.mark.root
 def test_the_process_connector_has_the_status_on_a_kernel_without_pidfd_info(monkeypatch):
-    monkeypatch.setattr(exit_status, "_GET_INFO", 0)
+    monkeypatch.setattr(pidfds, "_GET_INFO", 0)
 
     async def story():
         name = title()

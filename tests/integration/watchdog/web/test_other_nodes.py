@@ -10,8 +10,8 @@ from tests.integration.plans import plan_json
 from tests.unit.watchdog.web import samples
 from watchdog.plan.model import HttpPlan, MemberPlan, parse_plan
 from watchdog.status.parse import parse
-from watchdog.web import other_nodes
-from watchdog.web.other_nodes import OtherNodes
+from watchdog.web import collector
+from watchdog.web.collector import OtherNodes
 from watchdog.web.overview import NodeReport
 
 PEERS = parse_plan(json.dumps(plan_json("alpha", ["alpha", "beta"], 9000))).node.peers
@@ -72,7 +72,7 @@ def test_the_status_of_another_node_is_read() -> None:
         (HEAD + GOOD.replace(b'"beta"', b'"delta"'), "a different node"),
         (HEAD + b'{"local": "beta"}', "schema None"),
         (b'HTTP/1.1 503 No\r\n\r\n{"error": "the node is silent"}', "the node is silent"),
-        (HEAD + bytes(other_nodes.SIZE_MAX + 1), "too long"),
+        (HEAD + bytes(collector.SIZE_MAX + 1), "too long"),
     ],
 )
 def test_an_invalid_response_is_reported_as_an_error(answer: bytes | None, why: str) -> None:

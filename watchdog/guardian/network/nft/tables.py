@@ -2,18 +2,233 @@
 
 Only one thread may use the tables. New tables block VIP traffic. Tables that another program has
 changed are recreated, not repaired. An empty error message (`why`) means success.
+
+The kernel gives every created or replaced object a new handle and never reuses one. So the same
+handles in the same order, on the same netfilter hooks, mean the same rules.
+
+The kernel processes a request within `send`, so a call blocks only on the kernel's own lock. After
+an unparsable reply the socket is closed, so that later replies cannot be mismatched.
 """
 
 import contextlib
 import errno
 import os
 import socket
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from watchdog.guardian.network.nft import batch, leasing, listing, ruleset
-from watchdog.guardian.network.nft.kernel import NftRefusedError, NftSocket
+from watchdog.guardian.network.nft import encoding, ruleset
+from watchdog.guardian.network.nft import encoding as attribute
+from watchdog.guardian.network.nft.encoding import (
+    FAMILIES,
+    GETCHAIN,
+    GETGEN,
+    GETRULE,
+    GETSET,
+    GETTABLE,
+    INET,
+    NETDEV,
+    NEWCHAIN,
+    NEWGEN,
+    NEWRULE,
+    NEWSET,
+    NEWTABLE,
+    NftReply,
+    NftRequest,
+)
+from watchdog.guardian.network.nft.ruleset import LEASE, TICKETS, chains
 from watchdog.plan.model import VipPlan
+from watchdog.system import netlink
+
+GENERATION: Final = NftRequest(GETGEN, 0, 0, b"")
+
+
+class _Shape(NamedTuple):
+    word: str
+    name: int
+    handle: int
+    other: tuple[int, ...]
+    """Further attributes to compare: a table's flags and use count, a chain's hook and policy."""
+
+
+_SHAPES: Final = {
+    NEWTABLE: _Shape("table", 1, 4, (2, 3)),
+    NEWCHAIN: _Shape("chain", 3, 2, (4, 5)),
+    NEWSET: _Shape("set", 2, 16, ()),
+    NEWRULE: _Shape("rule in chain", 2, 3, ()),
+}
+_TABLE: Final = 1
+
+
+class NftObject(NamedTuple):
+    text: str
+    known_by: tuple[bytes, ...]
+
+
+def questions(table: str, families: Sequence[int], interfaces: Sequence[str]) -> list[NftRequest]:
+    found = []
+    of_table = attribute.text(_TABLE, table)
+    for family in families:
+        sets = (LEASE, TICKETS) if family == INET else (LEASE,)
+        names = () if family == NETDEV and not interfaces else chains(family)
+        found += [NftRequest(GETCHAIN, 0, family, of_table + attribute.text(3, n)) for n in names]
+        found += [NftRequest(GETSET, 0, family, of_table + attribute.text(2, n)) for n in sets]
+        found.append(NftRequest(GETRULE, netlink.NLM_F_DUMP, family, of_table))
+        found.append(table_question(table, family))  # last, so that its use count reveals additions
+    return found
+
+
+def table_question(table: str, family: int) -> NftRequest:
+    return NftRequest(GETTABLE, 0, family, attribute.text(_TABLE, table))
+
+
+def objects(answers: Sequence[NftReply], table: str) -> list[NftObject]:
+    """Return the objects in `answers` that belong to `table`. Raises ValueError."""
+    found = []
+    for answer in answers:
+        if answer.kind not in _SHAPES:
+            raise ValueError(f"nf_tables: an answer of kind {answer.kind}")
+        shape = _SHAPES[answer.kind]
+        attributes = attribute.parse(answer.attributes)
+        if attribute.name(attribute.only(attributes, _TABLE)) != table:
+            continue
+        handle = attribute.only(attributes, shape.handle)
+        other = tuple(attribute.only(attributes, kind) for kind in shape.other)
+        found.append(NftObject(_text(answer.kind, answer.family, attributes), (handle, *other)))
+    return found
+
+
+def generation(answers: Sequence[NftReply]) -> int:
+    """Return the ruleset's generation number from a GETGEN reply. Raises ValueError."""
+    for answer in answers:
+        if answer.kind == NEWGEN:
+            return attribute.number(attribute.only(attribute.parse(answer.attributes), 1))
+    raise ValueError("nf_tables: no generation")
+
+
+def difference(created: Sequence[NftObject], found: Sequence[NftObject]) -> str:
+    if not found:
+        return "all its tables are gone"
+    for item in created:
+        if item not in found:
+            return f"its {item.text} is gone or was changed"
+    return "something was added to its tables"
+
+
+def describe(request: NftRequest) -> str:
+    if request.kind not in _SHAPES:
+        return f"{FAMILIES[request.family]}, request {request.kind}"
+    return _text(request.kind, request.family, attribute.parse(request.attributes))
+
+
+def _text(kind: int, family: int, attributes: Sequence[tuple[int, bytes]]) -> str:
+    shape = _SHAPES[kind]
+    name = attribute.name(attribute.only(attributes, shape.name))
+    return f"{FAMILIES.get(family, family)} {shape.word} {name}"
+
+
+NETLINK_NETFILTER: Final = 12
+SOL_NETLINK: Final = 270
+NETLINK_CAP_ACK: Final = 10
+RECEIVE_SIZE: Final = 65536
+BUFFER_SIZE: Final = 1 << 20
+ANSWERS_MAX: Final = 4096
+DUMPS_MAX: Final = 8
+
+
+class NftRefusedError(OSError):
+    """The kernel has rejected a transaction. `errors` lists (sequence number, errno) pairs."""
+
+    def __init__(self, errors: list[tuple[int, int]]) -> None:
+        code = errors[0][1]
+        super().__init__(code, os.strerror(code))
+        self.errors = errors
+
+
+class NftSocket:
+    """An nf_tables netlink socket, opened on first use."""
+
+    def __init__(self) -> None:
+        self._socket: socket.socket | None = None
+        self._seq = 0
+
+    def transact(self, data: bytes | bytearray, size: int) -> None:
+        """Send an encoded batch of `size` messages. Raises NftRefusedError or another OSError."""
+        try:
+            outcomes = self._exchange(data)
+        except ValueError as error:
+            self.close()
+            raise OSError(errno.EBADMSG, str(error)) from None
+        errors = [(seq, code) for seq, code in outcomes if code]
+        if errors:
+            raise NftRefusedError(errors)
+        if outcomes != [(size, 0)]:
+            self.close()
+            raise OSError(errno.EBADMSG, f"nf_tables: {len(outcomes)} acknowledgements, not one")
+
+    def do(self, requests: list[NftRequest]) -> None:
+        """Send `requests` as one transaction. Raises NftRefusedError or another OSError."""
+        self.transact(encoding.batch(requests), len(requests))
+
+    def ask(self, request: NftRequest) -> list[NftReply]:
+        """Send a query and return its replies, retrying an interrupted dump. Raises OSError."""
+        for _ in range(DUMPS_MAX):
+            try:
+                found = self._ask(request)
+            except ValueError as error:
+                self.close()
+                raise OSError(errno.EBADMSG, str(error)) from None
+            if found is not None:
+                return found
+        raise OSError(errno.EAGAIN, "nf_tables: the rules change all the time")
+
+    def close(self) -> None:
+        if self._socket:
+            self._socket.close()
+            self._socket = None
+
+    def _exchange(self, data: bytes | bytearray) -> list[tuple[int, int]]:
+        link = self._open()
+        link.send(data)
+        found: list[tuple[int, int]] = []
+        for _ in range(ANSWERS_MAX):
+            try:
+                found += encoding.outcome(link.recv(RECEIVE_SIZE, socket.MSG_DONTWAIT))
+            except BlockingIOError:
+                return found
+        raise ValueError("nf_tables: no end of outcomes")
+
+    def _ask(self, request: NftRequest) -> list[NftReply] | None:
+        link = self._open()
+        self._seq += 1
+        is_list = request.flags & netlink.NLM_F_DUMP == netlink.NLM_F_DUMP
+        link.send(request.pack(self._seq, 0 if is_list else netlink.NLM_F_ACK))
+        found: list[NftReply] = []
+        is_torn = False
+        for _ in range(ANSWERS_MAX):
+            data = link.recv(RECEIVE_SIZE, socket.MSG_DONTWAIT)
+            answers, is_end = encoding.answers(data, self._seq)
+            is_torn = is_torn or encoding.was_torn(data)
+            found += answers
+            if is_end:
+                return None if is_torn else found
+        raise ValueError("nf_tables: no end of answers")
+
+    def _open(self) -> socket.socket:
+        if self._socket is None:
+            kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC
+            link = socket.socket(socket.AF_NETLINK, kind, NETLINK_NETFILTER)
+            try:
+                link.bind((0, 0))
+                link.setsockopt(SOL_NETLINK, NETLINK_CAP_ACK, 1)
+                link.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BUFFER_SIZE)
+                link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_SIZE)
+            except OSError:
+                link.close()
+                raise
+            self._socket = link
+        return self._socket
+
 
 FAILED_CHECKS_MAX: Final = 5
 """Number of consecutive failed checks after which the VIP filter counts as unusable."""
@@ -42,7 +257,7 @@ class GateTables:
         """The index of each interface when the tables were created. Recreating one changes it."""
         self._ports: tuple[int, ...] = ()
         self._prepare(vips)
-        self._created: tuple[listing.NftObject, ...] = ()
+        self._created: tuple[NftObject, ...] = ()
         self._generation = 0
         self._commits = 0
         """How many transactions we have committed since reading the ruleset's generation number."""
@@ -54,10 +269,10 @@ class GateTables:
     def _prepare(self, vips: tuple[VipPlan, ...]) -> None:
         table, self._vips = self._table, vips
         self._families = ruleset.GateSetup(table, vips, ()).families
-        self._opening = leasing.BatchTemplate(leasing.opening(table))
-        self._arming = leasing.BatchTemplate(leasing.arming(table, self._families))
-        self._renewing = leasing.BatchTemplate(leasing.arming(table, self._families, is_ahead=True))
-        self._closing = leasing.BatchTemplate(leasing.closing(table, self._families))
+        self._opening = ruleset.BatchTemplate(ruleset.opening(table))
+        self._arming = ruleset.BatchTemplate(ruleset.arming(table, self._families))
+        self._renewing = ruleset.BatchTemplate(ruleset.arming(table, self._families, is_ahead=True))
+        self._closing = ruleset.BatchTemplate(ruleset.closing(table, self._families))
 
     def make(self) -> None:
         """Create all tables, blocking the VIPs. Raises OSError, naming the rejected object."""
@@ -97,12 +312,12 @@ class GateTables:
             return _text_of(error)
         return ""
 
-    def _do(self, requests: list[batch.NftRequest]) -> None:
+    def _do(self, requests: list[encoding.NftRequest]) -> None:
         try:
             self._kernel.do(requests)
         except NftRefusedError as error:
             seq, code = error.errors[0]
-            what = listing.describe(requests[seq - 1]) if seq else "the transaction"
+            what = describe(requests[seq - 1]) if seq else "the transaction"
             raise OSError(code, f"{what}: {os.strerror(code)}") from None
 
     def _remember(self, setup: ruleset.GateSetup) -> None:
@@ -187,7 +402,7 @@ class GateTables:
         if not self._is_only_ours(generation):
             found = self._list()
             if not self._created or found != self._created:
-                return listing.difference(self._created, found)
+                return difference(self._created, found)
             self._count_from(generation)
         return ""
 
@@ -220,27 +435,27 @@ class GateTables:
             return ""
         for family in self._families:
             try:
-                self._kernel.ask(leasing.question(self._table, family))
+                self._kernel.ask(ruleset.question(self._table, family))
             except OSError as error:
-                return f"the lease does not read back from {batch.FAMILIES[family]}: {error}"
+                return f"the lease does not read back from {encoding.FAMILIES[family]}: {error}"
         self._is_proven = True
         return ""
 
-    def _transact(self, how: leasing.BatchTemplate) -> None:
+    def _transact(self, how: ruleset.BatchTemplate) -> None:
         self._kernel.transact(how.data, how.size)
         self._commits += 1
 
     def _read_generation(self) -> int:
         try:
-            return listing.generation(self._kernel.ask(listing.GENERATION))
+            return generation(self._kernel.ask(GENERATION))
         except ValueError as error:
             raise OSError(errno.EBADMSG, str(error)) from None
 
-    def _list(self) -> tuple[listing.NftObject, ...]:
-        found: list[listing.NftObject] = []
-        for question in listing.questions(self._table, self._families, tuple(self._interfaces)):
+    def _list(self) -> tuple[NftObject, ...]:
+        found: list[NftObject] = []
+        for question in questions(self._table, self._families, tuple(self._interfaces)):
             try:
-                found += listing.objects(self._kernel.ask(question), self._table)
+                found += objects(self._kernel.ask(question), self._table)
             except FileNotFoundError:
                 continue  # the caller notices the shorter list
             except ValueError as error:
@@ -251,9 +466,9 @@ class GateTables:
 def remove(kernel: NftSocket, table: str) -> None:
     """Delete the tables of that name in all families. Raises OSError."""
     found = []
-    for family in batch.FAMILIES:
+    for family in encoding.FAMILIES:
         try:
-            kernel.ask(listing.table_question(table, family))
+            kernel.ask(table_question(table, family))
         except OSError as error:
             if error.errno not in {errno.ENOENT, errno.EOPNOTSUPP, errno.EAFNOSUPPORT}:
                 raise

@@ -11,7 +11,7 @@ import pytest
 
 from harness.process_lab import nursery, prefix, sleeper, title, watching
 from lifecheck.processes.accelerators import PROCESS_CONNECTOR, Accelerators
-from lifecheck.processes.accelerators.connector import Connector
+from lifecheck.processes.accelerators.sources import Connector
 from tests.support import readable
 from watchdog.guardian.programs.privileged import open_process_connector
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.process_lab import sleeper, title
-from lifecheck.processes.accelerators.tracepoint import PAGES, PerfRingBuffer
+from lifecheck.processes.accelerators.sources import PAGES, PerfRingBuffer
 from tests.support import readable
 from watchdog.guardian.programs.privileged import open_exit_tracepoint
 

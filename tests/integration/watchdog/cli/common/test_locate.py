@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from watchdog.cli.common import clusters
-from watchdog.cli.common.locate import LocateError, locate
+from watchdog.cli.common.local import LocateError, locate
 
 SOCKET = ".s.PGPOOLWD_CMD.9000"
 DAMAGE = {

@@ -10,7 +10,7 @@ import pytest
 from tests.integration.ports import free_port
 from tests.unit.watchdog.cli.members.test_stored import write_state
 from tests.unit.watchdog.cli.runs import configured, run
-from watchdog.cli.common import running
+from watchdog.cli.common import clusters
 from watchdog.cli.daemon.make_plan import plan_or_exit
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="`check` tests these only for root")
@@ -114,8 +114,8 @@ def test_check_accepts_a_new_name_and_data_dir_beside_the_daemon_of_the_file(dat
     with ExitStack() as stack:
         lock(data / "r/guardian.run.lock", stack)
         settings = [f"cluster.run_dir={data}/r", *take_port(socket.SOCK_DGRAM, stack)]
-        daemon = running.RunningDaemon(str(file), "former", "a", data / "r/socket", None, 0)
-        monkeypatch.setattr(running, "daemons", lambda: [daemon])
+        daemon = clusters.RunningDaemon(str(file), "former", "a", data / "r/socket", None, 0)
+        monkeypatch.setattr(clusters, "daemons", lambda: [daemon])
         assert check(file, settings).exit_code == 0
         with pytest.raises(SystemExit):
             plan_or_exit(file, "a", settings)

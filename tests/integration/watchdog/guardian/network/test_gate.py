@@ -16,8 +16,8 @@ from tests.integration.namespaces import private_network
 from tests.support import readable
 from watchdog.guardian.network import gate
 from watchdog.guardian.network.gate import Gate
-from watchdog.guardian.network.nft import leasing, listing, tables
-from watchdog.guardian.network.nft.kernel import NftSocket
+from watchdog.guardian.network.nft import ruleset, tables
+from watchdog.guardian.network.nft.tables import NftSocket
 from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import VipPlan
 from watchdog.timing.instant import MS
@@ -87,7 +87,7 @@ class Stuck:
         made.open_ticket(1, 1, 5000 * MS)
         assert self._is_in.wait(PATIENCE_S)
 
-    def _wait(self, how: leasing.BatchTemplate) -> None:
+    def _wait(self, how: ruleset.BatchTemplate) -> None:
         self._is_in.set()
         assert self._through.wait(PATIENCE_S)
         self._transact(how)
@@ -214,7 +214,7 @@ def test_a_ticket_and_a_renewal_take_one_transaction_each(made: Gate) -> None:
             assert answers(made, 1)[0].ok
             made.arm(1, number, 60_000 * MS)
             assert answers(made, 1)[0].ok
-            generations.append(listing.generation(kernel.ask(listing.GENERATION)))
+            generations.append(tables.generation(kernel.ask(tables.GENERATION)))
     assert generations[-1] - generations[0] == 2 * (RENEWALS - 1)
 
 

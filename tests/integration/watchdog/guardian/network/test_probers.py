@@ -13,7 +13,8 @@ from tests.integration.plans import changed, plan_for
 from watchdog.child.packets import ASK_NONE, ProbeGateway, RivalSeen, VipAnswered
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
-from watchdog.guardian.network import arp, gateway_frames
+from watchdog.guardian.network import arp
+from watchdog.guardian.network import gateway_prober as gateway_frames
 from watchdog.guardian.network.gateway_prober import GatewayProber
 from watchdog.guardian.network.prober import VipProber
 from watchdog.guardian.network.vip import VipSet, packed_of

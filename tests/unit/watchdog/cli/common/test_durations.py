@@ -7,7 +7,7 @@ import click
 import pytest
 
 from watchdog.cli.common.times import moment, read_coming, read_moment, short_moment
-from watchdog.cli.keys import rotation
+from watchdog.cli.keys import key
 from watchdog.cli.maintenance.options import duration_fields
 from watchdog.cli.members import node
 from watchdog.cli.monitoring import wait
@@ -24,7 +24,7 @@ def timeout(parameters):
 SECONDS = {
     "wait": timeout(wait.command.params),
     "node": timeout(node.add.params),
-    "key": timeout(rotation.rotate.params),
+    "key": timeout(key.rotate.params),
     "drain": lambda text: duration_fields(text, forever=False)["for_ms"] / 1000,
     "history": lambda text: (NOW_MS - read_moment(text, NOW)) / 1000,
 }

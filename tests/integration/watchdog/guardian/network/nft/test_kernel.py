@@ -7,17 +7,23 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.namespaces import private_network
-from watchdog.guardian.network.nft import attributes as attribute
-from watchdog.guardian.network.nft import batch, listing
-from watchdog.guardian.network.nft.kernel import NftRefusedError, NftSocket
+from watchdog.guardian.network.nft import encoding
+from watchdog.guardian.network.nft import encoding as attribute
+from watchdog.guardian.network.nft import tables as listing
+from watchdog.guardian.network.nft.tables import NftRefusedError, NftSocket
 from watchdog.system import netlink
 
 pytestmark = pytest.mark.root
-TABLE = batch.NftRequest(batch.NEWTABLE, batch.NLM_F_CREATE, batch.INET, attribute.text(1, "t"))
-CHAIN = batch.NftRequest(
-    batch.NEWCHAIN, batch.NLM_F_CREATE, batch.INET, attribute.text(1, "t") + attribute.text(3, "c")
+TABLE = encoding.NftRequest(
+    encoding.NEWTABLE, encoding.NLM_F_CREATE, encoding.INET, attribute.text(1, "t")
 )
-GONE = batch.NftRequest(batch.DELTABLE, 0, batch.INET, attribute.text(1, "never"))
+CHAIN = encoding.NftRequest(
+    encoding.NEWCHAIN,
+    encoding.NLM_F_CREATE,
+    encoding.INET,
+    attribute.text(1, "t") + attribute.text(3, "c"),
+)
+GONE = encoding.NftRequest(encoding.DELTABLE, 0, encoding.INET, attribute.text(1, "never"))
 
 
 @pytest.fixture
@@ -31,7 +37,7 @@ def kernel() -> Iterator[NftSocket]:
 
 def tables(kernel: NftSocket) -> list[str]:
     """Names of all tables."""
-    question = batch.NftRequest(batch.GETTABLE, netlink.NLM_F_DUMP, batch.UNSPEC, b"")
+    question = encoding.NftRequest(encoding.GETTABLE, netlink.NLM_F_DUMP, encoding.UNSPEC, b"")
     answers = kernel.ask(question)
     return [attribute.name(attribute.parse(answer.attributes)[0][1]) for answer in answers]
 
@@ -40,7 +46,7 @@ def test_a_transaction_is_done_when_the_call_returns(kernel: NftSocket) -> None:
     assert tables(kernel) == []
     kernel.do([TABLE])
     assert tables(kernel) == ["t"]
-    assert len(kernel.ask(listing.table_question("t", batch.INET))) == 1
+    assert len(kernel.ask(listing.table_question("t", encoding.INET))) == 1
 
 
 def test_one_error_rolls_the_transaction_back_and_is_reported(kernel: NftSocket) -> None:
@@ -54,7 +60,7 @@ def test_one_error_rolls_the_transaction_back_and_is_reported(kernel: NftSocket)
 
 def test_a_missing_object_is_an_error_with_the_kernels_errno(kernel: NftSocket) -> None:
     with pytest.raises(FileNotFoundError):
-        kernel.ask(listing.table_question("never", batch.INET))
+        kernel.ask(listing.table_question("never", encoding.INET))
 
 
 def test_every_transaction_that_changes_something_is_one_generation(kernel: NftSocket) -> None:
@@ -86,7 +92,7 @@ def test_an_unexpected_answer_closes_the_socket(kernel: NftSocket) -> None:
 
 def test_a_stale_acknowledgement_does_not_count_as_success(kernel: NftSocket) -> None:
     kernel.do([TABLE])
-    kernel._open().send(batch.batch([TABLE]))
+    kernel._open().send(encoding.batch([TABLE]))
     with pytest.raises(OSError, match="2 acknowledgements, not one"):
         kernel.do([TABLE])
     kernel.do([TABLE])
@@ -96,7 +102,7 @@ def test_a_malformed_batch_is_an_error(kernel: NftSocket) -> None:
     with pytest.raises(OSError, match="No data"):
         kernel.transact(b"", 1)
     with pytest.raises(OSError, match="not one"):
-        kernel.transact(batch.batch([TABLE, TABLE]), 1)
+        kernel.transact(encoding.batch([TABLE, TABLE]), 1)
 
 
 def test_an_unprivileged_user_gets_an_error() -> None:

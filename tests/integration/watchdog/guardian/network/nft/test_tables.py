@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.namespaces import private_network
-from watchdog.guardian.network.nft import attributes as attribute
-from watchdog.guardian.network.nft import batch, leasing, listing, tables
-from watchdog.guardian.network.nft.kernel import NftSocket
+from watchdog.guardian.network.nft import encoding, ruleset, tables
+from watchdog.guardian.network.nft import encoding as attribute
+from watchdog.guardian.network.nft.tables import NftSocket
 from watchdog.plan.model import VipPlan
 
 pytestmark = pytest.mark.root
@@ -113,11 +113,11 @@ def test_a_renewal_adds_the_ticket_of_the_next_round(
 ) -> None:
     """Each in one transaction. The ticket arms once, within its own timeout."""
     made.open(1, 1, TICKET_MS)
-    first = listing.generation(kernel.ask(listing.GENERATION))
+    first = tables.generation(kernel.ask(tables.GENERATION))
     for number in (1, 2, 3):
         assert made.arm(1, number, LEASE_MS, number + 1, TICKET_MS) == tables.GateResult("")
         assert made.arm(1, number, LEASE_MS).why
-    assert listing.generation(kernel.ask(listing.GENERATION)) == first + 3
+    assert tables.generation(kernel.ask(tables.GENERATION)) == first + 3
     assert made.arm(1, 4, LEASE_MS, 5, 20) == tables.GateResult("")
     time.sleep(0.1)
     assert "expired" in made.arm(1, 5, LEASE_MS).why
@@ -142,8 +142,8 @@ def test_closing_deletes_lease_and_tickets_and_is_idempotent(made: tables.GateTa
 def expires_ms(kernel: NftSocket) -> list[int]:
     """The remaining time of the lease in each table."""
     found = []
-    for family in (batch.INET, batch.ARP, batch.NETDEV):
-        (answer,) = kernel.ask(leasing.question(NAME, family))
+    for family in (encoding.INET, encoding.ARP, encoding.NETDEV):
+        (answer,) = kernel.ask(ruleset.question(NAME, family))
         listed = attribute.only(attribute.parse(answer.attributes), 3)
         element = attribute.parse(attribute.parse(listed)[0][1])
         found.append(attribute.number(attribute.only(element, 5)))
@@ -170,7 +170,7 @@ def test_the_first_lease_of_an_escalation_is_read_back(made: tables.GateTables) 
     made.open(1, 1, TICKET_MS)
     transact = made._transact
 
-    def transact_and_lose(how: leasing.BatchTemplate) -> None:
+    def transact_and_lose(how: ruleset.BatchTemplate) -> None:
         transact(how)
         nft(f"flush set arp {NAME} lease")
 
@@ -182,10 +182,10 @@ def test_a_check_needs_one_query_if_no_other_program_changed_rules(
     made: tables.GateTables,
 ) -> None:
     """Our own renewals do not count as changes. Those of others cause a full comparison."""
-    asked: list[batch.NftRequest] = []
+    asked: list[encoding.NftRequest] = []
     ask = made._kernel.ask
 
-    def counted(request: batch.NftRequest) -> list[batch.NftReply]:
+    def counted(request: encoding.NftRequest) -> list[encoding.NftReply]:
         asked.append(request)
         return ask(request)
 
@@ -315,7 +315,7 @@ def test_removal_deletes_all_tables_and_tolerates_missing_ones(
 def test_a_transaction_refused_for_another_reason_is_reported(made: tables.GateTables) -> None:
     """With the kernel's error. The tables are not created again."""
 
-    def refuse(how: leasing.BatchTemplate) -> None:
+    def refuse(how: ruleset.BatchTemplate) -> None:
         raise OSError(errno.ENOBUFS, "No buffer space available")
 
     made._transact = refuse  # type: ignore[method-assign]

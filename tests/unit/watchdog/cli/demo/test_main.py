@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from watchdog.cli.demo import temporary
+from watchdog.cli.demo import main
 
 
 @pytest.fixture
@@ -18,24 +18,22 @@ def folder() -> Iterator[Path]:
 
 def test_a_directory_owned_by_the_user_is_chosen(folder: Path) -> None:
     """TMPDIR may be in a home directory that other users cannot enter."""
-    assert temporary.choose(str(folder)) == str(folder) or temporary.is_usable(
-        "/tmp", is_shared=True
-    )
-    assert temporary.is_usable(str(folder), is_shared=False)
-    assert not temporary.is_usable(str(folder), is_shared=True)
+    assert main.choose(str(folder)) == str(folder) or main.is_usable("/tmp", is_shared=True)
+    assert main.is_usable(str(folder), is_shared=False)
+    assert not main.is_usable(str(folder), is_shared=True)
     folder.chmod(0o755)
-    assert temporary.is_usable(str(folder), is_shared=True)
+    assert main.is_usable(str(folder), is_shared=True)
 
 
 def test_a_directory_in_which_hooks_would_be_refused_is_skipped(folder: Path) -> None:
     """Many systems have a umask of 002, so the group may write there."""
     folder.chmod(0o775)
-    assert temporary.choose(str(folder)) != str(folder)
+    assert main.choose(str(folder)) != str(folder)
 
 
-@pytest.mark.parametrize("name", ["missing", "x" * temporary.SIZE_MAX])
+@pytest.mark.parametrize("name", ["missing", "x" * main.SIZE_MAX])
 def test_a_missing_or_overlong_path_is_skipped(name: str, folder: Path) -> None:
     """The path of a socket is limited to 107 bytes."""
     if name != "missing":
         (folder / name).mkdir()
-    assert not temporary.is_usable(str(folder / name), is_shared=False)
+    assert not main.is_usable(str(folder / name), is_shared=False)

@@ -1,6 +1,6 @@
 """Processes that are polled because the kernel reports their end late."""
 
-from lifecheck.processes.accelerators.exiting import BIG, POLLED_MAX, ExitingPoll
+from lifecheck.processes.accelerators.sources import BIG, POLLED_MAX, ExitingPoll
 
 
 def test_only_large_processes_are_polled() -> None:

@@ -5,10 +5,10 @@ import socket
 import pytest
 
 from tests.unit.watchdog.guardian.network.frames import passes
-from watchdog.guardian.network import arp, challenge, gateway_frames
+from watchdog.guardian.network import arp, challenge, gateway_prober
 from watchdog.guardian.network.arp import VipClaim
 from watchdog.guardian.network.challenge import ChallengeSource
-from watchdog.guardian.network.gateway_frames import (
+from watchdog.guardian.network.gateway_prober import (
     ContenderFrame,
     EchoReply,
     NeighbourFrame,
@@ -22,8 +22,8 @@ families = pytest.mark.parametrize(("vip", "own", "other"), [V4, V6], ids=["ipv4
 
 
 def received(frame: bytes, *addresses: bytes):
-    program = gateway_frames.filter_for(int.from_bytes(frame[12:14]), addresses, ECHO_ID)
-    return gateway_frames.parse(frame) if passes(program, frame) else None
+    program = gateway_prober.filter_for(int.from_bytes(frame[12:14]), addresses, ECHO_ID)
+    return gateway_prober.parse(frame) if passes(program, frame) else None
 
 
 def echo_reply(sender: bytes, to: bytes, echo_id: int) -> bytes:
@@ -38,10 +38,10 @@ def echo_reply(sender: bytes, to: bytes, echo_id: int) -> bytes:
 @families
 def test_only_a_contenders_request_carries_a_rank(vip, own, other) -> None:
     for sender in (own, bytes(len(own))):
-        frame = gateway_frames.vip_request(MAC, sender, vip, 2**31 + 5)
+        frame = gateway_prober.vip_request(MAC, sender, vip, 2**31 + 5)
         assert frame.startswith(arp.BROADCAST)
         assert received(frame, other) == ContenderFrame(vip, 2**31 + 5)
-        assert received(gateway_frames.vip_request(MAC, sender, vip, 0), vip) is None
+        assert received(gateway_prober.vip_request(MAC, sender, vip, 0), vip) is None
 
 
 @families
@@ -50,7 +50,7 @@ def test_only_frames_about_the_listed_addresses_pass(vip, own, other) -> None:
     announcement = arp.announcements(MAC, vip)[0]
     assert received(announcement, own, vip) == NeighbourFrame(claim, is_reply=False)
     assert received(announcement, own, other) is None
-    assert received(gateway_frames.holder_frame(MAC, vip, 2**41, 5), vip) == (claim, 2**41, 5)
+    assert received(gateway_prober.holder_frame(MAC, vip, 2**41, 5), vip) == (claim, 2**41, 5)
 
 
 @families
@@ -62,10 +62,10 @@ def test_only_replies_to_this_guardians_echo_requests_pass(vip, own, other) -> N
 @families
 def test_a_truncated_frame_is_never_misread(vip, own, other) -> None:
     frames = [
-        gateway_frames.vip_request(MAC, own, vip, 5),
-        gateway_frames.holder_frame(MAC, vip, 1, 5),
+        gateway_prober.vip_request(MAC, own, vip, 5),
+        gateway_prober.holder_frame(MAC, vip, 1, 5),
         echo_reply(other, own, ECHO_ID),
     ]
     for frame in frames:
-        results = {gateway_frames.parse(frame[:size]) for size in range(len(frame))}
-        assert results <= {None, gateway_frames.parse(frame)}
+        results = {gateway_prober.parse(frame[:size]) for size in range(len(frame))}
+        assert results <= {None, gateway_prober.parse(frame)}
