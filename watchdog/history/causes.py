@@ -229,7 +229,7 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
     why = REASONS.get(reason.code)
     if why is None:
         return _Cause(f"{former} stepped down: {reason.text}", f"the log of {former}")
-    events, delay = why.events, legacy.scheduling_delay(reason.text)
+    events, delay = why.events, _relevant_delay(context, reason.text)
     if reason.code in REPORT_DELAYS and not delay:
         events = tuple(name for name in events if not name.endswith("_stalled"))
     near = [e for e in _near(context) if e.entry.event in events and finding(e.entry)]
@@ -254,6 +254,17 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
     votes = f" ({votes})" if votes else ""
     text = why.text.format(former=former, rest=legacy.detail(reason.text), votes=votes)
     return _Cause(text, hint, (end,) if end else ())
+
+
+def _relevant_delay(context: _MoveContext, reason: str) -> str:
+    """Return the scheduling delay that `reason` cites, unless it was too short to cost the lease.
+
+    A busy machine often stalls briefly. If the voters were silent for several times as long, the
+    coordinator had time to ask them again, so the cause lies with them or with the network.
+    """
+    ages = [one.age_ms for one in legacy.voter_replies(_lease_report(context)) if one.age_ms]
+    is_short = 4 * legacy.scheduling_delay_ms(reason) < min(ages, default=0)
+    return "" if is_short else legacy.scheduling_delay(reason)
 
 
 def _lease_report(context: _MoveContext) -> str:

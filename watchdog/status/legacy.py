@@ -99,6 +99,11 @@ def scheduling_delay(text: str) -> str:
     return text.partition(WOKE_LATE)[2]
 
 
+def scheduling_delay_ms(text: str) -> int:
+    found = re.match(r"\d{1,15}", scheduling_delay(text))
+    return int(found[0]) if found else 0
+
+
 def is_member_removal(text: str, node: str) -> bool:
     """Return whether `text` is the reason of a switchover that precedes the removal of `node`."""
     return text == node + LEAVES_CLUSTER

@@ -302,6 +302,19 @@ def test_a_short_delay_long_before_a_partition_is_not_the_cause() -> None:
     assert any("84 ms" in text for text in found.besides)
 
 
+@pytest.mark.parametrize(("late_ms", "is_blamed"), [(81, False), (700, True)])
+def test_a_stall_is_blamed_only_if_it_can_explain_the_silence_of_the_voters(late_ms, is_blamed):
+    cluster = Cluster()
+    voters = "; ".join(f"{name}: granted one of 982 ms ago, silent" for name in "bc")
+    cluster.a.say("node_stalled", late_ms=late_ms, stolen_ms=10)
+    cluster.a.say("lease_lost", why=f"last round 130 ms ago; {voters}")
+    cluster.resign("a", 5, f"lease_lost; it woke {late_ms} ms late")
+    cluster.elect("b", 6, "a", "fell silent")
+    found = why(cluster)
+    assert (f"{late_ms} ms" in found.cause) is is_blamed
+    assert any(f"{late_ms} ms" in text for text in found.besides) is not is_blamed
+
+
 def test_two_faults_at_once() -> None:
     """One is the cause of the move, the other is listed beside it."""
     cluster = Cluster()
