@@ -70,6 +70,21 @@ def _sorted(source: RawConfig, found: Iterable[OptionProblem]) -> tuple[ConfigDi
     return tuple(_locate(source, problem) for problem in sorted(found, key=order))
 
 
+def _as_written(source: RawConfig, problem: OptionProblem) -> OptionProblem:
+    """Attribute a problem of a VIP to `[external.NAME]`, if that table has declared the VIP."""
+    vips, externals = source.data.get("vip", {}), source.data.get("external", {})
+    if not (isinstance(vips, dict) and isinstance(externals, dict)):
+        return problem
+    path, texts = problem.path, [problem.what, problem.why, problem.hint]
+    for name in externals.keys() - vips.keys():
+        if path[:2] == ("vip", name):
+            path = ("external", *path[1:])
+        if path[:1] == ("external",):
+            texts = [text.replace(f"[vip.{name}]", f"[external.{name}]") for text in texts]
+    return OptionProblem(path, *texts)
+
+
 def _locate(source: RawConfig, problem: OptionProblem) -> ConfigDiagnostic:
+    problem = _as_written(source, problem)
     where = source.where(problem.path) if problem.path else source.file
     return ConfigDiagnostic(where, problem.what, problem.why, problem.hint)

@@ -23,6 +23,7 @@ from watchdog.config.schema import (
     TABLES,
     ClusterConfig,
     Config,
+    ExternalConfig,
     HooksConfig,
     HttpConfig,
     IpcConfig,
@@ -34,10 +35,16 @@ from watchdog.config.schema import (
 )
 from watchdog.config.services.schema import SERVICES_MAX, ServiceConfig
 from watchdog.config.values import check_name, is_name, read_node_address, read_vip
-from watchdog.plan.model import VIPS_MAX
+from watchdog.plan.model import EXTERNALS_MAX, VIPS_MAX
 
 NODES_MAX: Final = 31
-_EXAMPLES: Final = {"nodes": "alpha", "vip": "db", "check": "db", "service": "app"}
+_EXAMPLES: Final = {
+    "nodes": "alpha",
+    "vip": "db",
+    "external": "db",
+    "check": "db",
+    "service": "app",
+}
 
 
 @dataclass
@@ -48,6 +55,7 @@ class PartialConfig:
     nodes: dict[str, NodeConfig] = field(default_factory=dict)
     nodes_are_valid: bool = False
     vip: dict[str, VipConfig] = field(default_factory=dict)
+    external: dict[str, ExternalConfig] = field(default_factory=dict)
     hooks: HooksConfig | None = None
     timing: TimingConfig | None = None
     ipc: IpcConfig | None = None
@@ -82,6 +90,8 @@ def validate_tables(data: Mapping[str, Any]) -> PartialConfig:
         partial.postgresql = _table(partial, "postgresql", data)
     partial.check = _checks(partial, data)
     partial.vip = _named(partial, "vip", data, VIPS_MAX)
+    partial.external = _named(partial, "external", data, EXTERNALS_MAX)
+    _add_external_vips(partial)
     partial.service = _named(partial, "service", data, SERVICES_MAX)
     if partial.service:
         partial.service_names = tuple(data["service"])
@@ -91,6 +101,22 @@ def validate_tables(data: Mapping[str, Any]) -> PartialConfig:
     partial.nodes = _named(partial, "nodes", data, NODES_MAX)
     partial.nodes_are_valid = len(partial.errors) == before
     return partial
+
+
+def _add_external_vips(partial: PartialConfig) -> None:
+    for name, external in partial.external.items():
+        if external.interface is None:
+            continue
+        path = ("external", name, "interface")
+        if name in partial.vip:
+            what = f"[external.{name}] and [vip.{name}] both declare a VIP called {name}"
+            partial.errors.append(OptionProblem(path, what, "", "remove or rename one of them"))
+            continue
+        try:
+            partial.vip[name] = external.vip()
+        except ValidationError:
+            what = f"the DNS name {external.address} cannot be added to an interface"
+            partial.errors.append(OptionProblem(path, what, "", "remove `interface`"))
 
 
 def _empty_file() -> OptionProblem:
@@ -211,7 +237,9 @@ def _no_table(table: str, name: str, value: object) -> OptionProblem:
     elif table == "service" and name not in NAMED[table].model_fields:
         hint = f'write `{name} = {{ agent = "systemd:{name}.service" }}`, or another agent'
     else:
-        what = {"vip": "a virtual address", "check": "a check", "service": "a service"}[table]
+        what = {"vip": "a virtual address", "external": "an external address"}.get(
+            table, f"a {table}"
+        )
         hint = f"{what} is a [{table}.NAME] table; put `{name}` into one such as [{example}]"
     return replace(problem, hint=hint)
 

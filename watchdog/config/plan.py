@@ -17,6 +17,7 @@ from pydantic.fields import FieldInfo
 from watchdog.child import packets
 from watchdog.config.checks.plan import expectation, http_part, lifecheck_part, shared_row
 from watchdog.config.derived import cluster_id, final_weights, socket_path, timing_of
+from watchdog.config.external import external_plans
 from watchdog.config.load import LoadedConfig
 from watchdog.config.local.files import USER, key_file
 from watchdog.config.postgresql import postgresql_plan
@@ -62,6 +63,10 @@ def resolve(
         "pki": cluster.pki.model_dump() if cluster.pki else None,
         "vips": _vips(config, node),
         "vip_probes": {name: list(vip.probe) for name, vip in config.vip.items() if vip.probe},
+        "externals": [
+            encode(one) | {"credentials": key_file(one.credentials, env or {})}
+            for one in external_plans(config, node)
+        ],
         "vips_max": vips_max(timing_ms(config)["drop"]),
         "hooks": _hooks(config),
         "timing_ms": timing_ms(config),
@@ -193,6 +198,8 @@ def table_digests(config: Config) -> dict[str, str]:
             for name, service in config.service.items()
         ],
     }
+    if config.external:
+        groups["external"] = {name: _shared(table) for name, table in config.external.items()}
     return {name: digest_of(value) for name, value in groups.items()}
 
 

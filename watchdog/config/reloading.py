@@ -52,6 +52,8 @@ def options_of(config: Config) -> Options:
         found[f"check.{name}"] = {"digest": digest_of(check_row(name, check))}
     for name, service in config.service.items():
         found[f"service.{name}"] = {"digest": digest_of(service.model_dump())}
+    for name, external in config.external.items():
+        found[f"external.{name}"] = {"digest": digest_of(external.model_dump())}
     found["http"] = http_part(config)
     found["postgresql"] = config.postgresql and config.postgresql.model_dump()
     return dict(json.loads(json.dumps(found)))  # lists instead of tuples, as in a parsed plan
@@ -72,6 +74,13 @@ def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator
             ("postgresql",),
             "[postgresql] cannot be added or removed while the daemon runs",
             "the configured hooks and checks may rely on that change",
+            RESTART,
+        )
+    if wanted["externals"] and "externals" not in running:
+        yield OptionProblem(
+            ("external",),
+            "an external address cannot be added while the daemon runs",
+            "its main process is still that of an earlier version",
             RESTART,
         )
     if services.is_supported(running):
@@ -99,6 +108,8 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     kept = {name: old.get(name) for name in differing if _needs_restart(name, running, wanted)}
     plan = copy.deepcopy(dict(running))
     plan |= {key: copy.deepcopy(wanted[key]) for key in _LIVE_KEYS}
+    if "externals" in running:
+        plan["externals"] = wanted["externals"]
     if running.get("fence") and wanted["fence"]:
         plan["fence"] = wanted["fence"]
     plan["timing_ms"] |= {key: wanted["timing_ms"][key] for key in _LIVE_TIMING}
@@ -179,7 +190,8 @@ def _differs(name: str, old: Options, new: Options) -> bool:
     """True if option `name` changed; ignores `tie_breaker` and options that one version lacks."""
     if name == "cluster.tie_breaker":
         return False  # it determines the weights, so it is part of the membership
-    is_comparable = name.startswith(("vip.", "check.", "service.")) or (name in old and name in new)
+    is_table = name.startswith(("vip.", "external.", "check.", "service."))
+    is_comparable = is_table or (name in old and name in new)
     return is_comparable and old.get(name) != new.get(name)
 
 

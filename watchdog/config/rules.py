@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from watchdog.config import two_node, vip_limits
+from watchdog.config import external, two_node, vip_limits
 from watchdog.config.checks.rules import (
     check_errors,
     check_warnings,
@@ -56,6 +56,7 @@ _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 
 def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
     yield from _addresses(partial)
+    yield from external.errors(partial)
     yield from check_errors(partial.check)
     yield from service_errors(partial.service, partial.service_names)
     if partial.postgresql is not None:
@@ -86,10 +87,11 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
     yield from _quorum(partial.cluster, partial.nodes)
     yield from two_node.warnings(partial.cluster, partial.check)
     yield from check_warnings(partial.check, partial.hooks, partial.nodes)
+    yield from external.warnings(partial)
     yield from http_warnings(partial.http)
     if partial.lifecheck is not None:
         yield from lifecheck_warnings(partial.lifecheck, partial.check)
-    has_workload = bool(partial.service) or partial.postgresql is not None
+    has_workload = bool(partial.service or partial.external) or partial.postgresql is not None
     if not partial.vip and not has_workload and partial.hooks.escalation is None:
         yield OptionProblem(
             (),

@@ -5,6 +5,7 @@ the value depends on other options (see docs/reference/configuration.md). Option
 conversion are declared in `watchdog.plan`, and are added to these models at import time.
 """
 
+import re
 from typing import Annotated, Any, Final, Literal, cast
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, create_model
@@ -20,7 +21,7 @@ from watchdog.config.checks.values import (
     Listen,
     read_url,
 )
-from watchdog.config.services.schema import FenceParams, Flag, ServiceConfig
+from watchdog.config.services.schema import FenceParams, Flag, ServiceConfig, read_params
 from watchdog.config.timing import PROFILES
 from watchdog.config.values import (
     STRICT,
@@ -41,8 +42,10 @@ from watchdog.config.values import (
     ValueKind,
     VipAddress,
     need_text,
+    read_command,
     read_duration,
     read_path,
+    read_vip,
     refuse,
     shown,
 )
@@ -58,6 +61,7 @@ from watchdog.plan.model import (
     PostgresqlPlan,
 )
 from watchdog.plan.services import ServicePlan
+from watchdog.providers.catalog import SHIPPED
 from watchdog.timing.duration import format_ms
 
 WATCHDOG_MAX_MS: Final = 300_000
@@ -112,6 +116,52 @@ def _probe_targets(value: object) -> tuple[str, ...]:
         refuse(f"has {len(listed)} entries", hint=f"keep the {PROBES_MAX} most important ones")
     is_off = value is False or value == "false"  # the latter from the environment
     return (NO_PROBES,) if is_off else tuple(dict.fromkeys(map(_probe_target, listed)))
+
+
+def _provider(value: object) -> tuple[str, ...]:
+    if not isinstance(value, str) or "/" in value:
+        return read_command(value)
+    if value not in SHIPPED:
+        choices = "".join(f'"{name}", ' for name in SHIPPED)
+        refuse(f"is not a provider: {value!r}", hint=f"write {choices}or the path of a program")
+    return (value,)
+
+
+def _external_address(value: object) -> str:
+    text = need_text(value)
+    if re.fullmatch(r"(?=.{1,254}$)([\w-]{1,63}\.)*[a-zA-Z][\w-]{0,62}\.?", text, re.ASCII):
+        return text.lower().removesuffix(".")
+    try:
+        return read_vip(_host_route(text)).partition("/")[0]
+    except ValueError:
+        hint = 'write for example "203.0.113.10", without a prefix length, or "db.example.com"'
+        refuse(f"is neither a unicast address nor a DNS name: {text!r}", hint=hint)
+
+
+def _host_route(address: str) -> str:
+    return f"{address}/{128 if ':' in address else 32}"
+
+
+def _provider_params(value: object) -> dict[str, str | dict[str, str]]:
+    """Parse parameters, each of which is one value or a table with a value for each node."""
+    if not isinstance(value, dict):
+        refuse("needs a table", hint='write { name = "value" }')
+    found: dict[str, str | dict[str, str]] = {}
+    for key, raw in value.items():
+        if not re.fullmatch(r"[a-z][a-z0-9_]*", key):
+            why = "it becomes part of the name of an environment variable"
+            refuse(f"has an invalid name: {key!r}", why, "use a-z, 0-9 and _")
+        if isinstance(raw, dict):
+            found[key] = {node: read_params({key: one})[key] for node, one in raw.items()}
+        else:
+            found[key] = read_params({key: raw})[key]
+    return found
+
+
+def _at_least_a_second(value: int) -> int:
+    if value < 1000:
+        refuse(f"is too short for an API: {format_ms(value)}", hint='write at least "1s"')
+    return value
 
 
 ProbeTargets = Annotated[
@@ -193,6 +243,32 @@ class VipConfig(BaseModel):
     def interface_on(self, node: str) -> str:
         """Return the VIP's interface on `node`; "" if none is configured, as for a witness."""
         return self.interface if isinstance(self.interface, str) else self.interface.get(node, "")
+
+
+class ExternalConfig(BaseModel):
+    """`[external.NAME]`: an address that a provider routes to the coordinator."""
+
+    model_config = STRICT
+    provider: Annotated[tuple[str, ...], ValueKind("name or command"), BeforeValidator(_provider)]
+    address: Annotated[str, ValueKind("address or DNS name"), BeforeValidator(_external_address)]
+    interface: Interfaces | None = None
+    credentials: Annotated[KeyPath | None, LOCAL] = None
+    params: Annotated[
+        dict[str, str | dict[str, str]],
+        ValueKind("parameters"),
+        BeforeValidator(_provider_params),
+        LOCAL,
+    ] = {}
+    user: Annotated[Text | None, LOCAL] = None
+    every: Annotated[Duration, AfterValidator(_at_least_a_second)] = 60_000
+    timeout: Annotated[Duration, AfterValidator(_at_least_a_second)] = 20_000
+    stateless: Flag = False
+
+    def vip(self) -> VipConfig:
+        """Return the VIP that `interface` declares. Raises ValidationError for a DNS name."""
+        # Whether a node reaches the address from inside the provider's network proves nothing.
+        table = {"address": _host_route(self.address), "interface": self.interface, "probe": False}
+        return VipConfig.model_validate(table)
 
 
 class HooksConfig(BaseModel):
@@ -278,6 +354,7 @@ class Config(BaseModel):
     cluster: ClusterConfig
     nodes: dict[str, NodeConfig]
     vip: dict[str, VipConfig] = {}
+    external: dict[str, ExternalConfig] = {}
     hooks: HooksConfig = HooksConfig()
     timing: TimingConfig = TimingConfig()
     ipc: IpcConfig = IpcConfig()
@@ -337,6 +414,7 @@ TABLES: Final[dict[str, type[BaseModel]]] = {
 NAMED: Final[dict[str, type[BaseModel]]] = {
     "nodes": NodeConfig,
     "vip": VipConfig,
+    "external": ExternalConfig,
     "check": CheckOptions,
     "service": with_plain_options(ServiceConfig, ServicePlan),
 }

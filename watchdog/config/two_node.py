@@ -81,8 +81,18 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
     if active_mode(cluster, partial.nodes) and partial.nodes_are_valid:
         yield from _unequal_votes(cluster, partial.nodes)
     has_invalid_vip = any(problem.path[:1] == ("vip",) for problem in partial.errors)
-    if mode in AUTOMATIC and not partial.vip and not has_invalid_vip:
-        yield no_probed_vip(mode, "there is no [vip.NAME]")
+    routed = {external.address for external in partial.external.values()}
+    announced = {vip.address.partition("/")[0] for vip in partial.vip.values()} - routed
+    if mode == "gateway" and routed:
+        yield OptionProblem(
+            MODE,
+            f'two_node = "gateway" cannot be used with [external.{next(iter(partial.external))}]',
+            "this mode detects the other holder by ARP, which does not apply to such an address",
+            'write two_node = "manual", or remove two_node and add a witness',
+        )
+    elif mode in AUTOMATIC and not announced and not has_invalid_vip:
+        what = "an external address does not" if routed else "there is no [vip.NAME]"
+        yield no_probed_vip(mode, what)
     if mode == "fence" and cluster.fence is None:
         yield OptionProblem(
             MODE,

@@ -21,6 +21,7 @@ PLAN_SIZE_MAX: Final = 1 << 20
 VIPS_MAX: Final = 256
 VIP_LIST_SIZE_MAX: Final = 2 * VIPS_MAX * 512
 """Bytes for a list of VIPs as JSON. During a reload it has both the old and the new ones."""
+EXTERNALS_MAX: Final = 8
 WAL_MAX_MIB: Final = 1 << 20
 
 HANDOVER_MS: Final = 60_000
@@ -203,6 +204,26 @@ class VipPlan(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
+class ExternalPlan:
+    """An IP address or DNS name that a provider program routes to the coordinator."""
+
+    name: str
+    address: str
+    provider: tuple[str, ...]
+    """A command line, or only the name of a provider that comes with quorumdog."""
+    params: Mapping[str, str]
+    """This node's values. Unprivileged processes can read them."""
+    interface: str = ""
+    """The interface on which the address is also a VIP; empty if the machine never has it."""
+    credentials: str = ""
+    """The path of a file that only the daemon's main process needs to be able to read."""
+    user: str = ""
+    every_ms: int = 60_000
+    """How often the coordinator verifies the address long after a move."""
+    timeout_ms: int = 20_000
+
+
+@dataclass(frozen=True, slots=True)
 class HookPlan:
     """The command line of each hook, empty if the hook is not configured."""
 
@@ -354,6 +375,21 @@ class Plan:
     """Whether to take a VIP even if another machine answers for it."""
     vip_probes: Mapping[str, list[str]] | None = None
     """The ports and URLs to probe, by the name of the VIP. None if the guardian cannot probe."""
+    externals: tuple[ExternalPlan, ...] = ()
+
+    @property
+    def held_externals(self) -> tuple[ExternalPlan, ...]:
+        return () if self.node.is_witness else self.externals
+
+    @property
+    def routed(self) -> frozenset[str]:
+        """The addresses that a provider moves, and to which ARP and NDP therefore do not apply."""
+        return frozenset(external.address for external in self.externals)
+
+    @property
+    def announced_vips(self) -> tuple[VipPlan, ...]:
+        routed = self.routed
+        return tuple(vip for vip in self.vips if vip.address not in routed)
 
     @property
     def vips_by_address(self) -> list[VipPlan]:
