@@ -242,8 +242,12 @@ def known(directory: Path = DIRECTORY, others: Iterable[Path] = ()) -> Iterator[
 
 
 def siblings(target: Path) -> list[Path]:
-    """Return the configuration files found in the sibling directories of `target`."""
-    return [file for file in _files_below(target.parent) if file.parent != target]
+    """Return the configuration files found in the sibling directories of `target`.
+
+    The name alone proves nothing there: /etc/tmpfiles.d/quorumdog.conf belongs to systemd.
+    """
+    files = (file for file in _files_below(target.parent) if file.parent != target)
+    return [file for file in files if _table(salvage.read(file).tables, "cluster")]
 
 
 def free_resources(name: str, target: Path, found: Iterable[LocalCluster]) -> ClusterDefaults:

@@ -18,7 +18,7 @@ from typing import Final, TypedDict, Unpack
 
 import click
 
-from watchdog.cli.common import clusters
+from watchdog.cli.common import clusters, running
 from watchdog.cli.common.configured import note, refuse, warn
 from watchdog.cli.common.hints import RepeatedOptionsCommand, once
 from watchdog.cli.common.local import fail
@@ -173,8 +173,7 @@ def command(
     for existing in (file, *secrets):
         if os.path.lexists(existing):
             _refuse_existing(existing, is_named=name is not None)
-    others = list(clusters.known(others=clusters.siblings(target)))
-    resources = clusters.free_resources(name or NAME, target, others)
+    resources = clusters.free_resources(name or NAME, target, _other_clusters(target))
     _refuse_taken(floating, resources)
     check = (*_gateway_check(pair), *(CHECK if watch is None else _check(watch)))
     timing = timing or ("relaxed" if secrets[1:] else "default")
@@ -390,6 +389,28 @@ def _directory(directory: str | None, name: str | None) -> Path:
     return clusters.DIRECTORY / name
 
 
+def _other_clusters(target: Path) -> list[clusters.LocalCluster]:
+    """Return the local clusters whose ports and directories the new one must avoid.
+
+    quorumdog.service may write only to the default directories, so its cluster cannot avoid them.
+    Another file that names them is usually a backup, and matters only if a daemon runs with it.
+    """
+    others = []
+    for other in clusters.known(clusters.DIRECTORY, clusters.siblings(target)):
+        shared = " and ".join(sorted(other.folders & {clusters.DATA_DIR, clusters.RUN_DIR}))
+        if target != clusters.DIRECTORY or not shared:
+            others.append(other)
+        elif any(daemon.file == str(other.file) for daemon in running.daemons()):
+            fail(
+                FAILED_CODE,
+                f"quorumdog.service needs {shared}, which the running daemon of {other.file} uses",
+                f"stop that daemon, or add a second cluster with --name NAME --dir {target}/NAME",
+            )
+        else:
+            click.echo(f"ignoring {other.file} as a backup; do not run both, as both use {shared}")
+    return others
+
+
 def _refuse_unwritable(directory: Path) -> None:
     existing = directory
     while not os.path.lexists(existing):
@@ -511,10 +532,10 @@ def _print_next_steps(
             click.echo(f"then on {standbys}:\n  {template.format('postgresql clone')}")
     if others:
         click.echo("then on every node:")
-    click.echo(f"  {template.format('check')}")
     run = template.format("run")
-    for start in start_commands(unit, run) if unit else [run]:
-        click.echo(f"  {start}")
+    *install, start = start_commands(unit, run) if unit else [run]
+    for step in (*install, template.format("check"), start):  # `install` puts the command on PATH
+        click.echo(f"  {step}")
     click.echo(f"then verify: {template.format('status')}")
     if server and others:
         click.echo(f"and test a failover: {template.format('drill')}")

@@ -43,7 +43,7 @@ def require_system_calls() -> None:
         call = "pidfd_open"
         os.close(os.pidfd_open(os.getpid()))
     except OSError as error:
-        advice = "use a newer kernel, or allow the call in the container's seccomp profile"
+        advice = "use a newer kernel and systemd, or allow it in a container's seccomp profile"
         fail(EXIT_REFUSED, f"the system call {call} is unavailable ({error.strerror}); {advice}")
 
 

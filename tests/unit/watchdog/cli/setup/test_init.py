@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.watchdog.cli.runs import run
+from watchdog.cli.common import clusters, running
 from watchdog.cli.group import VERBS
 
 
@@ -58,6 +59,38 @@ def test_init_writes_a_file_that_check_accepts(tmp_path: Path) -> None:
     assert data["nodes"]["c"] == {"address": "10.0.0.13", "role": "witness"}
     assert data["nodes"]["a"]["priority"] > data["nodes"]["b"]["priority"]
     assert data["vip"]["vip1"] == {"address": "10.0.0.100/24", "interface": "eth0"}
+
+
+@pytest.fixture
+def etc(tmp_path, monkeypatch):
+    monkeypatch.setattr(clusters, "DIRECTORY", tmp_path / "quorumdog")
+    return tmp_path
+
+
+@pytest.mark.parametrize(
+    ("directory", "text", "is_mentioned"),
+    [
+        ("sysusers.d", "u quorumdog -\n", False),
+        ("quorumdog.bak", '[cluster]\nname = "main"\n', True),
+        ("backup", '[cluster]\nname = "old"\n', True),
+    ],
+)
+def test_init_keeps_the_directories_that_the_unit_may_write_to(directory, text, is_mentioned, etc):
+    (etc / directory).mkdir()
+    (etc / directory / "quorumdog.conf").write_text(text)
+    code, output = init(etc / "quorumdog")
+    assert (code, directory in output) == (0, is_mentioned)
+    cluster = tomllib.loads((etc / "quorumdog/quorumdog.conf").read_text())["cluster"]
+    assert not cluster.keys() & {"port", "data_dir", "run_dir"}
+
+
+def test_init_refuses_the_directories_of_a_running_daemon(etc, monkeypatch):
+    assert init(etc / "other")[0] == 0
+    daemon = running.RunningDaemon(str(etc / "other/quorumdog.conf"), "main", "a", etc, None, 0)
+    monkeypatch.setattr(running, "daemons", lambda: [daemon])
+    code, output = init(etc / "quorumdog")
+    assert (code, daemon.file in output) == (1, True)
+    assert not (etc / "quorumdog").exists()
 
 
 def test_init_prints_the_next_steps(tmp_path: Path) -> None:
