@@ -123,6 +123,11 @@ def _leaderless(text: str, remedy: str, *explains: str) -> Problem:
 
 def _no_coordinator(body: StatusReply) -> Problem:
     rows = [row for row in body["nodes"] if row["reachable"] and row["role"] != "witness"]
+    peers = (row for row in rows if row["name"] != body["local"])
+    if claimant := next((row["name"] for row in peers if row["state"] == "COORDINATOR"), None):
+        # A node that has just started learns the states of its peers before it follows one.
+        text = f"{claimant} claims to be the coordinator, but {body['local']} cannot confirm it"
+        return _leaderless(text, f"try again in a moment, or run `quorumdog status` on {claimant}")
     because = "no node is the coordinator, because"
     if any(row["eligible"] for row in rows):
         return _leaderless(f"{because} the election has not finished", "run `quorumdog why`")

@@ -94,8 +94,10 @@ def _with_suggestion(
         is_other = guess != value or type(guess) is not type(value)  # 3 differs from 3.0
         return is_other and _is_accepted(model, raw, key, guess)
 
-    if option.path in NOT_FLAGS and str(value).lower() in YES:
-        return replace(problem, hint=NOT_FLAGS[option.path])
+    if option.path in NOT_FLAGS:  # the usual example, the default, would switch the feature off
+        problem = replace(problem, hint=NOT_FLAGS[option.path])
+        if str(value).lower() in YES:
+            return problem
     if key not in HIDDEN:
         if both := list(filter(fits, _with_units(option.kind, value))):
             return replace(problem, hint=f"write {' or '.join(map(written, both))}")

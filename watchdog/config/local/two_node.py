@@ -38,6 +38,11 @@ def _lacks_neighbours(interface: str) -> bool:
     return bool(_IFREQ.unpack(answer)[1] & IFF_WITHOUT_NEIGHBOURS)
 
 
+def _reserves_first_address(network: ipaddress.IPv4Network | ipaddress.IPv6Network) -> bool:
+    """In a /31 or /32 a host has the first address, and in IPv6 the routers answer for it."""
+    return network.version == 4 and network.num_addresses > 2
+
+
 def gateway_problems(
     config: Config, node: str, held: Sequence[InterfaceAddress]
 ) -> Iterator[OptionProblem]:
@@ -56,6 +61,8 @@ def gateway_problems(
             what = "is an address of this machine"
         elif gateway in broadcasts(own):
             what = "is a broadcast address"
+        elif any(gateway == str(net[0]) for net in networks if _reserves_first_address(net)):
+            what = "is the address of the network itself"
         elif not any(ipaddress.ip_address(gateway) in network for network in networks):
             what = f"is not directly attached to the interface of a VIP ({listed})"
         else:

@@ -54,6 +54,7 @@ def with_gateway(address: str) -> str:
         (pair(MANUAL, b=', role = "witness"'), "`b` is a witness"),
         (pair("two_node = true"), '"manual", "fence" (as with two_node: 1'),
         (pair("two_node = 1"), '"manual", "fence" (as with two_node: 1'),
+        (pair('two_node = "stonith"'), '"manual", "fence" (as with two_node: 1'),
         (pair("two_node = false"), 'write "off"'),
         (pair('two_node = "Manual"'), 'write "manual"'),
         (pair('two_node = "fencing"'), "fence"),
@@ -118,6 +119,7 @@ def test_manual_mode_promises_no_failover_time(tmp_path: Path) -> None:
     [
         ("10.0.0.1", []),
         ("10.0.0.50", ["is an address of this machine"]),
+        ("10.0.0.0", ["is the address of the network itself"]),
         ("10.0.0.255", ["is a broadcast address"]),
         ("192.0.2.1", ["is not directly attached to the interface of a VIP (10.0.0.0/24)"]),
     ],

@@ -72,6 +72,15 @@ def test_verbose_appends_the_internals() -> None:
     ]
 
 
+def test_a_coordinator_in_the_table_is_not_denied_above_it() -> None:
+    """A witness that has just started knows the states of its peers, but follows none yet."""
+    nodes = core_status()["nodes"]
+    nodes[0]["state"], nodes[1]["state"] = "STANDBY", "COORDINATOR"
+    text = piped(body(nodes=nodes, coordinator=None, state="STANDBY"))
+    assert "beta claims to be the coordinator, but alpha cannot confirm it" in text
+    assert "no node is the coordinator" not in text
+
+
 def test_the_verdict_names_the_worst_problem_first() -> None:
     """It is what an operator reads at night."""
     core = core_status()
