@@ -30,7 +30,7 @@ END
     chmod 0755 "$2/quorumdog"
 }
 
-# copy_share DIRECTORY: copy the files for users: documents, sample, hooks, drop-ins, alerts
+# copy_share DIRECTORY: copy the files for users: documents, examples, hooks, drop-ins, alerts
 copy_share() {
     mkdir -p "$1/scripts" "$1/systemd" "$1/prometheus"
     install -m 0644 sample.conf LICENSE ./*.md "$1/"
@@ -42,6 +42,11 @@ copy_share() {
     for file in scripts/*; do
         if [ -f "$file" ]; then cp -p "$file" "$1/scripts/"; fi
     done
+    if [ -d examples ]; then
+        cp -R examples "$1/"
+        find "$1/examples" -name __pycache__ -prune -exec rm -rf {} +
+        chmod -R u+w,go-w,a+rX "$1/examples"
+    fi
 }
 
 # write_manual DIRECTORY PYTHON...: generate the manual pages and the shell completions
