@@ -154,8 +154,8 @@ boot: $(STAMP) ## the unit under a real systemd, in namespaces (as root)
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system services deb packages)
 	$(PY) -m pytest -q -p no:randomly tests/boot $(ARGS)
 
-packages: $(STAMP) ## both packages and the Ansible role on clean Debian systems (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system deb rpm packages)
+packages: $(STAMP) ## both packages and the Ansible role on clean Debian systems; emulated arm64 (as root)
+	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system deb rpm packages kernels)
 	$(PY) -m pytest -q -p no:randomly tests/packages $(ARGS)
 
 VERSIONS ?= 13 15 17 18
@@ -202,7 +202,7 @@ install: ## install or upgrade (as root); DESTDIR=/stage stages the files there
 uninstall: ## uninstall, but keep configuration and data (PURGE=1 deletes them)
 	@DESTDIR=$(DESTDIR) PURGE=$(PURGE) sh packaging/uninstall.sh
 
-deb: ## build ./quorumdog_*.deb for Debian 12 and 13
+deb: ## build ./quorumdog_*.deb for Debian 12 and 13 (ARCH=arm64 for another architecture)
 	@sh packaging/prerequisites.sh $(PYTHON) venv deb
 	@sh packaging/deb.sh $(PYTHON)
 
@@ -211,6 +211,7 @@ rpm: ## build ./quorumdog-*.rpm from the same files
 	@sh packaging/rpm.sh $(PYTHON)
 
 cover: $(STAMP) ## branch coverage of core, wire and the rest
+	@sh packaging/prerequisites.sh $(PYTHON) check agents $(if $(ROOT),network)
 	$(VENV)/bin/coverage run -m pytest -q tests/unit tests/wire tests/compatibility tests/scenarios tests/integration
 	$(VENV)/bin/coverage report --include='watchdog/core/*,watchdog/wire/*' --fail-under=100
 	$(VENV)/bin/coverage report --fail-under=90

@@ -4,7 +4,6 @@
 set -eu
 . packaging/tree.sh
 
-architecture=$(dpkg --print-architecture)
 mkdir "$root/DEBIAN"
 ln -s ../../../bin/python3 "$root$home/bin/python"
 mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"

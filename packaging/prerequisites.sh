@@ -12,6 +12,23 @@ need() { # need COMMAND PACKAGE
     command -v "$1" >/dev/null 2>&1 || missing="$missing $2"
 }
 
+need_strip() { # for this machine, and for the architecture of `make deb ARCH=...`
+    need strip binutils
+    case ${ARCH:-} in
+    "$(uname -m)") ;;
+    arm64 | aarch64) need aarch64-linux-gnu-strip binutils-aarch64-linux-gnu ;;
+    amd64 | x86_64) need x86_64-linux-gnu-strip binutils-x86-64-linux-gnu ;;
+    esac
+}
+
+need_agent() { # need_agent FILE PACKAGE: Ubuntu splits each of Debian's packages of agents in two
+    if grep -qsE '^ID(_LIKE)?=.*ubuntu' /etc/os-release; then
+        need "$1" "$2-base $2-extra"
+    else
+        need "$1" "$2"
+    fi
+}
+
 for group in "$@"; do
     case $group in
     venv)
@@ -23,17 +40,19 @@ for group in "$@"; do
         ;;
     deb)
         need dpkg-deb dpkg
-        need strip binutils
+        need_strip
         ;;
     rpm)
         need rpmbuild rpm
-        need strip binutils
+        need_strip
         ;;
     packages)
         need mmdebstrap mmdebstrap
         need lintian lintian
         need rpmlint rpmlint
         need ansible-playbook ansible-core
+        need buildah buildah
+        need crun crun
         [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] ||
             missing="$missing debian-archive-keyring"
         ;;
@@ -41,8 +60,8 @@ for group in "$@"; do
         need shellcheck shellcheck
         ;;
     agents)
-        need /usr/lib/ocf/resource.d/heartbeat/redis resource-agents
-        need /usr/sbin/fence_ipmilan fence-agents
+        need_agent /usr/lib/ocf/resource.d/heartbeat/redis resource-agents
+        need_agent /usr/sbin/fence_ipmilan fence-agents
         need ipmitool ipmitool
         need ipmi_sim openipmi
         ;;
@@ -74,10 +93,10 @@ for group in "$@"; do
         need redis-server redis-server
         need /usr/sbin/mariadbd mariadb-server
         need haproxy haproxy
-        need /usr/lib/ocf/resource.d/heartbeat/redis resource-agents
+        need_agent /usr/lib/ocf/resource.d/heartbeat/redis resource-agents
         need modprobe kmod # its agent Filesystem needs these two
         need fuser psmisc
-        need /usr/sbin/fence_scsi fence-agents
+        need_agent /usr/sbin/fence_scsi fence-agents
         need promtool prometheus
         need /usr/sbin/pgbouncer pgbouncer
         need pgbackrest pgbackrest
@@ -94,6 +113,8 @@ for group in "$@"; do
         ;;
     kernels)
         need qemu-system-x86_64 qemu-system-x86
+        need qemu-system-aarch64 qemu-system-arm
+        need cpio cpio
         need modprobe kmod
         need ping iputils-ping
         need setpriv util-linux
@@ -106,7 +127,7 @@ for group in "$@"; do
         need /usr/sbin/corosync corosync
         need /usr/sbin/pacemakerd pacemaker
         need /usr/sbin/crm_mon pacemaker-cli-utils
-        need /usr/lib/ocf/resource.d/heartbeat/IPaddr2 resource-agents
+        need_agent /usr/lib/ocf/resource.d/heartbeat/IPaddr2 resource-agents
         need /usr/sbin/pgpool pgpool2
         /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || missing="$missing python3-venv"
         need etcd etcd-server

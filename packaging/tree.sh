@@ -1,7 +1,7 @@
 #!/bin/sh
 # The files of the Debian package and of the RPM. deb.sh and rpm.sh source this file in the checkout
-# with their argument PYTHON; it fills the temporary directory $root. VERSIONS and LIBRARIES are for
-# tests.
+# with their argument PYTHON; it fills the temporary directory $root. ARCH selects another
+# architecture than this machine's. VERSIONS and LIBRARIES are for tests.
 #
 # One tree serves all supported versions of Python: pure Python files exist once, and compiled
 # modules have the version in their names. The distributions' libraries are too old (Debian 12 has
@@ -19,15 +19,22 @@ licence() {
 }
 
 python=$1
-machine=$(uname -m)
+machine=${ARCH:-$(uname -m)}
 case $machine in
-x86_64 | aarch64) ;;
+x86_64 | amd64) machine=x86_64 architecture=amd64 ;;
+aarch64 | arm64) machine=aarch64 architecture=arm64 ;;
 *)
     echo "Some libraries have no compiled packages for $machine." >&2
     echo "    do: make install, on the machine itself; it compiles them" >&2
     exit 1
     ;;
 esac
+# 32-bit Raspberry Pi OS runs a 64-bit kernel, so `uname` alone would select unusable libraries.
+if [ -z "${ARCH:-}" ] && [ "$(getconf LONG_BIT)" != 64 ]; then
+    echo "The packages are for 64-bit systems, but this one runs 32-bit programs." >&2
+    echo "    do: install a 64-bit system, or add ARCH=$architecture to build for one" >&2
+    exit 1
+fi
 glibc_max=28 # Debian 12 has 2.36, RHEL 9 has 2.34
 classifiers=$(sed -n 's/.*"Programming Language :: Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml)
 versions=${VERSIONS:-$classifiers}
@@ -53,29 +60,31 @@ mkdir -p "$site" "$root$home/bin" "$root$libexec" "$root$share" "$root/usr/bin"
 
 # The libraries are kept between builds until requirements.lock changes.
 lock=$(sha256sum requirements.lock | cut -c 1-12)
-libraries=${LIBRARIES:-build/libraries/$machine-$lock}
 
-# fetch VERSION: put all of requirements.lock, compiled for that Python version, into $libraries
+# fetch VERSION MACHINE: put all of requirements.lock, compiled for both, into $libraries/VERSION
 fetch() {
+    libraries=${LIBRARIES:-build/libraries/$2-$lock}
     [ ! -d "$libraries/$1" ] || return 0
     echo "Fetching the libraries for Python $1"
     [ -d "$work/pip" ] || "$python" -m venv "$work/pip"
-    platforms="--platform manylinux2014_$machine"
+    platforms="--platform manylinux2014_$2"
     for minor in $(seq 17 $glibc_max); do
-        platforms="$platforms --platform manylinux_2_${minor}_$machine"
+        platforms="$platforms --platform manylinux_2_${minor}_$2"
     done
     # shellcheck disable=SC2086 # a list of options
     "$work/pip/bin/python" -m pip --disable-pip-version-check install -q --no-compile --no-deps \
         --require-hashes --only-binary :all: --implementation cp --python-version "$1" \
         $platforms --target "$work/$1" -r requirements.lock
     rm -rf "${work:?}/$1/bin"
-    find "$work/$1" -name '*.so' -exec strip --strip-unneeded {} + -exec chmod 0644 {} +
+    strip="strip"
+    [ "$2" = "$(uname -m)" ] || strip=$2-linux-gnu-strip
+    find "$work/$1" -name '*.so' -exec "$strip" --strip-unneeded {} + -exec chmod 0644 {} +
     mkdir -p "$libraries"
     mv "$work/$1" "$libraries/$1"
 }
 
 for version in $versions; do
-    fetch "$version"
+    fetch "$version" "$machine"
     cp -R --no-clobber "$libraries/$version/." "$site/"
     # A virtual environment that works with each of these versions as its bin/python.
     mkdir -p "$root$home/lib/python$version"
@@ -93,7 +102,7 @@ install -m 0644 packaging/clear_vips.py "$root$libexec/"
 copy_share "$root$share"
 copy_units "$root"
 own=$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
-fetch "$own"
+fetch "$own" "$(uname -m)" # the manual pages are generated on this machine
 write_manual "$root/usr/share" env PYTHONPATH="$libraries/$own" "$python" -S
 grep -rlIF /opt/quorumdog "$root/usr/share" "$root/usr/lib/systemd" | while IFS= read -r file; do
     case $file in */docs/install.md) ;; *) relocate "$file" ;; esac # it compares both layouts

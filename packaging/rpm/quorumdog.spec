@@ -20,6 +20,8 @@ AutoReqProv: no
 Requires: (%{pythons})
 Requires: libc.so.6(GLIBC_%{glibc})(64bit), libgcc_s.so.1()(64bit), libstdc++.so.6()(64bit)
 Requires: (iproute or iproute2), /usr/bin/setpriv, /usr/bin/find, /usr/sbin/useradd
+# The system call filter of RHEL 8's systemd 239 denies pidfd_open, and the Ansible role needs 251.
+Requires: systemd >= 251
 Suggests: nftables, resource-agents, fence-agents-all
 
 %description

@@ -21,13 +21,14 @@ Summary: Provides what quorumdog requires
 License: MIT
 Provides: /bin/sh, /usr/bin/python3.13, /usr/bin/setpriv, /usr/bin/find, /usr/sbin/useradd, iproute
 Provides: libc.so.6(GLIBC_2.28)(64bit), libgcc_s.so.1()(64bit), libstdc++.so.6()(64bit)
+Provides: systemd = %{systemd}
 %description
 %files
 """
 ACCEPTED_ERRORS = re.compile(
     r"no-signature"
     r"|non-executable-script \S+/prometheus_client/"
-    r"|env-script-interpreter /usr/share/quorumdog/scripts/"
+    r"|env-script-interpreter /usr/share/quorumdog/(scripts|examples)/"
 )
 ONLY_ONE_FORMAT = {
     "/etc/needrestart/conf.d/quorumdog.conf",
@@ -40,6 +41,14 @@ ONLY_ONE_FORMAT = {
 
 def output(*words):
     return subprocess.run(words, capture_output=True, text=True, check=True).stdout
+
+
+def distribution(folder, systemd=252):
+    spec = folder / "distribution.spec"
+    spec.write_text(DISTRIBUTION)
+    output("rpmbuild", "-bb", f"--define=_topdir {folder}", f"--define=systemd {systemd}", spec)
+    (package,) = folder.glob("RPMS/*/*.rpm")
+    return package
 
 
 @pytest.fixture(scope="module")
@@ -71,9 +80,6 @@ def test_the_rpm_has_the_files_of_the_debian_package(rpms, packages):
 
 
 def test_the_rpm_from_first_install_to_erase(rpms, tmp_path):
-    (tmp_path / "distribution.spec").write_text(DISTRIBUTION)
-    output("rpmbuild", "-bb", f"--define=_topdir {tmp_path}", tmp_path / "distribution.spec")
-    (distribution,) = tmp_path.glob("RPMS/*/*.rpm")
     with booted(tmp_path, *unpack("trixie", tmp_path)) as machine:
 
         def rpm(arguments):
@@ -81,7 +87,9 @@ def test_the_rpm_from_first_install_to_erase(rpms, tmp_path):
 
         first, later = (put(machine, package) for package in rpms)
         assert "/usr/bin/python3.13" in rpm(f"-i {first}")
-        machine.run("rpm", "-i", put(machine, distribution))
+        rhel_8 = put(machine, distribution(tmp_path, systemd=239))
+        assert "systemd >= 251 is needed" in rpm(f"-i {rhel_8} {first}")
+        machine.run("rpm", "-i", put(machine, distribution(tmp_path)))
 
         # As on RHEL 9, where python3 is not a supported version.
         python3 = machine.root / "usr/bin/python3"
