@@ -14,7 +14,10 @@ from tests.system.manager import UNIT, Systemd
 from watchdog.resources.postgresql import start_lock
 
 pytestmark = pytest.mark.root
-DATA = "/var/lib/postgresql/15/main"
+# The machines are copies of this one, so they have its distribution's PostgreSQL.
+SERVERS = Path("/usr/lib/postgresql").glob("*/bin/postgres")
+VERSION = max((server.parents[1].name for server in SERVERS), key=float, default="")
+DATA = f"/var/lib/postgresql/{VERSION}/main"
 SETTINGS = """
 listen_addresses = '*'
 fsync = off
@@ -26,7 +29,7 @@ POSTGRESQL = f"""
 data = "{DATA}"
 failover = "auto"
 """
-SERVER = "postgresql@15-main.service"
+SERVER = f"postgresql@{VERSION}-main.service"
 
 
 def as_owner(machine: Systemd, *words: str, check: bool = True) -> str:
@@ -44,9 +47,9 @@ def ask(machine: Systemd, question: str, host: str = "/var/run/postgresql") -> s
 def install_server(machines: dict[str, Systemd], name: str) -> None:
     """A new primary on alpha, and its standby on beta."""
     machine = machines[name]
-    machine.run("pg_dropcluster", "--stop", "15", "main", check=False)
-    machine.run("pg_createcluster", "15", "main", "--", "--no-sync")
-    folder = machine.root / "etc/postgresql/15/main"
+    machine.run("pg_dropcluster", "--stop", VERSION, "main", check=False)
+    machine.run("pg_createcluster", VERSION, "main", "--", "--no-sync")
+    folder = machine.root / f"etc/postgresql/{VERSION}/main"
     (folder / "conf.d/test.conf").write_text(SETTINGS, encoding="utf-8")
     with (folder / "pg_hba.conf").open("a", encoding="utf-8") as file:
         file.write("host all,replication all 10.79.0.0/24 trust\n")
@@ -85,7 +88,7 @@ def test_a_server_changes_its_role_under_its_own_unit(machines: dict[str, System
     alpha.wait("the VIP", lambda: ask(beta, "select 1", VIP) == "1")
     ask(beta, "create table rows (n int)", VIP)
     assert insert(1)
-    start = alpha.root / "etc/postgresql/15/main/start.conf"
+    start = alpha.root / f"etc/postgresql/{VERSION}/main/start.conf"
     alpha.wait("adoption", lambda: "\nmanual" in start.read_text(encoding="utf-8"))
     assert postmaster(alpha) == before
     assert "server_not_tended" not in alpha.log()  # pg_basebackup has stored /root/.pgpass
@@ -140,7 +143,7 @@ def test_a_pause_allows_restarts_but_not_the_start_of_a_primary_that_was_killed(
     wait_until_ready(beta)
     tools = (
         lambda verb, **options: alpha.run("systemctl", verb, SERVER, **options),
-        lambda verb, **options: alpha.run("pg_ctlcluster", "15", "main", verb, **options),
+        lambda verb, **options: alpha.run("pg_ctlcluster", VERSION, "main", verb, **options),
     )
     alpha.run("quorumdog", "pause", "--for", "10m")
     for tool in tools:
@@ -185,7 +188,7 @@ def test_a_server_is_not_started_while_dpkg_replaces_its_binaries(machines):
     _, beta, _ = machines.values()
     wait_until_ready(beta)
     status = beta.root / "var/lib/dpkg/status"
-    installed, entry = status.read_text(), "Package: postgresql-15\nStatus: install ok "
+    installed, entry = status.read_text(), f"Package: postgresql-{VERSION}\nStatus: install ok "
     with (beta.root / "var/lib/dpkg/lock").open("w") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX)
         status.write_text(installed.replace(f"{entry}installed", f"{entry}half-installed"))
@@ -200,7 +203,7 @@ def test_removing_quorumdog_leaves_a_server_that_runs_and_starts_at_boot(machine
     """The former primary follows the new one."""
     alpha, beta, _ = machines.values()
     wait_until_ready(beta)
-    start = alpha.root / "etc/postgresql/15/main/start.conf"
+    start = alpha.root / f"etc/postgresql/{VERSION}/main/start.conf"
     alpha.wait("adoption", lambda: "\nmanual" in start.read_text())
     script = Path(__file__).parents[2] / "packaging/uninstall.sh"
     assert "no longer managed" in alpha.run("sh", "-c", script.read_text())

@@ -9,6 +9,7 @@ from tests.boot.test_postgresql import (
     DATA,
     POSTGRESQL,
     SERVER,
+    VERSION,
     ask,
     install_server,
     postmaster,
@@ -34,7 +35,7 @@ def machines(tmp_path, stage):
             machine.run("install", "-d", "-o", "postgres", SPACE)
         ask(alpha, f"create tablespace space location '{SPACE}'")
         ask(alpha, "create table rows tablespace space as select 1 n")
-        beta.run("pg_dropcluster", "--stop", "15", "main", check=False)
+        beta.run("pg_dropcluster", "--stop", VERSION, "main", check=False)
         for machine in found.values():
             configure(machine, CONFIGURATION + POSTGRESQL)
         alpha.wait("the VIP", lambda: ask(beta, COUNT, VIP) == "1", 90)
@@ -44,7 +45,7 @@ def machines(tmp_path, stage):
 def test_the_default_cluster_is_replaced_and_a_rejoin_copies_the_tablespace(machines):
     alpha, beta, _ = machines.values()
     beta.run("systemctl", "stop", "quorumdog")
-    beta.run("pg_createcluster", "--start", "15", "main", "--", "--no-sync")
+    beta.run("pg_createcluster", "--start", VERSION, "main", "--", "--no-sync")
     beta.run("systemctl", "start", "quorumdog")
     print(beta.run(*CLONE, "--max-rate=5M"))
     assert postmaster(beta) != "0"

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.boot.machines import CONFIGURATION, configure, connected
-from tests.boot.test_postgresql import POSTGRESQL, SERVER, ask, postmaster
+from tests.boot.test_postgresql import POSTGRESQL, SERVER, VERSION, ask, postmaster
 from tests.system.manager import UNIT
 
 pytestmark = pytest.mark.root
@@ -18,7 +18,7 @@ def test_a_new_database_is_restarted_through_its_unit(tmp_path: Path, stage: Pat
         alpha, _, witness = machines.values()
         text = f'{CONFIGURATION}{POSTGRESQL}password_file = "{SECRET}"\n'
         alpha.run("sh", "-c", f"umask 077; echo a-long-enough-secret >{SECRET}")
-        alpha.run("pg_dropcluster", "--stop", "15", "main", check=False)
+        alpha.run("pg_dropcluster", "--stop", VERSION, "main", check=False)
         configure(alpha, text, "stop")
         print(alpha.run(*PREPARE, "--initdb"))
         first = postmaster(alpha)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.boot.machines import CONFIGURATION, configure, connected
-from tests.boot.test_postgresql import POSTGRESQL, install_server
+from tests.boot.test_postgresql import POSTGRESQL, VERSION, install_server
 from tests.boot.test_services import main_pid
 from tests.system.manager import UNIT
 
@@ -42,7 +42,7 @@ after = ["data"]
 """
 DEFAULT_DEPENDENCIES = "[Unit]\nConflicts=shutdown.target\nBefore=shutdown.target\n"
 """The test machines omit those of the daemon."""
-PG_LOG = "var/log/postgresql/postgresql-15-main.log"
+PG_LOG = f"var/log/postgresql/postgresql-{VERSION}-main.log"
 
 
 def start(machines, text):

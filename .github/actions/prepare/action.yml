@@ -20,3 +20,8 @@ runs:
         sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
         # Ubuntu restricts user namespaces, which the tests without root need.
         sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+        # The tests install MariaDB, which conflicts with the runner's MySQL and its data.
+        sudo DEBIAN_FRONTEND=noninteractive apt-get purge -y -qq '?and(?installed,?name(^mysql-))'
+        sudo rm -rf /etc/mysql /var/lib/mysql
+        # The runner makes these writable for everyone, and quorumdog distrusts programs there.
+        sudo chmod -R go-w /opt /usr/local/bin /usr/share

@@ -18,7 +18,7 @@ from typing import Final, TypedDict, Unpack
 
 import click
 
-from watchdog.cli.common import clusters, running
+from watchdog.cli.common import clusters
 from watchdog.cli.common.configured import note, refuse, warn
 from watchdog.cli.common.hints import RepeatedOptionsCommand, once
 from watchdog.cli.common.local import fail
@@ -400,7 +400,7 @@ def _other_clusters(target: Path) -> list[clusters.LocalCluster]:
         shared = " and ".join(sorted(other.folders & {clusters.DATA_DIR, clusters.RUN_DIR}))
         if target != clusters.DIRECTORY or not shared:
             others.append(other)
-        elif any(daemon.file == str(other.file) for daemon in running.daemons()):
+        elif any(daemon.file == str(other.file) for daemon in clusters.daemons()):
             fail(
                 FAILED_CODE,
                 f"quorumdog.service needs {shared}, which the running daemon of {other.file} uses",

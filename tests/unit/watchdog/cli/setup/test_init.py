@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.watchdog.cli.runs import run
-from watchdog.cli.common import clusters, running
+from watchdog.cli.common import clusters
 from watchdog.cli.group import VERBS
 
 
@@ -86,8 +86,8 @@ def test_init_keeps_the_directories_that_the_unit_may_write_to(directory, text, 
 
 def test_init_refuses_the_directories_of_a_running_daemon(etc, monkeypatch):
     assert init(etc / "other")[0] == 0
-    daemon = running.RunningDaemon(str(etc / "other/quorumdog.conf"), "main", "a", etc, None, 0)
-    monkeypatch.setattr(running, "daemons", lambda: [daemon])
+    daemon = clusters.RunningDaemon(str(etc / "other/quorumdog.conf"), "main", "a", etc, None, 0)
+    monkeypatch.setattr(clusters, "daemons", lambda: [daemon])
     code, output = init(etc / "quorumdog")
     assert (code, daemon.file in output) == (1, True)
     assert not (etc / "quorumdog").exists()
