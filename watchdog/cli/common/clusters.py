@@ -247,7 +247,7 @@ def siblings(target: Path) -> list[Path]:
     The name alone proves nothing there: /etc/tmpfiles.d/quorumdog.conf belongs to systemd.
     """
     files = (file for file in _files_below(target.parent) if file.parent != target)
-    return [file for file in files if _table(salvage.read(file).tables, "cluster")]
+    return [file for file in files if _table(read(file).tables, "cluster")]
 
 
 def free_resources(name: str, target: Path, found: Iterable[LocalCluster]) -> ClusterDefaults:
