@@ -213,7 +213,7 @@ def clear_gate(config: dict[str, object]) -> str:
 
 
 def clear_stored(config: dict[str, object]) -> str | None:
-    """Remove the VIPs in the guardian's stored list.
+    """Remove the VIPs and routes in the guardian's stored list.
 
     Return what remains, or None without a list.
     """
@@ -226,6 +226,8 @@ def clear_stored(config: dict[str, object]) -> str | None:
     if stored is None or locks.is_running(data_dir(config)):
         return None
     left = stored_vips.remove(stored, set(addresses(config, "nodes")))
+    if routes := stored_vips.remove_routes(data_dir(config)):
+        log(f"COULD NOT REMOVE the route {routes}")
     if not left:
         stored_vips.forget(data_dir(config))
     return left

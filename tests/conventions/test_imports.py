@@ -80,6 +80,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.core.two_node.deciding_vote",
             "watchdog.guardian.hooks.hook_files",
             "watchdog.guardian.network.ipv6",
+            "watchdog.guardian.network.routes",
             "watchdog.guardian.programs.users",
             "watchdog.guardian.resources.service_groups",
             "watchdog.providers.catalog",

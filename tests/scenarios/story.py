@@ -390,6 +390,10 @@ class Story:
         why = {"down": "eth1 has no carrier", "missing": "eth1 does not exist", "up": ""}[how]
         self.machine(name).post(ev.VipLinksChanged(int(how != "up"), how == "missing", why))
 
+    def do_route(self, name: str, how: str) -> None:
+        """`route a fails|works`: whether this machine can add a route of the VIP."""
+        self.machine(name).route_error = {"fails": "eth1 is down", "works": ""}[how]
+
     def do_stranded(self, name: str) -> None:
         """`stranded a`: it could not hand over through its second link, and will give that up."""
         self.machine(name).post(ev.Stranded())

@@ -27,7 +27,7 @@ from watchdog.config.timing import in_ms, outage_ms
 from watchdog.config.vip_limits import vips_max
 from watchdog.core.members.membership import members_digest
 from watchdog.plan.codec import LOCAL, encode
-from watchdog.plan.model import SCHEMA, NodePlan
+from watchdog.plan.model import SCHEMA, NodePlan, RoutePlan
 
 _DIGEST_SIZE: Final = 8
 
@@ -61,7 +61,8 @@ def resolve(
         "port": cluster.port,
         "authkey_file": key_file(cluster.authkey_file, env or {}),
         "pki": cluster.pki.model_dump() if cluster.pki else None,
-        "vips": _vips(config, node),
+        "vips": vip_rows(config, node),
+        "routes": [] if is_witness else routes_of(config, node),
         "vip_probes": {name: list(vip.probe) for name, vip in config.vip.items() if vip.probe},
         "externals": [
             encode(one) | {"credentials": key_file(one.credentials, env or {})}
@@ -96,7 +97,11 @@ def timing_ms(config: Config) -> dict[str, Any]:
     return numbers
 
 
-def _vips(config: Config, node: str) -> list[dict[str, Any]]:
+def routes_of(config: Config, node: str) -> list[RoutePlan]:
+    return [*dict.fromkeys(route for vip in config.vip.values() for route in vip.routes_on(node))]
+
+
+def vip_rows(config: Config, node: str) -> list[dict[str, Any]]:
     found = []
     for name, vip in config.vip.items():
         address, _, prefix = vip.address.partition("/")
@@ -107,6 +112,7 @@ def _vips(config: Config, node: str) -> list[dict[str, Any]]:
                 "prefix": int(prefix),
                 "family": 6 if ":" in address else 4,
                 "interface": vip.interface_on(node),
+                **({"label": vip.label_on(node)} if vip.label else {}),
             }
         )
     return found
@@ -186,7 +192,7 @@ def table_digests(config: Config) -> dict[str, str]:
     groups = {
         "cluster": _shared(config.cluster),
         "nodes": [[name, node.model_dump()] for name, node in config.nodes.items()],
-        "vip": {name: vip.model_dump() for name, vip in config.vip.items()},
+        "vip": {name: vip.compared() for name, vip in config.vip.items()},
         "hooks": config.hooks.model_dump(),
         "timing": timing_ms(config),
         "ipc": _shared(config.ipc),

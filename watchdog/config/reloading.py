@@ -47,7 +47,7 @@ def options_of(config: Config) -> Options:
         found |= {f"{table}.{key}": value for key, value in values.items()}
     for name, node in config.nodes.items():
         found |= {f"nodes.{name}.{key}": getattr(node, key) for key in _LIVE_MEMBER_KEYS}
-    found |= {f"vip.{name}": vip.model_dump() for name, vip in config.vip.items()}
+    found |= {f"vip.{name}": vip.compared() for name, vip in config.vip.items()}
     for name, check in config.check.items():
         found[f"check.{name}"] = {"digest": digest_of(check_row(name, check))}
     for name, service in config.service.items():
@@ -112,6 +112,8 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
         plan["externals"] = wanted["externals"]
     if running.get("fence") and wanted["fence"]:
         plan["fence"] = wanted["fence"]
+    if "routes" in running:
+        plan["routes"] = wanted["routes"]
     plan["timing_ms"] |= {key: wanted["timing_ms"][key] for key in _LIVE_TIMING}
     plan["hooks"]["de_escalation_timeout_ms"] = plan["timing_ms"]["deesc"]
     plan["source"] |= {"options": new | kept, "number": running["source"]["number"] + 1}

@@ -7,6 +7,7 @@ what the user expects. docs/internals/election.md explains the reasons (timers, 
 import ipaddress
 from collections import Counter
 from collections.abc import Iterator
+from itertools import chain
 from typing import Final
 
 from watchdog.config import external, two_node, vip_limits
@@ -30,6 +31,7 @@ from watchdog.config.errors import OptionProblem, Path
 from watchdog.config.links import link_warnings
 from watchdog.config.options import did_you_mean
 from watchdog.config.partial import PartialConfig
+from watchdog.config.routes import collision_errors, label_errors
 from watchdog.config.schema import (
     ClusterConfig,
     HooksConfig,
@@ -57,6 +59,12 @@ _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
     yield from _addresses(partial)
     yield from external.errors(partial)
+    first = next((name for name, node in partial.nodes.items() if node.role != "witness"), "")
+    routes = {name: vip.routes_on(first) for name, vip in partial.vip.items()}
+    yield from collision_errors(routes)
+    for name, vip in partial.vip.items():
+        longest = max(map(vip.label_on, partial.nodes), key=len, default="")
+        yield from label_errors(name, vip.address, longest)
     yield from check_errors(partial.check)
     yield from service_errors(partial.service, partial.service_names)
     if partial.postgresql is not None:
@@ -77,7 +85,9 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
         if partial.hooks is not None and partial.timing is not None:
             yield from _timing(partial.cluster, partial.hooks, partial.timing)
             timing = timing_of(partial.cluster, partial.hooks, partial.timing)
-            yield from vip_limits.count_errors(len(partial.vip), in_ms(timing)["drop"])
+            count, drop_ms = len(partial.vip), in_ms(timing)["drop"]
+            yield from vip_limits.count_errors(count, drop_ms)
+            yield from vip_limits.route_count_errors(chain(*routes.values()), count, drop_ms)
 
 
 def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:

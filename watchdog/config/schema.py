@@ -21,6 +21,7 @@ from watchdog.config.checks.values import (
     Listen,
     read_url,
 )
+from watchdog.config.routes import Label, Routes, parse_route
 from watchdog.config.services.schema import FenceParams, Flag, ServiceConfig, read_params
 from watchdog.config.timing import PROFILES
 from watchdog.config.values import (
@@ -59,6 +60,7 @@ from watchdog.plan.model import (
     LifecheckPlan,
     NodePlan,
     PostgresqlPlan,
+    RoutePlan,
 )
 from watchdog.plan.services import ServicePlan
 from watchdog.providers.catalog import SHIPPED
@@ -237,8 +239,21 @@ class VipConfig(BaseModel):
     model_config = STRICT
     address: VipAddress
     interface: Interfaces
-    # Not in the digest of [vip], which must match that of a version without this option.
+    # Not in the digest of [vip], which must match that of a version without these options.
     probe: ProbeTargets = Field((), exclude=True)
+    label: Label = Field("", exclude=True)
+    routes: Routes = Field((), exclude=True)
+
+    def compared(self) -> dict[str, Any]:
+        """Return the options that nodes compare. `label` and `routes` count only if set."""
+        newer = {"label": self.label, "routes": self.routes}
+        return self.model_dump() | {key: value for key, value in newer.items() if value}
+
+    def label_on(self, node: str) -> str:
+        return self.interface_on(node) + self.label if self.label.startswith(":") else self.label
+
+    def routes_on(self, node: str) -> tuple[RoutePlan, ...]:
+        return tuple(parse_route(text, self.interface_on(node)) for text in self.routes)
 
     def interface_on(self, node: str) -> str:
         """Return the VIP's interface on `node`; "" if none is configured, as for a witness."""

@@ -42,6 +42,7 @@ from watchdog.guardian.network.gate import Gate, clear
 from watchdog.guardian.network.gateway_prober import GatewayProber
 from watchdog.guardian.network.prober import VipProber
 from watchdog.guardian.network.resolver import AddressResolver
+from watchdog.guardian.network.routes import RouteSet
 from watchdog.guardian.network.vip import VipSet
 from watchdog.guardian.programs.children import InheritedDescriptors, NodeProcess, keeper_account
 from watchdog.guardian.programs.feeds import NODE, PlanFeeds
@@ -106,6 +107,7 @@ class Machine:
         self._reaper = Reaper()
         self._exit_releases = ExitReleaseSender()
         self._vips = VipSet(plan.held_vips, loop.watch, loop.forget, self._on_claim)
+        self._routes = RouteSet(plan.routes)
         self._jobs = BackgroundJobs(loop, plan.node.scheduling)
         self._protected = ProtectedVips(plan, loop, log, feed, self._jobs)
         self._changes: AddressMonitor | None = None
@@ -158,6 +160,7 @@ class Machine:
         """
         problem = self._vips.remove()
         kill_leftover(server, self._log)  # deleting the gate would let clients reach it again
+        self._warn_if("route_left", self._routes.remove())
         if problem:
             self._log.alarm("leftover", vip=problem)
         elif self._plan.has_gated_traffic or had_vips:
@@ -237,6 +240,7 @@ class Machine:
         self._helpers.clean()
         if self._node:
             self._node.signal(signal.SIGKILL)
+        self._warn_if("route_left", self._routes.remove())
         self._log.alarm("abandoned", left=problem or "nothing")
 
     def gate_server(self, *, is_gated: bool) -> None:
@@ -257,12 +261,13 @@ class Machine:
             case act.SaveLedger(ledger):
                 self._prepared.saver.save(ledger)
             case act.AddVips(lifetime_s):
-                self._feed(self._vips.add(lifetime_s))
+                self._feed(self._with_routes(self._vips.add(lifetime_s)))
                 self._resolver.retire()
             case act.RefreshVips(lifetime_s):
-                self._feed(self._vips.refresh(lifetime_s))
+                self._feed(self._with_routes(self._vips.refresh(lifetime_s)))
             case act.RemoveVips():
                 why = self._vips.remove()
+                self._warn_if("route_left", self._routes.remove())
                 self._feed(act.VipsRemoved(not why, why))
             case act.Announce():
                 self._warn_if("announcement_failed", self._vips.announce())
@@ -301,7 +306,8 @@ class Machine:
                 self._check()
             case act.CheckHooks(rid):
                 why = self._hooks.problem() or self._vips.problem()
-                self._feed(act.HooksChecked(rid, not why, why))
+                route = "" if why else next(self._routes.problems(self._plan.held_vips), "")
+                self._feed(act.HooksChecked(rid, not why, why, str(route)))
             case act.RunNotify(packet, event):
                 self._hooks.notify(packet, event)
             case act.ProbeVips(rid, duration_ms):
@@ -385,7 +391,13 @@ class Machine:
             done(why)
             return
         context = PlanChangeContext(
-            self._vips, self._protected, self._jobs, self._log, self._feed, self._follow
+            self._vips,
+            self._routes,
+            self._protected,
+            self._jobs,
+            self._log,
+            self._feed,
+            self._follow,
         )
         self._plan_change = PlanChange(self._plan, plan, context, done)
         if is_dry:
@@ -513,6 +525,11 @@ class Machine:
             self._node.write(pack(packet))  # if it is lost, only a probe has no result
 
     # --- VIPs
+
+    def _with_routes(self, added: act.VipsAdded) -> act.VipsAdded:
+        """Add the missing routes of VIPs that were just added or renewed."""
+        error = self._routes.add(after_readding=bool(added.put_back)) if added.ok else ""
+        return added._replace(route_error=error) if error else added
 
     def _settled_vips(self) -> tuple[VipPlan, ...]:
         """Return the VIPs if this node holds them and its escalation hook has succeeded."""

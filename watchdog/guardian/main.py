@@ -196,6 +196,8 @@ def _run(
     targets = ledger.read_server(os.path.join(plan.node.data_dir, ledger.SERVER))
     server, _ = ledger.split_targets(targets)
     guardian.machine.clean(server, had_vips=_remove_former_vips(plan))
+    if left := stored_vips.remove_routes(plan.node.data_dir):
+        log.warning("route_left", why=left)
     if guardian.machine.needs_subreaper:
         libc.become_subreaper()
     node_lock, killed = locks.take_node_lock(plan.node.data_dir, plan.node.run_dir, inherited)
@@ -293,8 +295,9 @@ def _remove_former_vips(plan: Plan) -> bool:
 def _store_vips(plan: Plan, log: GuardianLog) -> None:
     """Record the VIPs on disk. On failure, a later clean-up relies on the configuration file."""
     stored_vips.forget(plan.node.data_dir)
-    why = stored_vips.write(plan.node.data_dir, plan.held_vips) if plan.has_gated_traffic else ""
-    if why:
+    if not plan.has_gated_traffic:
+        return
+    if why := stored_vips.write(plan.node.data_dir, plan.held_vips, plan.routes):
         log.warning("vips_not_stored", why=why)
 
 

@@ -108,5 +108,7 @@ def _value(kind: Any, value: Any, options: Mapping[str, Any]) -> Any:
     if hasattr(kind, "__dataclass_fields__"):
         return decode(kind, value, options)
     if hasattr(kind, "_fields"):
-        return kind(*(map(value.__getitem__, kind._fields) if isinstance(value, dict) else value))
+        if isinstance(value, dict):
+            value = map((kind._field_defaults | value).__getitem__, kind._fields)
+        return kind(*value)
     return bytes.fromhex(value) if kind is bytes else value

@@ -7,7 +7,7 @@ did not write therefore needs a default.
 """
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any, ClassVar, Final, Literal, NamedTuple
 
@@ -19,8 +19,9 @@ from watchdog.timing.intervals import Timing
 SCHEMA: Final = 1
 PLAN_SIZE_MAX: Final = 1 << 20
 VIPS_MAX: Final = 256
+ROUTES_MAX: Final = 256
 VIP_LIST_SIZE_MAX: Final = 2 * VIPS_MAX * 512
-"""Bytes for a list of VIPs as JSON. During a reload it has both the old and the new ones."""
+"""Bytes for the VIPs and their routes as JSON: during a reload, both the old and the new ones."""
 EXTERNALS_MAX: Final = 8
 WAL_MAX_MIB: Final = 1 << 20
 
@@ -201,6 +202,49 @@ class VipPlan(NamedTuple):
     prefix: int
     family: int
     interface: str
+    label: str = ""
+
+
+class NextHop(NamedTuple):
+    gateway: str
+    interface: str
+    """Empty if the kernel chooses it."""
+    weight: int = 1
+    is_onlink: bool = False
+
+
+class RoutePlan(NamedTuple):
+    """A route that exists while this node holds the VIPs, in the terms of ip-route(8)."""
+
+    destination: str
+    hops: tuple[NextHop, ...]
+    source: str
+    metric: int
+    table: int | str
+    """A name only if this machine has no number for it."""
+    kind: str
+    scope: str
+    settings: tuple[tuple[str, int], ...]
+    """Values such as `mtu`."""
+
+    @property
+    def family(self) -> int:
+        return 6 if ":" in self.destination else 4
+
+    def __str__(self) -> str:
+        gateways = " or ".join(hop.gateway for hop in self.hops if hop.gateway)
+        return f"{self.destination} via {gateways}" if gateways else self.destination
+
+
+def routes_from(rows: Iterable[Any]) -> tuple[RoutePlan, ...]:
+    """Decode routes from JSON, where each tuple has become an array."""
+    return tuple(
+        route._replace(
+            hops=tuple(NextHop(*hop) for hop in route.hops),
+            settings=tuple((name, value) for name, value in route.settings),
+        )
+        for route in (RoutePlan(*row) for row in rows)
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -373,6 +417,8 @@ class Plan:
     failback: Annotated[bool, PlanKey("node_process.failback")]
     takeover: Annotated[bool, PlanKey("on_conflict", lambda policy: policy == "takeover")]
     """Whether to take a VIP even if another machine answers for it."""
+    routes: Annotated[tuple[RoutePlan, ...], PlanKey("routes", routes_from)] = ()
+    """The routes of all VIPs; empty on a witness."""
     vip_probes: Mapping[str, list[str]] | None = None
     """The ports and URLs to probe, by the name of the VIP. None if the guardian cannot probe."""
     externals: tuple[ExternalPlan, ...] = ()

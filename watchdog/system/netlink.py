@@ -30,6 +30,13 @@ ERRNO_MAX: Final = 4095
 RECEIVE_SIZE: Final = 65536
 """Buffer size for `recv`. The kernel never sends a larger netlink datagram."""
 IP_SIZES: Final = {socket.AF_INET: 4, socket.AF_INET6: 16}
+ROUTE_TYPES: Final = {
+    "unicast": 1, "local": 2, "blackhole": 6, "unreachable": 7, "prohibit": 8, "throw": 9,
+}  # fmt: skip
+ROUTE_SCOPES: Final = {"global": 0, "universe": 0, "site": 200, "link": 253, "host": 254}
+ROUTE_METRICS: Final = {"mtu": 2, "advmss": 8, "initcwnd": 11, "initrwnd": 14}
+VIP_PROTOCOL: Final = 113
+"""The protocol number of the routes that belong to VIPs. linux/rtnetlink.h does not assign it."""
 
 ERROR: Final = struct.Struct("=i")
 HEADER: Final = struct.Struct("=IHHII")

@@ -14,8 +14,10 @@ from typing import Final
 
 from watchdog.config.errors import OptionProblem
 from watchdog.config.local.addresses import InterfaceAddress
+from watchdog.config.plan import routes_of, vip_rows
 from watchdog.config.schema import Config
-from watchdog.guardian.network import ipv6
+from watchdog.guardian.network import ipv6, routes
+from watchdog.plan.model import VipPlan
 
 LINKS: Final = Path("/sys/class/net")
 ROUTES: Final = Path("/proc/thread-self/net")
@@ -43,6 +45,19 @@ def interface_problems(
         yield from _static_address(vip, wanted, held)
         if wanted.ip.compressed in routers and not wanted.ip.is_link_local:
             yield _router(vip, wanted.ip.compressed)
+    yield from _route_problems(config, node)
+
+
+def _route_problems(config: Config, node: str) -> Iterator[OptionProblem]:
+    vips = tuple(VipPlan(**row) for row in vip_rows(config, node))
+    owners = {route: name for name, vip in config.vip.items() for route in vip.routes_on(node)}
+    for route, cause, remedy in routes.predict(tuple(routes_of(config, node)), vips):
+        yield OptionProblem(
+            ("vip", owners[route], "routes"),
+            f"the route {route} cannot be added: {cause}",
+            f"{node} would hold the VIPs without it",
+            remedy,
+        )
 
 
 def gateways(*, is_default: bool = False) -> set[str]:

@@ -28,6 +28,7 @@ from watchdog.guardian.exit_release import ExitReleaseSender
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import Timer
 from watchdog.guardian.network import gate
+from watchdog.guardian.network.routes import RouteSet
 from watchdog.guardian.network.vip import VipSet
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.orphans import OrphanKiller
@@ -142,6 +143,7 @@ class SentinelLoop:
         self._wake = context.wake
         self._log = log
         self._vips = VipSet.unwatched(context.plan.held_vips)
+        self._routes = RouteSet(context.plan.routes)
         self._had_vips = context.plan.has_gated_traffic
         self._orphans = OrphanKiller(context.plan, context.tag, context.mark, context.guardian)
         self._timer = Timer()
@@ -212,6 +214,7 @@ class SentinelLoop:
         targets = self._page.read_targets()
         if targets:
             self._vips.set_vips(targets.vips)
+            self._routes.set_routes(targets.routes)
             self._had_vips = targets.had_vips
             self._log.use_json(is_json=targets.log_json)
             if targets.has_hooks:
@@ -231,6 +234,7 @@ class SentinelLoop:
         server = self._killer.end() if self._killer and self._watched.is_on else ""
         services = self._services.end() if self._services and self._watched.is_on else ""
         rest = self._orphans.kill(node, is_again=is_again)
+        self._routes.remove()  # if one is left, the guardian or its successor reports that
         return "; ".join(problem for problem in (vip, server, services, rest) if problem)
 
     def _log_remaining(self, why: str) -> None:

@@ -16,7 +16,7 @@ from binascii import crc32
 from typing import Final, NamedTuple
 
 from watchdog.child.packets import PACKET_SIZE_MAX
-from watchdog.plan.model import VIP_LIST_SIZE_MAX, VipPlan
+from watchdog.plan.model import VIP_LIST_SIZE_MAX, RoutePlan, VipPlan, routes_from
 from watchdog.timing.instant import Instant
 
 READS_MAX: Final = 16
@@ -61,6 +61,7 @@ class CleanupTargets(NamedTuple):
     """True if nftables rules and a stored VIP list may exist, even if `vips` is now empty."""
     log_json: bool
     has_services: bool = False
+    routes: tuple[RoutePlan, ...] = ()
 
 
 NEVER: Final = WatchedClaim(is_on=False, s=Instant(0, 0), hard_ns=0)
@@ -166,5 +167,6 @@ class SharedPage:
         payload = self._targets.read()
         if not payload:
             return None
-        vips, *flags = json.loads(payload)
-        return CleanupTargets(tuple(VipPlan(*row) for row in vips), *flags)
+        rows = CleanupTargets(*json.loads(payload))
+        vips = tuple(VipPlan(*row) for row in rows.vips)
+        return rows._replace(vips=vips, routes=routes_from(rows.routes))

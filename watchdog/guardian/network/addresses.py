@@ -45,6 +45,7 @@ from watchdog.system.netlink import (
 SOL_NETLINK: Final = 270
 NETLINK_GET_STRICT_CHK: Final = 12
 """Socket option that makes the kernel honor the filters of a dump request."""
+IFA_LABEL: Final = 3
 IFA_CACHEINFO: Final = 6
 IFA_RT_PRIORITY: Final = 9
 IFA_F_SECONDARY: Final = 0x01
@@ -73,6 +74,7 @@ class Address(NamedTuple):
     family: int
     packed: bytes
     prefix: int
+    label: str = ""
 
 
 class AddressRank(NamedTuple):
@@ -103,6 +105,8 @@ def address_body(address: Address, lifetime_s: int = 0) -> bytes:
     if lifetime_s:
         preferred_s = 0 if is_v6 else lifetime_s
         body += attribute(IFA_CACHEINFO, struct.pack("=IIII", preferred_s, lifetime_s, 0, 0))
+    if lifetime_s and address.label:  # a removal must match any label
+        body += attribute(IFA_LABEL, address.label.encode() + b"\0")
     if lifetime_s and is_v6:
         body += attribute(IFA_RT_PRIORITY, struct.pack("=I", SUBNET_METRIC))
     return body
@@ -186,7 +190,7 @@ class AddressSocket:
     def add(self, address: Address, lifetime_s: int) -> None:
         """Add an address that must not exist yet. Raises OSError."""
         body = address_body(address, lifetime_s)
-        self._change(RTM_NEWADDR, NLM_F_CREATE | NLM_F_EXCL, body)
+        self.execute(RTM_NEWADDR, NLM_F_CREATE | NLM_F_EXCL, body)
 
     def refresh(self, address: Address, lifetime_s: int) -> bool:
         """Renew the lifetime. Return True if the address had to be re-added. Raises OSError."""
@@ -198,18 +202,18 @@ class AddressSocket:
         else:
             return True
         body = address_body(address, lifetime_s)
-        self._change(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, body)
+        self.execute(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, body)
         return False
 
     def remove(self, address: Address) -> None:
-        self._change(RTM_DELADDR, 0, address_body(address))
+        self.execute(RTM_DELADDR, 0, address_body(address))
 
     def promote_secondaries(self, interface: int) -> None:
         """Make the kernel keep a subnet's secondary IPv4 addresses when the primary is removed.
 
         This uses netlink, because a hardened unit cannot write to /proc/sys. Raises OSError.
         """
-        self._change(RTM_SETLINK, 0, secondaries_body(interface))
+        self.execute(RTM_SETLINK, 0, secondaries_body(interface))
 
     def addresses(self, wanted: Collection[bytes] = ()) -> list[Address]:
         """List the `wanted` addresses (all if empty) on all interfaces. Raises OSError."""
@@ -237,14 +241,18 @@ class AddressSocket:
     def close(self) -> None:
         self._socket.close()
 
-    def _change(self, kind: int, flags: int, body: bytes) -> None:
+    def execute(self, kind: int, flags: int, body: bytes) -> bytes:
+        """Send a request. Return the reply before its acknowledgement, if any. Raises OSError."""
+        reply = b""
         self._send(kind, flags | NLM_F_ACK, body)
         for message in self._answers():
             if message.kind == NLMSG_ERROR:
                 code = error_of(message.body)
                 if code:
                     raise OSError(code, os.strerror(code))
-                return
+                break
+            reply = message.body
+        return reply
 
     def _dump(self, found: list[Address], wanted: Collection[bytes] = ()) -> bool:
         """Append the addresses of one dump to `found`. Return True if the dump was interrupted."""

@@ -22,6 +22,7 @@ from watchdog.guardian.network.link import (
     enlarge_buffers,
     hardware_address,
 )
+from watchdog.guardian.network.routes import dictates_source
 from watchdog.timing import clock
 
 ROUNDS: Final = 4
@@ -61,12 +62,16 @@ def find_holders(
 def source_for(interface: str, packed: bytes, port: int, *, is_routed: bool) -> ChallengeSource:
     """Return the source addresses that the kernel would use to reach `packed`. Raises OSError.
 
-    Unless `is_routed`, or without a route, the IP address is 0.0.0.0 or the link-local one.
+    Unless `is_routed`, or without a route, the IP address is 0.0.0.0 or the link-local one. The
+    `src` of a VIP's route is ignored: if two nodes have that VIP, the reply may go to the other.
     """
     family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
+    target = socket.inet_ntop(family, packed)
+    if is_routed and dictates_source(target, interface):
+        target = "224.0.0.1" if family == socket.AF_INET else "ff02::1"  # these need no route
     with socket.socket(family, socket.SOCK_DGRAM) as udp:
         udp.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, interface.encode())
-        is_routed = is_routed and not udp.connect_ex((socket.inet_ntop(family, packed), 9))
+        is_routed = is_routed and not udp.connect_ex((target, 9))
         if not is_routed and family == socket.AF_INET6:
             udp.connect(("ff02::1", 9))  # selects the link-local address
         address = socket.inet_pton(family, udp.getsockname()[0].partition("%")[0])

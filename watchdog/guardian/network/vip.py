@@ -485,7 +485,7 @@ def _resolve(vip: VipPlan, indexes: dict[str, int]) -> Address:
     """Return the kernel's form of a VIP. `indexes` caches interface indexes. Raises OSError."""
     if vip.interface not in indexes:
         indexes[vip.interface] = socket.if_nametoindex(vip.interface)
-    return Address(indexes[vip.interface], _family(vip), packed_of(vip), vip.prefix)
+    return Address(indexes[vip.interface], _family(vip), packed_of(vip), vip.prefix, vip.label)
 
 
 def _link_key(vip: VipPlan) -> tuple[str, int]:

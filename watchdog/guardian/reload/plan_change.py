@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, assert_never
 from watchdog.guardian.background_jobs import BackgroundJobs
 from watchdog.guardian.hooks import hook_start
 from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.network.routes import RouteSet, predict
 from watchdog.guardian.network.vip import VipSet, difference, missing_capabilities
 from watchdog.guardian.programs.users import Account
 from watchdog.guardian.reload.protected_vips import Done, ProtectedVips
@@ -30,6 +31,7 @@ PROBE_MIN_NS: Final = 50 * MS
 
 class PlanChangeContext(NamedTuple):
     vips: VipSet
+    routes: RouteSet
     protected: ProtectedVips
     jobs: BackgroundJobs
     log: GuardianLog
@@ -49,6 +51,7 @@ class PlanChange:
         self._done = done
         self._account: Account | None = None
         self._difference = difference(old.held_vips, new.held_vips)
+        self._added_routes = tuple(route for route in new.routes if route not in old.routes)
 
     def begin(self) -> None:
         added, removed = _describe(self._difference.added), _describe(self._difference.removed)
@@ -72,7 +75,7 @@ class PlanChange:
             case act.ProbeAddedVips():
                 context.jobs.run(self._probe, lambda why: context.feed(act.AddedVipsProbed(why)))
             case act.SwitchVips(lifetime_s):
-                context.feed(context.vips.switch(self._new.held_vips, lifetime_s))
+                context.feed(self._switch(lifetime_s))
             case act.ApplyPlan():
                 self._valid = self._new
                 context.take(self._new, self._account)
@@ -82,6 +85,17 @@ class PlanChange:
                 self._done(why)
             case _:
                 assert_never(action)
+
+    def _switch(self, lifetime_s: int) -> act.VipsSwitched:
+        context = self._context
+        switched = context.vips.switch(self._new.held_vips, lifetime_s)
+        if switched.why:
+            return switched
+        if left := context.routes.switch(self._new.routes):
+            context.log.warning("route_left", why=left)
+        if lifetime_s:  # the next renewal of the VIPs reports a failure
+            context.routes.add(after_readding=bool(self._difference.removed))
+        return switched
 
     def _examine(self) -> str:
         self._account = hook_start.user_of(self._new)
@@ -96,7 +110,12 @@ class PlanChange:
         for vip in self._difference.fresh:
             if locks.is_reserved(vip):
                 return str(locks.vip_taken(vip))
-        return _local_problem(self._difference.added, self._difference.fresh)
+        why = _local_problem(self._difference.added, self._difference.fresh)
+        return why or self._route_problem()
+
+    def _route_problem(self) -> str:
+        found = predict(self._new.routes, self._new.held_vips)
+        return next((str(one) for one in found if one.route in self._added_routes), "")
 
     def _hook_problem(self) -> str:
         """Return why a changed escalation or de-escalation hook cannot be run, or ""."""
@@ -110,11 +129,13 @@ class PlanChange:
         return ""
 
     def _on_examined(self, why: str) -> None:
-        if why or not self._difference.added:
+        if why or not (self._difference.added or self._added_routes):
             self._on_covered(why)
             return
         self._context.protected.change(
-            self._valid.held_vips + self._difference.added, self._on_covered
+            self._valid.held_vips + self._difference.added,
+            self._valid.routes + self._added_routes,
+            self._on_covered,
         )
 
     def _on_covered(self, why: str) -> None:
@@ -126,7 +147,9 @@ class PlanChange:
         return _network_conflict(self._difference.added, self._new.timing.probe_ns)
 
     def _uncover(self, _: str) -> None:
-        self._context.protected.change(self._valid.held_vips, self._on_uncovered)
+        self._context.protected.change(
+            self._valid.held_vips, self._valid.routes, self._on_uncovered
+        )
 
     def _on_uncovered(self, why: str) -> None:
         if why:

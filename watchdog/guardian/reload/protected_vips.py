@@ -18,7 +18,7 @@ from watchdog.guardian.rules.actions import Input
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.storage import locks, stored_vips
 from watchdog.guardian.storage.directories import tag_of
-from watchdog.plan.model import Plan, VipPlan
+from watchdog.plan.model import Plan, RoutePlan, VipPlan
 
 Done = Callable[[str], None]
 
@@ -41,7 +41,11 @@ class ProtectedVips:
         self._feed = feed
         self._jobs = jobs
         self._targets = CleanupTargets(
-            plan.held_vips, policy_of(plan).has_hooks, plan.has_gated_traffic, plan.node.log_json
+            plan.held_vips,
+            policy_of(plan).has_hooks,
+            plan.has_gated_traffic,
+            plan.node.log_json,
+            routes=plan.routes,
         )
         self._is_gate_tried = plan.has_gated_traffic or plan.node.gate == "none"
         self._is_complete = True
@@ -71,21 +75,25 @@ class ProtectedVips:
         targets = self._targets._replace(has_hooks=has_hooks, log_json=plan.node.log_json)
         self._update_sentinel(targets._replace(has_services=policy_of(plan).has_services))
 
-    def change(self, vips: tuple[VipPlan, ...], done: Done) -> None:
-        """Make the safeguards cover exactly `vips`, then call `done` with an error or "".
+    def change(self, vips: tuple[VipPlan, ...], routes: tuple[RoutePlan, ...], done: Done) -> None:
+        """Make the safeguards cover exactly these, then call `done` with an error or "".
 
-        VIPs that are not in `vips` must already be removed from the interfaces.
+        Other VIPs and routes must already be removed.
         """
-        if vips == self._targets.vips and self._is_complete:
+        is_gated = vips == self._targets.vips and self._is_complete
+        if is_gated and routes == self._targets.routes:
             done("")
             return
         why = self._reserve(vips)
         if why:
             done(why)
             return
-        self._update_sentinel(self._targets._replace(vips=vips, had_vips=True))
+        self._update_sentinel(self._targets._replace(vips=vips, routes=routes, had_vips=True))
 
         def on_stored(problem: str) -> None:
+            if is_gated:
+                on_gated(problem)
+                return
             # Even after an error, nftables must stop blocking an address that is no longer a VIP.
             self._change_gate(vips, lambda gate_error: on_gated(problem or gate_error))
 
@@ -93,7 +101,7 @@ class ProtectedVips:
             self._is_complete = not problem
             done(problem)
 
-        self._jobs.run(lambda: stored_vips.write(self._node.data_dir, vips), on_stored)
+        self._jobs.run(lambda: stored_vips.write(self._node.data_dir, vips, routes), on_stored)
 
     def end(self) -> None:
         """Delete the nftables filter, VIP file and reservations. The VIPs must be released."""

@@ -98,6 +98,8 @@ class VipsAdded(NamedTuple):
     """A VIP that cannot work on this host, with the reason. The other VIPs are held."""
     is_moved: bool = False
     """True if a VIP was re-added so that the host's own address is the primary one."""
+    route_error: str = ""
+    """Why a route of the VIPs could not be added. The VIPs are held without it."""
 
 
 class VipsRemoved(NamedTuple):
@@ -168,6 +170,8 @@ class HooksChecked(NamedTuple):
     rid: int
     ok: bool
     reason: str
+    route_error: str = ""
+    """Why a route of the VIPs could not be added if this node acquired them."""
 
 
 class VipsProbed(NamedTuple):

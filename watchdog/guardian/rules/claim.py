@@ -494,6 +494,10 @@ class ClaimState:
         if added.put_back or added.is_moved:
             self._lose_routes()
         self.out += self._reconciler.leave_out(added.left_out)
+        self.report_routes(added.route_error)
+
+    def report_routes(self, error: str) -> None:
+        self.out += self._reconciler.report_routes(error)
 
     def _is_on(self) -> None:
         assert self._claim, "on without a claim"

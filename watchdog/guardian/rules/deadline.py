@@ -189,7 +189,9 @@ class Deadline:
                 self._claims.on_services_killed()
             case act.ServerKilled(server):
                 self._claims.on_server_killed(server)
-            case act.HooksChecked(rid, ok, reason):
+            case act.HooksChecked(rid, ok, reason, route_error):
+                if self.phase is ClaimPhase.OFF:
+                    self._claims.report_routes(route_error)
                 is_ok = ok and self.phase is ClaimPhase.OFF
                 self._answer("ready", rid, ReadyChecked(rid, is_ok, reason))
             case act.VipsProbed(rid, answered, detail, claims):
@@ -261,6 +263,7 @@ class Deadline:
     def _on_node_started(self) -> None:
         self._supervisor.on_started(self._now)
         self._claims.n = 0
+        self._claims.report_routes("")  # so that the new process is told again
         if self._supervisor.is_stopping:
             self._out.append(act.TerminateNode())
 

@@ -36,6 +36,7 @@ class VipReconciler:
         self._check = Due(now, CHECK_GAP_NS) if policy.has_vips or policy.has_gate else None
         self._is_checking = False
         self._left_out = ""
+        self._route_error = ""
         self._extra_check: Due | None = None
         self._next_extra_check: Due | None = None
         """The earliest time for another unscheduled check."""
@@ -86,6 +87,14 @@ class VipReconciler:
         self._left_out = which
         over = act.SendToNode(Warned("vip_left_out", ""))
         return [act.RaiseAlarm("vip_left_out", which) if which else over]
+
+    def report_routes(self, error: str) -> list[act.Action]:
+        """Raise an alarm that a route of the VIPs cannot be added; "" clears it."""
+        if error == self._route_error:
+            return []
+        self._route_error = error
+        over = act.SendToNode(Warned("route_failed", ""))
+        return [act.RaiseAlarm("route_failed", error) if error else over]
 
     def poll(self, now: Instant, *, is_steady: bool) -> list[act.Action]:
         """Return due VIP announcements and, unless VIPs are being added or removed, checks."""

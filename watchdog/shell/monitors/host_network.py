@@ -230,6 +230,8 @@ class HostNetworkMonitor:
 
     def _omit_takeover_effects(self, link: LinkFact) -> None:
         plan = self._plan()
+        moving = {route.destination for route in plan.routes if route.table == routes.MAIN}
+        link["routes"] = {to: hop for to, hop in link["routes"].items() if to not in moving}
         if not self._has_led:
             self._before_leading[link["vip"]] = link
         elif plan.hooks.escalation or plan.hooks.state_change or plan.node.services:

@@ -83,6 +83,8 @@ def parse_routes(bodies: Iterable[bytes]) -> list[Route]:
         length, _, table, protocol, kind, flags = _HEADER.unpack_from(body)
         if kind not in (_UNICAST, _THROW, *_DISCARDING) or flags & _CLONED:
             continue
+        if protocol == netlink.VIP_PROTOCOL:
+            continue  # it moves with the VIPs, so a standby does not need it
         values = dict(netlink.attributes(body[_HEADER.size :]))
         route = Route(
             _network(body[0], values.get(_DESTINATION), length),

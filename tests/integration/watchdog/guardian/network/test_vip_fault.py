@@ -8,6 +8,7 @@ import pytest
 
 from tests.integration.namespaces import ip, private_cable
 from watchdog.guardian.network.vip import VipSet
+from watchdog.guardian.rules.actions import VipsAdded
 from watchdog.plan.model import VipPlan
 
 V4 = VipPlan("v4", "10.77.0.100", 24, 4, "v0")
@@ -50,11 +51,11 @@ def test_a_vip_that_its_interface_cannot_have_is_left_out() -> None:
     """If all nodes refused to lead because of it, the other VIPs would be nowhere."""
     with private_cable(), vips(V4, V6) as both:
         switch_ipv6(off=1)
-        assert both.add(LIFETIME_S) == (True, "", "", f"{WHERE}: {OFF}", False)
-        assert both.refresh(LIFETIME_S) == (True, "", "", f"{WHERE}: {OFF}", False)
+        assert both.add(LIFETIME_S) == VipsAdded(True, "", "", f"{WHERE}: {OFF}", False)
+        assert both.refresh(LIFETIME_S) == VipsAdded(True, "", "", f"{WHERE}: {OFF}", False)
         assert both.present() == len(both.usable) == 1
         switch_ipv6(off=0)
-        assert both.refresh(LIFETIME_S) == (True, "", "fd77::100 on v0", "", False)
+        assert both.refresh(LIFETIME_S) == VipsAdded(True, "", "fd77::100 on v0", "", False)
         assert both.present() == len(both.usable) == 2
 
 
@@ -62,7 +63,7 @@ def test_when_no_vip_can_be_added_the_true_reason_is_given() -> None:
     """The kernel only says "permission denied", even to root."""
     with private_cable(), vips(V6) as one:
         switch_ipv6(off=1)
-        assert one.add(LIFETIME_S) == (False, f"{WHERE}: {OFF}", "", "", False)
+        assert one.add(LIFETIME_S) == VipsAdded(False, f"{WHERE}: {OFF}", "", "", False)
 
 
 def test_an_mtu_that_is_too_small_for_ipv6_is_the_reason_given() -> None:
@@ -71,4 +72,4 @@ def test_an_mtu_that_is_too_small_for_ipv6_is_the_reason_given() -> None:
         ip("link set v0 mtu 1200")
         why = f"{WHERE}: its MTU is 1200, and IPv6 needs 1280"
         assert one.problem() == why
-        assert one.add(LIFETIME_S) == (False, why, "", "", False)
+        assert one.add(LIFETIME_S) == VipsAdded(False, why, "", "", False)

@@ -9,6 +9,7 @@ import pytest
 
 from tests.integration.namespaces import ip, private_cable
 from watchdog.guardian.network.vip import VipSet
+from watchdog.guardian.rules.actions import VipsAdded
 from watchdog.plan.model import VipPlan
 
 pytestmark = pytest.mark.root
@@ -171,15 +172,15 @@ def test_the_machine_soon_uses_its_own_address_for_connections(
     """If the VIP came first, the machine would use it as the source of all connections."""
     held = vips(VIP, VIP._replace(name="second", address="10.77.0.101"))
     assert held.add(LIFETIME_S).ok
-    assert held.refresh(LIFETIME_S) == (True, "", "", "", False), "it is alone"
+    assert held.refresh(LIFETIME_S) == VipsAdded(True, "", "", "", False), "it is alone"
     ip(f"address add {OWN} dev v0")
     ip("route add default via 10.77.0.2 dev v0")
     assert "src 10.77.0.100 " in ip("route get 192.0.2.1")
-    assert held.refresh(LIFETIME_S) == (True, "", "", "", True)
+    assert held.refresh(LIFETIME_S) == VipsAdded(True, "", "", "", True)
     assert "src 10.77.0.1 " in ip("route get 192.0.2.1")
     assert "src 10.77.0.1 " in ip("route get 10.77.0.2")
     assert held.present() == 2
-    assert held.refresh(LIFETIME_S) == (True, "", "", "", False), "once is enough"
+    assert held.refresh(LIFETIME_S) == VipsAdded(True, "", "", "", False), "once is enough"
 
 
 @pytest.mark.parametrize("length", [24, 32])
@@ -201,7 +202,7 @@ def test_a_vip_of_another_subnet_is_moved_behind_a_newly_added_host_address(
     assert ip("-o -4 address show dev v0").split()[3] == "10.77.0.1/32"
     assert held.present() == 2
     ip("address add 10.66.0.1/24 dev v0")
-    assert held.refresh(LIFETIME_S) == (True, "", "", "", False), "once is enough"
+    assert held.refresh(LIFETIME_S) == VipsAdded(True, "", "", "", False), "once is enough"
 
 
 def test_a_long_list_of_addresses_is_read_once_for_all_vips(vips: Callable[..., VipSet]) -> None:

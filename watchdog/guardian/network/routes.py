@@ -1,0 +1,287 @@
+"""Adds and removes the routes that belong to the VIPs, over rtnetlink (rtnetlink(7)).
+
+No other route is ever changed. NLM_F_REPLACE is not used, and each request carries quorumdog's own
+protocol number, so the kernel matches a removal only against routes that quorumdog added.
+
+An IPv4 route is inserted before others with the same destination and metric, which apply again once
+it is removed. IPv6 has no such order: the kernel would merge the two into a multipath route, or
+cancel the expiry of the existing one. An IPv6 route is therefore added with NLM_F_EXCL, and needs a
+metric of its own.
+
+The routing tables are never listed, because they can be huge. A missing route is found by adding it
+again. A failure is reported, but never keeps a node from holding or releasing the VIPs.
+"""
+
+import contextlib
+import errno
+import socket
+import struct
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from watchdog.guardian.network.addresses import AddressSocket
+from watchdog.plan.model import NextHop, RoutePlan, VipPlan
+from watchdog.system import netlink
+from watchdog.system.netlink import (
+    ROUTE_METRICS,
+    ROUTE_SCOPES,
+    ROUTE_TYPES,
+    VIP_PROTOCOL,
+    attribute,
+)
+
+RTM_GETLINK: Final = 18
+RTM_NEWROUTE: Final = 24
+RTM_DELROUTE: Final = 25
+RTM_GETROUTE: Final = 26
+RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PRIORITY, RTA_PREFSRC = 1, 4, 5, 6, 7
+RTA_METRICS, RTA_MULTIPATH, RTA_TABLE = 8, 9, 15
+RTNH_F_ONLINK: Final = 0x4
+RTM_F_FIB_MATCH: Final = 0x2000
+"""Makes a lookup return the matching entry of the table."""
+IFF_UP: Final = 0x1
+
+_HEADER: Final = struct.Struct("=BBxxxBBBI")
+"""rtmsg: family, prefix length, protocol, scope, type, flags."""
+_HOP: Final = struct.Struct("=HBBi")
+"""rtnexthop: size, flags, weight minus one, interface."""
+_U32: Final = struct.Struct("=I")
+
+
+class RouteProblem(NamedTuple):
+    route: RoutePlan
+    cause: str
+    remedy: str
+
+    def __str__(self) -> str:
+        return f"the route {self.route} cannot be added: {self.cause}; {self.remedy}"
+
+
+class _Match(NamedTuple):
+    """The kernel's best route to an address."""
+
+    prefix: int
+    protocol: int
+    kind: int
+    attributes: dict[int, bytes]
+
+
+class RouteSet:
+    """The routes of all VIPs of this node. Without routes, it makes no system call."""
+
+    def __init__(self, routes: tuple[RoutePlan, ...]) -> None:
+        self._socket: AddressSocket | None = None
+        self._added: set[RoutePlan] = set()
+        self.set_routes(routes)
+
+    def set_routes(self, routes: tuple[RoutePlan, ...]) -> None:
+        """Replace the list of routes, without adding or removing any."""
+        # A direct route comes first, because it may lead to the gateway of another.
+        self._routes = sorted(routes, key=lambda route: not _is_direct(route))
+        if routes and not self._socket:
+            self._socket = AddressSocket()
+
+    def add(self, *, after_readding: bool = False) -> str:
+        """Add the routes that are missing. Return the first failure, or "".
+
+        `after_readding` means that a VIP was absent for a moment. The kernel then keeps an IPv6
+        route with that source address, but forgets the source.
+        """
+        failed: list[tuple[RoutePlan, OSError]] = []
+        for route in self._routes:
+            if after_readding and route.family == 6 and route.source:
+                self._remove(route)
+            try:
+                self._add(route)
+            except OSError as error:
+                self._added.discard(route)
+                failed.append((route, error))
+        if not failed:
+            return ""
+        route, refusal = failed[0]
+        other = RouteProblem(route, refusal.strerror or "", "check the route with `ip route add`")
+        problem = _collision(route) if refusal.errno == errno.EEXIST else self._problem(route, ())
+        return str(problem or other)
+
+    def remove(self) -> str:
+        """Remove all routes, also if another process has added them. Return the errors, or ""."""
+        return "; ".join(filter(None, map(self._remove, reversed(self._routes))))
+
+    def switch(self, routes: tuple[RoutePlan, ...]) -> str:
+        """Replace the list, and remove the routes that have left it. Return the errors, or ""."""
+        dropped = self._added.difference(routes)
+        self.set_routes(routes)
+        return "; ".join(filter(None, map(self._remove, dropped)))
+
+    def problems(self, vips: tuple[VipPlan, ...]) -> Iterator[RouteProblem]:
+        """Predict which routes the kernel would refuse once this host has `vips`."""
+        return filter(None, (self._problem(route, vips) for route in self._routes))
+
+    def close(self) -> None:
+        if self._socket:
+            self._socket.close()
+
+    @property
+    def _kernel(self) -> AddressSocket:
+        assert self._socket, "no route is configured"
+        return self._socket
+
+    def _add(self, route: RoutePlan) -> None:
+        indexes = [_index_of(hop.interface) for hop in route.hops]
+        if any(hop.interface and not at for hop, at in zip(route.hops, indexes, strict=True)):
+            raise OSError(errno.ENODEV, "its interface is missing")
+        flags = netlink.NLM_F_CREATE | (netlink.NLM_F_EXCL if route.family == 6 else 0)
+        try:
+            self._kernel.execute(RTM_NEWROUTE, flags, _body(route, indexes))
+        except FileExistsError:
+            # IPv4 refuses only an exact duplicate, which has our protocol number.
+            if route.family == 6 and route not in self._added:
+                raise
+        self._added.add(route)
+
+    def _remove(self, route: RoutePlan) -> str:
+        # Index 0 matches any interface, so the route is also found on one that was renamed.
+        indexes = [_index_of(hop.interface) for hop in route.hops]
+        try:
+            self._kernel.execute(RTM_DELROUTE, 0, _body(route, indexes))
+        except OSError as error:
+            if error.errno not in (errno.ESRCH, errno.ENOENT, errno.EOPNOTSUPP):
+                return f"{route}: {error.strerror}"
+        self._added.discard(route)
+        return ""
+
+    # --- diagnosis
+
+    def _problem(self, route: RoutePlan, vips: tuple[VipPlan, ...]) -> RouteProblem | None:
+        if isinstance(route.table, str):
+            remedy = "use its number, or add it to /etc/iproute2/rt_tables and reload"
+            return RouteProblem(route, f"there is no routing table {route.table}", remedy)
+        for hop in route.hops:
+            if hop.interface and not self._is_up(hop.interface):
+                state = "is down" if _index_of(hop.interface) else "does not exist"
+                return RouteProblem(route, f"{hop.interface} {state}", "see `ip link`")
+            if hop.gateway and not hop.is_onlink and not self._is_adjacent(hop, vips):
+                cause = f"{hop.gateway} is not in a network of {hop.interface or 'any interface'}"
+                return RouteProblem(route, cause, "correct the gateway, or add `onlink`")
+        if route.source and all(route.source != vip.address for vip in vips):
+            match = _look_up(self._kernel, route.source)
+            if not match or match.kind != ROUTE_TYPES["local"]:
+                cause = f"{route.source} is neither a VIP nor a local address"
+                return RouteProblem(route, cause, "correct `src`")
+        return _collision(route) if route.family == 6 and self._collides(route) else None
+
+    def _is_up(self, interface: str) -> bool:
+        try:
+            link = netlink.LINK.pack(0, 0, socket.if_nametoindex(interface), 0, 0)
+            reply = self._kernel.execute(RTM_GETLINK, 0, link)
+        except OSError:
+            return False
+        return bool(netlink.LINK.unpack_from(reply)[3] & IFF_UP)
+
+    def _is_adjacent(self, hop: NextHop, vips: tuple[VipPlan, ...]) -> bool:
+        match = _look_up(self._kernel, hop.gateway, _index_of(hop.interface))
+        if match and not {RTA_GATEWAY, RTA_MULTIPATH} & match.attributes.keys():
+            return True
+        networks = [(f"{vip.address}/{vip.prefix}", vip.interface) for vip in vips]
+        networks += [(r.destination, r.hops[0].interface) for r in self._routes if _is_direct(r)]
+        return hop.gateway.startswith("fe80:") or any(
+            hop.interface in ("", interface) and _contains(network, hop.gateway)
+            for network, interface in networks
+        )
+
+    def _collides(self, route: RoutePlan) -> bool:
+        """Return True if the route in use for this destination has the same table and metric."""
+        address, _, prefix = route.destination.partition("/")
+        match = _look_up(self._kernel, address)
+        return (
+            match is not None
+            and match.protocol != VIP_PROTOCOL
+            and match.prefix == int(prefix)
+            and match.attributes.get(RTA_PRIORITY) == _U32.pack(route.metric)
+            and match.attributes.get(RTA_TABLE) == _U32.pack(route.table)
+        )
+
+
+def predict(routes: tuple[RoutePlan, ...], vips: tuple[VipPlan, ...]) -> list[RouteProblem]:
+    """Return the problems that `routes` would have on this host, without changing anything."""
+    with contextlib.closing(RouteSet(routes)) as planned:
+        return list(planned.problems(vips))
+
+
+def dictates_source(address: str, interface: str) -> bool:
+    """Return True if packets to `address` get their source from a VIP's route. Raises OSError."""
+    with contextlib.closing(AddressSocket()) as kernel:
+        match = _look_up(kernel, address, _index_of(interface))
+    return match is not None and match.protocol == VIP_PROTOCOL and RTA_PREFSRC in match.attributes
+
+
+def _look_up(kernel: AddressSocket, address: str, interface: int = 0) -> _Match | None:
+    packed = _packed(address)
+    body = _HEADER.pack(_family(address), 8 * len(packed), 0, 0, 0, RTM_F_FIB_MATCH)
+    body += attribute(RTA_DST, packed) + attribute(RTA_OIF, _U32.pack(interface))
+    try:
+        reply = kernel.execute(RTM_GETROUTE, 0, body)
+    except OSError:
+        return None
+    _, prefix, protocol, _, kind, _ = _HEADER.unpack_from(reply)
+    return _Match(prefix, protocol, kind, dict(netlink.attributes(reply[_HEADER.size :])))
+
+
+def _collision(route: RoutePlan) -> RouteProblem:
+    cause = f"another route to {route.destination} has the metric {route.metric}"
+    return RouteProblem(route, cause, "set a different `metric`")
+
+
+def _body(route: RoutePlan, indexes: list[int]) -> bytes:
+    """Build RTM_NEWROUTE or RTM_DELROUTE, given the interface of each hop. Raises OSError."""
+    if isinstance(route.table, str):
+        raise OSError(errno.ENOENT, "its table is unknown")
+    address, _, prefix = route.destination.partition("/")
+    values = {
+        RTA_DST: _packed(address),
+        RTA_TABLE: _U32.pack(route.table),
+        RTA_PRIORITY: _U32.pack(route.metric),
+        RTA_PREFSRC: _packed(route.source),
+        RTA_METRICS: b"".join(attribute(ROUTE_METRICS[k], _U32.pack(v)) for k, v in route.settings),
+    }
+    flags = 0
+    if len(route.hops) == 1:
+        flags = RTNH_F_ONLINK * route.hops[0].is_onlink
+        values |= {RTA_GATEWAY: _packed(route.hops[0].gateway), RTA_OIF: _U32.pack(indexes[0])}
+    else:
+        values[RTA_MULTIPATH] = b"".join(map(_multipath_hop, route.hops, indexes))
+    scope, kind = ROUTE_SCOPES[route.scope], ROUTE_TYPES[route.kind]
+    header = _HEADER.pack(_family(address), int(prefix), VIP_PROTOCOL, scope, kind, flags)
+    return header + b"".join(attribute(key, value) for key, value in values.items() if value)
+
+
+def _multipath_hop(hop: NextHop, index: int) -> bytes:
+    gateway = attribute(RTA_GATEWAY, _packed(hop.gateway)) if hop.gateway else b""
+    size = _HOP.size + len(gateway)
+    return _HOP.pack(size, RTNH_F_ONLINK * hop.is_onlink, hop.weight - 1, index) + gateway
+
+
+def _is_direct(route: RoutePlan) -> bool:
+    return bool(route.hops) and not route.hops[0].gateway
+
+
+def _contains(network: str, address: str) -> bool:
+    first, _, prefix = network.partition("/")
+    one, other = _packed(first), _packed(address)
+    differing = int.from_bytes(one) ^ int.from_bytes(other)
+    return len(one) == len(other) and not differing >> (8 * len(one) - int(prefix))
+
+
+def _index_of(interface: str) -> int:
+    try:
+        return socket.if_nametoindex(interface) if interface else 0
+    except OSError:
+        return 0
+
+
+def _family(address: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def _packed(address: str) -> bytes:
+    return socket.inet_pton(_family(address), address) if address else b""
