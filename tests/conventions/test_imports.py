@@ -51,7 +51,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "watchdog.timing": ((), ()),
     "watchdog.quorum": ((), ()),
     "watchdog.masking": ((), ()),
-    "watchdog.status": (("watchdog.masking",), ()),
+    "watchdog.status": (("watchdog.masking", "watchdog.providers.protocol"), ()),
     "watchdog.system": (("watchdog.timing",), ()),
     "watchdog.log": (("watchdog.timing",), ()),
     "watchdog.plan": (("watchdog.timing",), ()),
@@ -62,6 +62,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "watchdog.core": (
         (
             "watchdog.child.packets",
+            "watchdog.providers.protocol",
             "watchdog.quorum",
             "watchdog.resources.api",
             "watchdog.status",
@@ -127,6 +128,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.guardian.hooks.hook_start",  # for `hook test`
             "watchdog.guardian.network.gate",  # the preflight runs the daemon's self-test
             "watchdog.guardian.programs.children.account_for",
+            "watchdog.guardian.programs.providers.ProviderCall",  # `check` tests the providers
             "watchdog.guardian.programs.helpers.KEEPER_STATE",  # `clone` reads the primary record
             "watchdog.guardian.programs.users",
             "watchdog.guardian.resources.service_groups",  # `service test` lets a unit start

@@ -295,6 +295,21 @@ class NeighbourAnswered(NamedTuple):
     address: str
 
 
+class ExternalState(NamedTuple):
+    """What the provider has answered about an external address. The core never gets it."""
+
+    key: str
+    epoch: int
+    """0 unless this node holds the lease."""
+    location: str
+    """The result of the last successful call; `unknown` if there was none in this epoch."""
+    is_contested: bool
+    failure: str
+    """`unknown` or `misconfigured` while calls keep failing; otherwise empty."""
+    detail: str
+    remedy: str
+
+
 class ReadyChecked(NamedTuple):
     """The guardian's reply on whether this node could acquire the VIPs now, and if not, why."""
 
@@ -418,7 +433,7 @@ ToCore = (
     | VipClaims
     | ProbeAnswer
 )
-ToNode = ToCore | NeighbourAnswered
+ToNode = ToCore | NeighbourAnswered | ExternalState
 
 FromKeeper = ServerFound | ServerWanted | VipsWanted | PromotionWanted
 """The requests from a resource manager to the guardian. `ticket` is the request ID."""
@@ -461,6 +476,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (78, ContenderSeen, "q"),
     (79, RivalSeen, "qq"),
     (80, NeighbourAnswered, "tt"),
+    (85, ExternalState, "tqt?trr"),
     (90, AddressResolved, "q?c"),
     (97, RestartEnded, "q?r"),
     (161, ServerFound, "qq??"),

@@ -153,6 +153,11 @@ def _provider_params(value: object) -> dict[str, str | dict[str, str]]:
         if not re.fullmatch(r"[a-z][a-z0-9_]*", key):
             why = "it becomes part of the name of an environment variable"
             refuse(f"has an invalid name: {key!r}", why, "use a-z, 0-9 and _")
+        if key.endswith(("token", "password", "secret")):
+            why = "unprivileged processes can read the parameters"
+            refuse(
+                f"must not contain `{key}`", why, "put it into the file that `credentials` names"
+            )
         if isinstance(raw, dict):
             found[key] = {node: read_params({key: one})[key] for node, one in raw.items()}
         else:

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from watchdog.core.readiness import drill, members, network, probes, requirements
+from watchdog.core.readiness import external as external_rules
 from watchdog.core.readiness import workloads as workload_rules
 from watchdog.core.readiness.evidence import Evidence, Rule, Workloads, hears
 from watchdog.core.readiness.workloads import NO_STREAMING, NO_WAL_POSITION
@@ -33,6 +34,7 @@ from watchdog.status.reply import FailoverStatus, QuorumStatus
 RULES: Final[tuple[Rule, ...]] = (
     workload_rules.problems,
     members.problems,
+    external_rules.problems,
     probes.problems,
     requirements.problems,
     network.problems,

@@ -14,6 +14,7 @@ from watchdog.core.states import State
 from watchdog.core.two_node.report import two_node_status, why_isolated
 from watchdog.resources.api import RUNNER, ClusterView, PeerFence, PeerView
 from watchdog.status import legacy
+from watchdog.status.external import AWAITED
 from watchdog.status.facts import Facts
 from watchdog.status.reasons import ELSEWHERE_CODES, NO_REASON, Reason, ReasonCode
 from watchdog.status.reply import AlarmStatus, ElectionStatus, MembershipStatus, MemberStatus
@@ -191,15 +192,17 @@ def _ready_epoch(parts: NodeComponents) -> int:
 
 
 def _is_ready(parts: NodeComponents) -> bool:
-    """Return whether the coordinator holds the VIPs and its takeover hook has succeeded.
+    """Return whether the coordinator has all its addresses, and its takeover hook has succeeded.
 
     For a peer, its last status message must show the state COORDINATOR and no running hook.
     """
     leader = parts.coordinator()
     if leader is None or leader == parts.ctx.me:
-        return _ready_epoch(parts) != 0
+        return _ready_epoch(parts) != 0 and AWAITED not in dict(parts.facts)
     hello = parts.roster.peers[leader].hello
-    return hello is not None and hello.state == State.COORDINATOR.value and not hello.hook_runs
+    if hello is None or AWAITED in dict(hello.facts):
+        return False
+    return hello.state == State.COORDINATOR.value and not hello.hook_runs
 
 
 def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:

@@ -47,6 +47,7 @@ from watchdog.guardian.network.vip import VipSet
 from watchdog.guardian.programs.children import InheritedDescriptors, NodeProcess, keeper_account
 from watchdog.guardian.programs.feeds import NODE, PlanFeeds
 from watchdog.guardian.programs.helpers import COMMANDS, Helpers, HelperSetup, helpers_of
+from watchdog.guardian.programs.providers import ProviderRunner
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.programs.users import Account
 from watchdog.guardian.reload.coordinator import ReloadCoordinator
@@ -108,6 +109,8 @@ class Machine:
         self._exit_releases = ExitReleaseSender()
         self._vips = VipSet(plan.held_vips, loop.watch, loop.forget, self._on_claim)
         self._routes = RouteSet(plan.routes)
+        self._vips.set_routed(plan.routed)
+        self.providers = ProviderRunner(plan.node, loop, self._reaper, log, self._send)
         self._jobs = BackgroundJobs(loop, plan.node.scheduling)
         self._protected = ProtectedVips(plan, loop, log, feed, self._jobs)
         self._changes: AddressMonitor | None = None
@@ -214,6 +217,7 @@ class Machine:
         self._hooks.warn()
         self._restarts.warn()
         self._admin.begin()
+        self.providers.follow(self._plan)
 
     def reap(self) -> None:
         self._reaper.reap()
@@ -254,6 +258,7 @@ class Machine:
                 self._send(packet)
                 if isinstance(packet, Welcome):
                     self._helpers.allow()
+                    self.providers.resend()
             case act.ArmGate():
                 self._gate.arm(*action)
             case act.WatchClaim(s, hard_ns):
@@ -413,6 +418,8 @@ class Machine:
         self._protected.follow(plan)
         self._services.follow(plan)
         self._gateways.follow(plan)
+        self._vips.set_routed(plan.routed)
+        self.providers.follow(plan)
         if self.needs_subreaper:
             libc.become_subreaper()
         self._warn_if("vip_interface", self._vips.open_links())
@@ -437,6 +444,8 @@ class Machine:
         startup = self._startup
         sentinel = startup.sentinel if startup else None
         if pid in (self._node.pid if self._node else 0, sentinel.pid if sentinel else 0):
+            return True
+        if self.providers.owns(pid):
             return True
         if startup and startup.history and pid == startup.history.pid:
             return True
@@ -501,7 +510,7 @@ class Machine:
             answer = NeighbourAnswered(*packet)
             self._vips.probe_neighbour(*packet, lambda: self._send_answer(answer))
         elif isinstance(packet, ResolveAddress):
-            self._resolver.ask(packet, self._plan.vips, has_vips=self._deadline.has_vips)
+            self._resolver.ask(packet, self._plan.announced_vips, has_vips=self._deadline.has_vips)
         else:
             self._feed(act.FromNode(packet))
 

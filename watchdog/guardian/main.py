@@ -99,6 +99,7 @@ class Guardian:
                 return
             actions = self._deadline.step(clock.now(), self._inputs.popleft())
             self.machine.gate_server(is_gated=self._deadline.is_port_gated)
+            self.machine.providers.set_lease(self._deadline.lease)
             for action in actions:
                 self.machine.perform(action)
         raise AssertionError("the guardian is in an infinite feedback loop")

@@ -144,7 +144,7 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
         result.text,
         _then(context),
         away_ms,
-        0 if _is_pair(context) else _allowed_ms(histories),
+        0 if _is_pair(context) or move.awaited or move.arrived_ms else _allowed_ms(histories),
         _besides(context, result),
         _unknown(context, result),
         result.hint,
@@ -465,6 +465,13 @@ def _then(context: _MoveContext) -> tuple[str, ...]:
         texts.append(
             f"its escalation hook ended after {_seconds(hook.integer('ms'))}: {hook.text('why')}"
         )
+    if move.arrived_ms:
+        delay = _seconds(move.arrived_ms - move.at_ms)
+        texts.append(f"the external addresses arrived {delay} after the election")
+    elif move.awaited:
+        claims = [e for e in _winner_entries(context) if e.event == "external_claimed"]
+        answer = f'answered "{claims[-1].text("answer")}"' if claims else "did not answer"
+        texts.append(f"the provider {answer}")
     return (*texts, *_services(context))
 
 
@@ -593,7 +600,9 @@ def _away(context: _MoveContext, cause: _Cause) -> tuple[int | None, str]:
     is_silent = move.reason.code is ReasonCode.SILENT or _end_code(context) in _CUT_OFF
     if move.delay_ms is None or not move.former or (_has_left(context) and not is_silent):
         return None, ""
-    up_ms = move.at_ms if up is None else context.winner.at_ms(up)
+    if move.awaited:
+        return None, ""
+    up_ms = max(move.arrived_ms, move.at_ms if up is None else context.winner.at_ms(up))
     off_ms = None if off is None else context.former.at_ms(off)
     heard_ms = _last_heard_ms(context)
     if is_silent and heard_ms is not None and (off_ms is None or heard_ms < off_ms):
@@ -724,6 +733,10 @@ def _since(context: _MoveContext) -> tuple[str, ...]:
         text = failed_handover(entry)
         if entry.event == "resigns":
             text = f"the coordinator stepped down{_step_down_suffix(reason_of(entry), move.winner)}"
+        elif entry.event == "external_lost":
+            text = f"the provider had routed {entry.text('address')} elsewhere"
+        elif entry.event == "external_arrived" and context.winner.at_ms(entry) > move.arrived_ms:
+            text = "the external addresses were back"
         if text and (after_ms := context.winner.at_ms(entry) - move.at_ms) > 0:
             texts.append(f"{_seconds(after_ms)} later, on {move.winner}, {text}")
     return tuple(texts[-LATER_MAX:])

@@ -82,11 +82,16 @@ class Move(NamedTuple):
     """When `former` lost the VIPs; the time of the next election if no history records it."""
     began_ms: int = 0
     """When `former` began to stop its resources for a handover; otherwise `lost_ms`."""
+    awaited: str = ""
+    """The external addresses, unless they have arrived on the winner."""
+    arrived_ms: int = 0
+    """When they first arrived; 0 if they did not, or if there are none."""
 
     @property
     def state(self) -> str:
-        """`done`, `pending` (the winner has not taken the VIPs) or `outage` (no winner)."""
-        return "outage" if not self.winner else "pending" if self.delay_ms is None else "done"
+        """`done`, `pending` (the winner lacks an address) or `outage` (no winner)."""
+        is_pending = self.delay_ms is None or self.awaited
+        return "outage" if not self.winner else "pending" if is_pending else "done"
 
 
 class NodeEvent(NamedTuple):
@@ -112,6 +117,8 @@ class _Tenure:
     """Whether the winner's own history has the election."""
     formers: dict[str, list[Reason]] = field(default_factory=dict)
     """The previous coordinator that the nodes logged, with each one's reason for the change."""
+    awaited: str = ""
+    arrived_ms: int = 0
     prepared_ms: int = 0
     ended_ms: int = 0
     """When the winner logged that it stepped down or removed the VIPs; 0 if it did not."""
@@ -157,7 +164,7 @@ def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
                 delay_ms=move.delay_ms,
             )
         if one.at_ms:
-            moves.append(move)
+            moves.append(move._replace(awaited=one.awaited, arrived_ms=one.arrived_ms))
     return tuple(moves)
 
 
@@ -253,6 +260,10 @@ def _own_tenures(history: NodeHistory) -> list[_Tenure]:
             continue
         elif is_vips_up(entry) and one.delay_ms is None:
             one.delay_ms = max(0, at_ms - one.at_ms)
+        elif entry.event == "external_awaited":
+            one.awaited = entry.text("address")
+        elif entry.event == "external_arrived" and one.awaited:
+            one.awaited, one.arrived_ms = "", at_ms
         elif entry.event == "prepares" and not one.ended_ms:
             one.prepared_ms, one.end_reason = at_ms, reason_of(entry)
         elif entry.event == "going_off" and entry.text("why") == AT_START:

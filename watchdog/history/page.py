@@ -25,6 +25,7 @@ MOVES: Final = (
     *("election_won", "escalated", "coordinator_changed"),
     *("prepares", "resigns", "going_off", "sentinel_acted"),
     *("coordinator_lost", "coordinator_returned"),
+    *("external_awaited", "external_arrived", "external_lost"),
 )
 """The names of the log events from which changes of coordinator are reconstructed."""
 

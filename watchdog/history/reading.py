@@ -127,7 +127,7 @@ def near(histories: list[NodeHistory], move: Move) -> list[NodeHistory]:
 
 
 def _end_ms(move: Move) -> int:
-    return move.at_ms + (move.delay_ms or 0) + MARGIN_MS
+    return max(move.at_ms + (move.delay_ms or 0), move.arrived_ms) + MARGIN_MS
 
 
 def _index(

@@ -6,6 +6,7 @@ upgrade, the running guardian starts new children with its old plan. Every field
 did not write therefore needs a default.
 """
 
+import binascii
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -265,6 +266,11 @@ class ExternalPlan:
     every_ms: int = 60_000
     """How often the coordinator verifies the address long after a move."""
     timeout_ms: int = 20_000
+
+    @property
+    def key(self) -> str:
+        """A short identifier that is the same on all nodes."""
+        return f"{binascii.crc32(f'{self.name} {self.address}'.encode()):08x}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -55,6 +55,7 @@ from watchdog.shell.handlers.subscribers import Subscribers
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.members import is_outside, with_members
 from watchdog.shell.monitors.clones import CloneMonitor
+from watchdog.shell.monitors.external import ExternalMonitor
 from watchdog.shell.monitors.hook_digests import HookDigests, hooks_of
 from watchdog.shell.monitors.host_network import HostNetworkMonitor
 from watchdog.shell.monitors.moves import MoveTracker
@@ -258,6 +259,8 @@ class NodeDaemon:
         # This must reach the core before any message from a peer.
         self._inbox.put_local(MaintenanceLoaded(self._maintenance_file.load()))
         self._inbox.put_local(readiness.role_fact(plan))
+        self._externals = ExternalMonitor(plan, self._inbox.put_local, log)
+        self._guard.on_external = self._containment.wrap(self._externals.received)
         self._lag_monitor = LoopLagMonitor(
             StealMeter(plan.timing.slack_ns // 2, clock.boot_ns()), log, clock.boot_ns
         )
@@ -382,6 +385,7 @@ class NodeDaemon:
         self._use_links()
         self._uplink.change({vip.name: vip.interface for vip in plan.vips})
         self._prober.has_news.set()
+        self._externals.apply_plan(plan, is_serving=self._is_holder())
         self._hook_digests.change(hooks_of(plan), dict(plan.node.hook_marks))
 
     def status(self) -> dict[str, object]:
@@ -448,7 +452,8 @@ class NodeDaemon:
 
     def _is_holder(self) -> bool:
         summary = self._summary()
-        return summary.is_on and summary.is_ready
+        # Connections survive while a provider briefly routes an external address elsewhere.
+        return summary.is_on and (summary.is_ready or self._externals.is_interrupted)
 
     def _is_handing_over(self) -> bool:
         return any(self._cluster_view(manager).preparation for manager in (KEEPER, RUNNER))
@@ -476,6 +481,7 @@ class NodeDaemon:
         if isinstance(event, MessageReceived):
             self._moves.observe(event.peer, event.message)
             self._network.observe(event.peer, event.message)
+            self._externals.observe(event.message)
         self._detect_move()
         if isinstance(event, UplinkChanged) and event.up:
             self._peers.wake()

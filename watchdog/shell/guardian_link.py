@@ -34,6 +34,7 @@ class GuardianLink:
         self._is_open = False
         self._unsupported = () if probes_neighbours else _SINCE_0_4
         self.on_neighbour: Callable[[packets.NeighbourAnswered], None] = lambda _: None
+        self.on_external: Callable[[packets.ExternalState], None] = lambda _: None
         self.dropped = 0
         self.on_resolved: Callable[[packets.AddressResolved], None] = lambda _: None
 
@@ -112,6 +113,8 @@ class GuardianLink:
             packet = packets.unpack_to_node(data)
             if isinstance(packet, packets.NeighbourAnswered):
                 self.on_neighbour(packet)
+            elif isinstance(packet, packets.ExternalState):
+                self.on_external(packet)
             elif isinstance(packet, packets.AddressResolved):
                 self.on_resolved(packet)
             else:

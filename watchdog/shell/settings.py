@@ -91,7 +91,7 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
         timing=plan.timing,
         config_digests=node.config_digests,
         failback=plan.failback,
-        has_vip=bool(plan.vips),
+        has_vip=bool(plan.announced_vips),
         takeover=plan.takeover,
         follows_service=lifecheck.follows,
         has_keeper=(node.postgresql is not None or node.has_runner) and not node.is_witness,

@@ -58,6 +58,11 @@ class FailoverCode(StrEnum):
     SERVICE_UNREACHABLE = "service_unreachable"
     SERVICE_UNVERIFIED = "service_unverified"
 
+    # Found by the providers of external addresses.
+    EXTERNAL_ABSENT = "external_absent"
+    EXTERNAL_CONTESTED = "external_contested"
+    PROVIDER_FAILED = "provider_failed"
+
     # Shown by a status reply. Any other alarm has its name in lower case as its code.
     NOT_A_MEMBER = "not_a_member"
     TAKING_OVER = "taking_over"

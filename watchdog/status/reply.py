@@ -247,6 +247,16 @@ class VipStatus(TypedDict):
     probes: list[VipProbeStatus]
 
 
+class ExternalStatus(TypedDict):
+    """An external address as the coordinator sees it. `state` is the provider's last answer."""
+
+    name: str
+    address: str
+    state: str
+    arrived: bool
+    detail: str
+
+
 MoveStatus = TypedDict(
     "MoveStatus",
     {"from": str | None, "to": str, "at": str, "reason": str, "reason_code": ReasonCode},
@@ -372,6 +382,8 @@ class StatusReply(ElectionStatus):
     planned_work: list[MaintenanceStatus]
     nodes: list[NodeStatus]
     vips: list[VipStatus]
+    external: list[ExternalStatus]
+    external_timeout_s: float
     last_move: MoveStatus | None
     last_reload: ReloadStatus | None
     scheduling: str

@@ -3,6 +3,7 @@
 from collections.abc import Collection
 from typing import Final
 
+from watchdog.providers.protocol import State
 from watchdog.status import health, services
 from watchdog.status.failover import POSTGRESQL_PREFIX, FailoverCode
 from watchdog.status.reasons import ReasonCode
@@ -147,7 +148,11 @@ def _is_ready(body: StatusReply, successor: str, elapsed_s: float, needed_s: flo
             return True
     if failure := services.failure(body):
         raise SwitchoverError(f"{successor} is the coordinator, but {failure}", advice)
-    timeout_s = WAIT_S + max(body["hook_timeout_s"], needed_s)
+    timeout_s = WAIT_S + max(body["hook_timeout_s"], needed_s) + body["external_timeout_s"]
+    if elapsed_s >= timeout_s or any(x["state"] == State.MISCONFIGURED for x in body["external"]):
+        for one in health.problems(body):
+            if one["code"] == FailoverCode.EXTERNAL_ABSENT:
+                raise SwitchoverError(one["text"], one["remedy"])
     if elapsed_s >= timeout_s:
         what = f"the escalation hook of {successor} has not succeeded within {timeout_s:g} s"
         if waiting := services.waiting(body):

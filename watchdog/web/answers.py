@@ -38,11 +38,15 @@ def leader(status: StatusReply, age_s: float) -> HealthAnswer:
 
 
 def serving(status: StatusReply, age_s: float) -> HealthAnswer:
-    """Succeed if this node holds the VIPs and a lease, and its hook and services have started."""
+    """Succeed if this node has all addresses and a lease, and its hook and services are up."""
     found = leader(status, age_s)
     if found.is_yes and status.get("hook_runs_s") is not None:
         is_starting = services.waiting(status)
         what = "its services are starting" if is_starting else "its escalation hook is running"
+        return HealthAnswer(False, f"{status['local']} is the coordinator, but {what}")
+    missing = [one["address"] for one in status["external"] if not one["arrived"]]
+    if found.is_yes and missing and not status["coordinator_ready"]:
+        what = f"{missing[0]} has not arrived"
         return HealthAnswer(False, f"{status['local']} is the coordinator, but {what}")
     return found
 

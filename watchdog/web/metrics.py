@@ -121,6 +121,8 @@ def _node(status: StatusReply, age_s: float) -> Iterator[Sample]:
 def _operations(body: StatusReply) -> Iterator[Sample]:
     for vip in body["vips"]:
         yield Sample("vip_held", (vip["name"], vip["address"]), vip["held"])
+    for one in body["external"]:
+        yield Sample("external_arrived", (one["name"], one["address"]), one["arrived"])
     alarms = body["alarms"]
     for alarm in alarms:
         yield Sample("alarm", (alarm["name"],), 1)

@@ -311,8 +311,13 @@ def _quorum(base: StatusReply) -> str:
 
 def _vips(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[VipRow]:
     """Yield each VIP and its holder. If the coordinator sent no status, use what `base` reports."""
+    routed = {one["address"] for one in base["external"]}
+    for one in base["external"]:
+        yield VipRow(one["address"], base["coordinator"] if one["arrived"] else None)
     for vip in base["vips"]:
         address = vip["address"]
+        if address.partition("/")[0] in routed:
+            continue
         holders = [
             view.name
             for view in views.values()

@@ -344,7 +344,7 @@ def _move(found: Explanation, view: Overview) -> Iterator[Inside]:
     route = f"{move.former} to {move.winner}" if move.former else f"to {move.winner}"
     if move.former == move.winner:
         route = f"away from {move.winner} and back to it"
-    away = element("small", "the VIPs are not up yet") if move.delay_ms is None else None
+    away = element("small", "the VIPs are not up yet") if move.state != "done" else None
     if not move.winner:
         route = "Partition" if found.is_vip_answering else "Outage"
         away = element("small", outage_text(found))

@@ -66,6 +66,7 @@ SERIES: Final[dict[str, Series]] = {
     "uplink_ok": _gauge("1 if this node's own interface and address are usable."),
     "memory_intact": _gauge("1 if this node's stored election state is intact."),
     "sitout_left_seconds": _gauge("Time until this node may vote again after its start."),
+    "external_arrived": _gauge("1 if the coordinator has the address.", "external", "address"),
     "vip_held": _gauge("1 if this node has the VIP up.", "vip", "address"),
     "alarm": _gauge("1 for each active alarm on this node.", "name"),
     "alarms": _gauge("Active alarms on this node."),

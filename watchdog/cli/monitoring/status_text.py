@@ -146,6 +146,11 @@ def _remedy(problem: FailoverProblem) -> Iterator[str]:
 
 def _vips(body: StatusReply, *, has_outage: bool) -> Iterator[str]:
     """Yield a line for each group of VIPs with the same place and evidence, normally one."""
+    yield from _externals(body)
+    routed = {one["address"] for one in body["external"]}
+    body = body | {
+        "vips": [x for x in body["vips"] if x["address"].partition("/")[0] not in routed]
+    }
     reached = [set() if has_outage else _reached(vip) for vip in body["vips"]]
     if len(reached) > LISTED_MAX:  # counted VIPs cannot be told apart
         reached = [set.intersection(*reached)] * len(reached)
@@ -160,6 +165,13 @@ def _vips(body: StatusReply, *, has_outage: bool) -> Iterator[str]:
         if len(vips) > LISTED_MAX:
             subject = f"{len(vips)} VIPs are"
         yield f"{subject} {place}"
+
+
+def _externals(body: StatusReply) -> Iterator[str]:
+    leader = body["coordinator"]
+    for one in body["external"] if leader else ():
+        place = "is routed to" if one["state"] == "here" else "was last seen on"
+        yield f"address {one['address']} {place if one['arrived'] else 'is awaited on'} {leader}"
 
 
 def _place(vip: VipStatus, body: StatusReply) -> str:

@@ -19,6 +19,7 @@ from watchdog.cli.common.local import (
 )
 from watchdog.cli.common.times import Duration
 from watchdog.status import health
+from watchdog.status.failover import FailoverCode
 from watchdog.status.parse import normalize
 
 NAME: Final = "wait"
@@ -116,6 +117,7 @@ def command(
             if ready and not seen[READY]
             else ""
         )
+        hook = hook and (_missing_address(where) or hook)
         fail(REFUSED_CODE, f"timed out after {timeout_s:g} s: {_summary(seen)}{hook}")
     click.echo(_summary(seen))
 
@@ -173,6 +175,17 @@ def _worst_problem(where: DaemonOptions) -> str:
     except (UnreachableError, RefusedError) as error:
         return str(error)
     return health.problems(body)[0]["text"] if health.exit_code(body) else ""
+
+
+def _missing_address(where: DaemonOptions) -> str:
+    """Return a clause about an external address that has not arrived, or ""."""
+    daemon = find(**where)
+    try:
+        found = health.problems(normalize(call(daemon.socket, "status", key=daemon.key)))
+    except (UnreachableError, RefusedError):
+        return ""
+    absent = (one for one in found if one["code"] == FailoverCode.EXTERNAL_ABSENT)
+    return next((f"; {printable(one['text'])}" for one in absent), "")
 
 
 def _watch(subscription: Subscription, conditions: Sequence[Condition], deadline_s: float) -> Nodes:

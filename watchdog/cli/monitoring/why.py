@@ -69,6 +69,8 @@ def lines(found: Explanation) -> Iterator[str]:
         yield f"{moment(move.at_ms)}: OUTAGE: {outage_text(found)}{lost}"
     elif move.delay_ms is None:
         yield f"{moment(move.at_ms)}: {move.winner} was elected, but has not taken the VIPs"
+    elif move.awaited:
+        yield f"{moment(move.at_ms)}: {move.winner} was elected, but {move.awaited} has not arrived"
     else:
         yield f"{moment(move.at_ms)}: the VIPs moved {where}"
     yield f"  first:    {found.cause or 'not known'}"
@@ -95,6 +97,8 @@ def lines(found: Explanation) -> Iterator[str]:
 def _away(found: Explanation) -> str:
     if found.is_vip_answering:
         return "probably not at all"
+    if found.move.awaited:
+        return f"since {moment(found.move.lost_ms)}; this move has not ended it"
     if found.move.delay_ms is None:
         began = f"; it began at {moment(found.move.lost_ms)}" if found.move.winner else ""
         return f"not over yet{began}"

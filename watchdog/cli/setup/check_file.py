@@ -5,6 +5,7 @@ user cannot read are listed as not checked. Notices need no change, so --strict 
 codes: 0 ok, 1 warnings with --strict, 2 errors, 3 the file cannot be read.
 """
 
+import json
 import os
 from pathlib import Path
 from typing import Final
@@ -35,10 +36,13 @@ from watchdog.config.local.files import key_fingerprint
 from watchdog.config.local.interfaces import interface_problems
 from watchdog.config.local.second_address import second_address_problems
 from watchdog.config.local.two_node import gateway_problems
-from watchdog.config.plan import timing_ms
+from watchdog.config.plan import resolve, timing_ms
 from watchdog.config.schema import Config
 from watchdog.config.services.local import lag_notices
 from watchdog.config.two_node import active_mode
+from watchdog.guardian.programs.providers import ProviderCall
+from watchdog.plan.model import parse_plan
+from watchdog.providers.protocol import FAILURES, State
 from watchdog.status import postgresql
 from watchdog.status.health import coded_warnings
 from watchdog.status.parse import normalize
@@ -57,7 +61,7 @@ def check_file(
     except ConfigError as error:
         return CheckResult(file, error.exit_code, errors=error.errors)
     preflight(report)
-    for advisor in (*ADVISORS, _measured):
+    for advisor in (*ADVISORS, _measured, _providers):
         advisor(report)
     if report.errors:
         return CheckResult(file, EXIT_INVALID, errors=report.errors)
@@ -157,6 +161,35 @@ def _measured(report: ConfigReport) -> None:
         OptionProblem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
         for one in postgresql.in_status(body)
     )
+
+
+def _providers(report: ConfigReport) -> None:
+    """Call each provider as a standby would. `run` does not, so that it starts without the API."""
+    if not report.config.external or not report.may_lead_here or report.name is None:
+        return
+    plan = parse_plan(json.dumps(resolve(report.loaded, report.name, env=os.environ)))
+    calls = []
+    for one in plan.externals:
+        is_from_systemd = one.credentials != report.config.external[one.name].credentials
+        is_unreadable = one.credentials and not os.access(one.credentials, os.R_OK)
+        if is_unreadable and (is_from_systemd or os.geteuid()):
+            why = "only the service has its credential" if is_from_systemd else "run this as root"
+            report.unread.append(f"the provider of [external.{one.name}]; {why}")
+        else:
+            calls.append((one, ProviderCall(plan.node, one, "report", 0)))
+    for one, running in calls:
+        os.waitpid(running.pid, 0)
+        answer = running.finish()
+        if answer.state in FAILURES:
+            is_wrong = answer.state is State.MISCONFIGURED
+            what = "is misconfigured" if is_wrong else "has failed"
+            problem = OptionProblem(
+                ("external", one.name),
+                f"the provider of [external.{one.name}] {what}: {answer.detail or 'no details'}",
+                f"{report.name} could not claim {one.address} when it is elected",
+                answer.remedy or "check the table, the provider's API and the network path to it",
+            )
+            (report.refuse if is_wrong else report.warn)([problem])
 
 
 ADVISORS: Final = (_interfaces, _second_address, _neighbours, _audit)

@@ -17,7 +17,9 @@ from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import Instant
 
 SELF_TEST_FAILED: Final = "SELF_TEST_FAILED"
-WITHOUT_FINDING: Final = frozenset({SELF_TEST_FAILED, "POSTGRESQL_RESTORED"})
+WITHOUT_FINDING: Final = frozenset(
+    {SELF_TEST_FAILED, "POSTGRESQL_RESTORED", "PROVIDER_FAILED", "EXTERNAL_CONTESTED"}
+)
 """The alarms whose cause reaches the peers in another way."""
 FINDINGS_MAX: Final = 8
 TEXT_BYTES_MAX: Final = 256

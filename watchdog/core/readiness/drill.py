@@ -243,7 +243,7 @@ def outage_s(body: StatusReply, baseline: Answers, move_s: float) -> float:
     rows = [row for vip in body["vips"] for row in vip["probes"] if row["outage_s"] is not None]
     measured = [row["outage_s"] or 0 for row in rows]
     has_server = services.services(body) or {x.target for x in working(baseline)} - NETWORK_TARGETS
-    if has_server and all(row["target"] == ADDRESS for row in rows):
+    if body["external"] or (has_server and all(row["target"] == ADDRESS for row in rows)):
         measured.append(move_s)
     return round(max(measured, default=move_s), 2)
 
@@ -306,6 +306,8 @@ def describe_loss(name: str, endpoint: Endpoint, error: str, port: int | None) -
 def evidence(body: StatusReply, answers: Answers, own: SelfReport | None) -> list[str]:
     """Describe what shows that the coordinator serves, in a line for each set of observers."""
     lines = {f"on {body['coordinator']}": [own["parts"] if own and own["parts"] else "takeover"]}
+    if routed := [one["address"] for one in body["external"] if one["state"] == "here"]:
+        lines["by the provider"] = routed
     for endpoint in working(answers):
         observers = ", ".join(row.node for row in answers[endpoint] if row.is_ok)
         lines.setdefault(f"from {observers}", []).append(str(endpoint))
@@ -322,7 +324,8 @@ def gaps(
     if body["two_node"] and body["two_node"]["mode"] == "fence":
         yield "that the fence devices really switch a node off, which no switchover needs"
     if not body["vips"]:
-        yield "that clients reach the service, because no VIP is configured"
+        why = "only VIPs are probed" if body["external"] else "no VIP is configured"
+        yield f"that clients reach the service, because {why}"
         return
     missing = [address for address in addresses(body) if all(x.vip != address for x in reached)]
     missing += [str(x) for x in working(baseline) if x not in reached and x.vip not in missing]

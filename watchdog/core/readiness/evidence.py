@@ -28,6 +28,8 @@ class Workloads(NamedTuple):
     preferences: Mapping[str, Sequence[int]] = {}
     """How PostgreSQL or the promotable services rank each node. It overrules the election."""
     postgresql_warnings: Sequence[NodeProblem] = ()
+    externals: Mapping[str, str] = {}
+    """The external addresses by their keys."""
 
 
 class Evidence(NamedTuple):

@@ -64,7 +64,7 @@ def _compare(cluster: Evidence, row: CoreNodeStatus, leader: CoreNodeStatus) -> 
         if leader["digests"].get(key, digest) != digest
     } - {*LOCAL}
     if row["role"] == "witness":
-        tables -= {"vip", "hooks", "hook", "service", "check"}
+        tables -= {"vip", "external", "hooks", "hook", "service", "check"}
     elif own and wanted:
         tables -= {*COMPARED}
         if _check_names(row) >= _check_names(leader):

@@ -65,6 +65,7 @@ class VipSet:
         claimed: Callable[[str, arp.VipClaim], None],
     ) -> None:
         self._vips = vips
+        self._routed: frozenset[str] = frozenset()
         self._watch = watch
         self._forget = forget
         self._claimed = claimed
@@ -92,6 +93,16 @@ class VipSet:
                     continue
             self._forget(link.fd)
             self._retired.append(self._links.pop(key))
+
+    def set_routed(self, addresses: frozenset[str]) -> None:
+        """Exempt `addresses` from announcements and probes, because a provider routes them."""
+        if addresses != self._routed:
+            self._routed = addresses
+            self.set_vips(self._vips)
+
+    @property
+    def _announced(self) -> list[VipPlan]:
+        return [vip for vip in self._vips if vip.address not in self._routed]
 
     def switch(self, vips: tuple[VipPlan, ...], lifetime_s: int) -> VipsSwitched:
         """Add and remove addresses to match `vips`, leaving unchanged VIPs untouched.
@@ -269,7 +280,7 @@ class VipSet:
     def open_links(self) -> str:
         """Open the packet sockets for announcements and probes. Return the errors, or ""."""
         errors = []
-        for vip in _one_per_link(self._vips):
+        for vip in _one_per_link(self._announced):
             try:
                 self._link(vip)
             except OSError as error:
@@ -287,7 +298,7 @@ class VipSet:
     def probe_neighbour(self, interface: str, address: str, answered: Callable[[], None]) -> None:
         """Ask by ARP or NDP for another host on the interface of a VIP. An error is no answer."""
         key = interface, 6 if ":" in address else 4
-        vip = next((vip for vip in self._vips if _link_key(vip) == key), None)
+        vip = next((vip for vip in self._announced if _link_key(vip) == key), None)
         if vip is None:
             return
         with contextlib.suppress(OSError, ValueError):
@@ -361,7 +372,7 @@ class VipSet:
 
     def _each_link(self, act: Callable[[PacketSocket], None]) -> str:
         errors = []
-        for key in _one_per_link(self._vips):
+        for key in _one_per_link(self._announced):
             try:
                 self._use_socket(key, act)
             except OSError as error:
@@ -385,7 +396,7 @@ class VipSet:
         return self._links[key]
 
     def _addresses_of(self, key: tuple[str, int]) -> list[bytes]:
-        return [packed_of(vip) for vip in self._vips if _link_key(vip) == key]
+        return [packed_of(vip) for vip in self._announced if _link_key(vip) == key]
 
     def _read_claims(self, vip: VipPlan, link: PacketSocket) -> None:
         try:

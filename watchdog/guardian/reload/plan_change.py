@@ -144,7 +144,9 @@ class PlanChange:
         )
 
     def _probe(self) -> str:
-        return _network_conflict(self._difference.added, self._new.timing.probe_ns)
+        routed = self._new.routed
+        announced = tuple(vip for vip in self._difference.added if vip.address not in routed)
+        return _network_conflict(announced, self._new.timing.probe_ns)
 
     def _uncover(self, _: str) -> None:
         self._context.protected.change(

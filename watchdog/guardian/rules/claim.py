@@ -115,6 +115,11 @@ class ClaimState:
         return self.phase is ClaimPhase.ON and self._is_hook_ok
 
     @property
+    def lease(self) -> Claim | None:
+        """The lease under which this node holds the VIPs; None if it does not hold them."""
+        return self._claim if self.phase is ClaimPhase.ON else None
+
+    @property
     def is_waiting_for_services(self) -> bool:
         """True while no VIP is added yet, because the service runner has not asked for them."""
         return VipHold.SERVICES in self._holds

@@ -45,7 +45,7 @@ from watchdog.guardian.rules.claim import WAITING, ClaimPhase, ClaimState
 from watchdog.guardian.rules.due import wake_for_next_ns
 from watchdog.guardian.rules.node_supervisor import NodeSupervisor
 from watchdog.guardian.rules.plan_transition import PlanTransition
-from watchdog.guardian.rules.policy import Policy
+from watchdog.guardian.rules.policy import Claim, Policy
 from watchdog.timing.instant import Instant
 
 ASKED_MAX: Final = 16
@@ -101,6 +101,10 @@ class Deadline:
     @property
     def has_vips(self) -> bool:
         return self.phase is ClaimPhase.ON
+
+    @property
+    def lease(self) -> Claim | None:
+        return self._claims.lease
 
     @property
     def is_settled(self) -> bool:

@@ -159,7 +159,7 @@ class HostNetworkMonitor:
         if not interfaces.is_complete:
             return
         self._has_led |= summary.coordinator == plan.node.name
-        firsts = _first_vips(plan.held_vips)
+        firsts = _first_vips(plan.held_vips and plan.announced_vips)
         usable = {
             vip: index
             for vip in firsts[:LINKS_MAX]

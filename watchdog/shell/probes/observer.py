@@ -115,7 +115,7 @@ class Observer:
     async def _address(self, survey: Survey, number: int) -> str:
         vip, macs = survey.vips[number], survey.offer["macs"]
         expected = {mac for mac, mask in macs.items() if bits_of(mask) >> number & 1}
-        if not (expected and survey.attached[number].can_ask):
+        if vip.address in survey.plan.routed or not (expected and survey.attached[number].can_ask):
             return ProbeOutcome.NO_LINK
         answers: set[str] = set()
         # A switch may drop a request without a sender, and a host one from a foreign subnet.

@@ -16,7 +16,7 @@ from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.transport.connection import CLOSED_BY_PEER, RESET_BY_PEER
 from watchdog.shell.views import health as health_view
 from watchdog.shell.views.health import NOTHING, LifecheckState
-from watchdog.status import facts, legacy, postgresql, role, services, symptoms
+from watchdog.status import external, facts, legacy, postgresql, role, services, symptoms
 from watchdog.status.failover import FailoverCode, FailoverState, Impact, Problem
 from watchdog.status.parse import converted
 from watchdog.status.postgresql import NodeProblem, ServerFact
@@ -101,6 +101,7 @@ def view(
         problems,
         bool(server and server.takes_over),
         vips=[vip.address for vip in plan.vips_by_address],
+        externals={one.key: one.address for one in plan.externals},
         preferences=process.preferences,
         recovered=process.recovered,
         postgresql_warnings=[
@@ -154,6 +155,8 @@ def _unassessed(
     undrained = {name for name, row in rows.items() if not row["drained"]}
     working = [one._asdict() for one in problems if one.node in undrained]
     probes = _probes(plan, core)
+    leader = rows.get(core["coordinator"] or "")
+    routed = external.rows_of(leader["facts"] if leader else {})
     return {
         "schema": SCHEMA,
         "cluster": plan.node.cluster,
@@ -181,6 +184,11 @@ def _unassessed(
             }
             for vip in plan.vips
         ],
+        "external": [
+            external.status_row(one.name, one.address, routed.get(one.key))
+            for one in plan.externals
+        ],
+        "external_timeout_s": 2 * max((one.timeout_ms for one in plan.externals), default=0) / 1000,
         "last_move": None if move is None else _move(move),
         "last_reload": cast("ReloadStatus | None", process.last_reload),
         "scheduling": process.scheduling,

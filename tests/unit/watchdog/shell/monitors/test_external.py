@@ -1,0 +1,93 @@
+"""From the guardian's reports on an external address to the problems that `status` lists."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from watchdog.child.packets import ExternalState
+from watchdog.core.readiness.evidence import Evidence, Workloads
+from watchdog.core.readiness.external import problems
+from watchdog.plan.model import EXTERNALS_MAX, ExternalPlan
+from watchdog.shell.monitors.external import ExternalMonitor
+from watchdog.status import external
+from watchdog.status.external import AddressRow, Holder
+
+WEB = ExternalPlan("web", "203.0.113.10", ("/provider",), {})
+
+
+class Node:
+    def __init__(self, name: str, *externals: ExternalPlan) -> None:
+        self.published, self.events = {}, []
+        self.row = {"name": name, "facts": self.published, "reachable": True, "role": "member"}
+        self.plan = SimpleNamespace(node=SimpleNamespace(name=name), externals=externals)
+        log = SimpleNamespace(info=self._log, warning=self._log, put=self._log)
+        self.monitor = ExternalMonitor(self.plan, self._take, log)
+
+    def _log(self, event: str, *_: object, **_fields: object) -> None:
+        self.events.append(event)
+
+    def _take(self, event) -> None:
+        self.published.update([event if isinstance(event, tuple) else (event.topic, event.value)])
+
+    def report(self, epoch: int, location: str, failure: str = "", *, contested=False) -> bool:
+        """Return whether the node would then be a ready coordinator."""
+        self.monitor.received(ExternalState(WEB.key, epoch, location, contested, failure, "", ""))
+        return not self.published.get(external.AWAITED)
+
+
+def found(leader: Node, *others: Node) -> list[tuple[str, str, str]]:
+    rows = [node.row for node in (leader, *others)]
+    cluster = Evidence({"coordinator": leader.row["name"]}, rows, Workloads())
+    return [(one.node, one.code, one.severity) for one in problems(cluster)]
+
+
+def test_only_an_answer_of_the_provider_undoes_an_arrival() -> None:
+    a = Node("a", WEB)
+    assert not a.report(1, "pending")
+    assert found(a) == [("a", "external_absent", "outage")]
+    assert a.report(1, "here")
+    assert a.report(1, "here", "unknown")
+    assert found(a) == [("a", "provider_failed", "problem")]
+    assert not a.report(1, "elsewhere", contested=True)
+    assert [code for _, code, _ in found(a)] == ["external_absent", "external_contested"]
+    assert a.events == ["external_awaited", "external_arrived", "alarm", "external_lost", "alarm"]
+    assert not a.published["PROVIDER_FAILED"]
+
+
+@pytest.mark.parametrize("last", ["here", "elsewhere"])
+def test_during_an_api_outage_only_the_last_holder_counts_as_serving(last: str) -> None:
+    a = Node("a", WEB)
+    a.report(1, "here")
+    a.report(1, last)
+    assert not a.report(0, last)
+    assert not a.report(2, "unknown")
+    assert a.report(2, "unknown", "unknown") == (last == "here")
+
+
+def test_a_wrong_table_added_by_a_reload_does_not_interrupt_the_service() -> None:
+    a = Node("a")
+    a.report(1, "unknown")  # the guardian has the new plan first
+    a.plan.externals = (WEB,)
+    a.monitor.apply_plan(a.plan, is_serving=True)
+    assert found(a) == [("a", "external_absent", "outage")]
+    assert a.report(1, "unknown", "misconfigured")
+    assert not a.report(2, "unknown", "misconfigured")
+
+
+def test_a_standby_is_ready_once_it_has_the_table_and_has_verified_its_access() -> None:
+    a, b = Node("a", WEB), Node("b", WEB)
+    a.report(1, "here")
+    assert found(a, Node("b")) == [("b", "vips_missing", "problem")]
+    assert found(Node("a"), b)[1:] == [("a", "vips_missing", "warning")]
+    assert found(a, b) == [("b", "starting", "note")]
+    b.report(0, "unknown", "misconfigured")
+    assert found(a, b) == [("b", "provider_failed", "problem")]
+    b.report(0, "elsewhere")
+    assert found(a, b) == []
+
+
+def test_the_longest_answers_for_all_addresses_still_fit_into_a_fact() -> None:
+    row = AddressRow("elsewhere", "misconfigured", "é" * 80, "x" * 160, holder=Holder(9, "n" * 63))
+    data = external.encode({f"{number:08}": row for number in range(EXTERNALS_MAX)})
+    rows = external.rows_of({external.TOPIC: data}).values()
+    assert [one.failure for one in rows] == ["misconfigured"] * EXTERNALS_MAX

@@ -1,0 +1,92 @@
+"""Reports external addresses that the coordinator lacks, and nodes that could not claim them.
+
+The election ignores all of this. An API outage affects every node, and must move nothing.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from watchdog.core.readiness.evidence import Evidence
+from watchdog.providers.protocol import State
+from watchdog.status.external import AddressRow, rows_of
+from watchdog.status.failover import FailoverCode as Code
+from watchdog.status.failover import Impact, Problem, Severity
+
+_UNLISTED: Final = "an external address"
+_ABSENCES: Final[Mapping[str, str]] = {
+    State.PENDING: "the provider is still moving it",
+    State.ELSEWHERE: "the provider routes it elsewhere",
+}
+
+
+def problems(cluster: Evidence) -> Iterator[Problem]:
+    leader, addresses = cluster.coordinator, cluster.workloads.externals
+    wanted = rows_of(leader["facts"]) if leader else {}
+    for key, row in wanted.items():
+        if leader and row.is_leading:
+            yield from _of_coordinator(leader["name"], addresses.get(key, _UNLISTED), row)
+    for standby in cluster.standbys:
+        name, rows = standby["name"], rows_of(standby["facts"])
+        for key, row in rows.items():
+            yield from _of_standby(name, addresses.get(key, _UNLISTED), row)
+        for key in sorted(wanted.keys() ^ rows.keys()):
+            if leader and leader["reachable"]:
+                address = addresses.get(key, _UNLISTED)
+                if key in wanted:
+                    yield _unconfigured(name, address, leader["name"], Severity.PROBLEM)
+                else:  # only a warning, so that it can be added to one node after the other
+                    yield _unconfigured(leader["name"], address, name, Severity.WARNING)
+
+
+def _of_coordinator(name: str, address: str, row: AddressRow) -> Iterator[Problem]:
+    if not row.has_arrived:
+        why = _ABSENCES.get(row.location, "the provider has not answered yet")
+        remedy = f"wait while {name} claims it, or see `event=external_claimed` in its log"
+        if row.failure:
+            why, remedy = "the provider fails", _remedy(name, row)
+            if (last := row.holder.node) not in ("", name):
+                remedy += f"; or return to where it was last seen: `quorumdog switchover {last}`"
+        text = _with_detail(f"{address} has not arrived on {name}, because {why}", row)
+        explains = (Code.TAKING_OVER, *[Code.PROVIDER_FAILED] * bool(row.failure))
+        code = Code.EXTERNAL_ABSENT
+        yield Problem(name, code, Impact.NONE, text, remedy, Severity.OUTAGE, explains)
+    elif row.failure:
+        text = _with_detail(f"{name} cannot verify that it still has {address}", row)
+        yield Problem(name, Code.PROVIDER_FAILED, Impact.NONE, text, _remedy(name, row))
+    if row.is_contested:
+        text = f"something keeps moving {address} away from {name}, which now claims it less often"
+        remedy = f"stop the other cluster or script, then run `quorumdog reload` on {name}"
+        yield Problem(name, Code.EXTERNAL_CONTESTED, Impact.NONE, text, remedy)
+
+
+def _of_standby(name: str, address: str, row: AddressRow) -> Iterator[Problem]:
+    if row.failure:
+        yield Problem(
+            name,
+            Code.PROVIDER_FAILED,
+            Impact.LEAD,
+            _with_detail(f"{name} would not be able to claim {address}", row),
+            _remedy(name, row),
+            allows_switchover=row.holder.node == name,  # it needs no claim to serve again
+            wins_anyway=True,
+        )
+    elif row.location == State.UNKNOWN:
+        text = f"{name} has not yet verified that it can claim {address}"
+        yield Problem(name, Code.STARTING, Impact.LEAD, text, "", Severity.NOTE)
+
+
+def _unconfigured(name: str, address: str, other: str, severity: Severity) -> Problem:
+    text = f"the configuration of {name} lacks the table for {address}, which {other} has"
+    remedy = f"copy [external.NAME] from {other} to {name}, and run `quorumdog reload` on {name}"
+    return Problem(name, Code.VIPS_MISSING, Impact.LEAD, text, remedy, severity, wins_anyway=True)
+
+
+def _with_detail(text: str, row: AddressRow) -> str:
+    return f"{text}: {row.detail}" if row.detail else text
+
+
+def _remedy(name: str, row: AddressRow) -> str:
+    if row.failure == State.MISCONFIGURED:
+        first = row.remedy or "see `quorumdog check`"
+        return f"{first}; then run `quorumdog reload` on {name}"
+    return row.remedy or "check the provider's API and the network path to it; quorumdog retries"

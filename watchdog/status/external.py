@@ -1,0 +1,83 @@
+"""What each node publishes about the external addresses, so that all report the same status."""
+
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Final, NamedTuple, TypedDict
+
+from watchdog.providers.protocol import State
+from watchdog.status import facts
+from watchdog.status.reply import ExternalStatus
+
+TOPIC: Final = "external"
+AWAITED: Final = "external_awaited"
+"""A node that publishes this topic is not a ready coordinator. The value has no meaning."""
+
+
+class Holder(NamedTuple):
+    """The node at which an address was last seen, or "". The highest `version` is the latest."""
+
+    version: int = 0
+    node: str = ""
+
+
+class AddressRow(NamedTuple):
+    """One address as one node sees it. See `child.packets.ExternalState` for the texts."""
+
+    location: str = State.UNKNOWN.value
+    failure: str = ""
+    detail: str = ""
+    remedy: str = ""
+    is_leading: bool = False
+    has_arrived: bool = False
+    is_contested: bool = False
+    holder: Holder = Holder()
+
+
+class ExternalFact(TypedDict):
+    rows: dict[str, list[str]]
+    """By `ExternalPlan.key`."""
+
+
+def encode(rows: Mapping[str, AddressRow]) -> bytes:
+    """Return the fact, with its texts shortened as far as necessary; b"" without rows."""
+    for size in (*range(240, 0, -20), 0) if rows else ():
+        if data := facts.encode({"rows": {key: _columns(row, size) for key, row in rows.items()}}):
+            return data
+    return b""
+
+
+def _columns(row: AddressRow, size: int) -> list[str]:
+    flags = "l" * row.is_leading + "a" * row.has_arrived + "c" * row.is_contested
+    holder = row.holder if size else Holder()
+    remedy = "" if row.remedy[size:] else row.remedy  # half a command would mislead
+    return [row.location, row.failure, row.detail[:size], remedy, flags, *map(str, holder)]
+
+
+def rows_of(published: facts.Facts) -> Mapping[str, AddressRow]:
+    return _decoded(published.get(TOPIC, b""))
+
+
+@lru_cache(maxsize=64)
+def _decoded(data: bytes) -> Mapping[str, AddressRow]:
+    fact, found = facts.read({TOPIC: data}, TOPIC, ExternalFact), {}
+    for key, columns in fact["rows"].items() if fact else ():
+        match columns:
+            case [place, failure, detail, remedy, flags, version, node, *_] if version.isdecimal():
+                marks, holder = (
+                    ("l" in flags, "a" in flags, "c" in flags),
+                    Holder(int(version), node),
+                )
+                found[key] = AddressRow(place, failure, detail, remedy, *marks, holder)
+    return found
+
+
+def status_row(name: str, address: str, row: AddressRow | None) -> ExternalStatus:
+    """Return the entry of the `status` reply for the coordinator's `row`."""
+    row = row if row and row.is_leading else AddressRow()
+    return {
+        "name": name,
+        "address": address,
+        "state": row.failure or row.location,
+        "arrived": row.has_arrived,
+        "detail": row.detail,
+    }
