@@ -147,7 +147,7 @@ golden: $(STAMP) ## rewrite the scenarios' output: review the diff, explain it i
 	GOLDEN=rewrite $(PY) -m pytest -q -p no:randomly tests/scenarios
 
 system: $(STAMP) ## real processes in network namespaces (as root; MARKER=postgresql selects some)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system)
+	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system bgp)
 	$(PY) -m tests.system -m "$(MARKER)" $(ARGS)
 
 boot: $(STAMP) ## the unit under a real systemd, in namespaces (as root)
@@ -187,7 +187,7 @@ soak: $(STAMP) ## every timing profile under tenfold CPU overload (as root)
 	$(PY) -m tests.soak $(ARGS)
 
 bench: $(STAMP) ## measure outages, idle cost and scaling; compare with goals and other products (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system peers)
+	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system peers bgp)
 	$(PY) -m bench $(ARGS)
 	@$(if $(ARGS),,! command -v micromamba >/dev/null || $(MAKE) delays)
 

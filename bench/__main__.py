@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from bench import (
+    bgp,
     detection,
     failover,
     idle,
@@ -91,6 +92,7 @@ MORE: Final = {
     "many vips": Part(
         lambda chosen: many_vips.measure(chosen.reps or many_vips.REPS), many_vips.table
     ),
+    "bgp": Part(lambda chosen: bgp.measure(chosen.reps or bgp.REPS), bgp.table),
     "peers": Part(_peers, peers_table.text),
     "pairs": Part(lambda chosen: pairs.measure(chosen.reps or peers.REPS), pairs.text),
     "services": Part(lambda chosen: services.measure(chosen.reps or services.REPS), services.table),

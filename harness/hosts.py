@@ -76,6 +76,7 @@ def create_hosts(
     interrupt: Interrupt | None = None,
     cgroups: bool = False,
     parent: str | None = None,
+    lab_type: type[FaultLab] = FaultLab,
 ) -> Iterator[Hosts]:
     """Create the hosts. On exit, kill their processes, and delete their files and cgroups.
 
@@ -84,7 +85,7 @@ def create_hosts(
     """
     folder = Path(tempfile.mkdtemp(prefix="quorumdog-test-", dir=parent))
     folder.chmod(0o755)
-    lab = FaultLab(f"qt{os.getpid()}x{next(_serial)}", (*names, *outsiders), keeps_cgroups=cgroups)
+    lab = lab_type(f"qt{os.getpid()}x{next(_serial)}", (*names, *outsiders), keeps_cgroups=cgroups)
     try:
         with built(lab):
             yield Hosts(lab, tuple(names), folder, interrupt or Interrupt((), has_backoff=True))

@@ -103,6 +103,10 @@ for group in "$@"; do
         set -- /usr/lib/postgresql/*/bin/postgres
         [ -x "$1" ] || missing="$missing postgresql"
         ;;
+    bgp)
+        need /usr/sbin/bird bird2
+        need /usr/lib/frr/bgpd frr
+        ;;
     services)
         # For `make boot`, and `make nemesis ARGS="--service NAME"`.
         need /usr/sbin/mariadbd mariadb-server
@@ -167,7 +171,9 @@ if [ -n "$missing" ]; then
     case " $* " in *" etcd-server "*) set -- "$@" etcd ;; esac
     case " $* " in *" mariadb-server "*) set -- "$@" mariadb ;; esac
     case " $* " in *" ipmitool "*) set -- "$@" ipmievd ;; esac
-    for unit in keepalived corosync pacemaker logd etcd openipmi ipmievd pgbouncer mariadb; do
+    case " $* " in *" bird2 "*) set -- "$@" bird ;; esac
+    for unit in keepalived corosync pacemaker logd etcd openipmi ipmievd pgbouncer mariadb \
+        bird frr; do
         # They must not start at the next boot either: tests and benchmarks run their own.
         case " $* " in
         *" $unit "*) systemctl disable --no-reload "$unit" >/dev/null 2>&1 || true ;;
