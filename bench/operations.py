@@ -30,9 +30,9 @@ from watchdog.guardian.network.nft import tables
 from watchdog.guardian.network.nft.tables import NftSocket
 from watchdog.guardian.resources.database import ProcessKiller, identify
 from watchdog.guardian.rules.actions import Input
-from watchdog.history.entry import pack
-from watchdog.history.file import HistoryFile
-from watchdog.history.page import HistoryQuery
+from watchdog.log.history_format import pack
+from watchdog.log.history_page import HistoryQuery
+from watchdog.log.history_writer import HistoryFile
 from watchdog.plan.model import VipPlan
 from watchdog.timing.instant import MS
 

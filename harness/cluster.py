@@ -26,7 +26,7 @@ from watchdog.cli.demo.lab import VIP, VIP6
 from watchdog.cli.demo.observer import ObserverSpec
 from watchdog.cli.demo.scenes import ObserverProcess
 from watchdog.guardian.programs import run_record
-from watchdog.history import writer
+from watchdog.log import history_writer
 
 VIPS: Final = (f"{VIP}/24", f"{VIP6}/64")
 LOG_LINES: Final = 40
@@ -252,7 +252,10 @@ class SystemCluster(Hosts):
 
 def _is_history(pid: int) -> bool:
     try:
-        return Path(f"/proc/{pid}/comm").read_text(encoding="ascii").strip() == writer.PROCESS_NAME
+        return (
+            Path(f"/proc/{pid}/comm").read_text(encoding="ascii").strip()
+            == history_writer.PROCESS_NAME
+        )
     except OSError:
         return False
 

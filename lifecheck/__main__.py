@@ -20,7 +20,7 @@ from lifecheck.processes.accelerators import Accelerators
 from lifecheck.restart_client import GuardianGoneError
 from lifecheck.runner import CheckRunner
 from watchdog.child.startup import die_with_the_guardian, make_undumpable, read, read_options
-from watchdog.history.sink import HistorySink
+from watchdog.log.history_sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan

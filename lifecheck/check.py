@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from lifecheck.detector import CheckVerdict, Detector, Thresholds
 from lifecheck.settings import FOR, SettingError, apply, read, shortened
 from watchdog.plan.model import CheckPlan, ProbePlan
-from watchdog.timing.restart_budget import RestartBudget
+from watchdog.timing.instant import RestartBudget
 
 REASON_MAX: Final = 200
 

@@ -24,7 +24,8 @@ from tests.scenarios.test_scenarios import STORIES, commands_of
 from watchdog import __version__
 from watchdog.child import packets
 from watchdog.core.node import Node
-from watchdog.history import entry, recording
+from watchdog.history import recording
+from watchdog.log import history_format
 
 STEPS_MAX = 600
 
@@ -124,7 +125,7 @@ def main():
     for name, run in clusters.CLUSTERS.items():
         seen = run()
         expected["clusters"][name] = store_cluster(seen, directory / name)
-        for one in entry.read(seen.files["history"]).entries:
+        for one in history_format.read(seen.files["history"]).entries:
             fields = (f"{one.event} {field}" for field in one.fields if one.event in names["log"])
             names["log"] |= set(filter(surface.may_be_logged_indirectly, fields))
     (directory / "expected.json.xz").write_bytes(lzma.compress(json.dumps(expected).encode()))

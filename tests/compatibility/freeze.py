@@ -23,11 +23,9 @@ from tests.wire.samples import (
 )
 from watchdog.core.messages import PROTOCOL, Beacon
 from watchdog.system import slot_format
-from watchdog.wire.codec import encode
-from watchdog.wire.frames import pack
+from watchdog.wire.codec import encode, pack_frame
 from watchdog.wire.record import pack_record
-from watchdog.wire.seal import seal_exit_release
-from watchdog.wire.session import DatagramSession
+from watchdog.wire.seal import DatagramSession, seal_exit_release
 
 FROZEN: Final = Path(__file__).parent / "frozen"
 BEACON: Final = next(message for message in FULL if isinstance(message, Beacon))
@@ -36,7 +34,7 @@ BEACON: Final = next(message for message in FULL if isinstance(message, Beacon))
 def current() -> dict[str, bytes]:
     """Return what the code writes now: a frame of each message, a will, a round, a state file."""
     messages = {type(message).__name__: message for message in FULL} | GROWN
-    frames = {name: pack(encode(message, seq=5)) for name, message in messages.items()}
+    frames = {name: pack_frame(encode(message, seq=5)) for name, message in messages.items()}
     old, new = (slot_format.encode(seq, pack_record(RECORD), CLUSTER_ID, "alpha") for seq in (7, 8))
     speaker = DatagramSession(AUTHKEY, CLUSTER_ID, INC, OTHER_INC)
     return frames | {

@@ -30,7 +30,7 @@ from watchdog.config.local.membership import read_addresses
 from watchdog.guardian.programs import run_record
 from watchdog.guardian.storage import stored_vips
 from watchdog.guardian.storage.ledger import SERVER, LedgerFile, read_server, split_targets
-from watchdog.history import entry
+from watchdog.log import history_format
 from watchdog.plan.model import parse_plan
 from watchdog.resources.postgresql.admin.state import AdoptionFile
 from watchdog.resources.postgresql.state_file import KeeperStateFile
@@ -39,8 +39,7 @@ from watchdog.status.parse import parse
 from watchdog.system import slot_format
 from watchdog.web import metrics
 from watchdog.wire import keyring
-from watchdog.wire.maintenance import unpack_commands, unpack_work
-from watchdog.wire.record import unpack_record
+from watchdog.wire.record import unpack_commands, unpack_record, unpack_work
 
 RELEASES = Path(__file__).parent / "releases"
 VERSIONS = sorted(path.name for path in RELEASES.glob("*"))
@@ -166,7 +165,7 @@ READERS = {
     "guardian.server": _server_changes,
     "guardian.services": lambda file: payload.read(zlib.decompress(_payload(file)).decode()),
     "guardian.vips": _vips,
-    "history": lambda file: entry.read(file.read_bytes()),
+    "history": lambda file: history_format.read(file.read_bytes()),
     "keys": _key_ring,
     "plan.json": lambda file: parse_plan(file.read_bytes()),
     "operator-commands": lambda file: unpack_commands(_payload(file), 0),

@@ -18,12 +18,9 @@ from tests.wire.samples import (
 )
 from watchdog.core.messages import PROTOCOL, Hello, Message
 from watchdog.system import slot_format
-from watchdog.wire.codec import decode, decode_numbered
-from watchdog.wire.frames import FrameSplitter
-from watchdog.wire.layouts import LAYOUTS
+from watchdog.wire.codec import LAYOUTS, FrameSplitter, decode, decode_numbered
 from watchdog.wire.record import unpack_record
-from watchdog.wire.seal import open_exit_release
-from watchdog.wire.session import DatagramSession, read_head
+from watchdog.wire.seal import DatagramSession, open_exit_release, read_head
 
 EARLIER = FROZEN.parent / "earlier"
 VERSIONS = sorted(int(path.name) for path in FROZEN.iterdir())

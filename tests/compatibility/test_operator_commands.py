@@ -11,15 +11,15 @@ from tests.wire.samples import FULL, largest_store
 from watchdog.core.maintenance import WORK_MAX, entries_of, split_for_0_2
 from watchdog.core.members.membership import SEATS_MAX, MemberEntry, Membership
 from watchdog.wire import codec
-from watchdog.wire.frames import FRAME_SIZE_MAX
-from watchdog.wire.maintenance import pack_commands, pack_work, unpack_commands
+from watchdog.wire.codec import FRAME_SIZE_MAX
+from watchdog.wire.record import pack_commands, pack_work, unpack_commands
 
 V0_1_0 = "1cc84ef"
 READ_HELLO = (
     "from watchdog.wire.codec import decode; print(len(getattr(decode(data, 'a'), 'work', ())))"
 )
 READ_FILE = "from watchdog.wire.work import unpack_work; print(len(unpack_work(data, 0)))"
-READ_COMMANDS = "import watchdog.wire.maintenance as m; print(len(m.unpack_commands(data, 0)))"
+READ_COMMANDS = "import watchdog.wire.record as m; print(len(m.unpack_commands(data, 0)))"
 
 
 def count_entries(commit, code, data, directory):

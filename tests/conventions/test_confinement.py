@@ -96,7 +96,7 @@ CATCHERS = {
     "watchdog/guardian/main.py": "the daemon's edge",
     "watchdog/guardian/__main__.py": "the daemon's edge",
     "watchdog/guardian/backstops/sentinel_loop.py": "the edge of the sentinel, which never returns",
-    "watchdog/history/writer.py": "the history process's edge",
+    "watchdog/log/history_writer.py": "the history process's edge",
     "watchdog/web/__main__.py": "the health port's edge",
     "watchdog/resources/process.py": "the edge of the resource managers",
     "lifecheck/__main__.py": "the process's edge",

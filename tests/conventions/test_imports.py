@@ -1,8 +1,8 @@
 """Which modules may import which others, and what pure modules may not use.
 
-Rule: imports point inward (shell -> wire -> core).  Decisions can be tested because their layer
-cannot read a clock, a socket or a file.  The tables below define the rule; ARCHITECTURE.md explains
-it. Each check is a function for one module, so that it can also be tested with a bad sample.
+ARCHITECTURE.md draws the order of the packages, and imports only point down in it. LAYERS narrows
+that to what each package needs. Decisions can be tested because their layer cannot read a clock, a
+socket or a file. Each check is a function for one module, so that a bad sample can test it.
 """
 
 import ast
@@ -15,6 +15,7 @@ import pytest
 from tests.conventions.sources import (
     PRODUCT,
     PYTHON,
+    REPOSITORY,
     FunctionNode,
     Module,
     aliases,
@@ -30,6 +31,7 @@ from tests.conventions.sources import (
 )
 
 SHARED = (
+    "watchdog.authkey",
     "watchdog.child",
     "watchdog.log",
     "watchdog.masking",
@@ -39,7 +41,6 @@ SHARED = (
     "watchdog.status",
     "watchdog.system",
     "watchdog.timing",
-    "watchdog.history.sink",
 )
 """What every process may import."""
 
@@ -49,11 +50,12 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "watchdog": ((), ()),
     "watchdog.__main__": (("watchdog.cli",), ()),
     "watchdog.timing": ((), ()),
+    "watchdog.authkey": ((), ()),
     "watchdog.quorum": ((), ()),
     "watchdog.masking": ((), ()),
     "watchdog.status": (("watchdog.masking", "watchdog.providers.protocol"), ()),
     "watchdog.system": (("watchdog.timing",), ()),
-    "watchdog.log": (("watchdog.timing",), ()),
+    "watchdog.log": (("watchdog.plan", "watchdog.timing"), ()),
     "watchdog.plan": (("watchdog.timing",), ()),
     "watchdog.providers": (("watchdog.plan",), ()),
     "watchdog.child": ((*SHARED, "ipc"), ()),
@@ -64,19 +66,26 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.child.packets",
             "watchdog.providers.protocol",
             "watchdog.quorum",
-            "watchdog.resources.api",
+            "watchdog.child.resource_api",
             "watchdog.status",
             "watchdog.timing",
         ),
         ("transitions",),
     ),
-    "watchdog.wire": (("watchdog.core", "watchdog.timing.instant"), ("msgpack", "cryptography")),
+    "watchdog.wire": (
+        (
+            "watchdog.authkey",
+            "watchdog.core",
+            "watchdog.system.slot_format",
+            "watchdog.timing.instant",
+        ),
+        ("msgpack", "cryptography"),
+    ),
     "watchdog.config": (
         (
             *SHARED,
             "watchdog.core.members.membership",
             "watchdog.core.settings",
-            "watchdog.wire.authkey",
             # `check` applies the rules of the processes that will run.
             "watchdog.core.two_node.deciding_vote",
             "watchdog.guardian.hooks.hook_files",
@@ -91,12 +100,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
         ("pydantic", "pydantic_core"),
     ),
     "watchdog.guardian": (
-        (
-            *SHARED,
-            "watchdog.wire.authkey",
-            "watchdog.history.file",  # in the history process, its fork
-            "watchdog.history.writer",
-        ),
+        (*SHARED,),
         (),
     ),
     "watchdog.shell": (
@@ -104,7 +108,6 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             *SHARED,
             "watchdog.core",
             "watchdog.history",
-            "watchdog.resources.api",
             "watchdog.resources.postgresql.rules.choice",  # `status` ranks as the managers do
             "watchdog.resources.postgresql.rules.payload",
             "watchdog.resources.services.rules.payload",
@@ -164,7 +167,6 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.guardian.programs",
             "watchdog.guardian.resources",
             "watchdog.guardian.storage.ledger",
-            "watchdog.wire.maintenance.SIZE_MAX",  # the space in a state file
             "ipc.requests.NOTE_MAX",  # the space for a payload
         ),
         ("cryptography",),
@@ -184,23 +186,19 @@ PURE = (
     "watchdog.status.postgresql",
     "watchdog.core",
     "watchdog.quorum",
-    "watchdog.resources.api",
+    "watchdog.child.resource_api",
     "watchdog.wire",
     "watchdog.system.slot_format",
-    "watchdog.system.file_errors",
-    "watchdog.timing.restart_budget",
-    "watchdog.timing.round_trips",
     "watchdog.timing.instant",
-    "watchdog.wire.authkey",
-    "watchdog.timing.lag",
-    "watchdog.log.rate_limit",
+    "watchdog.timing.intervals",
+    "watchdog.authkey",
     "watchdog.log.line",
     "watchdog.history.causes",
     "watchdog.history.resignations",
-    "watchdog.history.entry",
+    "watchdog.log.history_format",
     "watchdog.history.findings",
     "watchdog.history.moves",
-    "watchdog.history.page",
+    "watchdog.log.history_page",
     "watchdog.child.packets",
     "watchdog.guardian.rules",
     "watchdog.resources.postgresql.tasks.cluster_state",
@@ -278,13 +276,37 @@ LATE_IMPORTS = (
     "lifecheck.probes",
     "watchdog.resources.postgresql.client.host_lookup",
     "watchdog.system.executables",
-    "watchdog.wire.authkey",
+    "watchdog.authkey",
 )
 """These load large libraries only when they are needed."""
 
 
 def _layer(name: str) -> str:
     return max((layer for layer in LAYERS if within(name, layer)), key=len)
+
+
+@cache
+def _drawn_levels() -> dict[str, int]:
+    """Return the level of each package in the drawing of ARCHITECTURE.md."""
+    text = (REPOSITORY / "ARCHITECTURE.md").read_text(encoding="utf-8")
+    drawing = text.partition("### Import order")[2].split("```")[1]
+    rows = [line.partition("│")[0].split() for line in drawing.strip().splitlines()]
+    return {name: level for level, row in enumerate(reversed(rows)) for name in row}
+
+
+def _package(name: str) -> str:
+    return name.removeprefix("watchdog.").partition(".")[0]
+
+
+def order_faults(module: Module) -> Iterator[str]:
+    """Yield imports, also late ones, that do not point down in the drawing."""
+    levels, own = _drawn_levels(), _package(module.name)
+    for item in imports(module) if own != "__main__" else ():
+        other = _package(item.target)
+        if item.target.partition(".")[0] not in PRODUCT or other in (own, "__version__"):
+            continue
+        if own not in levels or other not in levels or levels[other] >= levels[own]:
+            yield f"{module.path}:{item.line}: ARCHITECTURE.md does not draw {other} below {own}"
 
 
 def import_faults(module: Module) -> Iterator[str]:
@@ -349,6 +371,27 @@ def test_a_module_imports_only_what_the_table_allows(path: str) -> None:
 def test_a_pure_module_touches_nothing_outside(path: str) -> None:
     """Pure code can be simulated for years in minutes."""
     none(purity_faults(module_at(path)))
+
+
+def test_packages_import_only_those_that_the_architecture_draws_below_them() -> None:
+    none(fault for module in product() for fault in order_faults(module))
+
+
+def test_every_package_in_the_drawing_exists() -> None:
+    assert _drawn_levels().keys() <= {_package(module.name) for module in product()}
+
+
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        ("watchdog/core/node.py", "from watchdog.resources import process"),
+        ("watchdog/guardian/main.py", "def f():\n    from watchdog.history import moves"),
+        ("watchdog/config/load.py", "from watchdog.wire import codec"),
+        ("watchdog/undrawn/main.py", "from watchdog.timing import clock"),
+    ],
+)
+def test_the_order_check_rejects_an_import_that_does_not_point_down(path: str, text: str) -> None:
+    assert list(order_faults(parse(path, text)))
 
 
 def test_product_modules_import_each_other_without_a_cycle() -> None:

@@ -5,7 +5,7 @@ from typing import Final
 import msgpack
 
 from tests.fuzz.mutate import Sample, Span
-from watchdog.wire.limits import _SCALARS, _read_token
+from watchdog.wire.fields import _SCALARS, _read_token
 
 INC: Final = bytes(range(16))
 _INTEGERS: Final = sorted(

@@ -25,7 +25,7 @@ from watchdog.core.election.voter import Voter
 from watchdog.guardian.network import arp
 from watchdog.shell.transport import datagrams
 from watchdog.system import slot_format
-from watchdog.wire import codec, frames, record, seal
+from watchdog.wire import codec, record, seal
 
 Function = Callable[..., Any]
 
@@ -218,7 +218,7 @@ def _crash_at_the_last_term(right: Function) -> Function:
 
 PLANTS: Final = (
     Plant("field", "codec", "error", codec, "_BY_NUMBER", _index_error_in_a_field),
-    Plant("longest frame", "frames", "error", frames, "FRAME_SIZE_MAX", _one_more),
+    Plant("longest frame", "frames", "error", codec, "FRAME_SIZE_MAX", _one_more),
     Plant("recursion", "requests", "error", framing, "_is_deep", _no_bound_on_depth),
     Plant("allocation", "requests", "memory", FrameReader, "feed", _room_for_the_declared),
     Plant("type", "requests", "error", requests, "_flag", _unchecked_type),

@@ -27,8 +27,7 @@ from watchdog.core import messages as m
 from watchdog.core.effects import Effect, Send
 from watchdog.core.messages import GONE_NO, Hello, Message, Tenure
 from watchdog.timing.instant import Instant
-from watchdog.wire.codec import decode, encode
-from watchdog.wire.errors import ProtocolError
+from watchdog.wire.codec import ProtocolError, decode, encode
 
 NODES: Final = "abc"
 KNOWN_MAX: Final = 40

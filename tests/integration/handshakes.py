@@ -7,9 +7,8 @@ from typing import Final
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from watchdog.shell.transport import identity
-from watchdog.shell.transport.identity import ALPN, Identity
-from watchdog.shell.transport.secret import Secret
-from watchdog.shell.transport.tls import TlsChannel, TlsClosedError, TlsError
+from watchdog.shell.transport.connection import TlsChannel, TlsClosedError, TlsError
+from watchdog.shell.transport.identity import ALPN, Identity, Secret
 
 CLUSTER: Final = "pg-prod"
 CLUSTER_ID: Final = b"c" * 32

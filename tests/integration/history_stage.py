@@ -8,11 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from watchdog.history.entry import HistoryEntry, read
-from watchdog.history.file import HistoryFile
-from watchdog.history.page import HistoryPage, HistoryQuery, unpacked
-from watchdog.history.sink import HistorySink, open_pair
-from watchdog.history.writer import HistoryWriter
+from watchdog.log.history_format import HistoryEntry, read
+from watchdog.log.history_page import HistoryPage, HistoryQuery, unpacked
+from watchdog.log.history_sink import HistorySink, open_pair
+from watchdog.log.history_writer import HistoryFile, HistoryWriter
 from watchdog.shell.handlers.history import HistoryLink
 
 

@@ -17,11 +17,10 @@ from watchdog.plan.model import Plan
 from watchdog.shell.transport import identity
 from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.datagrams import Datagrams
-from watchdog.shell.transport.peers import Peers
+from watchdog.shell.transport.identity import Secret
+from watchdog.shell.transport.peers import MessageRouter, Peers
 from watchdog.shell.transport.redundancy import RedundantLinks
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
-from watchdog.shell.transport.router import MessageRouter
-from watchdog.shell.transport.secret import Secret
 from watchdog.timing import clock
 from watchdog.wire import codec
 

@@ -16,6 +16,7 @@ from tests.scenarios.machine import Disk, Machine, Plan, mac_of
 from tests.scenarios.world import World
 from tests.unit.watchdog.core.support import unchanged
 from watchdog.child.packets import ASK_ECHO, ASK_NEIGHBOUR
+from watchdog.child.resource_api import KEEPER
 from watchdog.config.timing import timing_for
 from watchdog.core import events as ev
 from watchdog.core.maintenance import FOREVER_MS
@@ -24,7 +25,6 @@ from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.settings import Member
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.actions import PromotionAnnounced, ServicesReady, VipsAllowed
-from watchdog.resources.api import KEEPER
 from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS, SECOND
 

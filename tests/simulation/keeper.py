@@ -10,8 +10,8 @@ from random import Random
 from typing import Final
 
 from tests.simulation.heap import Heap
+from watchdog.child.resource_api import KEEPER, ClusterView
 from watchdog.core import events
-from watchdog.resources.api import KEEPER, ClusterView
 from watchdog.timing.instant import MS, SECOND
 
 DELAY_NS: Final = MS

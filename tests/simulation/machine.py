@@ -20,15 +20,14 @@ from tests.simulation.sentinel_process import SentinelProcess
 from watchdog.core import effects as fx
 from watchdog.core import events
 from watchdog.core.events import Command
-from watchdog.core.health.vip_links import USABLE
+from watchdog.core.health.eligibility import USABLE
 from watchdog.core.members.membership import MemberChange, MemberEntry, Seats
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import Policy
 from watchdog.system import slot_format
 from watchdog.timing.instant import MS, SECOND
-from watchdog.wire.maintenance import pack_commands, unpack_commands
-from watchdog.wire.record import unpack_record
+from watchdog.wire.record import pack_commands, unpack_commands, unpack_record
 
 PIDFD_NS: Final = MS
 REFUSED: Final = 2

@@ -13,7 +13,7 @@ from tests.simulation.mix import PROFILES, timing_of
 from tests.simulation.victims import down_ns, holder_or_any, victim
 from watchdog.core import maintenance
 from watchdog.core.events import Command, VipLinksChanged
-from watchdog.core.health.vip_links import USABLE
+from watchdog.core.health.eligibility import USABLE
 from watchdog.timing.instant import MS, SECOND
 
 World = Any

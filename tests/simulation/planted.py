@@ -12,24 +12,17 @@ from types import ModuleType
 from typing import Any, Final
 
 from watchdog.core.election import voter as voter_module
-from watchdog.core.election.advance_votes import AdvanceVotes
 from watchdog.core.election.bootstrap import Bootstrap
-from watchdog.core.election.candidacy import Candidacy
 from watchdog.core.election.guardian_state import GuardianState, LeaseRound
-from watchdog.core.election.handover import Handover
-from watchdog.core.election.leadership import Leadership
-from watchdog.core.election.lease import Lease
-from watchdog.core.election.preparation import HandoverPreparation
-from watchdog.core.election.stable_store import StableStore
-from watchdog.core.election.voter import Voter
+from watchdog.core.election.handover import AdvanceVotes, Handover, HandoverPreparation
+from watchdog.core.election.leadership import Candidacy, Leadership, Lease
+from watchdog.core.election.voter import StableStore, Voter
 from watchdog.core.events import LinkOpened, Verdict
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.health.local import LocalHealth
 from watchdog.core.maintenance import Maintenance
-from watchdog.core.members.changes import MemberChanges
-from watchdog.core.members.lists import MemberLists
+from watchdog.core.members.changes import MemberChanges, MemberLists, VoteRemoval
 from watchdog.core.members.membership import Membership, votes_of
-from watchdog.core.members.vote_removal import VoteRemoval
 from watchdog.core.messages import Release
 from watchdog.core.node import Node
 from watchdog.core.states import Transition, Trigger

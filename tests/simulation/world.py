@@ -29,7 +29,7 @@ from tests.simulation.mix import STOP_ALL, Mix
 from tests.simulation.network import REDIAL_MAX_NS, Network
 from tests.simulation.operator_faults import WORK_MAX_MS
 from tests.simulation.slow_disks import START_SYNCS, SYNC_MAX_NS, slow_down
-from watchdog.core.health.vip_links import USABLE
+from watchdog.core.health.eligibility import USABLE
 from watchdog.core.maintenance import DRAIN
 from watchdog.core.members.membership import Membership
 from watchdog.core.settings import Timing

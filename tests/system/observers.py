@@ -25,7 +25,7 @@ from watchdog.cli.demo.observer import inside
 from watchdog.cli.demo.timeline import HolderChange, changes
 from watchdog.config.timing import timing_for
 from watchdog.core.settings import Timing
-from watchdog.wire.session import is_round
+from watchdog.wire.seal import is_round
 
 MS: Final = 1_000_000
 SECOND: Final = 1_000_000_000

@@ -1,7 +1,7 @@
 """Measures stalls of this machine by sampling CPU steal time ten times a second.
 
 What counts is the time that one CPU loses within one second, because only a long gap lets a lease
-expire. The same loss spread over a minute is harmless. See watchdog/system/cpu_steal.py.
+expire. The same loss spread over a minute is harmless. See watchdog/system/procfs.py.
 """
 
 import math
@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Self
 
-from watchdog.system import cpu_steal as stolen
+from watchdog.system import procfs as stolen
 
 EVERY_S: Final = 0.1
 WITHIN_S: Final = 1.0
@@ -33,7 +33,7 @@ def lost_ms(before: Sequence[Sample], now: Sample) -> int:
     """
     return max(
         (
-            stolen.most_ms(one.stolen, now.stolen) // max(1, math.ceil(now.at_s - one.at_s))
+            stolen.most_steal_ms(one.stolen, now.stolen) // max(1, math.ceil(now.at_s - one.at_s))
             for one in before
         ),
         default=0,
@@ -43,7 +43,7 @@ def lost_ms(before: Sequence[Sample], now: Sample) -> int:
 class Sampler:
     """Reads the counters during a `with` block, and whenever it is asked."""
 
-    def __init__(self, read: Callable[[], Counters] = stolen.read) -> None:
+    def __init__(self, read: Callable[[], Counters] = stolen.read_steal) -> None:
         self._read = read
         self._kept: list[Sample] = []
         self._worst = 0

@@ -18,9 +18,14 @@ from hypothesis import strategies as st
 from tests.wire.samples import AUTHKEY, BARE, CLUSTER_ID, FULL, INC, NONCE, RECORD
 from watchdog.core.messages import Message
 from watchdog.system import slot_format
-from watchdog.wire.codec import decode, encode
-from watchdog.wire.errors import ProtocolError
-from watchdog.wire.frames import FRAME_SIZE_MAX, FrameSplitter, pack
+from watchdog.wire.codec import (
+    FRAME_SIZE_MAX,
+    FrameSplitter,
+    ProtocolError,
+    decode,
+    encode,
+    pack_frame,
+)
 from watchdog.wire.record import RecordError, pack_record, unpack_record
 from watchdog.wire.seal import open_exit_release, seal_exit_release
 
@@ -81,7 +86,7 @@ def mutated(data: bytes, rng: Random) -> bytes:
 def test_a_stream_of_every_message_survives_byte_by_byte_and_at_once() -> None:
     """TCP may cut a stream anywhere, or not at all."""
     messages = [*FULL, *BARE]
-    stream = b"".join(pack(encode(message)) for message in messages)
+    stream = b"".join(pack_frame(encode(message)) for message in messages)
     for cut in (1, len(stream)):
         chunks = (stream[start : start + cut] for start in range(0, len(stream), cut))
         payloads, whole = split(chunks)
@@ -93,7 +98,7 @@ def test_a_stream_of_every_message_survives_byte_by_byte_and_at_once() -> None:
 @given(st.binary(max_size=300), st.lists(st.integers(0, 300), max_size=8))
 def test_how_a_stream_is_cut_changes_nothing(noise: bytes, cuts: list[int]) -> None:
     """Not even for a stream with garbage in it."""
-    stream = pack(encode(FULL[4])) + noise
+    stream = pack_frame(encode(FULL[4])) + noise
     places = sorted({0, *(cut for cut in cuts if cut < len(stream)), len(stream)})
     cut_up = split(stream[start:end] for start, end in pairwise(places))
     by_byte = split(stream[i : i + 1] for i in range(len(stream)))
@@ -225,7 +230,7 @@ def test_bad_input_leaves_no_memory_behind() -> None:
     def run() -> None:
         for _ in range(500):
             decoded(mutated(payload, rng))
-            split(iter([mutated(pack(payload), rng)]))
+            split(iter([mutated(pack_frame(payload), rng)]))
 
     run()
     tracemalloc.start()
@@ -241,7 +246,7 @@ def test_bad_input_leaves_no_memory_behind() -> None:
 
 def test_a_stream_of_tiny_pieces_is_kept_once() -> None:
     """A frame in small pieces needs its own size, and the rest of the stream nothing."""
-    frame = pack(b"x" * FRAME_SIZE_MAX)
+    frame = pack_frame(b"x" * FRAME_SIZE_MAX)
     splitter = FrameSplitter("beta")
 
     def trickle() -> None:

@@ -11,8 +11,8 @@ from watchdog.core.messages import INC_SIZE, PROTOCOL
 from watchdog.shell.transport import datagrams
 from watchdog.system import slot_format
 from watchdog.timing.instant import MS
-from watchdog.wire import codec, fields, frames, limits, seal, session, transports
-from watchdog.wire.layouts import LAYOUTS, REQUIRED, MessageLayout
+from watchdog.wire import codec, fields, seal, transports
+from watchdog.wire.codec import LAYOUTS, REQUIRED, MessageLayout
 
 PAGE: Final = (REPOSITORY / "docs/internals/protocol.md").read_text(encoding="utf-8")
 LISTING: Final = PAGE.partition("## Messages")[2].split("```")[1]
@@ -58,9 +58,9 @@ def test_every_kind_has_its_bounds_on_the_page() -> None:
 @pytest.mark.parametrize(
     "words",
     [
-        f"1 to {frames.FRAME_SIZE_MAX:,}",
-        f"| payload | {frames.FRAME_SIZE_MAX:,} bytes |",
-        f"| {frames.LENGTH_SIZE} | length of the payload",
+        f"1 to {codec.FRAME_SIZE_MAX:,}",
+        f"| payload | {codec.FRAME_SIZE_MAX:,} bytes |",
+        f"| {codec.LENGTH_SIZE} | length of the payload",
         f"0 to {fields.DURATION_MS_MAX:,}",
         f"and up to {fields.NAME_SIZE_MAX - 1} more",
         f"at most {fields.TEXT_SIZE_MAX} characters",
@@ -68,9 +68,9 @@ def test_every_kind_has_its_bounds_on_the_page() -> None:
         f"exactly {fields.DIGEST_SIZE}:",
         f"1 to {fields.DIGEST_SIZE}:",
         f"| `array of` | array | at most {fields.ITEMS_MAX} items |",
-        f"| elements (containers, keys, values) | {limits.ELEMENTS_MAX:,} |",
-        f"in payloads above {limits.SHORT_SIZE:,} bytes",
-        f"| nesting | {limits.DEPTH_MAX} |",
+        f"| elements (containers, keys, values) | {fields.ELEMENTS_MAX:,} |",
+        f"in payloads above {fields.SHORT_SIZE:,} bytes",
+        f"| nesting | {fields.DEPTH_MAX} |",
         f"| array | {fields.ITEMS_MAX} items |",
         f"| map | {codec.KEYS_MAX} pairs |",
         f"| text, bytes | {codec.STRING_SIZE_MAX:,} bytes each |",
@@ -78,9 +78,9 @@ def test_every_kind_has_its_bounds_on_the_page() -> None:
         f"At most {seal.WILL_SIZE_MAX} bytes",
         f"| {seal.NONCE_SIZE} | nonce",
         f"the tag ({seal.TAG_SIZE})",
-        f"At most {session.SIZE_MAX:,} bytes; what is longer goes by TCP alone",
-        f"| 1 | {session.VERSION}: a round of version {session.VERSION - 128}",
-        f"| {session.SESSION_TAG_SIZE} | tag",
+        f"At most {seal.DATAGRAM_SIZE_MAX:,} bytes; what is longer goes by TCP alone",
+        f"| 1 | {seal.DATAGRAM_VERSION}: a round of version {seal.DATAGRAM_VERSION - 128}",
+        f"| {seal.SESSION_TAG_SIZE} | tag",
         f"Of the newest {transports.WINDOW_SIZE} numbers",
         f"after {datagrams.GARBAGE_MAX} of them within {datagrams.GARBAGE_NS // MS} ms",
         f"files of {slot_format.FILE_SIZE:,} bytes: two slots of {slot_format.SLOT_SIZE:,}",

@@ -1,1 +1,1 @@
-"""Code shared by the guardian's child processes: start-up, packets and connections."""
+"""The protocols between the processes of a node, and the start-up of the guardian's children."""

@@ -1,36 +1,40 @@
-"""The components of a node, and the transitions that involve several of them."""
+"""The components of a node, and the transitions that involve several of them.
+
+`Invariants` checks the invariants that are asserted after every event, in the simulator and in
+production. A violation is an unknown bug. The process crashes and its VIPs are removed, which is
+safe. Invariants that span nodes (one VIP holder, one winner per term) are checked by the simulator.
+"""
 
 import random
 
+from watchdog.child.resource_api import KEEPER, RUNNER
 from watchdog.core.context import NodeContext
 from watchdog.core.effect_buffer import EffectBuffer
 from watchdog.core.effects import Exit, HardState
 from watchdog.core.election.bootstrap import Bootstrap
-from watchdog.core.election.candidacy import Candidacy
 from watchdog.core.election.departures import PROMOTION_WAIT_NS, OwnDeparture, PeerDepartures
 from watchdog.core.election.guardian_state import GuardianState
-from watchdog.core.election.handover import Handover, TransferOffer
-from watchdog.core.election.leadership import Leadership, LeadershipPhase
-from watchdog.core.election.preparation import HANDOVER_FAILED, HandoverPreparation
-from watchdog.core.election.stable_store import StableStore
-from watchdog.core.election.voter import Voter
+from watchdog.core.election.handover import (
+    HANDOVER_FAILED,
+    Handover,
+    HandoverPreparation,
+    TransferOffer,
+)
+from watchdog.core.election.leadership import Candidacy, Leadership, LeadershipPhase
+from watchdog.core.election.voter import StableStore, Voter
 from watchdog.core.events import LIFECHECK
 from watchdog.core.health.eligibility import Eligibility
-from watchdog.core.health.sources import HealthSources
-from watchdog.core.health.verdicts import PeerHealthPolicy
-from watchdog.core.health.vip_conflicts import VipConflicts
-from watchdog.core.health.vip_probe import VipProbe
+from watchdog.core.health.verdicts import HealthSources, PeerHealthPolicy
+from watchdog.core.health.vip_probe import VipConflicts, VipProbe
 from watchdog.core.members.roster import Roster
 from watchdog.core.messages import Release
 from watchdog.core.resources import ResourceManagers
 from watchdog.core.settings import Settings
-from watchdog.core.states import NodeState
+from watchdog.core.states import NodeState, State
 from watchdog.core.two_node.deciding_vote import DecidingVote, VoteSource
-from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
-from watchdog.timing.instant import Instant
-from watchdog.timing.lag import LagAccumulator
+from watchdog.timing.instant import Instant, LagAccumulator
 
 OFF_FAILED = "OFF_FAILED"
 PROMISE_REFUSED = "PROMISE_REFUSED"
@@ -244,3 +248,30 @@ class NodeComponents:
 
     def coordinator(self) -> str | None:
         return self.ctx.me if self.active else self.voter.follows()
+
+
+class Invariants:
+    def __init__(self, parts: NodeComponents) -> None:
+        self._parts = parts
+        self._term = parts.store.term
+
+    def check(self) -> None:
+        parts = self._parts
+        leadership, ballot, pre = parts.leadership, parts.candidacy.ballot, parts.candidacy.pre
+        state, term = parts.state.now, parts.store.term
+        assert term >= self._term, "the term fell"
+        self._term = term
+        assert parts.deciding_vote.mode or not parts.deciding_vote.is_held, "a vote without a mode"
+        assert leadership is None or ballot is None, "a leader stands for election"
+        if ballot is not None or pre is not None:
+            assert state is State.STANDBY, f"a ballot in {state.value}"
+        if ballot is not None:
+            assert parts.voter.is_promised_to(ballot.tenure), "a candidate without its own promise"
+        if leadership is None:
+            assert not parts.guardian.is_on, "on without a tenure"
+            return
+        if leadership.phase is LeadershipPhase.RESIGNING:
+            assert not parts.guardian.is_on, "resigning without having told the guardian"
+            return
+        assert state is State.COORDINATOR, f"a live tenure in {state.value}"
+        assert parts.voter.is_promised_to(leadership.tenure), "a leader without its own promise"

@@ -6,8 +6,7 @@ from dataclasses import dataclass, field
 from watchdog.core.effect_buffer import EffectBuffer
 from watchdog.core.effects import Send
 from watchdog.core.election.guardian_state import GuardianState
-from watchdog.core.election.stable_store import StableStore
-from watchdog.core.election.voter import Voter
+from watchdog.core.election.voter import StableStore, Voter
 from watchdog.core.members.roster import Roster
 from watchdog.core.messages import Beacon, Grant, Message
 from watchdog.core.settings import Settings

@@ -7,11 +7,11 @@ whether it must wait for the other. They stop in the reverse order. Nothing here
 
 from typing import Final
 
+from watchdog.child.resource_api import KEEPER, RUNNER
 from watchdog.core.context import NodeContext
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.events import ResourceReported, ServicesReported
 from watchdog.core.messages import Beacon, Hello, Tenure
-from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.timing.instant import MS, Instant
 
 ALARMS: Final = (

@@ -2,6 +2,7 @@
 
 from typing import Final, NamedTuple, TypedDict, cast
 
+from watchdog.child.resource_api import RUNNER, ClusterView, PeerFence, PeerView
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.leadership import LeadershipPhase
 from watchdog.core.health.findings import Findings, own_findings
@@ -12,7 +13,6 @@ from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.resources import payload_of
 from watchdog.core.states import State
 from watchdog.core.two_node.report import two_node_status, why_isolated
-from watchdog.resources.api import RUNNER, ClusterView, PeerFence, PeerView
 from watchdog.status import legacy
 from watchdog.status.external import AWAITED
 from watchdog.status.facts import Facts

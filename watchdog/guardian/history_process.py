@@ -19,8 +19,8 @@ from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs import children, processes, users
 from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.programs.spawning import separate
-from watchdog.history import writer
-from watchdog.history.sink import ROOM, open_pair
+from watchdog.log import history_writer
+from watchdog.log.history_sink import ROOM, open_pair
 from watchdog.plan.model import Plan
 from watchdog.timing.instant import SECOND
 
@@ -129,10 +129,10 @@ class HistoryProcess:
         """Run the writer in the fork. Never returns, so no guardian code runs in the child."""
         try:
             kept = {self._written.fileno(), self._asked.fileno(), self._error}
-            separate(writer.PROCESS_NAME, kept)
+            separate(history_writer.PROCESS_NAME, kept)
             _drop_privileges(account)
             gc.enable()
-            os._exit(writer.serve(plan, self._written, self._asked, self._error))
+            os._exit(history_writer.serve(plan, self._written, self._asked, self._error))
         finally:
             os._exit(EXIT_FAILURE)
 

@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from watchdog import authkey
 from watchdog.guardian import scheduling, systemd_notify
 from watchdog.guardian.backstops import hardware_watchdog, self_fence, sentinel
 from watchdog.guardian.history_process import HistoryProcess
@@ -30,12 +31,11 @@ from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.storage import directories, ledger, locks, sealed_memory, stored_vips
 from watchdog.guardian.storage.ledger import LedgerWriter
-from watchdog.history.sink import HistorySink
+from watchdog.log.history_sink import HistorySink
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
-from watchdog.system import cpu_steal, libc
+from watchdog.system import libc, procfs
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
-from watchdog.wire import authkey
 
 EXIT_FAILURE: Final = 1
 EXIT_REFUSED: Final = 2
@@ -66,7 +66,7 @@ class Guardian:
         self._signals = self._install_signals()
         self.tag = directories.group_tag_of(plan.node.data_dir)
         self.machine = Machine(plan, self._loop, log, self._inputs.append, self.tag)
-        self._meter = cpu_steal.StealMeter(plan.timing.slack_ns // 2, clock.boot_ns())
+        self._meter = procfs.StealMeter(plan.timing.slack_ns // 2, clock.boot_ns())
         self._log = log
 
     def run(self, deadline: Deadline, prepared: StartupState) -> act.ExitGuardian:

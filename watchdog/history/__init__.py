@@ -1,6 +1,5 @@
-"""The event history of a node, stored in its data directory.
+"""Explains the past of a cluster, for `quorumdog why`, `history` and `replay`.
 
-Every process sends its log lines (`sink`) to the history process (`writer`), which appends them to
-size-limited files (`file`). `moves` finds the changes of coordinator in the histories of all nodes,
-and `causes` explains them.
+Each node stores its log events (`watchdog.log.history_writer`). `reading` fetches them from all
+nodes, `moves` finds the changes of coordinator in them, and `causes` explains those.
 """

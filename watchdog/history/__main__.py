@@ -6,7 +6,7 @@ import socket
 import sys
 
 from watchdog.child.startup import read
-from watchdog.history.writer import PROCESS_NAME, serve
+from watchdog.log.history_writer import PROCESS_NAME, serve
 from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
 from watchdog.system import libc
 

@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from watchdog.history.entry import HistoryEntry
 from watchdog.history.findings import ending, failed_handover, finding, is_cpu_steal
 from watchdog.history.moves import (
     AT_START,
@@ -22,13 +21,15 @@ from watchdog.history.moves import (
     Move,
     NodeEvent,
     NodeHistory,
+    Overlap,
     find,
+    find_overlap,
     is_vips_up,
     reason_of,
     tenure,
 )
-from watchdog.history.overlap import Overlap, find_overlap
 from watchdog.history.resignations import KILLED, KILLED_HINT, REASONS
+from watchdog.log.history_format import HistoryEntry
 from watchdog.status import legacy
 from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
 from watchdog.status.two_node import FIREWALL_HINT, VIP_ANSWERS

@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from watchdog.history.entry import HistoryEntry
+from watchdog.log.history_format import HistoryEntry
 from watchdog.status import drill, legacy
 
 COMMANDS: Final = {

@@ -2,6 +2,9 @@
 
 Moves are ordered by election term. Wall clocks may differ between nodes, so they are used only to
 display times and to find nearby events.
+
+`find_overlap` finds a split brain in the histories of a pair: a time in which both nodes held the
+VIPs.
 """
 
 from bisect import bisect_right, insort
@@ -11,9 +14,9 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from watchdog.history.entry import HistoryEntry
+from watchdog.log.history_format import HistoryEntry
 from watchdog.status import legacy
-from watchdog.status.reasons import NO_REASON, Reason
+from watchdog.status.reasons import NO_REASON, Reason, ReasonCode
 
 OPENED: Final = "history_opened"
 WON: Final = "election_won"
@@ -374,3 +377,33 @@ def joined(pages: Sequence[NodeHistory]) -> NodeHistory:
         newer=sum(page.newer for page in good),
     )
     return without_foreign(merged)
+
+
+_MAY_HAVE_STALLED: Final = (
+    ReasonCode.LEASE_LOST,
+    ReasonCode.GUARDIAN_WENT_OFF,
+    ReasonCode.GUARDIAN_SILENT,
+    ReasonCode.CLOCK_JUMPED,
+)
+"""A node that was frozen logs the removal when it wakes, long after the kernel blocked its VIPs."""
+
+
+class Overlap(NamedTuple):
+    since_ms: int
+    until_ms: int
+
+
+def find_overlap(former: NodeHistory, tenure: Sequence[HistoryEntry], up_ms: int) -> Overlap | None:
+    """Return how long `former` kept its VIPs after its successor had added them at `up_ms`.
+
+    Return None if it did not, or if that is not certain.
+    """
+    if not any(entry.event == "deciding_vote" for entry in former.entries):
+        return None
+    end = next((entry for entry in tenure if entry.event == "resigns"), None)
+    off = next((entry for entry in tenure if entry.event == "going_off"), None)
+    if end is None or off is None or off.text("why") == AT_START:
+        return None
+    if reason_of(end).code in _MAY_HAVE_STALLED or not any(map(is_vips_up, tenure)):
+        return None
+    return Overlap(up_ms, former.at_ms(off)) if former.at_ms(off) > up_ms else None

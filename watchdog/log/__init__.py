@@ -1,1 +1,1 @@
-"""Logging code shared by all processes: the line format, a writer thread and a rate limit."""
+"""The log of every process, and the history: the copy of it that each node keeps on disk."""

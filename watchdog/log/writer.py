@@ -11,8 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from watchdog.log import line as lines
-from watchdog.log.line import Also, Level, LogStyle, Value
-from watchdog.log.rate_limit import EventRateLimiter
+from watchdog.log.line import Also, EventRateLimiter, Level, LogStyle, Value
 from watchdog.timing import clock
 
 LINES_MAX: Final = 1000

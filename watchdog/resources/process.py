@@ -12,12 +12,12 @@ from typing import Any, Final, NamedTuple
 
 from watchdog.child.guardian_client import GuardianClient
 from watchdog.child.node_link import NodeLink
+from watchdog.child.resource_api import KEEPER, VIEW_EVENT, ClusterView, ResourceManager
 from watchdog.child.startup import make_undumpable, read
-from watchdog.history.sink import HistorySink
+from watchdog.log.history_sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanUpdate, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, IpcPlan, Plan, parse_plan
-from watchdog.resources.api import KEEPER, VIEW_EVENT, ClusterView, ResourceManager
 from watchdog.system import libc
 
 DESCRIPTORS: Final = ("plan", "guard", "memory", "history", "reload")

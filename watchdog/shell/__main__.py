@@ -22,12 +22,12 @@ from watchdog.child.startup import (
     read_options,
     refuse,
 )
-from watchdog.history.sink import HistorySink
+from watchdog.log.history_sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
 from watchdog.shell.daemon import START_ERRORS, NodeDaemon, NodeInputs
-from watchdog.shell.transport.secret import Secret
+from watchdog.shell.transport.identity import Secret
 from watchdog.system import libc
 
 NAME: Final = "watchdog.shell"

@@ -21,6 +21,7 @@ from ipc import binding
 from ipc import server as ipc_server
 from ipc.key import clean
 from watchdog.child import packets
+from watchdog.child.resource_api import KEEPER, RUNNER, ClusterView
 from watchdog.core.effects import Effect
 from watchdog.core.events import (
     Command,
@@ -37,7 +38,6 @@ from watchdog.history.recording import RecordedStart
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, PlanUpdate
 from watchdog.plan.model import Plan
-from watchdog.resources.api import KEEPER, RUNNER, ClusterView
 from watchdog.shell.connection_reset import ConnectionResetter
 from watchdog.shell.containment import Containment
 from watchdog.shell.effect_executor import EffectExecutor
@@ -77,16 +77,15 @@ from watchdog.shell.storage.state_file import StateFileError, Storage
 from watchdog.shell.transport import identity
 from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.datagrams import Datagrams
-from watchdog.shell.transport.listener import ListenError
-from watchdog.shell.transport.peers import Peers
+from watchdog.shell.transport.identity import Secret
+from watchdog.shell.transport.peers import MessageRouter, Peers
 from watchdog.shell.transport.redundancy import RedundantLinks
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
-from watchdog.shell.transport.router import MessageRouter
-from watchdog.shell.transport.secret import Secret
+from watchdog.shell.transport.sockets import ListenError
 from watchdog.shell.views import keys, readiness
 from watchdog.shell.views.status import ProcessState, view, view_after_error
 from watchdog.status.reply import StatusReply
-from watchdog.system.cpu_steal import StealMeter
+from watchdog.system.procfs import StealMeter
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 from watchdog.wire import seal

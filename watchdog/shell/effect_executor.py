@@ -11,7 +11,7 @@ from watchdog.shell.guardian_link import GuardianLink
 from watchdog.shell.handlers.control import ControlHandler
 from watchdog.shell.storage.maintenance_file import MaintenanceFile
 from watchdog.shell.storage.state_file import Storage
-from watchdog.shell.transport.router import MessageRouter
+from watchdog.shell.transport.peers import MessageRouter
 
 
 class EffectExecutor:

@@ -18,7 +18,7 @@ from watchdog.shell.effect_executor import EffectExecutor
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.recorder import Recorder
 from watchdog.system import libc
-from watchdog.system.cpu_steal import StealMeter
+from watchdog.system.procfs import StealMeter
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 

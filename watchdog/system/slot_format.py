@@ -19,6 +19,8 @@ SECTOR_SIZE: Final = 512
 SLOT_SIZE: Final = 4096
 SLOTS: Final = 2
 FILE_SIZE: Final = SLOTS * SLOT_SIZE
+RECORD_SIZE_MAX: Final = 3_900
+"""A record of this many bytes fits into a slot beside the header, any name and the checksum."""
 
 _MAGIC: Final = b"QDSLOT"
 _VERSION: Final = 1

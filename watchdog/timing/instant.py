@@ -4,9 +4,13 @@ CLOCK_BOOTTIME keeps counting during a suspend, but time daemons may slew it (ch
 CLOCK_MONOTONIC_RAW is never slewed, but stops during a suspend. The *holder* of a lease uses the
 larger elapsed time, so its lease expires early. A *voter* uses the smaller one, so it refuses other
 candidates for long enough (docs/internals/election.md, "Clocks"). No I/O.
+
+Two classes count within a window of elapsed time. `RestartBudget` limits restarts. `LagAccumulator`
+adds up a process's recent scheduling delays, only so that the log can explain a lost lease.
 """
 
-from typing import Final, NamedTuple
+from collections.abc import Callable
+from typing import Final, Generic, NamedTuple, TypeVar
 
 MS: Final = 1_000_000
 """Nanoseconds per millisecond. Durations inside the daemon are integer nanoseconds."""
@@ -53,3 +57,55 @@ def has_jumped(now: Instant, last: Instant) -> bool:
     """
     gained = (now.boot_ns - last.boot_ns) - (now.raw_ns - last.raw_ns)
     return gained > JUMP_FLOOR_NS + (now.raw_ns - last.raw_ns) * JUMP_PER_CENT // 100
+
+
+LAG_WINDOW_NS: Final = 2 * SECOND
+"""Scheduling delays less than this far apart are added up; older ones are discarded."""
+
+
+class LagAccumulator:
+    def __init__(self) -> None:
+        self._at: Instant | None = None
+        self._late_ms = self._stolen_ms = 0
+
+    def record(self, late_ms: int, stolen_ms: int, now: Instant) -> None:
+        if not self._is_fresh(now):
+            self._late_ms = self._stolen_ms = 0
+        self._at = now
+        self._late_ms += late_ms
+        self._stolen_ms += stolen_ms
+
+    def explain(self, why: str, now: Instant) -> str:
+        if not self._is_fresh(now):
+            return why
+        stolen = f", {self._stolen_ms} ms taken by its hypervisor" if self._stolen_ms else ""
+        return f"{why}; it woke {self._late_ms} ms late{stolen}"
+
+    def _is_fresh(self, now: Instant) -> bool:
+        return self._at is not None and elapsed_hi(now, self._at) < LAG_WINDOW_NS
+
+
+Time = TypeVar("Time")
+
+
+class RestartBudget(Generic[Time]):
+    """Allows `limit` restarts per `window`. Both may be changed; earlier restarts still count.
+
+    `elapsed(now, then)` returns the time between two clock readings, in the unit of `window`.
+    """
+
+    def __init__(self, limit: int, window: int, elapsed: Callable[[Time, Time], int]) -> None:
+        self.limit, self.window, self._elapsed = limit, window, elapsed
+        self.spent: list[Time] = []
+        """The times of recent restarts; expired ones are pruned when the limit is checked."""
+
+    def is_exhausted(self, now: Time) -> bool:
+        self.spent = [then for then in self.spent if self._elapsed(now, then) < self.window]
+        return len(self.spent) >= self.limit
+
+    def spend(self, now: Time) -> bool:
+        """Count a restart at `now`. Return False, and count nothing, if the budget is exhausted."""
+        if self.is_exhausted(now):
+            return False
+        self.spent.append(now)
+        return True

@@ -19,10 +19,18 @@ from typing import Final, Generic, TypeVar
 
 from ipc.framing import FramingError, pack_request, parse_body
 from ipc.words import AUTH_KEY_FIELD, NATIVE, OK
-from watchdog.history.answers import errors_json, event_json, why_json
 from watchdog.history.causes import Explanation, explain
 from watchdog.history.moves import NodeHistory, find, in_order
-from watchdog.history.reading import Fields, MoveDetails, Steps, last_move, newest
+from watchdog.history.reading import (
+    Fields,
+    MoveDetails,
+    Steps,
+    errors_json,
+    event_json,
+    last_move,
+    newest,
+    why_json,
+)
 from watchdog.plan.model import HttpPlan, MemberPlan
 from watchdog.status.parse import StatusError, parse
 from watchdog.status.reply import StatusReply

@@ -1,22 +1,318 @@
 """Encodes and decodes peer messages as the msgpack array `[number, group, seq, {key: value}]`.
 
-For any input, `decode` raises only ProtocolError and allocates a bounded amount of memory. Unknown
-keys are ignored, because a newer peer may send more; unknown message numbers and groups are
-rejected. `encode` checks the same limits and raises ValueError, since a violation there is a local
-bug. See docs/internals/protocol.md; `layouts` lists the fields of each message.
+For any input, `decode` raises only ProtocolError, which never stops the node, and allocates a
+bounded amount of memory. Unknown keys are ignored, because a newer peer may send more; unknown
+message numbers and groups are rejected. `encode` checks the same limits and raises ValueError,
+since a violation there is a local bug.
+
+`LAYOUTS` is the message table of protocol version 1: the number and the fields of each message. A
+field's key is its attribute name in `core.messages`; a field with a default there is optional.
+Numbers and keys never change their meaning; a new meaning gets a new number or key. A field
+introduced after the first release is wrapped in `added(...)`, so that older messages keep their
+encoding. docs/internals/protocol.md lists this table, and tests/compatibility has a frozen frame of
+each message.
+
+On a TCP stream, each message is a frame that begins with its length. The length is checked before
+the rest of a frame is buffered, so a peer can make this node buffer at most one frame. See
+docs/internals/protocol.md, "Frame".
 """
 
 from collections.abc import Callable
+from dataclasses import MISSING, dataclass, fields
 from typing import Final, NamedTuple, NoReturn
 
 import msgpack
 
+from watchdog.core import messages
 from watchdog.core.messages import Hello, Message
-from watchdog.wire.errors import ProtocolError
-from watchdog.wire.fields import ITEMS_MAX, U64_MAX, describe
-from watchdog.wire.frames import FRAME_SIZE_MAX
-from watchdog.wire.layouts import LAYOUTS, REQUIRED, MessageLayout
-from watchdog.wire.limits import SHORT_SIZE, check_limits
+from watchdog.wire.fields import (
+    CONNECTIONS,
+    DIGEST,
+    FLAG,
+    INC,
+    INSTANT,
+    ITEMS_MAX,
+    MARK,
+    MEMBERSHIP,
+    MS,
+    NAME,
+    PIECE,
+    SEATS,
+    SHORT_SIZE,
+    TENURE,
+    TEXT,
+    U64,
+    U64_MAX,
+    WORK,
+    FieldKind,
+    added,
+    check_limits,
+    describe,
+    many,
+    maybe,
+    pair,
+)
+from watchdog.wire.record import COMMANDS
+
+
+class ProtocolError(Exception):
+    """`peer` (a member name, or else an address) violated the protocol as described by `what`."""
+
+    def __init__(self, peer: str, what: str) -> None:
+        super().__init__(f"{peer}: {what}")
+        self.peer = peer
+        self.what = what
+
+
+LENGTH_SIZE: Final = 4
+FRAME_SIZE_MAX: Final = 65536
+"""Maximum payload size in bytes.
+
+Only a HELLO comes close. With every list full and 16 KiB from each resource manager, it has about
+60 KiB.
+"""
+
+
+def pack_frame(payload: bytes) -> bytes:
+    assert 0 < len(payload) <= FRAME_SIZE_MAX, f"a frame of {len(payload)} bytes"
+    return len(payload).to_bytes(LENGTH_SIZE, "big") + payload
+
+
+class FrameSplitter:
+    __slots__ = ("_buffer", "_failed", "_peer")
+
+    def __init__(self, peer: str) -> None:
+        self._peer = peer
+        self._buffer = bytearray()
+        self._failed = ""
+
+    @property
+    def pending(self) -> int:
+        return len(self._buffer)
+
+    def feed(self, data: bytes) -> list[bytes]:
+        """Buffer `data` and return the payloads of all frames that are now complete.
+
+        Raises ProtocolError on an invalid length, and on every later call, because the next frame
+        boundary is then unknown. Payloads completed earlier in the failing call are discarded.
+        """
+        if self._failed:
+            raise ProtocolError(self._peer, self._failed)
+        buffer = self._buffer
+        buffer += data
+        payloads, start = [], 0
+        while (body := start + LENGTH_SIZE) <= len(buffer):
+            size = int.from_bytes(buffer[start:body], "big")
+            if not 0 < size <= FRAME_SIZE_MAX:
+                self._fail(size)
+            if body + size > len(buffer):
+                break
+            payloads.append(bytes(buffer[body : body + size]))
+            start = body + size
+        del buffer[:start]
+        return payloads
+
+    def _fail(self, size: int) -> None:
+        self._buffer.clear()
+        self._failed = f"frame of {size} bytes; allowed are 1 to {FRAME_SIZE_MAX}"
+        raise ProtocolError(self._peer, self._failed)
+
+
+REQUIRED: Final = object()
+
+
+@dataclass(frozen=True, slots=True)
+class MessageLayout:
+    """The wire layout of one message type: its number, class and (key, kind, default) per field."""
+
+    number: int
+    make: Callable[..., Message]
+    name: str
+    fields: tuple[tuple[str, FieldKind, object], ...]
+    readers: tuple[tuple[str, Callable[[object], object], object], ...]
+    added: frozenset[str]
+
+
+def _layout(number: int, cls: type[Message], **kinds: FieldKind) -> MessageLayout:
+    defaults = {f.name: REQUIRED if f.default is MISSING else f.default for f in fields(cls)}
+    assert list(defaults) == list(kinds), f"layout of {cls.__name__} differs from its class"
+    rows = tuple((key, kind, defaults[key]) for key, kind in kinds.items())
+    readers = tuple((key, kind.read, default) for key, kind, default in rows)
+    later = frozenset(key for key, kind in kinds.items() if kind.is_added)
+    assert REQUIRED not in [defaults[key] for key in later], "an added field has a default"
+    return MessageLayout(number, cls, cls.__name__, rows, readers, later)
+
+
+LAYOUTS: Final = (
+    _layout(
+        1,
+        messages.Hello,
+        inc=INC,
+        cluster_id=DIGEST,
+        proto=U64,
+        digest=DIGEST,
+        seq=U64,
+        hard_ms=MS,
+        promise_ms=MS,
+        priority=U64,
+        witness=FLAG,
+        eligible=FLAG,
+        standing_down=FLAG,
+        quorum_connected=FLAG,
+        state=TEXT,
+        leader=maybe(NAME),
+        term=U64,
+        healthy=FLAG,
+        verdicts=many(NAME),
+        alarms=many(TEXT),
+        config_digests=many(pair(NAME, MARK)),
+        unfit=TEXT,
+        vetoed=FLAG,
+        unwatched=FLAG,
+        vips_down=added(U64),
+        claimants=added(many(MARK)),
+        foreign=added(many(MARK)),
+        hook_runs=added(FLAG),
+        left_out=added(many(NAME)),
+        history=added(FLAG),
+        note=added(TEXT),
+        work=added(maybe(many(WORK))),
+        successor=added(maybe(NAME)),
+        stored_for=added(maybe(TEXT)),
+        heir=added(FLAG),
+        rotates=added(FLAG),
+        address=added(TEXT),
+        membership=added(maybe(MEMBERSHIP)),
+        note_rest=added(many(PIECE)),
+        sets_checks=added(FLAG),
+        tickles=added(FLAG),
+        superseded=added(FLAG),
+        successor_gone=added(FLAG),
+        commands=added(maybe(COMMANDS)),
+        unfit_code=added(TEXT),
+        runner_note=added(many(PIECE)),
+        findings=added(maybe(many(pair(NAME, TEXT)))),
+        unreachable=added(many(NAME)),
+        stop_ms=added(U64),
+        stopping=added(FLAG),
+        restarting=added(FLAG),
+        may_exit=added(many(NAME)),
+        two_node=added(TEXT),
+        two_node_stored=added(FLAG),
+        deciding=added(FLAG),
+        standby_gap_ms=added(U64),
+        facts=added(many(pair(NAME, PIECE))),
+    ),
+    _layout(
+        2,
+        messages.PreVote,
+        rid=U64,
+        next_term=U64,
+        tenure=TENURE,
+        priority=U64,
+        hard_ms=MS,
+        digest=DIGEST,
+    ),
+    _layout(3, messages.PreVoteReply, rid=U64, ok=FLAG, term=U64, reason=TEXT, retry_ms=MS),
+    _layout(
+        4,
+        messages.Vote,
+        term=U64,
+        tenure=TENURE,
+        round=U64,
+        sent=INSTANT,
+        hard_ms=MS,
+        digest=DIGEST,
+        transfer=maybe(TENURE),
+    ),
+    _layout(
+        5,
+        messages.Beacon,
+        term=U64,
+        tenure=TENURE,
+        round=U64,
+        sent=INSTANT,
+        hard_ms=MS,
+        digest=DIGEST,
+        epoch=U64,
+    ),
+    _layout(
+        6,
+        messages.Grant,
+        term=U64,
+        tenure=TENURE,
+        round=U64,
+        sent=INSTANT,
+        voter_inc=INC,
+        is_vote=FLAG,
+        stored=added(maybe(DIGEST)),
+        two_node=added(TEXT),
+    ),
+    _layout(7, messages.Nack, term=U64, leading=FLAG, reason=TEXT),
+    _layout(
+        8,
+        messages.Release,
+        tenure=TENURE,
+        term=U64,
+        successor=maybe(NAME),
+        gone=FLAG,
+        was_on=FLAG,
+        reason=TEXT,
+        prepared=added(U64),
+        reason_code=added(TEXT),
+    ),
+    _layout(9, messages.Transfer, tenure=TENURE),
+    _layout(10, messages.Ready, tenure=TENURE, ok=FLAG, reason=TEXT),
+    _layout(11, messages.ResignRequest, rid=U64, target=maybe(NAME), reason=TEXT, by_verdict=FLAG),
+    _layout(12, messages.ResignReply, rid=U64, ok=FLAG, reason=TEXT),
+    _layout(13, messages.StateRequest, rid=U64, seq=U64),
+    _layout(
+        14,
+        messages.StateReply,
+        rid=U64,
+        inc=INC,
+        seq=U64,
+        term=U64,
+        max_promise_ms=MS,
+        amnesiac=FLAG,
+        digest=DIGEST,
+        wall_ms=U64,
+        remembered_seq=U64,
+    ),
+    _layout(15, messages.HistoryRequest, rid=U64, before=U64, until_ms=U64, moves=added(FLAG)),
+    _layout(
+        16,
+        messages.HistoryReply,
+        rid=U64,
+        wall_ms=U64,
+        before=U64,
+        data=many(PIECE),
+        fault=TEXT,
+    ),
+    _layout(17, messages.WorkRequest, rid=U64, work=WORK),
+    _layout(
+        18, messages.CheckRequest, rid=U64, check=TEXT, settings=many(pair(TEXT, TEXT)), uid=U64
+    ),
+    _layout(19, messages.CheckReply, rid=U64, outcome=NAME, text=TEXT, left_ms=maybe(MS)),
+    _layout(
+        20,
+        messages.KeyState,
+        used=MARK,
+        new=maybe(MARK),
+        old=maybe(MARK),
+        retired=maybe(MARK),
+        proofs=many(DIGEST),
+        saved=FLAG,
+        fault=TEXT,
+    ),
+    _layout(21, messages.KeyOffer, after=MARK, key=DIGEST),
+    _layout(22, messages.MembersRequest, rid=U64, base=SEATS, seats=SEATS, by=TEXT),
+    _layout(
+        23, messages.TickleRequest, rid=U64, connections=CONNECTIONS, remaining=added(maybe(U64))
+    ),
+    _layout(24, messages.TickleReply, rid=U64),
+)
+
 
 GROUP: Final = 0
 """A reserved field of every message. Released versions refuse any other value."""

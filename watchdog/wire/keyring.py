@@ -15,8 +15,8 @@ import msgpack
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
+from watchdog.authkey import RING_FILE
 from watchdog.core.key_rotation import RETIRED_MAX, Key, KeyRing, superseded
-from watchdog.wire.authkey import RING_FILE
 from watchdog.wire.seal import AUTHKEY_SIZE_MIN, KEY_SIZE, NONCE_SIZE, TAG_SIZE, derive
 
 FILE_NAME: Final = RING_FILE

@@ -1,15 +1,23 @@
-"""Derives keys from the authkey, and encrypts the message that gives up a dead process's lease.
+"""Encrypts the UDP datagrams between nodes, with keys derived from the cluster's authkey.
 
-That message is the exit release ("will" in the protocol). It gives up all leases of one run of the
-node process (an incarnation). The node process encrypts it at start-up, because the guardian has no
-cryptography library. The guardian sends it after that process has exited and teardown is complete.
-A replay is harmless, because the message only concerns a dead process. So the nonce is random and
-no replay window is needed. The cipher is ChaCha20-Poly1305; the header is authenticated and
-contains no node names. See docs/internals/protocol.md, "Exit releases".
+`DatagramSession` encrypts election datagrams between this node process and one peer's node process.
+Each run of a process has a random ID (incarnation), and the two sides exchange their IDs over TLS.
+One key per direction is derived from both IDs. So the strictly increasing datagram number can serve
+as the nonce, and datagrams to or from an earlier process cannot be decrypted. The header contains
+no node names, only a session tag that both sides derive. A datagram with an unknown tag is dropped
+without decryption. `ReplayWindow` detects replays. See docs/internals/protocol.md, "Rounds by UDP".
+
+`seal_exit_release` encrypts the message that gives up a dead process's lease. That message is the
+exit release ("will" in the protocol). It gives up all leases of one run of the node process (an
+incarnation). The node process encrypts it at start-up, because the guardian has no cryptography
+library. The guardian sends it after that process has exited and teardown is complete. A replay is
+harmless, because the message only concerns a dead process. So the nonce is random and no replay
+window is needed. The cipher is ChaCha20-Poly1305; the header is authenticated and contains no node
+names. See docs/internals/protocol.md, "Exit releases".
 """
 
 import struct
-from typing import Final
+from typing import Final, NamedTuple
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
@@ -17,8 +25,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from watchdog.core.messages import GONE_NO, INC_SIZE, Release, Tenure
-from watchdog.wire.codec import decode, encode
-from watchdog.wire.errors import ProtocolError
+from watchdog.wire.codec import ProtocolError, decode, encode
 from watchdog.wire.fields import read_inc, read_name
 
 SALT: Final = b"quorumdog/v1"
@@ -32,7 +39,7 @@ WILL_VERSION: Final = 1
 WILL_REASON: Final = "its node process died"
 """The reason text in a dead process's lease release. Receivers require this exact wording."""
 
-_HEAD: Final = struct.Struct(f">BB{INC_SIZE}s")
+_EXIT_RELEASE_HEAD: Final = struct.Struct(f">BB{INC_SIZE}s")
 """Header of a dead process's lease release: version, key ID, process run ID."""
 UNKNOWN: Final = "unknown sender"
 """The peer name used in errors about a datagram that could not be authenticated."""
@@ -66,19 +73,19 @@ def seal_exit_release(
     `nonce` must be NONCE_SIZE fresh random bytes. The result has at most WILL_SIZE_MAX bytes.
     """
     assert len(nonce) == NONCE_SIZE
-    header = _HEAD.pack(WILL_VERSION, key_id, read_inc(inc))
+    header = _EXIT_RELEASE_HEAD.pack(WILL_VERSION, key_id, read_inc(inc))
     cipher = ChaCha20Poly1305(_will_key(authkey, cluster_id, inc, key_id))
     return header + nonce + cipher.encrypt(nonce, encode(will(read_name(node), inc)), header)
 
 
 def open_exit_release(authkey: bytes, cluster_id: bytes, datagram: bytes) -> tuple[str, bytes]:
     """Decrypt a dead process's lease release into (node, run ID), or raise ProtocolError."""
-    if not _HEAD.size + NONCE_SIZE + TAG_SIZE < len(datagram) <= WILL_SIZE_MAX:
+    if not _EXIT_RELEASE_HEAD.size + NONCE_SIZE + TAG_SIZE < len(datagram) <= WILL_SIZE_MAX:
         raise ProtocolError(UNKNOWN, f"invalid size for an exit release: {len(datagram)} bytes")
-    version, key_id, inc = _HEAD.unpack_from(datagram)
+    version, key_id, inc = _EXIT_RELEASE_HEAD.unpack_from(datagram)
     if version != WILL_VERSION:
         raise ProtocolError(UNKNOWN, f"exit release of version {version}; expected {WILL_VERSION}")
-    header, rest = datagram[: _HEAD.size], datagram[_HEAD.size :]
+    header, rest = datagram[: _EXIT_RELEASE_HEAD.size], datagram[_EXIT_RELEASE_HEAD.size :]
     cipher = ChaCha20Poly1305(_will_key(authkey, cluster_id, inc, key_id))
     try:
         payload = cipher.decrypt(rest[:NONCE_SIZE], rest[NONCE_SIZE:], header)
@@ -100,3 +107,132 @@ def will(node: str, inc: bytes) -> Release:
 
 def _will_key(authkey: bytes, cluster_id: bytes, inc: bytes, key_id: int) -> bytes:
     return derive(authkey, "will", cluster_id, key_id=key_id, context=inc)
+
+
+DATAGRAM_VERSION: Final = 0x81
+"""First byte of an election datagram. An exit release starts below 0x80."""
+PROBE_VERSION: Final = 0x82
+"""First byte of a link probe, which has the keys of the session but its own numbers."""
+KEY_ID: Final = 0
+SESSION_TAG_SIZE: Final = 8
+NUMBER_MAX: Final = 2**64 - 1
+
+_HEAD: Final = struct.Struct(f">BB{SESSION_TAG_SIZE}sQ")
+"""Authenticated datagram header: version, key ID, session tag, datagram number."""
+_ACKNOWLEDGED: Final = struct.Struct(">Q")
+_NONCE: Final = struct.Struct(">4xQ")
+_PROBE_NONCE: Final = struct.Struct(">B3xQ")
+"""PROBE_VERSION and the number. Its first byte keeps it apart from every `_NONCE`."""
+_RECEIVED: Final = struct.Struct(">QQ")
+PROBE_SIZE: Final = _HEAD.size + _RECEIVED.size + TAG_SIZE
+
+OVERHEAD: Final = _HEAD.size + _ACKNOWLEDGED.size + TAG_SIZE
+DATAGRAM_SIZE_MAX: Final = 1200
+"""Maximum datagram size, which every network carries without fragmentation (RFC 9000, 14)."""
+PAYLOAD_SIZE_MAX: Final = DATAGRAM_SIZE_MAX - OVERHEAD
+
+
+class DatagramHeader(NamedTuple):
+    """The cleartext header of a datagram; untrusted until the datagram is authenticated."""
+
+    tag: bytes
+    number: int
+
+
+class OpenedDatagram(NamedTuple):
+    """A decrypted datagram. `acknowledged` is the highest datagram number its sender received."""
+
+    acknowledged: int
+    payload: bytes
+
+
+class LinkProbe(NamedTuple):
+    """Tests one of two links. `received` has the receiver's newest round on each link, or 0."""
+
+    round: int
+    link: int
+    received: tuple[int, int]
+
+
+class DatagramSession:
+    def __init__(
+        self, authkey: bytes, cluster_id: bytes, ours: bytes, theirs: bytes, key_id: int = KEY_ID
+    ) -> None:
+        """Derive the session keys from the random run IDs of this process and of the peer's."""
+        assert len(ours) == len(theirs) == INC_SIZE
+        out = _material(authkey, cluster_id, ours + theirs, key_id)
+        into = _material(authkey, cluster_id, theirs + ours, key_id)
+        self.tag = into[KEY_SIZE:]
+        """The session tag carried by datagrams from the peer."""
+        self._key_id = key_id
+        self._sending_tag = out[KEY_SIZE:]
+        self._sealing = ChaCha20Poly1305(out[:KEY_SIZE])
+        self._opening = ChaCha20Poly1305(into[:KEY_SIZE])
+
+    def seal(self, number: int, acknowledged: int, payload: bytes) -> bytes:
+        """Return `payload` as an encrypted datagram. `number` is the nonce: never reuse it."""
+        assert 0 < number <= NUMBER_MAX
+        assert len(payload) <= PAYLOAD_SIZE_MAX
+        head = _HEAD.pack(DATAGRAM_VERSION, self._key_id, self._sending_tag, number)
+        plain = _ACKNOWLEDGED.pack(acknowledged) + payload
+        return head + self._sealing.encrypt(_NONCE.pack(number), plain, head)
+
+    def open(self, datagram: bytes, number: int) -> OpenedDatagram:
+        """Decrypt datagram `number`. Raises ProtocolError if authentication fails."""
+        head, sealed = datagram[: _HEAD.size], datagram[_HEAD.size :]
+        try:
+            plain = self._opening.decrypt(_NONCE.pack(number), sealed, head)
+        except InvalidTag:
+            raise ProtocolError(
+                UNKNOWN, "datagram encrypted with another key, or damaged"
+            ) from None
+        (acknowledged,) = _ACKNOWLEDGED.unpack_from(plain)
+        return OpenedDatagram(acknowledged, plain[_ACKNOWLEDGED.size :])
+
+    def seal_probe(self, probe: LinkProbe) -> bytes:
+        """Return `probe` as a datagram. Its round and link form the nonce: never reuse them."""
+        number = 2 * probe.round + probe.link
+        head = _HEAD.pack(PROBE_VERSION, self._key_id, self._sending_tag, number)
+        nonce = _PROBE_NONCE.pack(PROBE_VERSION, number)
+        return head + self._sealing.encrypt(nonce, _RECEIVED.pack(*probe.received), head)
+
+    def open_probe(self, datagram: bytes) -> LinkProbe:
+        """Decrypt a datagram that `probe_tag` accepts. Raises ProtocolError."""
+        head, sealed = datagram[: _HEAD.size], datagram[_HEAD.size :]
+        number = _HEAD.unpack(head)[-1]
+        try:
+            plain = self._opening.decrypt(_PROBE_NONCE.pack(PROBE_VERSION, number), sealed, head)
+        except InvalidTag:
+            raise ProtocolError(
+                UNKNOWN, "datagram encrypted with another key, or damaged"
+            ) from None
+        return LinkProbe(number // 2, number % 2, _RECEIVED.unpack(plain))
+
+
+def probe_tag(datagram: bytes) -> bytes | None:
+    """Return the session tag of a link probe, or None if `datagram` is not a link probe."""
+    if len(datagram) != PROBE_SIZE or datagram[0] != PROBE_VERSION:
+        return None
+    return bytes(_HEAD.unpack_from(datagram)[2])
+
+
+def is_round(datagram: bytes) -> bool:
+    """Return True for an election datagram, and False for others, such as an exit release."""
+    return datagram[:1] == b"\x81"
+
+
+def read_head(datagram: bytes) -> DatagramHeader:
+    """Parse the unauthenticated header of a session datagram. Raises ProtocolError."""
+    if not OVERHEAD < len(datagram) <= DATAGRAM_SIZE_MAX:
+        raise ProtocolError(UNKNOWN, f"invalid size for a datagram: {len(datagram)} bytes")
+    version, key_id, tag, number = _HEAD.unpack_from(datagram)
+    if (version, key_id) != (DATAGRAM_VERSION, KEY_ID):
+        expected = f"{DATAGRAM_VERSION} with {KEY_ID}"
+        what = f"datagram version {version} with key {key_id}; expected {expected}"
+        raise ProtocolError(UNKNOWN, what)
+    return DatagramHeader(tag, number)
+
+
+def _material(authkey: bytes, cluster_id: bytes, context: bytes, key_id: int) -> bytes:
+    size = KEY_SIZE + SESSION_TAG_SIZE
+    return derive(authkey, "udp", cluster_id, key_id=key_id, context=context, size=size)

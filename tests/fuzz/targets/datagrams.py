@@ -12,14 +12,18 @@ from tests.integration.plans import CLUSTER_ID, plan_for
 from tests.wire.samples import BARE, FULL
 from watchdog.core.events import Event, MessageReceived
 from watchdog.core.messages import GONE_NO, Beacon, Release
-from watchdog.shell.transport.datagram_paths import DatagramPaths
+from watchdog.shell.transport.datagram_paths import (
+    FIRST_LINK,
+    SECOND_LINK,
+    DatagramPaths,
+    LinkHealth,
+)
 from watchdog.shell.transport.datagrams import Datagrams
-from watchdog.shell.transport.link_health import FIRST_LINK, SECOND_LINK, LinkHealth
+from watchdog.shell.transport.identity import Secret
 from watchdog.shell.transport.refusals import RefusalCounter
-from watchdog.shell.transport.secret import Secret
 from watchdog.wire import seal
 from watchdog.wire.codec import encode
-from watchdog.wire.session import PAYLOAD_SIZE_MAX, DatagramSession, LinkProbe, probe_tag
+from watchdog.wire.seal import PAYLOAD_SIZE_MAX, DatagramSession, LinkProbe, probe_tag
 from watchdog.wire.transports import TWO_WAYS, TransportSelector
 
 AUTHKEY: Final = bytes(range(64, 96))
@@ -145,7 +149,7 @@ def wills() -> Target:
 
     def make(rng: Random) -> bytes:
         inc = INCS[0] if rng.random() < 0.8 else pick(INCS, rng)
-        head = seal._HEAD.pack(seal.WILL_VERSION, 0, inc)
+        head = seal._EXIT_RELEASE_HEAD.pack(seal.WILL_VERSION, 0, inc)
         return head + NONCE + ciphers[inc].encrypt(NONCE, mutate(rng)[:300], head)
 
     def judge(data: bytes) -> int:

@@ -9,14 +9,14 @@ from typing import Any, Final
 
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import damaged, noise, pick
-from watchdog.history.answers import event_json, why_json
 from watchdog.history.causes import explain
-from watchdog.history.entry import line, read
-from watchdog.history.file import HistoryFile
 from watchdog.history.findings import _DESCRIBERS, _TEMPLATES
 from watchdog.history.moves import CHANGED, WON, NodeHistory, find, in_order
-from watchdog.history.page import MOVES, HistoryQuery, PageError, unpacked
+from watchdog.history.reading import event_json, why_json
 from watchdog.history.resignations import REASONS
+from watchdog.log.history_format import line, read
+from watchdog.log.history_page import MOVES, HistoryQuery, PageError, unpacked
+from watchdog.log.history_writer import HistoryFile
 
 EVENTS: Final = (
     *MOVES,

@@ -8,10 +8,18 @@ from tests.fuzz.engine import PAST, REFUSED, VALID, Target, brief
 from tests.fuzz.mutate import Mutator, damaged, noise, pick
 from tests.fuzz.packs import POOL, sample
 from tests.wire.samples import BARE, FULL, GROWN
-from watchdog.wire.codec import _decode, decode, decode_numbered, encode
-from watchdog.wire.errors import ProtocolError
-from watchdog.wire.frames import FRAME_SIZE_MAX, LENGTH_SIZE, FrameSplitter, pack
-from watchdog.wire.layouts import LAYOUTS
+from watchdog.wire.codec import (
+    FRAME_SIZE_MAX,
+    LAYOUTS,
+    LENGTH_SIZE,
+    FrameSplitter,
+    ProtocolError,
+    _decode,
+    decode,
+    decode_numbered,
+    encode,
+    pack_frame,
+)
 
 PIECES: Final = (1, 2, 3, 4, 5, 7, 64, 1024, 65536, 1 << 20)
 """Number of bytes that arrive at a time; the first byte of an input selects it."""
@@ -26,8 +34,8 @@ BLAME_MAX: Final = 300
 def frames() -> Target:
     """The stream of a connection, split anywhere."""
     payloads = [encode(message) for message in (*FULL, *BARE)] + [b"x", bytes(300), bytes(5000)]
-    framed = [pack(payload) for payload in payloads]
-    longest = pack(bytes(FRAME_SIZE_MAX))
+    framed = [pack_frame(payload) for payload in payloads]
+    longest = pack_frame(bytes(FRAME_SIZE_MAX))
 
     def make(rng: Random) -> bytes:
         parts = [pick(framed, rng) for _ in range(int(rng.random() * 4))]

@@ -19,8 +19,14 @@ from watchdog.system import slot_format
 from watchdog.system.slot_file import SlotFile
 from watchdog.system.slot_format import SlotDamage
 from watchdog.wire import keyring
-from watchdog.wire.maintenance import MaintenanceRecordError, pack_work, unpack_commands
-from watchdog.wire.record import RecordError, pack_record, unpack_record
+from watchdog.wire.record import (
+    MaintenanceRecordError,
+    RecordError,
+    pack_record,
+    pack_work,
+    unpack_commands,
+    unpack_record,
+)
 
 NAME: Final = "alpha"
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 from tests.simulation.context import Violation
 from tests.simulation.node_process import NodeProcess
 from tests.simulation.victims import down_ns
+from watchdog.child.resource_api import PeerFence
 from watchdog.core.events import PeerFenceReported
-from watchdog.resources.api import PeerFence
 from watchdog.resources.services.rules.payload import election_state_of
 from watchdog.resources.services.rules.peer_fence import PeerFencing
 from watchdog.timing.instant import MS, SECOND

@@ -6,11 +6,10 @@ from typing import Any, Final
 from tests.simulation.pairs import mix
 from tests.simulation.planted import Function, Plant
 from watchdog.child.packets import VipAnswered
-from watchdog.core.election.stable_store import StableStore
+from watchdog.core.election.voter import StableStore
 from watchdog.core.two_node.deciding_vote import DecidingVote, VoteSource
-from watchdog.core.two_node.fence_takeover import FenceTakeover
-from watchdog.core.two_node.gateway_mode import GatewayMode
-from watchdog.core.two_node.gateway_takeover import GatewayTakeover
+from watchdog.core.two_node.gateway import GatewayMode, GatewayTakeover
+from watchdog.core.two_node.takeover import FenceTakeover
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,8 +13,8 @@ from tests.simulation.postgresql.interfaces import (
     SimulatedReplication,
     simulated_io,
 )
+from watchdog.child.resource_api import KEEPER, ClusterView
 from watchdog.core import events
-from watchdog.resources.api import KEEPER, ClusterView
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.keeper import Keeper
 from watchdog.resources.postgresql.monitor import ServerMonitor

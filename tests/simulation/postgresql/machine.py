@@ -15,9 +15,9 @@ from tests.simulation.postgresql.keeper_process import KeeperProcess
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import INITIAL_END, DataDirectory
 from watchdog.child.packets import FromKeeper, PromotionWanted, ServerFound, VipsWanted
+from watchdog.child.resource_api import ClusterView
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import STOP_NS, Policy
-from watchdog.resources.api import ClusterView
 
 
 class PostgresKernel(Kernel):

@@ -13,8 +13,8 @@ from tests.simulation.postgresql.machine import PostgresMachine
 from tests.simulation.postgresql.mix import LONG_ABSENCE, LOSS_ACCEPTED
 from tests.simulation.postgresql.world import PostgresWorld
 from tests.simulation.victims import holder_or_any
+from watchdog.child.resource_api import ClusterView
 from watchdog.core.events import PeerFenceReported
-from watchdog.resources.api import ClusterView
 from watchdog.timing.instant import MS, SECOND
 
 STANDBY_CATCHES_UP: Final = "the standby of a pair becomes promotable again"

@@ -15,8 +15,8 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from tests.system.observers import MS, Scenario, scenario
 from tests.system.operator_actions import VERB_S, is_back, quorumdog, restart
+from watchdog import authkey
 from watchdog.cli.demo.scenes import ASK_MS
-from watchdog.wire import authkey
 
 pytestmark = pytest.mark.root
 PATIENT = ("--timeout", "30")

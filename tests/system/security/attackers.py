@@ -21,10 +21,9 @@ from watchdog.cli.demo.observer import inside
 from watchdog.config import derived
 from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.shell.transport import identity
-from watchdog.shell.transport.identity import ALPN
-from watchdog.shell.transport.secret import Secret
-from watchdog.shell.transport.tls import TlsChannel, TlsClosedError, TlsError
-from watchdog.wire import codec, frames
+from watchdog.shell.transport.connection import TlsChannel, TlsClosedError, TlsError
+from watchdog.shell.transport.identity import ALPN, Secret
+from watchdog.wire import codec
 
 _ETH_ALL: Final = 0x0003
 _ETH_IP: Final = 0x0800
@@ -175,7 +174,7 @@ def hello(cluster: str, inc: bytes = b"i" * 16, **changed: object) -> bytes:
         "term": 1,
         "healthy": True,
     }
-    return frames.pack(codec.encode(Hello(**{**fields, **changed})))  # type: ignore[arg-type]
+    return codec.pack_frame(codec.encode(Hello(**{**fields, **changed})))  # type: ignore[arg-type]
 
 
 # -- an attacker with the key ----------------------------------------------------------------------

@@ -21,9 +21,9 @@ from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.cluster import PORT
 from watchdog.cli.demo.lab import INTERFACE, SUBNET
 from watchdog.cli.demo.observer import inside
-from watchdog.shell.transport.listener import PER_ADDRESS_MAX
-from watchdog.wire import frames
-from watchdog.wire.session import is_round
+from watchdog.shell.transport.sockets import PER_ADDRESS_MAX
+from watchdog.wire import codec
+from watchdog.wire.seal import is_round
 
 pytestmark = pytest.mark.root
 
@@ -66,24 +66,24 @@ def fresh() -> bytes:
 
 BAD: Final[dict[str, Callable[[Insider], None]]] = {
     "garbage first": lambda peer: peer.say(GARBAGE),
-    "garbage in a frame": lambda peer: peer.say(frames.pack(GARBAGE)),
-    "garbage after hello": lambda peer: peer.say(fresh() + frames.pack(GARBAGE)),
+    "garbage in a frame": lambda peer: peer.say(codec.pack_frame(GARBAGE)),
+    "garbage after hello": lambda peer: peer.say(fresh() + codec.pack_frame(GARBAGE)),
     "length of nothing": lambda peer: peer.say(bytes(4)),
     "length of 4 GiB": lambda peer: peer.say(b"\xff\xff\xff\xff" + GARBAGE),
     "length one above the limit": lambda peer: peer.say(
-        (frames.FRAME_SIZE_MAX + 1).to_bytes(4, "big")
+        (codec.FRAME_SIZE_MAX + 1).to_bytes(4, "big")
     ),
-    "message cut off in its frame": lambda peer: peer.say(frames.pack(fresh()[4:-7])),
+    "message cut off in its frame": lambda peer: peer.say(codec.pack_frame(fresh()[4:-7])),
     "not hello first": lambda peer: peer.say(
-        frames.pack(b"\x94\x0d\x00\x01\x82\xa3rid\x01\xa3seq\x01")
+        codec.pack_frame(b"\x94\x0d\x00\x01\x82\xa3rid\x01\xa3seq\x01")
     ),
     "half a frame, then silence": lambda peer: peer.say(fresh()[:100]),
     "hello, half a frame, then silence": lambda peer: peer.say(fresh() + fresh()[:100]),
     "nothing at all": lambda peer: None,
     "another process within a connection": lambda peer: peer.say(fresh() + fresh()),
-    "deep nesting": lambda peer: peer.say(frames.pack(b"\x91" * 60_000)),
+    "deep nesting": lambda peer: peer.say(codec.pack_frame(b"\x91" * 60_000)),
     "a million elements declared": lambda peer: peer.say(
-        frames.pack(b"\x94\x01\x00\x01\xdd\x00\x0f\x42\x40" + b"\x00" * 60_000)
+        codec.pack_frame(b"\x94\x01\x00\x01\xdd\x00\x0f\x42\x40" + b"\x00" * 60_000)
     ),
 }
 

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from watchdog import authkey
 from watchdog.cli.common.configured import flags_of
 from watchdog.cli.members import stored
 from watchdog.cli.setup.preflight import ConfigReport, preflight, retired_key_problem
@@ -25,8 +26,8 @@ from watchdog.config.local.membership import ACCEPTED_FILE
 from watchdog.config.reloading import options_of
 from watchdog.plan.feed import FileFindings
 from watchdog.plan.model import PLAN_SIZE_MAX
-from watchdog.system.file_stamps import stamps_of
-from watchdog.wire import authkey, keyring
+from watchdog.system.file_checks import stamps_of
+from watchdog.wire import keyring
 
 RUNNING_FD, REPORT_FD = 3, 4
 REMEDY: Final = "run `quorumdog check` for the details, and correct it"

@@ -25,8 +25,8 @@ from watchdog.config.local import membership
 from watchdog.config.local.files import secret_files
 from watchdog.config.local.firewall import inspect_firewall
 from watchdog.guardian.storage import locks
-from watchdog.system import file_errors
-from watchdog.system.file_stamps import stamps_of
+from watchdog.system import file_checks
+from watchdog.system.file_checks import stamps_of
 
 EXIT_REFUSED: Final = 2
 EXIT_FAILED: Final = 1
@@ -107,14 +107,14 @@ def store_addresses(plan: Mapping[str, Any]) -> str | None:
         fail(
             EXIT_REFUSED,
             f"cannot create {data_dir}: {error.strerror}",
-            file_errors.remedy(error, remedy),
+            file_checks.remedy(error, remedy),
         )
     try:
         membership.write_addresses(plan)
     except OSError as error:
         remedy = "the daemon must be able to write there"
         return (
-            f"cannot write to {data_dir}: {error.strerror}; {file_errors.remedy(error, remedy)}. "
+            f"cannot write to {data_dir}: {error.strerror}; {file_checks.remedy(error, remedy)}. "
             "Until then a member whose address changes in the file is not noticed"
         )
     return None

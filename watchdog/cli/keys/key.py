@@ -20,6 +20,7 @@ from typing import Final, Unpack
 import click
 
 from ipc import client
+from watchdog import authkey
 from watchdog.cli.common.configured import FILE_HELP, SET_HELP, loaded_or_exit, refuse
 from watchdog.cli.common.hints import DAEMON_PARAMS, HintingGroup
 from watchdog.cli.common.local import (
@@ -40,8 +41,8 @@ from watchdog.config.local.files import CREDENTIAL, CREDENTIALS_ENV, key_in, key
 from watchdog.guardian.storage import locks
 from watchdog.status.parse import normalize
 from watchdog.status.reply import KeyStatus
-from watchdog.system import file_errors, private_file
-from watchdog.wire import authkey, keyring
+from watchdog.system import file_checks, private_file
+from watchdog.wire import keyring
 
 MEMFD: Final = "/memfd:authkey (deleted)"
 PID_SIZE_MAX: Final = 32
@@ -187,7 +188,7 @@ def _write(target: Path, key: bytes) -> None:
         private_file.replace(target.resolve(), key)
     except OSError as error:
         first = "run this as root" if isinstance(error, PermissionError) else "check its directory"
-        advice = file_errors.remedy(error, f"{first}, or name another FILE")
+        advice = file_checks.remedy(error, f"{first}, or name another FILE")
         fail(REFUSED_CODE, f"{target} cannot be written: {error.strerror}", advice)
 
 
@@ -350,7 +351,7 @@ def write_key(file: Path) -> None:
             os.fsync(opened.fileno())
     except OSError as error:
         file.unlink()  # an incomplete key is useless
-        advice = file_errors.remedy(error, "name another FILE")
+        advice = file_checks.remedy(error, "name another FILE")
         fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", advice)
 
 

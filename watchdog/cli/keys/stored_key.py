@@ -7,11 +7,12 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
+from watchdog import authkey
 from watchdog.config import derived
 from watchdog.config.local.files import key_file
 from watchdog.config.schema import Config
 from watchdog.system import private_file
-from watchdog.wire import authkey, keyring
+from watchdog.wire import keyring
 
 
 class LocalKeys(NamedTuple):

@@ -19,7 +19,7 @@ from watchdog.config.errors import ConfigError
 from watchdog.config.load import DEFAULT_FILE
 from watchdog.config.local import membership
 from watchdog.config.plan import resolve
-from watchdog.system import file_errors
+from watchdog.system import file_checks
 
 REFUSED: Final = 2
 DROPPED_WARNING: Final = (
@@ -68,7 +68,7 @@ def command(*, file: str, node: str | None, settings: tuple[str, ...]) -> None:
     except OSError as error:
         advice = "run it as root"
         path = Path(plan["data_dir"], membership.ACCEPTED_FILE)
-        fail(REFUSED, f"cannot write {path}: {error.strerror}", file_errors.remedy(error, advice))
+        fail(REFUSED, f"cannot write {path}: {error.strerror}", file_checks.remedy(error, advice))
     for line in difference.lines():
         click.echo(line)
     lost = [name for name in difference.dropped if dict(state.members).get(name) == 0]

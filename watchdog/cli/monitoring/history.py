@@ -13,10 +13,17 @@ from watchdog.cli.common.local import DaemonOptions, printable
 from watchdog.cli.common.stdout import has_reader
 from watchdog.cli.common.times import moment, read_moment
 from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
-from watchdog.history.answers import event_json, histories_in, move_json
 from watchdog.history.causes import explain
 from watchdog.history.moves import NodeEvent, NodeHistory, find, in_order
-from watchdog.history.reading import all_moves, everything, near, run
+from watchdog.history.reading import (
+    all_moves,
+    event_json,
+    everything,
+    histories_in,
+    move_json,
+    near,
+    run,
+)
 
 DEFAULT_SINCE: Final = "24h"
 POLL_S: Final = 1.0

@@ -14,9 +14,9 @@ import click
 from ipc.client import UnreachableError
 from watchdog.cli.common.inherited import restart_in_utf8
 from watchdog.cli.common.local import DaemonSocket, find, printable
-from watchdog.history.file import NAME, HistoryFile
-from watchdog.history.page import LOCAL_SIZE, HistoryQuery, packed
 from watchdog.history.reading import Fields
+from watchdog.log.history_page import LOCAL_SIZE, HistoryQuery, packed
+from watchdog.log.history_writer import NAME, HistoryFile
 
 NOT_QUERIED: Final = "not queried, because the local daemon is unreachable"
 

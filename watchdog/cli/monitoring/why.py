@@ -10,9 +10,8 @@ from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
 from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, fail, printable
 from watchdog.cli.common.times import moment, read_moment
 from watchdog.cli.monitoring.history_fetcher import HistoryFetcher
-from watchdog.history.answers import why_json
 from watchdog.history.causes import Explanation, away_text, explain, obstacles, outage_text
-from watchdog.history.reading import last_move, nearest_move, run
+from watchdog.history.reading import last_move, nearest_move, run, why_json
 
 LAST_MAX: Final = 1000
 

@@ -46,7 +46,7 @@ from watchdog.providers.protocol import FAILURES, State
 from watchdog.status import postgresql
 from watchdog.status.health import coded_warnings
 from watchdog.status.parse import normalize
-from watchdog.timing.round_trips import too_long
+from watchdog.timing.intervals import round_trip_warning
 
 STRICT_CODE: Final = 1
 ASK_S: Final = 1.0
@@ -153,7 +153,7 @@ def _measured(report: ConfigReport) -> None:
     except (UnreachableError, RefusedError):
         return
     measured = {row["name"]: row["rtt_ms"] for row in body["nodes"]}
-    what = too_long(measured, timing_ms(report.config)["rtt_max"])
+    what = round_trip_warning(measured, timing_ms(report.config)["rtt_max"])
     report.warn([OptionProblem(("cluster", "timing"), what)] if what else [])
     warnings = (text for code, text in coded_warnings(body) if code == "postgresql")
     report.warn(OptionProblem(("postgresql",), text) for text in warnings)

@@ -34,7 +34,7 @@ from watchdog.config.local.interfaces import gateways
 from watchdog.config.timing import PROFILES
 from watchdog.config.two_node import AUTOMATIC, GATEWAY_CHOICE
 from watchdog.config.values import is_name
-from watchdog.system import file_errors
+from watchdog.system import file_checks
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 KEY_NAME: Final = "authkey"
@@ -479,7 +479,7 @@ def _write(file: Path, secrets: Iterable[Path], text: str) -> None:
                 undo.callback(file.unlink)
                 opened.write(text)
         except OSError as error:
-            remedy = file_errors.remedy(error, "choose another directory with --dir")
+            remedy = file_checks.remedy(error, "choose another directory with --dir")
             fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", remedy)
         undo.pop_all()
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from watchdog import authkey
 from watchdog.cli.members.stored import StoredState, read_stored_state
 from watchdog.cli.setup import data_files, in_use
 from watchdog.cli.setup.privileges import (
@@ -50,7 +51,6 @@ from watchdog.guardian.programs import users
 from watchdog.guardian.programs.children import account_for
 from watchdog.guardian.storage import locks
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
-from watchdog.wire import authkey
 
 EXIT_LOCKED: Final = 1
 WOULD_NOT_START: Final = "the daemon would not start"

@@ -12,6 +12,7 @@ from pathlib import Path as FilePath
 from typing import Any, Final
 
 from ipc.key import clean
+from watchdog import authkey
 from watchdog.config.checks.schema import (
     CommandOptions,
     DiskOptions,
@@ -25,7 +26,6 @@ from watchdog.config.schema import Config
 from watchdog.guardian.hooks import hook_files
 from watchdog.guardian.programs import users
 from watchdog.system import executables
-from watchdog.wire import authkey
 
 USER: Final = "quorumdog"
 """The unprivileged account that runs the node process and the health checks, if it exists."""

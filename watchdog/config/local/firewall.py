@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.config.errors import ConfigDiagnostic
-from watchdog.system.file_stamps import stamps_of
+from watchdog.system.file_checks import stamps_of
 
 BOOT_FILES: Final = (
     "nftables.conf",

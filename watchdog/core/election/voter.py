@@ -7,18 +7,279 @@ restarted node does not vote until any promise must have expired (the sit-out).
 
 The proof that two nodes never hold the VIPs together rests on `may_promise` alone
 (docs/internals/election.md, "The voter's rule" and "Why two nodes are never on together").
+
+`StableStore` holds the persistent election state (term, vote, longest lease, members) and its disk
+writes. A message that relies on a value is sent only when a record with that value is durable. One
+write is in flight at a time and all later changes go into the next, so a slow disk never builds up
+a backlog. After a failed write, this process no longer trusts the disk (docs/internals/election.md,
+"Persistent state").
 """
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Final, TypeVar
 
+from watchdog.core.effects import BLOCKED, HardState, Save
 from watchdog.core.election.guardian_state import GuardianState
-from watchdog.core.election.stable_store import StableStore
+from watchdog.core.members.membership import Membership, votes_of
 from watchdog.core.members.roster import INCARNATIONS_MAX, Roster
 from watchdog.core.messages import GONE_NO, Beacon, Release, Tenure, Vote
 from watchdog.core.settings import LENT_MAX_MS, Settings, covering_ms, promise_covers
-from watchdog.timing.instant import MS, Instant, elapsed_lo
+from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
+
+WRITE_TIMEOUT_NS: Final = 10 * SECOND
+"""A disk counts as failed if one write takes this long. A write needs at most two syncs."""
+SLOW_WRITE_NS: Final = 250 * MS
+"""The fixed time limits of the resource managers allow for writes up to this duration."""
+MANAGER_SYNCS: Final = 100
+"""The number of syncs for which a promotion or a clean shutdown of PostgreSQL is given time."""
+SLOW_WRITE_MAX_NS: Final = 3 * SECOND
+"""A slower write raises the time limits no further."""
+SLOW_WRITE_COUNTS_NS: Final = MANAGER_SYNCS * SLOW_WRITE_MAX_NS
+"""How long a slow write raises the time limits. It equals the highest raised limit."""
+BAD_DISK_EXIT_NS: Final = 10 * SECOND
+"""A non-leader exits this long after a failed write, so that a new process can retry."""
+
+
+class StableStore:
+    def __init__(self, settings: Settings, loaded: HardState | None, now: Instant) -> None:
+        self._settings = settings
+        self._longest_at = now
+        """The latest time at which this node may have supported a lease of `max_promise_ms`."""
+        self.seq = loaded.seq if loaded else 0
+        self.term = loaded.term if loaded else 0
+        self.voted_for = loaded.voted_for if loaded else None
+        self.next_vote: str | None = None
+        """The node for which a vote in the next term is stored in advance. It is not cast yet."""
+        self.max_promise_ms = loaded.max_promise_ms if loaded else 0
+        self.old_members = settings.old_members or _unfinished(settings, loaded)
+        self._list = settings.first_list()
+        is_same_list = loaded is not None and loaded.digest == self._list[1]
+        self.two_node = loaded.two_node if loaded and is_same_list else ""
+        """The `two_node` mode on which this node and its peer have agreed; "" if none."""
+        self.durable = loaded
+        """The newest record known to be on disk; None if nothing there can be trusted."""
+        self._started = loaded
+        """The newest record submitted to the disk. A power failure leaves it or the one before."""
+        self.has_written = False
+        """Whether this process has made a record durable."""
+        self.is_held = False
+        """Suspends writes. A node that lost its state must not write before it has recovered,
+        because its next process would trust the record."""
+        self._in_flight: tuple[Save, Instant] | None = None
+        self.workload_sync_ns = 0
+        """How long a sync takes on PostgreSQL's disks; 0 if they are not slow."""
+        self._took_ns = deque([0], maxlen=2)
+        """The durations of the latest writes."""
+        self._slow_until_ns: int | None = None
+        self._ticket = 0
+        self._is_dirty = False
+        self.failed_at: Instant | None = None
+
+    def touch(self) -> None:
+        self._is_dirty = True
+
+    def vote(self, term: int, node: str) -> None:
+        """Cast this node's only vote of `term` for `node`."""
+        if (term, node) == (self.term, self.voted_for):
+            return
+        assert term > self.term or (term == self.term and self.voted_for is None), "second vote"
+        self._set_vote(term, node)
+
+    def store_next_vote(self, node: str) -> None:
+        """Write a vote for `node` in the next term now, so that casting it needs no write.
+
+        This process remains free to vote for another node. After a restart the vote counts as cast.
+        """
+        if node != self.next_vote:
+            self.next_vote, self._is_dirty = node, True
+
+    def withdraw_own_vote(self, term: int) -> None:
+        """Take back this node's vote for itself in `term`. Only safe if no peer has seen it."""
+        if (self.term, self.voted_for) == (term, self._settings.name):
+            self._set_vote(term, None)
+
+    def _set_vote(self, term: int, node: str | None) -> None:
+        before = self._vote_to_store
+        if term > self.term:
+            self.next_vote = None
+        self.term, self.voted_for = term, node
+        self._is_dirty |= self._vote_to_store != before
+
+    @property
+    def _vote_to_store(self) -> tuple[int, str | None]:
+        return (self.term + 1, self.next_vote) if self.next_vote else (self.term, self.voted_for)
+
+    def adopt(self, term: int, voted_for: str | None = None) -> None:
+        """Advance to `term`. This node has not voted in a new term unless `voted_for` is given."""
+        assert term >= self.term, "terms only rise"
+        if term > self.term or voted_for is not None:
+            self._set_vote(term, voted_for)
+
+    def promise(self, promise_ms: int, now: Instant) -> None:
+        """Store for how long this node must not vote for another node, even if it restarts."""
+        if promise_ms >= self.max_promise_ms:
+            self._longest_at = now
+        if promise_ms > self.max_promise_ms:
+            self.max_promise_ms, self._is_dirty = promise_ms, True
+
+    def forget_longer_promises(self, now: Instant, promise_ms: int) -> None:
+        """Lower the stored post-restart voting ban to `promise_ms` once longer leases expire."""
+        longest = self.max_promise_ms
+        if longest <= promise_ms:
+            return
+        if elapsed_lo(now, self._longest_at) > longest * MS:
+            self.max_promise_ms, self._is_dirty = promise_ms, True
+
+    def agree_on(self, two_node: str) -> None:
+        if two_node != self.two_node:
+            self.two_node, self._is_dirty = two_node, True
+
+    def membership_accepted(self) -> None:
+        self.old_members, self._is_dirty = (), True
+
+    def use(self, membership: Membership) -> None:
+        """Store a new member list, and advance to the term in which it was issued if higher."""
+        if membership.pair != self._list[0].pair:
+            self.two_node = ""
+        self._list = membership, membership.digest(self._settings.cluster_id)
+        self.old_members, self._is_dirty = (), True
+        self.adopt(max(self.term, membership.term))
+
+    def replace_members(self, membership: Membership, term: int) -> None:
+        """Store a member list to use after a restart, and block any further vote in `term`."""
+        self.use(membership)
+        self.is_held = False
+        self.adopt(term, BLOCKED)
+
+    def raise_seq(self, seq: int) -> None:
+        """Number the next state record above `seq`, a record number that a peer has seen."""
+        self.seq = max(self.seq, seq)
+
+    def next_save(self, now: Instant) -> Save | None:
+        """Return the next write, if there are changes and no write is in flight."""
+        if not self._is_dirty or self.is_held:
+            return None
+        if self._in_flight is not None or self.failed_at is not None:
+            return None
+        self.seq += 1
+        self._ticket += 1
+        save = Save(self._ticket, self._record())
+        self._in_flight, self._is_dirty = (save, now), False
+        self._started = save.record
+        return save
+
+    def _record(self) -> HardState:
+        membership, digest = self._list
+        term, voted_for = self._vote_to_store
+        return HardState(
+            seq=self.seq,
+            term=term,
+            voted_for=voted_for,
+            max_promise_ms=self.max_promise_ms,
+            digest=digest,
+            members=votes_of(membership.seats),
+            old_members=self.old_members,
+            membership=membership if membership.is_stored else None,
+            two_node=self.two_node,
+        )
+
+    def time_write(self, now: Instant) -> None:
+        """Record the duration of the write in progress, which has just ended."""
+        if self._in_flight is None:
+            return
+        took_ns = elapsed_hi(now, self._in_flight[1])
+        self._took_ns.append(min(took_ns, SLOW_WRITE_MAX_NS))
+        if took_ns >= SLOW_WRITE_NS:
+            self._slow_until_ns = now.boot_ns + SLOW_WRITE_COUNTS_NS
+
+    def forget_slow_writes(self, now: Instant) -> None:
+        """Discard old durations. Writes are rare, and the disk may have recovered since."""
+        if self._slow_until_ns is not None and now.boot_ns >= self._slow_until_ns:
+            self._took_ns, self._slow_until_ns = deque([0], maxlen=2), None
+
+    @property
+    def slow_write_ns(self) -> int:
+        """The duration of the slower of the last two writes; 0 if both were fast or are old."""
+        took_ns = max(self._took_ns)
+        return took_ns if took_ns >= SLOW_WRITE_NS else 0
+
+    def stretched(self, limit_ns: int) -> int:
+        """Return the timeout `limit_ns`, raised if recent disk writes were slow; 0 remains 0."""
+        sync_ns = max(self.slow_write_ns, self.workload_sync_ns)
+        return limit_ns and max(limit_ns, MANAGER_SYNCS * sync_ns)
+
+    def saved(self, ticket: int) -> None:
+        if self._in_flight is not None and self._in_flight[0].ticket == ticket:
+            self.durable = self._in_flight[0].record
+            self._in_flight = None
+            self.has_written = True
+
+    def save_failed(self, ticket: int, now: Instant) -> None:
+        """Record a failed write. This process will not write again."""
+        if self._in_flight is not None and self._in_flight[0].ticket == ticket:
+            self._in_flight, self.failed_at, self._is_dirty = None, now, True
+
+    @property
+    def durable_seq(self) -> int:
+        """The version number of the last state record that reached the disk; 0 if none has."""
+        return self.durable.seq if self.durable else 0
+
+    @property
+    def stored_list(self) -> bytes | None:
+        """The digest of the member list on disk; None if it is the configured list."""
+        return self.durable.digest if self.durable and self.durable.membership else None
+
+    @property
+    def durable_two_node(self) -> str:
+        """The agreed mode if it is on disk, and no write in progress replaces it; otherwise ""."""
+        records = (self.durable, self._started)
+        return self.two_node if all(r and r.two_node == self.two_node for r in records) else ""
+
+    def holds_term(self, term: int) -> bool:
+        return self.durable is not None and self.durable.term >= term
+
+    def holds_vote(self, term: int, node: str) -> bool:
+        """Return True if this vote is on disk, and no write in progress replaces it."""
+        records = (self.durable, self._started)
+        return all(r and (r.term, r.voted_for) == (term, node) for r in records)
+
+    def holds_promise(self, promise_ms: int) -> bool:
+        """Return True if the state on disk bars voting for at least `promise_ms` after a restart.
+
+        A write in progress is checked too, because the stored duration can decrease, unlike a term.
+        """
+        records = (self.durable, self._started)
+        return all(record and record.max_promise_ms >= promise_ms for record in records)
+
+    @property
+    def is_settled(self) -> bool:
+        """True if every change is on disk."""
+        return not self._is_dirty and self._in_flight is None and self.failed_at is None
+
+    def is_bad(self, now: Instant) -> bool:
+        """Return True if a disk write has failed or timed out."""
+        if self.failed_at is not None:
+            return True
+        if self._in_flight is None:
+            return False
+        return elapsed_hi(now, self._in_flight[1]) >= WRITE_TIMEOUT_NS
+
+    def is_lost(self, now: Instant) -> bool:
+        """Return True if the disk has been failing for so long that the process should exit."""
+        if self.failed_at is not None:
+            return elapsed_hi(now, self.failed_at) >= BAD_DISK_EXIT_NS
+        if self._in_flight is None:
+            return False
+        return elapsed_hi(now, self._in_flight[1]) >= WRITE_TIMEOUT_NS + BAD_DISK_EXIT_NS
+
+
+def _unfinished(settings: Settings, loaded: HardState | None) -> tuple[tuple[str, int], ...]:
+    """Return the old member list of a change that an earlier process did not finish."""
+    if loaded is None or loaded.digest != settings.first_list()[1]:
+        return ()
+    return loaded.old_members
+
 
 T = TypeVar("T")
 

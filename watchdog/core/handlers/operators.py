@@ -27,10 +27,9 @@ from watchdog.core.maintenance import (
     has_entries,
     lasting,
 )
-from watchdog.core.members.changes import MemberChanges
-from watchdog.core.members.vote_removal import ACCEPTING, VoteRemoval
+from watchdog.core.members.changes import ACCEPTING, MemberChanges, VoteRemoval
 from watchdog.core.messages import MaintenanceEntry, ResignReply, ResignRequest, WorkRequest
-from watchdog.core.two_node.operator_takeover import OperatorTakeover
+from watchdog.core.two_node.takeover import OperatorTakeover
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant

@@ -16,9 +16,7 @@ from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.handlers.operators import OperatorHandler
 from watchdog.core.health.local import LocalHealth
 from watchdog.core.maintenance import entries_of
-from watchdog.core.members.changes import MemberChanges
-from watchdog.core.members.lists import MemberLists
-from watchdog.core.members.vote_removal import VoteRemoval
+from watchdog.core.members.changes import MemberChanges, MemberLists, VoteRemoval
 from watchdog.core.messages import (
     GONE_NO,
     Beacon,

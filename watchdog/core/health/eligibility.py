@@ -4,19 +4,121 @@ Eligibility never changes a lease. It only decides which node campaigns and whic
 node that lost its lease or was asked to resign ranks behind all others for a second. A node that
 failed to acquire the VIPs is ineligible for a time that doubles with each failure. While the
 cluster is paused, a node with a failing check may still lead if no node with passing checks can.
+
+`Uplink` debounces the state of the interface and address that the cluster network uses. A loss
+shorter than the peer timeout is ignored: the lease decides whether it matters. After a loss the
+link must stay up for about one lease, and at least 0.5 s, before it counts, so that a flapping link
+does not make the node state flap.
+
+`VipLinks` debounces the state of the VIPs' network interfaces on this host. A loss counts
+immediately, but only ranks this node behind the others. A restored interface must stay up for a
+second before it counts, so that a flapping link attracts no VIP.
 """
 
 from typing import Final
 
 from watchdog.core.context import NodeContext
-from watchdog.core.health.vip_links import VipLinks
+from watchdog.core.events import VipLinksChanged
 from watchdog.core.maintenance import Maintenance, attribution
 from watchdog.core.members.membership import MemberRole
 from watchdog.core.members.roster import Order
 from watchdog.core.messages import Hello
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
-from watchdog.timing.instant import SECOND, Instant
+from watchdog.timing.instant import MS, SECOND, Instant
+from watchdog.timing.intervals import Timing
+
+BACK_MIN_NS: Final = 500 * MS
+
+
+class Uplink:
+    def __init__(self, timing: Timing) -> None:
+        self._lost_ns = timing.reach_ns
+        self._back_ns = max(timing.promise_ns, BACK_MIN_NS)
+        self._is_reported_up = True
+        self._since_ns: int | None = None
+        self.is_up = True
+        self.why = ""
+
+    def changed(self, *, up: bool, why: str, now: Instant) -> None:
+        """Record the kernel's report that the carrier or the address was lost or restored."""
+        self.why = why
+        if up != self._is_reported_up:
+            self._is_reported_up, self._since_ns = up, now.boot_ns
+
+    def _due_ns(self) -> int | None:
+        if self._since_ns is None or self._is_reported_up == self.is_up:
+            return None
+        return self._since_ns + (self._back_ns if self._is_reported_up else self._lost_ns)
+
+    def tick(self, now: Instant) -> None:
+        if self._is_reported_up == self.is_up:
+            return
+        due_ns = self._due_ns()
+        if due_ns is not None and now.boot_ns >= due_ns:
+            self.is_up = self._is_reported_up
+
+    def next_ns(self) -> int | None:
+        """Return the BOOTTIME at which a debounced link state change takes effect, if any."""
+        return self._due_ns()
+
+
+BACK_NS: Final = 1 * SECOND
+USABLE: Final = VipLinksChanged(0, is_missing=False, why="")
+
+
+class VipLinks:
+    def __init__(self) -> None:
+        self._reported = USABLE
+        self._changed_ns = 0
+        self._accepted = USABLE
+        self._since: Instant | None = None
+
+    @property
+    def down(self) -> int:
+        """The number of VIPs whose interface is missing, down or without carrier."""
+        return self._accepted.down
+
+    @property
+    def is_missing(self) -> bool:
+        """True if the interface of a VIP does not exist, so that the VIP cannot be added."""
+        return self._accepted.is_missing
+
+    @property
+    def why(self) -> str:
+        """A description of the unusable interfaces; "" if there are none."""
+        return self._accepted.why
+
+    @property
+    def is_down_now(self) -> bool:
+        """True if the kernel currently reports an unusable interface, without debouncing."""
+        return self._reported.down > 0
+
+    def lasted_ns(self, now: Instant) -> int:
+        """Return how long at least one VIP interface has been down continuously, or 0."""
+        return 0 if self._since is None else now.boot_ns - self._since.boot_ns
+
+    def changed(self, event: VipLinksChanged, now: Instant) -> None:
+        self._reported, self._changed_ns = event, now.boot_ns
+        if _severity(event) >= _severity(self._accepted):
+            self._accept(now)
+
+    def tick(self, now: Instant) -> None:
+        if self._reported is not self._accepted and now.boot_ns >= self._changed_ns + BACK_NS:
+            self._accept(now)
+
+    def _accept(self, now: Instant) -> None:
+        self._accepted = self._reported
+        self._since = (self._since or now) if self._accepted.down else None
+
+    def next_ns(self) -> int | None:
+        """Return the BOOTTIME at which a restored interface will count as up, if any."""
+        return None if self._reported is self._accepted else self._changed_ns + BACK_NS
+
+
+def _severity(links: VipLinksChanged) -> tuple[bool, int]:
+    return links.is_missing, links.down
+
 
 HEALTHY_FOR_NS: Final = 1 * SECOND
 PENALTY_MIN_NS: Final = 1 * SECOND

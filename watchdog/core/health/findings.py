@@ -8,7 +8,7 @@ from typing import Final
 
 from watchdog.core.components import NodeComponents
 from watchdog.core.events import FactReported, SelfTested
-from watchdog.core.health.sources import NOT_SEEN
+from watchdog.core.health.verdicts import NOT_SEEN
 from watchdog.core.messages import truncated
 from watchdog.status import legacy
 from watchdog.status.facts import TOPICS_MAX

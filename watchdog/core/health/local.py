@@ -11,6 +11,7 @@ time that doubles with each failure. While the cluster is paused, none of this m
 from typing import Final
 
 from watchdog.child.packets import Reannounce
+from watchdog.child.resource_api import KEEPER
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.handover import TransferOffer
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
@@ -22,8 +23,7 @@ from watchdog.core.events import (
     StandingReported,
     VipLinksChanged,
 )
-from watchdog.core.health.vip_links import BACK_NS
-from watchdog.resources.api import KEEPER
+from watchdog.core.health.eligibility import BACK_NS
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant

@@ -1,29 +1,352 @@
-"""Online membership changes by joint consensus, driven by the coordinator.
+"""Changes the member list of a running cluster, by consensus or by an operator's override.
 
-The coordinator issues the next member list only when a quorum has stored the current list and
-supports the coordinator's lease. A change of voters goes through a joint list, which needs a quorum
-of both the old and the new voters. So if two lists are in use at once, their quorums share a voter.
-A new node is first added without a vote (docs/internals/election.md, "Changes without a stop").
+`MemberChanges` makes online membership changes by joint consensus, driven by the coordinator. The
+coordinator issues the next member list only when a quorum has stored the current list and supports
+the coordinator's lease. A change of voters goes through a joint list, which needs a quorum of both
+the old and the new voters. So if two lists are in use at once, their quorums share a voter. A new
+node is first added without a vote (docs/internals/election.md, "Changes without a stop").
+
+`MemberLists` adopts a newer member list, received from a peer or issued by this node. The list
+takes effect immediately, and is stored with the next state write. This node still honours the
+current lease, even if its holder was removed (docs/internals/election.md, "Changes without a
+stop").
+
+`VoteRemoval` removes the votes of permanently lost nodes, so that the survivors regain a quorum. An
+operator runs `quorumdog form --without` on one survivor and is responsible for it, because no node
+can tell a dead host from a partitioned one. The survivor stores the member list with weight 0 for
+the lost nodes and exits; its next process uses that list, and tells its peers. So a node that still
+has the old list (a second survivor, or a lost node that returns) adopts the new list before it
+votes (docs/internals/election.md, section 9).
 """
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
 from watchdog.core.components import NodeComponents
-from watchdog.core.effects import CommandReply
+from watchdog.core.effects import CommandReply, Send, UseMembers
+from watchdog.core.election.bootstrap import RecoveryState
+from watchdog.core.election.hello_sender import HelloSender
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
-from watchdog.core.members.lists import MemberLists, listed
+from watchdog.core.health.local import LocalHealth
 from watchdog.core.members.membership import (
+    FILE_OUTDATED,
     MemberChange,
+    MemberRole,
     Membership,
     Seats,
     are_same,
+    members_digest,
     objection_to,
     votes_of,
 )
-from watchdog.core.messages import MembersRequest, ResignReply
+from watchdog.core.messages import Beacon, Hello, MembersRequest, ResignReply, Vote
+from watchdog.core.settings import LEFT_OUT_STEP, is_before_left_out
 from watchdog.quorum import Weights
-from watchdog.timing.instant import SECOND, Instant
+from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.timing.instant import MS, SECOND, Instant
+
+LEFT_OUT: Final = "LEFT_OUT"
+SPLIT_BRAIN: Final = "SPLIT_BRAIN"
+BACK: Final = "when they run again, `quorumdog node replace NAME=ADDRESS` gives it back"
+NO_VOTE: Final = (
+    "this node has no vote itself: run this on one that has; if none is left, see "
+    'docs/operations.md, "Permanent loss of quorum"'
+)
+ACCEPTING: Final = (
+    "this node waits for the others to accept the new members too; to undo that, put the old file "
+    "back and restart it"
+)
+ANSWER_NS: Final = 200 * MS
+"""The delay between storing the list and exiting, so that the operator gets the reply."""
+
+
+class VoteRemoval:
+    def __init__(self, parts: NodeComponents) -> None:
+        self._parts = parts
+        self._settings = parts.ctx.settings
+        self._digest: bytes | None = None
+        """The digest of the list that is being stored for the next process."""
+        self._agreed: set[str] = set()
+        """The peers that have themselves confirmed that they have no vote."""
+        self._rid: int | None = None
+        self._exit_ns: int | None = None
+
+    def update_alarm(self) -> None:
+        out = self._parts.out
+        if names := _sorted_names(self._parts.roster.left_out):
+            out.alarm(LEFT_OUT, f"{names}: no vote, since `quorumdog form --without`; {BACK}")
+        else:
+            out.clear_alarm(LEFT_OUT)
+
+    # --- the operator's command
+
+    def leave_out(self, rid: int, names: Collection[str], now: Instant) -> str:
+        """Start removing the votes of `names`. Return why that is refused, or "" if it is not."""
+        objection = self._objection_to(names, now)
+        if not objection:
+            parts = self._parts
+            known = max(parts.store.term, parts.guardian.last_epoch)
+            self._rid = rid
+            self._store(names, max(known + LEFT_OUT_STEP, parts.bootstrap.unix_ms(now) + 1), now)
+        return objection
+
+    def _objection_to(self, names: Collection[str], now: Instant) -> str:
+        parts = self._parts
+        voters = [s for s in parts.roster.membership.present if s.weight and not s.joining]
+        others = {m.name for m in voters} - {parts.ctx.me}
+        if not parts.eligibility.has_uplink:
+            return "this node has no network itself, so the others may be running"
+        if not parts.roster.me.weight:
+            return NO_VOTE
+        if parts.bootstrap.recovery is RecoveryState.ACCEPTING:
+            return ACCEPTING  # nodes with the old member list could not follow this node
+        if unknown := set(names) - others:
+            known = _sorted_names(others) or "none"
+            return (
+                f"no other node with a vote is called {_sorted_names(unknown)} (there are: {known})"
+            )
+        if leader := parts.coordinator():
+            return f"{leader} leads: the cluster needs no help"
+        if parts.roster.is_quorum_connected(now):
+            return "a quorum is here: the cluster needs no help, or only `quorumdog form`"
+        alive = {name for name in others if self._is_alive(name, now)}
+        if running := set(names) & alive:
+            return f"{_sorted_names(running)} can be reached, and so is not down"
+        if silent := others - set(names) - alive:
+            unnamed = _sorted_names(silent)
+            return f"{unnamed} cannot be reached either: name it too, once it is shut down"
+        if all(voter.witness for voter in voters if voter.name not in names):
+            return "only witnesses would have a vote, and a witness never leads"
+        return ""
+
+    def _is_alive(self, name: str, now: Instant) -> bool:
+        roster = self._parts.roster
+        peer = roster.peers.get(name)
+        return peer is not None and (peer.is_linked or roster.is_reachable(name, now))
+
+    # --- another node's member list
+
+    def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
+        """Adopt a peer's member list if it differs only in that lost nodes have no vote.
+
+        The peer must have a higher term, which shows that its list is newer. A node that keeps its
+        vote adopts the list only if each lost node is unreachable or has agreed to lose its vote.
+        """
+        self._agreed.discard(peer)
+        if peer in hello.left_out:
+            self._agreed.add(peer)
+            return
+        if hello.membership is not None:
+            return  # `MemberLists` adopts it
+        if not hello.left_out or hello.term <= self._parts.store.term or self._digest is not None:
+            return
+        if self._digest_without(hello.left_out) != hello.digest or self._is_old_list(hello.digest):
+            return
+        is_blank = self._parts.bootstrap.recovery is RecoveryState.AMNESIAC
+        if is_blank and self._parts.voter.is_sitting_out(now):
+            return  # its earlier promises are unknown, so it must not vote before they expire
+        is_survivor = self._parts.ctx.me not in hello.left_out
+        if is_survivor and any(self._disagrees(name, now) for name in hello.left_out):
+            return
+        self._parts.out.log("left_out", nodes=_sorted_names(hello.left_out), by=peer)
+        self._store(hello.left_out, hello.term, now)
+
+    def allows(self, theirs: Membership, now: Instant) -> bool:
+        """Return False if `theirs` removes the vote of a reachable peer that has not agreed."""
+        lost = {s.name for s in theirs.seats if not s.weight} - set(self._parts.roster.left_out)
+        is_disputed = any(self._disagrees(name, now) for name in lost)
+        return self._digest is None and (self._parts.ctx.me in lost or not is_disputed)
+
+    def _is_old_list(self, digest: bytes) -> bool:
+        """Return True if `digest` is the hash of the member list before `quorumdog accept`."""
+        old = self._parts.store.old_members
+        return digest == members_digest(self._settings.cluster_id, old)
+
+    def _disagrees(self, name: str, now: Instant) -> bool:
+        if not self._is_alive(name, now):
+            return False
+        return name not in self._agreed or self._parts.roster.peers[name].hello is not None
+
+    def check_for_rival(self, peer: str, asked: Vote | Beacon, now: Instant) -> None:
+        """Resign if a node whose vote was removed campaigns or leads under the old member list.
+
+        Both nodes could otherwise hold the VIPs. This node then stays ineligible for one lease
+        duration of the other node.
+        """
+        parts = self._parts
+        if peer not in parts.roster.left_out or asked.digest == parts.roster.digest:
+            return
+        parts.eligibility.give_way(peer, now.boot_ns + parts.voter.length_ms(asked.hard_ms) * MS)
+        if parts.leadership is not None:
+            text = f"{peer} leads although its vote was removed; this node resigns"
+            parts.out.alarm(SPLIT_BRAIN, text)
+            parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
+
+    # --- storing the list and restarting
+
+    def _without(self, names: Collection[str], term: int = 0) -> Membership:
+        """Return the member list with weight 0 for `names`, dropping any unfinished change."""
+        was = self._parts.roster.membership
+        seats = tuple(s._replace(weight=0) if s.name in names else s for s in was.present)
+        return was.replaced_by(seats, term) if was.is_stored else was._replace(seats=seats)
+
+    def _digest_without(self, names: Collection[str]) -> bytes:
+        return self._without(names).digest(self._settings.cluster_id)
+
+    def _store(self, names: Collection[str], term: int, now: Instant) -> None:
+        parts = self._parts
+        parts.candidacy.abandon(now)
+        parts.resign(Reason.of(ReasonCode.LEFT_OUT), now)
+        if parts.bootstrap.recovery is RecoveryState.AMNESIAC:
+            # This node's promises are unknown, so its next process waits the maximum before voting.
+            parts.store.promise(parts.voter.longest_ms, now)
+        self._digest = self._digest_without(names)
+        parts.store.replace_members(self._without(names, term), term)
+
+    def tick(self, now: Instant) -> None:
+        """Exit once the new list is durable, so that the next process starts with it."""
+        parts, durable = self._parts, self._parts.store.durable
+        if self._digest is None:
+            return
+        is_stored = durable is not None and durable.digest == self._digest
+        if self._rid is not None and (is_stored or parts.store.failed_at is not None):
+            text = "done: the election restarts" if is_stored else "the list cannot be written"
+            parts.out.put(CommandReply(self._rid, is_stored, text))
+            self._rid = None
+        if is_stored and self._exit_ns is None:
+            self._exit_ns = now.boot_ns + ANSWER_NS
+        if self._exit_ns is not None and now.boot_ns >= self._exit_ns and parts.leadership is None:
+            parts.exit(1, "the members have changed: restarting with the new member list")
+
+    def next_ns(self) -> int | None:
+        """Return the BOOTTIME at which to exit and restart, if any. A leader resigns first."""
+        return None if self._parts.leadership is not None else self._exit_ns
+
+
+def _sorted_names(names: Collection[str]) -> str:
+    return ", ".join(sorted(names))
+
+
+NOT_A_MEMBER: Final = "NOT_A_MEMBER"
+REMOVED_TEXT: Final = (
+    "this machine is not a cluster member: stop and disable its service, or add it with "
+    "`quorumdog node add` on a member"
+)
+OUTDATED_TEXT: Final = (
+    "the file of this node has other members than the cluster: correct it, then `quorumdog reload`"
+)
+
+
+class MemberLists:
+    def __init__(
+        self,
+        parts: NodeComponents,
+        health: LocalHealth,
+        hello_sender: HelloSender,
+        vote_removal: VoteRemoval,
+    ) -> None:
+        self._parts = parts
+        self._health = health
+        self._hello_sender = hello_sender
+        self._vote_removal = vote_removal
+        self.update_alarms()
+
+    def hello_received(self, peer: str, hello: Hello, now: Instant) -> None:
+        parts, theirs, ours = self._parts, hello.membership, self._parts.roster.membership
+        if theirs is None or not parts.roster.is_trusted(peer, hello):
+            return
+        if parts.bootstrap.recovery is RecoveryState.ACCEPTING:
+            if self._was_missed(theirs) and self._vote_removal.allows(theirs, now):
+                self.use(theirs, now)
+        elif theirs > ours and self._vote_removal.allows(theirs, now):
+            active, is_rival = parts.active, hello.leader == peer and parts.deciding_vote.is_held
+            if is_rival and active is not None and hello.term > active.term:
+                parts.yield_to_peer(peer, hello.term, now)
+            self._follow(theirs, now)
+
+    def _was_missed(self, theirs: Membership) -> bool:
+        """Return True if a peer's list shows that the change we are making is already complete."""
+        stored, accepted = self._parts.store.durable, self._parts.roster.membership.seats
+        if stored is not None and stored.membership is not None and theirs <= stored.membership:
+            return False
+        return theirs.number > 0 and not theirs.before and are_same(theirs.seats, accepted)
+
+    def _follow(self, theirs: Membership, now: Instant) -> None:
+        parts, leadership, ours = self._parts, self._parts.leadership, self._parts.roster.membership
+        has_same_votes = theirs.digest(parts.ctx.settings.cluster_id) == parts.roster.digest
+        if has_same_votes and (leadership is None or theirs.term <= leadership.term):
+            self.use(theirs, now)
+        elif self._has_left_out_since(theirs):
+            self.use(
+                theirs.replaced_by(ours.seats, leadership.term if leadership else parts.store.term),
+                now,
+            )
+        elif leadership is not None and self._was_abandoned(theirs, leadership):
+            self.confirm(leadership, now)
+        else:
+            parts.resign(Reason.of(ReasonCode.MEMBERS_CHANGED), now)
+            self.use(theirs, now)
+
+    def _has_left_out_since(self, theirs: Membership) -> bool:
+        """Return True if we revoked votes (`form --without`) after the list `theirs` was made."""
+        roster = self._parts.roster
+        if roster.membership.is_stored or not roster.left_out or not theirs.number:
+            return False
+        if not any(seat.weight and seat.name in roster.left_out for seat in theirs.present):
+            return False
+        return bool(roster.me.weight) and is_before_left_out(theirs.term, self._parts.store.term)
+
+    def _was_abandoned(self, theirs: Membership, leadership: Leadership) -> bool:
+        """Return True if `theirs` is an earlier coordinator's change that never committed."""
+        ours = self._parts.roster.membership
+        is_next = theirs.era == ours.era and theirs.number <= ours.number + 1
+        return (
+            is_next
+            and theirs.term < leadership.epoch
+            and leadership.phase is not LeadershipPhase.RESIGNING
+        )
+
+    def confirm(self, leadership: Leadership, now: Instant) -> None:
+        """Reissue the member list in this term, overriding earlier leaders' unfinished changes."""
+        ours = self._parts.roster.membership
+        self.use(ours._replace(term=leadership.term, number=max(1, ours.number)), now)
+
+    def use(self, membership: Membership, now: Instant) -> None:
+        parts, was = self._parts, self._parts.roster.membership
+        parts.candidacy.abandon(now)
+        gone = parts.roster.use(membership)
+        parts.store.use(membership)
+        parts.deciding_vote.update(now)
+        parts.bootstrap.members_changed(now)
+        parts.maintenance.members_changed([parts.ctx.me, *parts.roster.peers], now)
+        for name in gone:
+            self._health.removed(name, now)
+            if parts.leadership is not None:
+                parts.leadership.forget(name)
+            parts.out.put(Send(name, self._hello_sender.hello(now)))  # it learns of its removal
+        parts.out.put(UseMembers(membership))
+        if membership.present != was.present:
+            parts.out.log("members_changed", members=listed(membership.present))
+        self.update_alarms()
+
+    def update_alarms(self) -> None:
+        parts, roster = self._parts, self._parts.roster
+        is_out = roster.standing in (MemberRole.LEAVING, MemberRole.REMOVED)
+        if roster.standing is MemberRole.REMOVED:
+            parts.out.alarm(NOT_A_MEMBER, REMOVED_TEXT)
+        else:
+            parts.out.clear_alarm(NOT_A_MEMBER)
+        if roster.membership.is_stored and not (is_out or parts.bootstrap.matches_config_file):
+            parts.out.alarm(FILE_OUTDATED, OUTDATED_TEXT)
+        else:
+            parts.out.clear_alarm(FILE_OUTDATED)
+        self._vote_removal.update_alarm()
+
+
+def listed(seats: Seats) -> str:
+    return ", ".join(f"{s.name}={s.address}{' (joining)' if s.joining else ''}" for s in seats)
+
 
 WAIT_NS: Final = 8 * SECOND
 """How long a change waits for the disks of the voters, in addition to four leases."""

@@ -10,7 +10,7 @@ from typing import Final
 
 from watchdog.core.context import NodeContext
 from watchdog.core.election.bootstrap import Bootstrap
-from watchdog.core.election.candidacy import Candidacy
+from watchdog.core.election.leadership import Candidacy
 from watchdog.core.messages import GONE_NO, Grant, Release
 from watchdog.timing.instant import SECOND, Instant, elapsed_hi
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from watchdog.core.components import NodeComponents
 from watchdog.core.messages import Hello
-from watchdog.core.two_node.gateway_readiness import GATEWAY_SILENT
+from watchdog.core.two_node.gateway import GATEWAY_SILENT
 from watchdog.status.reply import TwoNodeStatus
 from watchdog.timing.instant import Instant
 

@@ -39,7 +39,7 @@ from watchdog.guardian.rules.due import Due, wake_ns
 from watchdog.guardian.rules.policy import policy_of
 from watchdog.guardian.storage import stored_vips
 from watchdog.guardian.storage.directories import tag_of
-from watchdog.history.sink import HistorySink
+from watchdog.log.history_sink import HistorySink
 from watchdog.plan.model import Plan
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND, Instant

@@ -21,8 +21,7 @@ from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.rules.due import Due
 from watchdog.plan.model import CheckPlan, Plan
 from watchdog.timing import clock
-from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
-from watchdog.timing.restart_budget import RestartBudget
+from watchdog.timing.instant import MS, SECOND, Instant, RestartBudget, elapsed_hi
 
 EVENT: Final = "restart"
 

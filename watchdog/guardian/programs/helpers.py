@@ -44,7 +44,7 @@ from watchdog.guardian.rules.helper_supervisor import (
 )
 from watchdog.guardian.storage.sealed_memory import SealedPlan
 from watchdog.plan.model import Plan
-from watchdog.system.own_file import open_own
+from watchdog.system.file_checks import open_own
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND, Instant
 

@@ -13,7 +13,7 @@ from typing import Final
 from watchdog.guardian import scheduling
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.storage.ledger import STACK_SIZE
-from watchdog.system.file_stamps import stamps_of
+from watchdog.system.file_checks import stamps_of
 
 POLL_MS: Final = 3000
 

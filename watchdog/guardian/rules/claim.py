@@ -29,8 +29,7 @@ from watchdog.guardian.rules.gating import ROUNDS_MAX, GateState
 from watchdog.guardian.rules.policy import Claim, Policy
 from watchdog.guardian.rules.teardown import AT_START, Teardown
 from watchdog.guardian.rules.vip_reconciler import VipReconciler
-from watchdog.timing.instant import Instant, elapsed_lo, has_jumped
-from watchdog.timing.lag import LagAccumulator
+from watchdog.timing.instant import Instant, LagAccumulator, elapsed_lo, has_jumped
 
 BY_TIME: Final = ("lease_ended", "gate_shut")
 """The reasons for releasing the VIPs that a scheduling delay of the guardian can cause."""

@@ -12,7 +12,7 @@ from typing import Final
 
 from watchdog.guardian.programs.users import Account
 from watchdog.plan.model import NodePlan
-from watchdog.system import file_errors
+from watchdog.system import file_checks
 from watchdog.system.digest import sha256
 
 DATA_MODE: Final = 0o700
@@ -72,7 +72,7 @@ def prepare(path: str, mode: int, uid: int, gid: int) -> None:
 
 def _unusable(path: str, error: OSError, uid: int) -> DirectoryError:
     way = f"make it for uid {uid}, or set another one (cluster.data_dir, cluster.run_dir)"
-    why = f"{error.strerror}; {file_errors.remedy(error, way)}"
+    why = f"{error.strerror}; {file_checks.remedy(error, way)}"
     return DirectoryError(f"cannot use the directory {path}: {why}")
 
 

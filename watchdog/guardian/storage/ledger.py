@@ -16,8 +16,8 @@ from watchdog.guardian import scheduling
 from watchdog.guardian.resources.service_groups import PREFIX
 from watchdog.guardian.rules.actions import LedgerRecord, LedgerSaved
 from watchdog.guardian.storage.directories import group_tag_of
-from watchdog.system import file_errors, slot_format
-from watchdog.system.own_file import open_own, read_own
+from watchdog.system import file_checks, slot_format
+from watchdog.system.file_checks import open_own, read_own
 from watchdog.system.slot_file import SlotFile
 
 FILE: Final = "guardian.ledger"
@@ -195,7 +195,7 @@ def _explain(error: OSError) -> str:
             return error.strerror
         case _:
             way = "it must be a file that only this service can write"
-            return f"{error.strerror}; {file_errors.remedy(error, way)}"
+            return f"{error.strerror}; {file_checks.remedy(error, way)}"
 
 
 def pack_record(ledger: LedgerRecord) -> bytes:

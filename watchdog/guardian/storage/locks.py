@@ -18,7 +18,7 @@ from typing import Final
 from watchdog.guardian.network.vip import identity_of
 from watchdog.guardian.programs import orphans, processes, run_record
 from watchdog.plan.model import VipPlan
-from watchdog.system import file_errors
+from watchdog.system import file_checks
 from watchdog.timing import clock
 
 GUARDIAN_LOCK: Final = "guardian.lock"
@@ -221,7 +221,7 @@ def _open(path: str, setting: str) -> int:
             f"it must be a plain file of this service, in a directory of uid {os.geteuid()}: move "
             f"away what is there, or set another cluster.{setting}"
         )
-        why = f"{error.strerror}; {file_errors.remedy(error, way)}"
+        why = f"{error.strerror}; {file_checks.remedy(error, way)}"
         raise LockedError(f"cannot open the lock {path}: {why}") from None
 
 

@@ -15,7 +15,7 @@ from watchdog.guardian.network.vip import VipSet, packed_of
 from watchdog.guardian.programs import processes
 from watchdog.guardian.storage import locks
 from watchdog.plan.model import VIP_LIST_SIZE_MAX, RoutePlan, VipPlan, routes_from
-from watchdog.system.own_file import open_own, read_own
+from watchdog.system.file_checks import open_own, read_own
 
 FILE: Final = "guardian.vips"
 SIZE_MAX: Final = VIP_LIST_SIZE_MAX

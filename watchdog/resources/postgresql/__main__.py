@@ -6,10 +6,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from watchdog.child.resource_api import KEEPER
 from watchdog.child.startup import die_with_the_guardian
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
-from watchdog.resources.api import KEEPER
 from watchdog.resources.postgresql import prepared_file
 from watchdog.resources.postgresql.admin_requests import AdminRequests
 from watchdog.resources.postgresql.controller import ServerController

@@ -10,9 +10,9 @@ import itertools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
+from watchdog.child.resource_api import ClusterView, NodeChannel, ResourceReport
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
-from watchdog.resources.api import ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.postgresql.client.session import PG_ERRORS
 from watchdog.resources.postgresql.rules import actions, summary
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action

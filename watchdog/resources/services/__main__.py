@@ -6,9 +6,9 @@ import signal
 import socket
 import sys
 
+from watchdog.child.resource_api import RUNNER
 from watchdog.child.startup import die_with_the_guardian
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
-from watchdog.resources.api import RUNNER
 from watchdog.resources.process import DESCRIPTORS, ManagerContext, argument_parser, run_manager
 from watchdog.resources.services import launcher
 from watchdog.resources.services.runner import ServiceRunner

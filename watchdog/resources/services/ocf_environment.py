@@ -29,8 +29,8 @@ from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.positions import ReplicationSample
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
 from watchdog.resources.services.worker import Outcome, ServiceWorker
+from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.timing import clock
-from watchdog.wire.maintenance import SIZE_MAX
 
 PAYLOAD_SIZE_MAX: Final = NOTE_MAX - 256
 """Leaves space for the prefix that fencing adds."""
@@ -144,7 +144,7 @@ class OcfEnvironment:
     def added_to_stored(self, stored: ServicesPayload) -> ServicesPayload:
         """Return the contents of the state file with the permanent attributes, if they fit."""
         wanted = stored._replace(attributes=self.view.store.permanent)
-        if wanted.attributes and _compressed_size(wanted.text) > SIZE_MAX:
+        if wanted.attributes and _compressed_size(wanted.text) > RECORD_SIZE_MAX:
             self._report({"forever": "the state file is full, so a reboot of all nodes loses them"})
             return stored
         return wanted

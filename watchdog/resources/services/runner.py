@@ -8,12 +8,12 @@ from functools import partial
 from typing import Any, Final
 
 from watchdog.child.packets import VipsWanted
+from watchdog.child.resource_api import NO_VIEW, ClusterView, NodeChannel, ResourceReport
 from watchdog.guardian.resources.service_groups import ServiceGroups
 from watchdog.plan.model import Plan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.unit_family import UnitLinks
-from watchdog.resources.api import NO_VIEW, ClusterView, NodeChannel, ResourceReport
 from watchdog.resources.process import ManagerContext
 from watchdog.resources.services.administration import AdministrationTracker
 from watchdog.resources.services.definitions import DefinitionFile
@@ -31,8 +31,8 @@ from watchdog.resources.services.system_shutdown import ShutdownBarrier
 from watchdog.resources.services.units import UnitDropIns
 from watchdog.resources.services.worker import ServiceWorker
 from watchdog.system.slot_file import SlotFile
+from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.timing import clock
-from watchdog.wire.maintenance import SIZE_MAX
 
 TICK_S: Final = 0.25
 SAVE_RETRY_S: Final = 5.0
@@ -352,7 +352,7 @@ class ServiceRunner:
                 failed=planner.failed,
                 ranks=durable(planner.promotion.ranks),
             )
-            if wanted.failed and len(zlib.compress(wanted.text.encode())) > SIZE_MAX:
+            if wanted.failed and len(zlib.compress(wanted.text.encode())) > RECORD_SIZE_MAX:
                 wanted = wanted._replace(failed={})  # losing these costs only another attempt
             wanted = self._ocf.added_to_stored(wanted)
             if wanted == self._stored:

@@ -15,7 +15,7 @@ from typing import Final
 from ipc.messages import History, Reply, bad, ok
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
 from watchdog.core.status import CoreStatus
-from watchdog.history.page import (
+from watchdog.log.history_page import (
     LOCAL_SIZE,
     PACKET_MAX,
     SIZE,
@@ -25,7 +25,7 @@ from watchdog.history.page import (
     pack_request,
     read_reply,
 )
-from watchdog.history.sink import FLAGS
+from watchdog.log.history_sink import FLAGS
 from watchdog.status.two_node import ISOLATED_HINT
 from watchdog.timing import clock
 

@@ -24,10 +24,10 @@ from watchdog.log.writer import LogWriter
 from watchdog.shell.storage.key_store import KeyStore
 from watchdog.shell.transport import identity
 from watchdog.shell.transport.connection import CloseReason, Connection
+from watchdog.shell.transport.identity import Secret
 from watchdog.shell.transport.link import PeerLink
 from watchdog.shell.transport.peers import Peers
 from watchdog.shell.transport.refusals import RefusalKind
-from watchdog.shell.transport.secret import Secret
 from watchdog.shell.views import keys as key_view
 from watchdog.status.reply import KeyStatus
 from watchdog.wire import keyring

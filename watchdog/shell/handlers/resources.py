@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final, cast, get_args
 
 from ipc.messages import NodeHealth
+from watchdog.child.resource_api import KEEPER, RUNNER, PeerFenceOutcome
 from watchdog.core.events import (
     AlarmReported,
     Event,
@@ -16,11 +17,10 @@ from watchdog.core.events import (
     ServicesReported,
 )
 from watchdog.plan.model import NodePlan
-from watchdog.resources.api import KEEPER, RUNNER, PeerFenceOutcome
 from watchdog.shell.inbox import Inbox
 from watchdog.status import facts, postgresql
 from watchdog.status.postgresql import NodeProblem
-from watchdog.wire.maintenance import read_service_commands
+from watchdog.wire.record import read_service_commands
 
 KEEPER_RESTART_S: Final = 5.0
 """Time allowed for the PostgreSQL manager to restart before it is reported as missing."""

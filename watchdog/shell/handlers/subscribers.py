@@ -9,9 +9,9 @@ from typing import Final
 
 from ipc.messages import Channel
 from ipc.words import NATIVE_PUSH, NODES_PUSH
+from watchdog.child.resource_api import KEEPER, RUNNER, ClusterView
 from watchdog.core.status import StatusSummary
 from watchdog.plan.model import MemberPlan
-from watchdog.resources.api import KEEPER, RUNNER, ClusterView
 
 NO_EPOCH: Final = 0
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from watchdog.core.events import AlarmReported
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.transport import duplicates
+from watchdog.shell.transport import link
 from watchdog.shell.transport.peers import Peers
 
 DUPLICATE_NODE: Final = "DUPLICATE_NODE"
@@ -47,10 +47,10 @@ class CloneMonitor:
             for link in links
         }
         cloned = (link.name for link in links if link.duplicates.has_duplicate(now_ns))
-        text = duplicates.own_problem(self._node, opinions)
-        text = text or next(map(duplicates.peer_problem, cloned), "")
+        text = link.own_problem(self._node, opinions)
+        text = text or next(map(link.peer_problem, cloned), "")
         if text != self._text:
             self._text = text
             self._inbox.put_local(AlarmReported(DUPLICATE_NODE, text))
-        if duplicates.may_restart(opinions):
+        if link.may_restart(opinions):
             self._restart()

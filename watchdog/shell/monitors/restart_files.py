@@ -7,6 +7,7 @@ The same check finds a saved firewall ruleset that may not load at the next boot
 
 from typing import Final
 
+from watchdog import authkey
 from watchdog.core import key_rotation
 from watchdog.core.events import AlarmReported
 from watchdog.core.key_rotation import Key, KeyRing
@@ -14,7 +15,6 @@ from watchdog.plan.feed import KEY_SAVED, FileFindings, PlanFeed
 from watchdog.shell.handlers.keys import KeyHandler
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.storage.key_store import KeyStore
-from watchdog.wire import authkey
 
 CONFIG_FILE_INVALID: Final = "CONFIG_FILE_INVALID"
 KEY_FILE_OUTDATED: Final = "KEY_FILE_OUTDATED"

@@ -11,7 +11,7 @@ from typing import Any, Final
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.timing.instant import MS
-from watchdog.timing.round_trips import too_long
+from watchdog.timing.intervals import round_trip_warning
 
 POLL_S: Final = 5.0
 
@@ -38,7 +38,7 @@ class RttMonitor:
         now = {name: link["rtt_ms"] for name, link in self._links().items()}
         steady = {name: _least(now[name], self._last_ms.get(name)) for name in now}
         self._last_ms = now
-        warning = too_long(steady, self._rtt_max_ms)
+        warning = round_trip_warning(steady, self._rtt_max_ms)
         if warning and not self.warning:
             self._log.warning("round_trips_long", why=warning)
         self.warning = warning

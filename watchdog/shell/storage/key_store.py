@@ -12,12 +12,12 @@ import threading
 from concurrent.futures import Future
 from pathlib import Path
 
+from watchdog import authkey
 from watchdog.core.key_rotation import Key, KeyRing
 from watchdog.plan.model import Plan
-from watchdog.shell.transport.identity import IdentityError
-from watchdog.shell.transport.secret import Secret
+from watchdog.shell.transport.identity import IdentityError, Secret
 from watchdog.system import private_file
-from watchdog.wire import authkey, keyring
+from watchdog.wire import keyring
 
 
 class KeyStore:

@@ -16,14 +16,14 @@ from watchdog.core.maintenance import Entries
 from watchdog.system import slot_format
 from watchdog.system.slot_file import DISK, Disk, SlotFile
 from watchdog.timing import clock
-from watchdog.wire import maintenance
+from watchdog.wire import record
 
 FILE_NAME: Final = "operator-commands"
 FILE_NAME_0_2: Final = "planned-work"
 """The file name in version 0.2.0; that file is read after an upgrade and kept for a downgrade."""
 FORMATS: Final = {
-    FILE_NAME_0_2: (maintenance.pack_work, maintenance.unpack_work),
-    FILE_NAME: (maintenance.pack_commands, maintenance.unpack_commands),
+    FILE_NAME_0_2: (record.pack_work, record.unpack_work),
+    FILE_NAME: (record.pack_commands, record.unpack_commands),
 }
 QUEUE_MAX: Final = 4
 """Maximum number of queued writes. If the disk hangs, the oldest ones are dropped."""
@@ -56,7 +56,7 @@ class MaintenanceFile:
                     self.error = f"{self._directory / name}: {damage}"
             except FileNotFoundError:
                 pass
-            except (OSError, maintenance.MaintenanceRecordError) as error:
+            except (OSError, record.MaintenanceRecordError) as error:
                 self.error = self._describe(name, error)
             finally:
                 self._files[name].close()

@@ -20,14 +20,18 @@ from watchdog.core.events import MessageReceived
 from watchdog.core.messages import Message
 from watchdog.plan.model import Plan
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.transport.datagram_paths import DatagramPath, DatagramPaths
-from watchdog.shell.transport.link_health import FIRST_LINK, SECOND_LINK
-from watchdog.shell.transport.listener import bound_socket
+from watchdog.shell.transport.datagram_paths import (
+    FIRST_LINK,
+    SECOND_LINK,
+    DatagramPath,
+    DatagramPaths,
+)
+from watchdog.shell.transport.identity import Secret
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
-from watchdog.shell.transport.secret import Secret
+from watchdog.shell.transport.sockets import bound_socket
 from watchdog.timing.instant import MS
-from watchdog.wire import codec, seal, session
-from watchdog.wire.errors import ProtocolError
+from watchdog.wire import codec, seal
+from watchdog.wire.codec import ProtocolError
 from watchdog.wire.transports import TWO_WAYS, Transport
 
 READ_BATCH: Final = 16
@@ -115,7 +119,7 @@ class Datagrams:
         """Encrypt and send one message. Return False if it cannot be sent over UDP."""
         if self._socket is None or path.session is None:
             return False
-        if len(payload) > session.PAYLOAD_SIZE_MAX:
+        if len(payload) > seal.PAYLOAD_SIZE_MAX:
             return False
         number, acknowledged = path.selector.next_datagram(now_ns)
         path.losses.sent(number, now_ns)
@@ -136,7 +140,7 @@ class Datagrams:
         health, now_ns = path.health, self._now_ns()
         received = health.received[FIRST_LINK], health.received[SECOND_LINK]
         for link in (FIRST_LINK, SECOND_LINK) if health.is_supported else (SECOND_LINK,):
-            datagram = path.session.seal_probe(session.LinkProbe(round_no, link, received))
+            datagram = path.session.seal_probe(seal.LinkProbe(round_no, link, received))
             self._send_over(link, path, datagram, is_answered=health.works(link, now_ns))
 
     def _send_over(
@@ -165,7 +169,7 @@ class Datagrams:
     def _read(self, sock: socket.socket) -> None:
         for _ in range(READ_BATCH):
             try:
-                data, sender = sock.recvfrom(session.SIZE_MAX + 1)
+                data, sender = sock.recvfrom(seal.DATAGRAM_SIZE_MAX + 1)
             except OSError:
                 break
             self.receive(data, sender[0])
@@ -184,9 +188,9 @@ class Datagrams:
             self._watch(sock)
 
     def receive(self, datagram: bytes, address: str) -> None:
-        if session.is_round(datagram):
+        if seal.is_round(datagram):
             self._receive_round(datagram, address)
-        elif (tag := session.probe_tag(datagram)) is not None:
+        elif (tag := seal.probe_tag(datagram)) is not None:
             self._receive_probe(datagram, tag, address)
         else:
             self._receive_exit_release(datagram, address)
@@ -208,7 +212,7 @@ class Datagrams:
 
     def _receive_round(self, datagram: bytes, address: str) -> None:
         try:
-            tag, number = session.read_head(datagram)
+            tag, number = seal.read_head(datagram)
         except ProtocolError as error:
             self._refuse(RefusalKind.BAD_ROUND, address, error.what, CHEAP)
             return

@@ -11,13 +11,14 @@ Node names are never sent in cleartext: SNI, ALPN and the CA's subject contain n
 """
 
 import datetime as dt
+import hmac
 import os
 import ssl
 import stat
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, final
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -27,8 +28,31 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from watchdog.plan.model import PkiPlan, Plan
-from watchdog.shell.transport.secret import Secret
 from watchdog.wire import seal
+
+
+@final
+class Secret:
+    __slots__ = ("_value",)
+
+    def __init__(self, value: bytes) -> None:
+        self._value = value
+
+    def reveal(self) -> bytes:
+        return self._value
+
+    def __repr__(self) -> str:
+        return "***"
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Secret) and hmac.compare_digest(self._value, other._value)
+
+    def __hash__(self) -> int:
+        raise TypeError("a Secret is not hashable")
+
+    def __reduce__(self) -> str:
+        raise TypeError("a Secret cannot be pickled")
+
 
 ALPN: Final = "quorumdog/1"
 DOMAIN: Final = "wd.invalid"

@@ -5,6 +5,11 @@ the handshake, then the peer's messages, and finally one LinkClosed. The first f
 direction is the node's status message (HELLO). A peer's certificate must name the member that is
 configured at the peer's address or second address; a valid signature is not enough. If this node
 has stored a member list, it sends a rejected node one HELLO, which shows that it is not a member.
+
+`MessageRouter` sends messages to peers over UDP, TCP or both, depending on whether UDP is getting
+through. A message is encoded once for all peers and both transports. Messages are numbered per
+peer, and the UDP and TCP copies of a message have the same number. A message that cannot be sent
+over UDP (too long, buffer full, no route) is sent over TCP.
 """
 
 import asyncio
@@ -31,32 +36,41 @@ from watchdog.core.messages import (
 )
 from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.transport import dialling, duplicates
+from watchdog.shell.transport import link as duplicates
+from watchdog.shell.transport import sockets
 from watchdog.shell.transport.connection import (
     HANDSHAKE_TIMEOUT_S,
     CloseReason,
     Connection,
     set_options,
+    slot_of,
 )
 from watchdog.shell.transport.datagram_paths import DatagramPaths
-from watchdog.shell.transport.dialling import CONNECT_TIMEOUT_S, DialError, Route
+from watchdog.shell.transport.datagrams import Datagrams
 from watchdog.shell.transport.identity import Identity
 from watchdog.shell.transport.link import (
+    RESENT,
     WORKED_NS,
     ArbitrationResult,
     Backoff,
     LinkStats,
     PeerLink,
+    ResendBuffer,
     SignOfLife,
     arbitrate,
 )
-from watchdog.shell.transport.listener import HandshakeLimiter, PeerListener, canonical
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
-from watchdog.shell.transport.resend import RESENT, ResendBuffer
-from watchdog.shell.transport.send_queue import slot_of
+from watchdog.shell.transport.sockets import (
+    CONNECT_TIMEOUT_S,
+    DialError,
+    HandshakeLimiter,
+    PeerListener,
+    Route,
+    canonical,
+)
 from watchdog.timing.instant import MS, SECOND
 from watchdog.wire import codec
-from watchdog.wire.errors import ProtocolError
+from watchdog.wire.codec import Packed, ProtocolError, pack
 from watchdog.wire.transports import Transport
 
 USER_TIMEOUT_MIN_MS: Final = 1000
@@ -429,7 +443,7 @@ class Peers:
             routes = [routes[only]]
         elif link.is_second_preferred:
             routes.reverse()
-        sock, route = await dialling.connect(routes)
+        sock, route = await sockets.connect(routes)
         try:
             set_options(sock, self._user_timeout_ms)
         except OSError:
@@ -566,3 +580,36 @@ def _no_checks_of(link: PeerLink) -> str:
     if link.current is None:
         return f"not reachable: {link.error}"
     return "" if link.sets_checks else "it runs an earlier version"
+
+
+class MessageRouter:
+    def __init__(
+        self, peers: Peers, datagrams: Datagrams, paths: DatagramPaths, now_ns: Callable[[], int]
+    ) -> None:
+        self._peers = peers
+        self._datagrams = datagrams
+        self._paths = paths
+        self._now_ns = now_ns
+        self._last: tuple[Message | None, Packed] = (None, Packed(b"", b""))
+
+    def send(self, peer: str, message: Message) -> None:
+        """Send `message` to `peer`, or drop and count it if neither UDP nor TCP is usable."""
+        if peer not in self._paths:
+            return  # the peer has left the cluster
+        path, now_ns = self._paths.to(peer), self._now_ns()
+        payload = self._packed(message).numbered(path.selector.next_seq())
+        choice = path.choose(message, now_ns)
+        is_sent = choice.udp and self._datagrams.send(path, payload, now_ns)
+        if choice.tcp or not is_sent:
+            self._peers.send(peer, message, payload)
+
+    def close(self, peer: str, why: str) -> None:
+        if peer in self._paths:
+            self._peers.close(peer, why)
+
+    def _packed(self, message: Message) -> Packed:
+        last, packed = self._last
+        if last is not message:
+            packed = pack(message)
+            self._last = (message, packed)
+        return packed

@@ -5,25 +5,63 @@ travel over both links, so the loss of one delays no lease renewal. The TLS conn
 link. If that fails, the node with the lower name opens a connection over the other, which replaces
 the first without a disconnection. It stays there after the repair, so a flapping link disturbs
 nothing. Without a second link, nothing here runs.
+
+A link counts as faulty only while the peer is heard over the other one. A peer that is off is
+reported as unreachable instead, and an earlier fault of one of its links stays until it is back.
 """
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from watchdog.core.events import AlarmReported
 from watchdog.plan.model import Plan
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.transport import dialling
-from watchdog.shell.transport.datagram_paths import DatagramPaths
+from watchdog.shell.transport import sockets
+from watchdog.shell.transport.datagram_paths import FIRST_LINK, SECOND_LINK, DatagramPaths
 from watchdog.shell.transport.datagrams import Datagrams
 from watchdog.shell.transport.link import PeerLink
-from watchdog.shell.transport.link_alarm import NOT_HEARD, PEER_LINK_DOWN, LinkAlarm
-from watchdog.shell.transport.link_health import FIRST_LINK, SECOND_LINK
-from watchdog.shell.transport.listener import ListenError, covers
 from watchdog.shell.transport.peers import Peers
+from watchdog.shell.transport.sockets import ListenError, covers
 from watchdog.status.reply import LinkStatus
 from watchdog.timing.instant import MS, SECOND
+
+PEER_LINK_DOWN: Final = "PEER_LINK_DOWN"
+NOT_HEARD: Final = "the node is not reachable"
+NAMED_MAX: Final = 3
+
+
+class LinkAlarm:
+    """Reports the links that have been faulty for `delay_ns`. Times are BOOTTIME in ns."""
+
+    def __init__(self, delay_ns: int) -> None:
+        self._delay_ns = delay_ns
+        self._since_ns: dict[tuple[str, str], int] = {}
+        self._faults: dict[tuple[str, str], str] = {}
+
+    def update(self, links: Mapping[str, Sequence[LinkStatus]], now_ns: int) -> str:
+        """Take the current state of all links. Return the alarm's text, or "" for no alarm."""
+        down = {
+            (peer, link["address"]): link["problem"]
+            for peer, rows in links.items()
+            for link in rows
+            if not link["up"]
+        }
+        self._since_ns = {
+            key: self._since_ns.get(key, now_ns) for key, why in down.items() if why != NOT_HEARD
+        }
+        self._faults = {key: why for key, why in self._faults.items() if key in down} | {
+            key: down[key]
+            for key, since_ns in self._since_ns.items()
+            if now_ns - since_ns >= self._delay_ns
+        }
+        texts = [
+            f"the link to {peer} at {address} is down: {why}"
+            for (peer, address), why in sorted(self._faults.items())
+        ]
+        more = [f"and {len(texts) - NAMED_MAX} more"] if len(texts) > NAMED_MAX else []
+        return "; ".join([*texts[:NAMED_MAX], *more])
+
 
 ALARM_DELAY_MIN_NS: Final = 2 * SECOND
 RETRY_S: Final = 1.0
@@ -193,8 +231,8 @@ class RedundantLinks:
             elif errors or now_ns >= due_ns:
                 due_ns = now_ns + TRIAL_NS
                 try:
-                    sock, _ = await dialling.connect([self._peers.route(link, 1 - used)])
-                except dialling.DialError as error:
+                    sock, _ = await sockets.connect([self._peers.route(link, 1 - used)])
+                except sockets.DialError as error:
                     errors[1 - used] = f"UDP gets through, but TCP does not ({error})"
                 else:
                     sock.close()  # the peer does not log a connection on which nothing was sent

@@ -4,7 +4,7 @@ import fcntl
 import json
 import os
 
-from watchdog.log.rate_limit import BURST
+from watchdog.log.line import BURST
 from watchdog.log.writer import LINES_MAX, LogWriter
 
 

@@ -31,8 +31,8 @@ from watchdog.plan.model import IpcPlan, MemberPlan, Plan
 from watchdog.shell.daemon import NodeDaemon, NodeInputs, NodeStartError
 from watchdog.shell.recorder import FILES_MAX
 from watchdog.shell.storage.state_file import StateFileError
-from watchdog.shell.transport.listener import ListenError
-from watchdog.shell.transport.secret import Secret
+from watchdog.shell.transport.identity import Secret
+from watchdog.shell.transport.sockets import ListenError
 from watchdog.timing.instant import MS
 
 KEY = Secret(bytes(range(32)))

@@ -7,9 +7,9 @@ import pytest
 from tests.scenarios.story import Story
 from tests.unit.watchdog.core.support import unchanged
 from watchdog.child.packets import ReadyChecked, Warned
+from watchdog.child.resource_api import KEEPER
 from watchdog.core import events
 from watchdog.core.failover import Workloads, assess, voting_quorum
-from watchdog.resources.api import KEEPER
 from watchdog.status.failover import RESET_REMEDY, headline
 from watchdog.status.postgresql import ConfirmingMembers, NodeProblem
 

@@ -7,13 +7,13 @@ import pytest
 from tests.unit.watchdog.core.rig import Rig, notes, phase
 from tests.unit.watchdog.core.support import PROMISE_MS, hello, settings
 from tests.wire.samples import FULL
+from watchdog.child.resource_api import KEEPER, RUNNER
 from watchdog.core import events as ev
-from watchdog.core.election.preparation import HANDOVER_FAILED
+from watchdog.core.election.handover import HANDOVER_FAILED
 from watchdog.core.events import ServicesReported
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.messages import Beacon, Hello, MaintenanceEntry, Tenure
 from watchdog.core.resources import SHORT_NOTE_SIZE, payload_of, pieces
-from watchdog.resources.api import KEEPER, RUNNER
 from watchdog.timing.instant import SECOND
 from watchdog.wire.codec import decode, encode
 

@@ -4,9 +4,9 @@ import base64
 from collections.abc import Sequence
 from typing import Any
 
-from watchdog.history.entry import line, pack
 from watchdog.history.moves import NodeHistory
-from watchdog.history.page import MOVES, HistoryPage, packed
+from watchdog.log.history_format import line, pack
+from watchdog.log.history_page import MOVES, HistoryPage, packed
 
 
 class FakeDaemon:

@@ -2,8 +2,8 @@
 
 from typing import Any, Final
 
-from watchdog.history.entry import HistoryEntry
 from watchdog.history.moves import NodeHistory
+from watchdog.log.history_format import HistoryEntry
 
 START_MS: Final = 1_000_000_000
 GUARDIAN: Final = frozenset(

@@ -2,8 +2,8 @@
 
 import pytest
 
-from watchdog.history.entry import HistoryEntry
 from watchdog.history.findings import ending, finding
+from watchdog.log.history_format import HistoryEntry
 
 
 def said(event: str, /, **fields: str | float | bool | None) -> str:

@@ -5,7 +5,7 @@ import os
 from watchdog.core.events import Stalled, Ticked
 from watchdog.log.writer import LogWriter
 from watchdog.shell.election_loop import LoopLagMonitor
-from watchdog.system.cpu_steal import StealMeter
+from watchdog.system.procfs import StealMeter
 from watchdog.timing.instant import MS
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support import REPOSITORY
 from watchdog.core.events import KEEPER, LIFECHECK, StandingReported
-from watchdog.core.health.sources import HealthSources
+from watchdog.core.health.verdicts import HealthSources
 from watchdog.status import legacy
 from watchdog.status.reasons import ReasonCode
 from watchdog.wire.seal import WILL_REASON

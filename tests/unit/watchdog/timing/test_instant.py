@@ -1,7 +1,70 @@
-"""Elapsed time: a lease holder uses the faster of two clocks, and a voter the slower one."""
+"""Elapsed time: a lease holder uses the faster of two clocks, and a voter the slower one.
+
+Which scheduling delays are added to a logged reason, and for how long.
+
+How often a restart is allowed.
+"""
+
+import pytest
 
 from tests.support import at
-from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo, has_jumped
+from watchdog.timing.instant import (
+    MS,
+    SECOND,
+    Instant,
+    LagAccumulator,
+    RestartBudget,
+    elapsed_hi,
+    elapsed_lo,
+    has_jumped,
+)
+
+
+def test_the_reason_is_unchanged_without_a_scheduling_delay() -> None:
+    assert LagAccumulator().explain("lease_lost", at(0)) == "lease_lost"
+
+
+@pytest.mark.parametrize(
+    ("stolen_ms", "said"),
+    [
+        (0, "lease_lost; it woke 300 ms late"),
+        (280, "lease_lost; it woke 300 ms late, 280 ms taken by its hypervisor"),
+    ],
+)
+def test_the_reason_reports_the_delay_and_the_steal_time(stolen_ms: int, said: str) -> None:
+    """Local load and an overcommitted hypervisor need different remedies."""
+    late = LagAccumulator()
+    late.record(300, stolen_ms, at(0))
+    assert late.explain("lease_lost", at(1999)) == said
+
+
+def test_consecutive_delays_add_up_and_old_ones_are_discarded() -> None:
+    """Several short delays together can exceed the lease."""
+    late = LagAccumulator()
+    late.record(300, 0, at(0))
+    late.record(200, 0, at(1900))
+    assert late.explain("lease_lost", at(2500)) == "lease_lost; it woke 500 ms late"
+    assert late.explain("lease_lost", at(3900)) == "lease_lost"
+    late.record(100, 0, at(5000))
+    assert late.explain("lease_lost", at(5000)) == "lease_lost; it woke 100 ms late"
+
+
+def test_the_oldest_restart_leaves_the_window_first():
+    budget = RestartBudget(2, 10 * SECOND, elapsed_hi)
+    times_ms = (0, 4000, 9_999, 10_000, 13_999, 14_000)
+    assert [ms for ms in times_ms if not budget.spend(at(ms))] == [9_999, 13_999]
+
+
+def test_a_limit_of_zero_allows_no_restart():
+    assert RestartBudget(0, SECOND, elapsed_hi).is_exhausted(at(0))
+
+
+def test_earlier_restarts_count_against_a_changed_limit():
+    budget = RestartBudget(2, 10 * SECOND, elapsed_hi)
+    assert budget.spend(at(0))
+    budget.limit = 1
+    assert budget.is_exhausted(at(1))
+
 
 START = at(1000)
 

@@ -17,12 +17,18 @@ from watchdog.core.messages import Beacon, Hello, Message, StateRequest, Tenure,
 from watchdog.core.resources import SHORT_NOTE_SIZE, pieces
 from watchdog.status import facts
 from watchdog.wire import codec
-from watchdog.wire.codec import HELLOS_MAX, decode, decode_numbered, encode, pack
-from watchdog.wire.errors import ProtocolError
-from watchdog.wire.fields import BY_SIZE_MAX, DURATION_MS_MAX, REASON_SIZE_MAX
-from watchdog.wire.frames import FRAME_SIZE_MAX
-from watchdog.wire.layouts import LAYOUTS, REQUIRED
-from watchdog.wire.limits import SHORT_SIZE
+from watchdog.wire.codec import (
+    FRAME_SIZE_MAX,
+    HELLOS_MAX,
+    LAYOUTS,
+    REQUIRED,
+    ProtocolError,
+    decode,
+    decode_numbered,
+    encode,
+    pack,
+)
+from watchdog.wire.fields import BY_SIZE_MAX, DURATION_MS_MAX, REASON_SIZE_MAX, SHORT_SIZE
 
 STATE_REQUEST = 13
 BEACON = next(message for message in FULL if isinstance(message, Beacon))

@@ -1,6 +1,6 @@
 """ProtocolError identifies the peer and the violation."""
 
-from watchdog.wire.errors import ProtocolError
+from watchdog.wire.codec import ProtocolError
 
 
 def test_protocol_error_names_the_peer_and_the_violation() -> None:

@@ -6,9 +6,10 @@ from typing import cast, get_args
 import pytest
 
 from watchdog.core.messages import Message, Transfer
-from watchdog.wire import layouts
-from watchdog.wire.fields import NAME, TENURE
-from watchdog.wire.layouts import LAYOUTS, REQUIRED
+from watchdog.wire import codec
+from watchdog.wire.codec import LAYOUTS, REQUIRED
+from watchdog.wire.fields import NAME
+from watchdog.wire.fields import TENURE as TENURE_KIND
 
 
 def test_every_message_has_one_layout_and_one_number() -> None:
@@ -90,4 +91,4 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
 def test_a_layout_that_differs_from_its_class_stops_the_import() -> None:
     """So a new field of a message cannot be forgotten in its layout."""
     with pytest.raises(AssertionError, match="Transfer"):
-        layouts._layout(99, Transfer, tenure=TENURE, more=NAME)
+        codec._layout(99, Transfer, tenure=TENURE_KIND, more=NAME)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
 from watchdog.resources.postgresql.admin.owner import AdminError, as_root
-from watchdog.system.own_file import open_own
+from watchdog.system.file_checks import open_own
 
 FILE: Final = "guardian.server"
 """The name of the file, in quorumdog's `data_dir`."""

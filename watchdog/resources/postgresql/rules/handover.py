@@ -15,7 +15,7 @@ running, because none of them would promote a standby.
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from watchdog.resources.api import ClusterView, HandoverProgress
+from watchdog.child.resource_api import ClusterView, HandoverProgress
 from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import Action, ShutDown
 from watchdog.resources.postgresql.rules.choice import Drawback, rank_of

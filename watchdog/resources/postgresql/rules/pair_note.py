@@ -6,7 +6,7 @@ which carries it was written after that token, however long the note has been un
 
 from typing import Final, NamedTuple
 
-from watchdog.resources.api import ClusterView
+from watchdog.child.resource_api import ClusterView
 
 TOKEN_MS: Final = 900
 """The least time between two tokens; a little less than that between two polls."""

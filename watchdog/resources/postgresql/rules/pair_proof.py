@@ -7,7 +7,7 @@ covers the time before that (docs/internals/postgresql.md, "Two nodes").
 
 from typing import Final, NamedTuple
 
-from watchdog.resources.api import ClusterView
+from watchdog.child.resource_api import ClusterView
 from watchdog.resources.postgresql.rules.pair_note import PairNote
 from watchdog.resources.postgresql.rules.record import PrimaryRecord, is_same
 from watchdog.resources.postgresql.rules.view import KeeperView

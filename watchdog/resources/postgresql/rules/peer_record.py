@@ -4,7 +4,7 @@ The peer may have been promoted alone. Without this rule, the old primary would 
 a higher epoch, which replaces that of the peer. `pair_proof` does the same for a standby.
 """
 
-from watchdog.resources.api import ClusterView
+from watchdog.child.resource_api import ClusterView
 from watchdog.resources.postgresql.rules.pair_proof import takeover_remedy
 from watchdog.resources.postgresql.rules.payload import NO_RECORD
 from watchdog.resources.postgresql.rules.record import PrimaryRecord

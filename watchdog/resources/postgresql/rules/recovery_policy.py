@@ -11,7 +11,7 @@ a server that `restore` holds.
 
 from typing import Final
 
-from watchdog.resources.api import NO_VIEW, ClusterView
+from watchdog.child.resource_api import NO_VIEW, ClusterView
 from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartStandby, StopServer
 from watchdog.resources.postgresql.rules.record import KeeperRecord
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState

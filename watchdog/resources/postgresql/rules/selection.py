@@ -7,7 +7,7 @@ all other nodes to do so at the same time. Once all have answered, every node ma
 
 from collections.abc import Collection
 
-from watchdog.resources.api import NO_VIEW
+from watchdog.child.resource_api import NO_VIEW
 from watchdog.resources.postgresql.rules import actions, synchronous
 from watchdog.resources.postgresql.rules.actions import Action, Detach, DetachResult
 from watchdog.resources.postgresql.rules.choice import (

@@ -8,7 +8,7 @@ cannot follow, and `pair_primary` for the primary of a two-node cluster.
 from collections.abc import Collection
 from typing import Final
 
-from watchdog.resources.api import NO_VIEW, HandoverProgress
+from watchdog.child.resource_api import NO_VIEW, HandoverProgress
 from watchdog.resources.postgresql.rules import actions, synchronous
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Follow, Promote
 from watchdog.resources.postgresql.rules.disks import DiskPolicy

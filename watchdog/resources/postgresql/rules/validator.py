@@ -10,7 +10,7 @@ they need not intersect, and `pair_proof` decides instead whether a standby may 
 from collections.abc import Mapping
 from typing import Final
 
-from watchdog.resources.api import NO_VIEW, ClusterView, HandoverProgress, ResourceReport
+from watchdog.child.resource_api import NO_VIEW, ClusterView, HandoverProgress, ResourceReport
 from watchdog.resources.postgresql.rules import payload as payload_format
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Promote, Rejoin
 from watchdog.resources.postgresql.rules.choice import Drawback

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from watchdog.resources.api import ClusterView
+from watchdog.child.resource_api import ClusterView
 from watchdog.resources.postgresql.rules.durability import CommitPolicy
 from watchdog.resources.postgresql.rules.pair_note import PairNote
 from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperPayload, is_blank

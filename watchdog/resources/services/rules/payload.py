@@ -5,9 +5,9 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any, Final, NamedTuple
 
+from watchdog.child.resource_api import ClusterView, PeerFence
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.quorum import Weights
-from watchdog.resources.api import ClusterView, PeerFence
 from watchdog.resources.services.rules.attributes import AttributeValue, decode_attributes
 from watchdog.resources.services.rules.notifications import NotifyRow, decode_notify_rows
 from watchdog.resources.services.rules.positions import ReplicationSample

@@ -1,11 +1,11 @@
 """Tracks the election's request to power off the peer of a two-node cluster, and its answer.
 
-The election decides when to ask (`watchdog.core.two_node.fence_takeover`). A withdrawn request
+The election decides when to ask (`watchdog.core.two_node.takeover`). A withdrawn request
 kills the agent. The device may have received the command by then, so it counts as busy until the
 agent would have timed out.
 """
 
-from watchdog.resources.api import PeerFence, PeerFenceOutcome
+from watchdog.child.resource_api import PeerFence, PeerFenceOutcome
 from watchdog.resources.services.rules.payload import ElectionState
 
 

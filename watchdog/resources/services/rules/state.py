@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.services.rules.positions import Position, ReplicationSample
-from watchdog.timing.restart_budget import RestartBudget
+from watchdog.timing.instant import RestartBudget
 
 State = Literal["unknown", "stopped", "running", "promoted", "failed", "stop_failed"]
 Verb = Literal["monitor", "start", "stop", "promote", "demote", "follow"]

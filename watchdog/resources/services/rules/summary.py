@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from watchdog.resources.api import ClusterView, HandoverProgress, ResourceReport
+from watchdog.child.resource_api import ClusterView, HandoverProgress, ResourceReport
 from watchdog.resources.services.rules.legacy_orders import orders_of
 from watchdog.resources.services.rules.payload import (
     WHY_SIZE_MAX,

@@ -9,7 +9,7 @@ import pytest
 from tests.integration.watchdog.cli.daemon.test_reload_reader import started
 from tests.unit.watchdog.cli.runs import configured
 from watchdog.cli.daemon.restart_check import inspect_files
-from watchdog.system.file_stamps import stamps_of
+from watchdog.system.file_checks import stamps_of
 from watchdog.wire.keyring import key_of
 
 

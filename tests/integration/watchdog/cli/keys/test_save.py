@@ -7,8 +7,8 @@ from click.testing import CliRunner, Result
 from ipc.messages import ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.integration.watchdog.cli.keys.test_stored_key import NEW, OLD, rotated
+from watchdog.authkey import fingerprint
 from watchdog.cli.group import main
-from watchdog.wire.authkey import fingerprint
 
 
 def save(config: str, *words: str) -> Result:

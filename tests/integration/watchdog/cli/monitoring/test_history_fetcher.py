@@ -7,8 +7,8 @@ from click.testing import Result
 
 from tests.unit.watchdog.cli.runs import configured, run
 from tests.unit.watchdog.history.nodes import Cluster
-from watchdog.history.entry import pack
-from watchdog.history.file import HistoryFile
+from watchdog.log.history_format import pack
+from watchdog.log.history_writer import HistoryFile
 from watchdog.timing import clock
 
 

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from watchdog.config.local.firewall import inspect_firewall
-from watchdog.system.file_stamps import stamps_of
+from watchdog.system.file_checks import stamps_of
 
 GATE = "table netdev quorumdog_0123456789ab {\n}\n"
 DROP_IN = "systemd/system/nftables.service.d/own.conf"

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from watchdog.guardian.reload.file_watcher import FileWatcher
-from watchdog.system.file_stamps import stamps_of
+from watchdog.system.file_checks import stamps_of
 
 KERNEL_TICK_S = 0.02
 

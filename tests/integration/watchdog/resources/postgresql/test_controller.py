@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.scripted_postgresql import play, standby_row
 from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
-from watchdog.core.election.stable_store import MANAGER_SYNCS
+from watchdog.core.election.voter import MANAGER_SYNCS
 from watchdog.resources.postgresql import controller
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.rules.actions import (

@@ -8,12 +8,12 @@ import pytest
 
 from harness.processes import put_script
 from tests.integration.lifecheck_node import FakeLog
+from watchdog.child.resource_api import PeerFence
 from watchdog.plan.model import MemberPlan
 from watchdog.plan.services import FencePlan
 from watchdog.quorum import Weights
 from watchdog.resources.agents import fencing as agents
 from watchdog.resources.agents.calls import AgentContext
-from watchdog.resources.api import PeerFence
 from watchdog.resources.services.fence_device import FenceDevice
 from watchdog.resources.services.rules.fencing import Fencing
 from watchdog.resources.services.rules.payload import ElectionState, RunnerPeer, StorageHolder

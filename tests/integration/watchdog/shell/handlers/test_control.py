@@ -40,11 +40,11 @@ from tests.integration.watchdog.shell.support import wait_for_event
 from tests.unit.ipc.test_spelling import WHOLE
 from tests.unit.watchdog.shell import samples
 from tests.unit.watchdog.shell.channels import FakeChannel
+from watchdog.child.resource_api import ClusterView
 from watchdog.core import events as ev
 from watchdog.core.events import Command, CommandReceived, LifecheckReported
 from watchdog.core.status import StatusSummary
 from watchdog.log.writer import LogWriter
-from watchdog.resources.api import ClusterView
 from watchdog.shell.handlers.control import ControlHandler
 from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.reload import ReloadHandler

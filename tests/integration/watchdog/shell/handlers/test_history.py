@@ -12,9 +12,8 @@ from harness.deadlines import until
 from ipc.messages import History, Reply
 from tests.integration.history_stage import Stage
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
-from watchdog.history.entry import HistoryEntries
-from watchdog.history.file import HistoryFile
-from watchdog.history.page import (
+from watchdog.log.history_format import HistoryEntries
+from watchdog.log.history_page import (
     HistoryPage,
     HistoryQuery,
     PageReply,
@@ -22,6 +21,7 @@ from watchdog.history.page import (
     read_request,
     unpacked,
 )
+from watchdog.log.history_writer import HistoryFile
 from watchdog.shell.handlers.history import ANSWER_S, BUSY, NOT_THERE, HistoryHandler, HistoryLink
 from watchdog.wire import codec
 

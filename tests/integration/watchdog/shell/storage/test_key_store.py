@@ -8,8 +8,7 @@ import pytest
 from tests.integration.plans import CLUSTER_ID, changed, plan_for
 from watchdog.core.key_rotation import Key, KeyRing
 from watchdog.shell.storage.key_store import KeyStore
-from watchdog.shell.transport.identity import IdentityError
-from watchdog.shell.transport.secret import Secret
+from watchdog.shell.transport.identity import IdentityError, Secret
 from watchdog.wire.keyring import key_of
 
 OLD, NEW, OTHER = (key_of(bytes([n]) * 32, bytes.fromhex(CLUSTER_ID)) for n in range(3))

@@ -8,11 +8,10 @@ import pytest
 from tests.integration.links import TestNode, hello, linked, nodes, until
 from watchdog.core.messages import Beacon, Hello, Release, StateRequest, Tenure
 from watchdog.shell.transport import connection
-from watchdog.shell.transport.connection import Connection
+from watchdog.shell.transport.connection import OUTBOX_SIZE_MAX, Connection
 from watchdog.shell.transport.refusals import RefusalKind
-from watchdog.shell.transport.send_queue import OUTBOX_SIZE_MAX
 from watchdog.timing.instant import Instant
-from watchdog.wire import codec, frames
+from watchdog.wire import codec
 
 
 def current(node: TestNode, peer: str) -> Connection:
@@ -132,7 +131,7 @@ def test_a_fragmented_frame_is_reassembled_and_its_timeout_cancelled() -> None:
         async with pair["alpha"].running() as alpha, pair["beta"].running() as beta:
             await linked(alpha, beta)
             sender, receiver = current(beta, "alpha"), current(alpha, "beta")
-            frame = frames.pack(codec.encode(StateRequest(7, 1), 9))
+            frame = codec.pack_frame(codec.encode(StateRequest(7, 1), 9))
             sender._write(frame[:5])
             await until(lambda: receiver._timer is not None)
             for byte in frame[5:]:

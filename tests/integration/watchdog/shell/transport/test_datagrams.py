@@ -17,11 +17,11 @@ from watchdog.core.messages import GONE_NO, Beacon, Message, Nack, Release, Tenu
 from watchdog.shell.transport import datagrams as module
 from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.datagrams import GARBAGE_MAX, Datagrams
+from watchdog.shell.transport.identity import Secret
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
-from watchdog.shell.transport.secret import Secret
 from watchdog.timing.instant import Instant
 from watchdog.wire import codec, seal
-from watchdog.wire.session import PAYLOAD_SIZE_MAX, SIZE_MAX, DatagramSession
+from watchdog.wire.seal import DATAGRAM_SIZE_MAX, PAYLOAD_SIZE_MAX, DatagramSession
 
 INC = b"i" * 16
 OURS = b"o" * 16
@@ -268,7 +268,7 @@ def test_a_peer_that_breaks_the_protocol_is_named(payload: bytes, what: str) -> 
 def test_no_size_breaks_the_port() -> None:
     """All lengths near the limits, with the first byte of a round and of a will."""
     alpha = Alpha()
-    sizes = [*range(70), *range(SIZE_MAX - 2, SIZE_MAX + 3), 65_000]
+    sizes = [*range(70), *range(DATAGRAM_SIZE_MAX - 2, DATAGRAM_SIZE_MAX + 3), 65_000]
     for size in sizes:
         for first in (b"\x81", b"\x01", b"\xff"):
             alpha.take((first + bytes(size))[:size])

@@ -23,13 +23,12 @@ from tests.integration.ports import free_port
 from watchdog.core.events import LinkOpened, MessageReceived
 from watchdog.core.messages import Beacon, Hello, HistoryRequest, StateRequest, Tenure
 from watchdog.plan.model import parse_plan
-from watchdog.shell.transport import duplicates
+from watchdog.shell.transport import link
 from watchdog.shell.transport.connection import CloseReason
-from watchdog.shell.transport.dialling import error_text
-from watchdog.shell.transport.duplicates import PeerOpinion
-from watchdog.shell.transport.link import SignOfLife
+from watchdog.shell.transport.link import PeerOpinion, SignOfLife
 from watchdog.shell.transport.peers import EARLIER
 from watchdog.shell.transport.refusals import RefusalKind
+from watchdog.shell.transport.sockets import error_text
 from watchdog.timing.instant import Instant
 from watchdog.wire import codec
 
@@ -488,7 +487,7 @@ def test_a_replaced_process_is_told_whether_its_successor_is_gone(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It stays refused either way."""
-    monkeypatch.setattr(duplicates, "GONE_MS", 0)
+    monkeypatch.setattr(link, "GONE_MS", 0)
 
     async def story() -> None:
         pair = nodes("alpha", "beta")

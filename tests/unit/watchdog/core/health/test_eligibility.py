@@ -1,19 +1,161 @@
-"""Whether a node may lead."""
+"""Whether a node may lead.
+
+The interface and address of the cluster network.
+
+When the state of a VIP's interface counts.
+"""
+
+from dataclasses import replace
 
 import pytest
 
 from tests.unit.watchdog.core.support import (
+    PROMISE_MS,
     READY,
+    START,
     TIMING,
+    after,
     fit_parts,
     hear_all,
     members,
     ready,
     settings,
 )
-from watchdog.core.health.eligibility import HEALTHY_FOR_NS, PENALTY_MAX_NS, PENALTY_MIN_NS
+from watchdog.core.events import VipLinksChanged
+from watchdog.core.health.eligibility import (
+    BACK_NS,
+    HEALTHY_FOR_NS,
+    PENALTY_MAX_NS,
+    PENALTY_MIN_NS,
+    USABLE,
+    Uplink,
+    VipLinks,
+)
 from watchdog.status.reasons import ReasonCode
-from watchdog.timing.instant import MS
+from watchdog.timing.instant import MS, Instant
+
+REACH_MS = TIMING.reach_ns / MS
+
+
+def lost(ms: float = 0) -> Uplink:
+    """An uplink that has lost its carrier."""
+    uplink = Uplink(TIMING)
+    uplink.changed(up=False, why="carrier lost", now=after(ms))
+    return uplink
+
+
+def test_an_uplink_counts_as_up_until_the_kernel_reports_a_loss() -> None:
+    """The kernel reports only changes."""
+    uplink = Uplink(TIMING)
+    uplink.tick(after(9999))
+    assert uplink.is_up
+    assert uplink.next_ns() is None
+
+
+def test_a_loss_counts_after_reach() -> None:
+    """Until then grants count as long as they arrive, and the lease decides."""
+    uplink = lost()
+    uplink.tick(after(REACH_MS - 1))
+    assert uplink.is_up
+    assert uplink.next_ns() == after(REACH_MS).boot_ns
+    uplink.tick(after(REACH_MS))
+    assert not uplink.is_up
+    assert uplink.why == "carrier lost"
+    assert uplink.next_ns() is None
+
+
+def test_a_loss_shorter_than_reach_is_ignored() -> None:
+    """A cable that flaps once has no effect."""
+    uplink = lost()
+    uplink.changed(up=True, why="carrier back", now=after(REACH_MS - 1))
+    assert uplink.next_ns() is None
+    uplink.tick(after(9999))
+    assert uplink.is_up
+
+
+def test_a_repeated_report_does_not_start_the_wait_again() -> None:
+    """Address and carrier may both report the same loss."""
+    uplink = lost()
+    uplink.changed(up=False, why="address lost", now=after(REACH_MS - 1))
+    uplink.tick(after(REACH_MS))
+    assert not uplink.is_up
+    assert uplink.why == "address lost"
+
+
+def test_a_link_that_is_back_must_stay_for_a_promise() -> None:
+    """So a flapping link does not make the state flap."""
+    uplink = lost()
+    uplink.tick(after(REACH_MS))
+    uplink.changed(up=True, why="", now=after(2000))
+    uplink.tick(after(2000 + PROMISE_MS - 1))
+    assert not uplink.is_up
+    uplink.tick(after(2000 + PROMISE_MS))
+    assert uplink.is_up
+
+
+def test_a_short_promise_waits_half_a_second() -> None:
+    """This is the shortest wait."""
+    uplink = Uplink(replace(TIMING, promise_ns=205 * MS))
+    uplink.changed(up=False, why="", now=after(0))
+    uplink.tick(after(REACH_MS))
+    uplink.changed(up=True, why="", now=after(2000))
+    assert uplink.next_ns() == after(2500).boot_ns
+
+
+DOWN = VipLinksChanged(1, is_missing=False, why="eth1 has no carrier (VIP vip1)")
+BOTH = VipLinksChanged(2, is_missing=False, why="both are down")
+GONE = VipLinksChanged(1, is_missing=True, why="eth1 does not exist (VIP vip1)")
+
+
+def at(ms: float) -> Instant:
+    """The instant so long after the start."""
+    passed = round(ms * MS)
+    return Instant(START.boot_ns + passed, START.raw_ns + passed)
+
+
+def test_interfaces_are_usable_until_the_kernel_says_otherwise() -> None:
+    """A node that cannot ask the kernel must be able to lead."""
+    links = VipLinks()
+    assert (links.down, links.is_missing, links.why, links.is_down_now) == (0, False, "", False)
+    assert (links.lasted_ns(at(5000)), links.next_ns()) == (0, None)
+
+
+def test_a_loss_counts_immediately_and_a_return_after_a_second() -> None:
+    """To rank behind the others costs nothing. To attract the VIP interrupts the service."""
+    links = VipLinks()
+    links.changed(DOWN, at(0))
+    assert (links.down, links.why, links.is_down_now) == (1, DOWN.why, True)
+    links.changed(USABLE, at(500))
+    assert (links.down, links.is_down_now) == (1, False)
+    assert links.next_ns() == at(500).boot_ns + BACK_NS
+    links.tick(at(1499))
+    assert (links.down, links.lasted_ns(at(1499))) == (1, 1499 * MS)
+    links.tick(at(1500))
+    assert (links.down, links.why, links.lasted_ns(at(1500)), links.next_ns()) == (0, "", 0, None)
+
+
+def test_a_link_that_flaps_stays_down() -> None:
+    """Each return starts the second again."""
+    links = VipLinks()
+    for second in range(5):
+        links.changed(DOWN, at(1000 * second))
+        links.changed(USABLE, at(1000 * second + 300))
+        links.tick(at(1000 * second + 999))
+        assert links.down == 1
+    assert links.lasted_ns(at(4999)) == 4999 * MS
+
+
+def test_worse_counts_immediately_and_better_later() -> None:
+    """A second dead interface, one that is removed, and one of two that comes back."""
+    links = VipLinks()
+    for worse in (DOWN, BOTH, GONE):
+        links.changed(worse, at(0))
+        assert (links.down, links.is_missing) == (worse.down, worse.is_missing)
+    links.changed(DOWN, at(100))
+    assert links.is_missing
+    links.tick(at(1100))
+    assert not links.is_missing
+    assert links.lasted_ns(at(1100)) == 1100 * MS
 
 
 def test_a_healthy_node_has_no_ineligibility_reason() -> None:

@@ -27,6 +27,7 @@ from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
 from watchdog.core.events import VipLinksChanged
+from watchdog.core.health.eligibility import BACK_NS
 from watchdog.core.health.local import (
     LINK_SETTLES_NS,
     LOST,
@@ -35,7 +36,6 @@ from watchdog.core.health.local import (
     VETO_SETTLES_NS,
     VIP_LINK_DOWN,
 )
-from watchdog.core.health.vip_links import BACK_NS
 from watchdog.core.messages import Beacon, Hello, Ready, Release, ResignRequest, Transfer
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND

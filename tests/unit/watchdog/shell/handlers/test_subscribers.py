@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.shell.channels import FakeChannel
+from watchdog.child.resource_api import ClusterView, PeerView
 from watchdog.core.status import StatusSummary
-from watchdog.resources.api import ClusterView, PeerView
 from watchdog.shell.handlers.subscribers import Subscribers, changes
 
 CALM = StatusSummary(

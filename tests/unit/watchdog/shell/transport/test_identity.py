@@ -1,6 +1,10 @@
-"""Certificates derived from the authkey, and names read from certificates; all in memory."""
+"""Certificates derived from the authkey, and names read from certificates; all in memory.
+
+Secrets are not printed by accident.
+"""
 
 import datetime as dt
+import pickle
 import ssl
 
 import pytest
@@ -18,11 +22,31 @@ from tests.integration.handshakes import (
     shake,
 )
 from watchdog.shell.transport import identity as shell_identity
-from watchdog.shell.transport.identity import Identity, WrongNameError
+from watchdog.shell.transport.connection import TlsChannel
+from watchdog.shell.transport.identity import Identity, Secret, WrongNameError
 from watchdog.shell.transport.refusals import RefusalKind
-from watchdog.shell.transport.secret import Secret
-from watchdog.shell.transport.tls import TlsChannel
 from watchdog.wire import seal
+
+
+def test_a_secret_shows_as_stars_however_it_is_printed() -> None:
+    """Logs and tracebacks may contain any value."""
+    secret = Secret(b"correct horse")
+    assert repr(secret) == str(secret) == f"{secret}" == "***"
+    assert "horse" not in repr({"key": secret})
+    assert secret.reveal() == b"correct horse"
+
+
+def test_secrets_compare_by_value_and_are_neither_hashed_nor_pickled() -> None:
+    """A pickle would be another copy of the secret."""
+    secret = Secret(b"a")
+    assert secret == Secret(b"a")
+    assert secret != Secret(b"b")
+    assert secret != b"a"
+    with pytest.raises(TypeError):
+        hash(secret)
+    with pytest.raises(TypeError):
+        pickle.dumps(secret)
+
 
 SUFFIX = ".pg-prod.wd.invalid"
 

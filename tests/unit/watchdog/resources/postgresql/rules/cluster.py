@@ -8,7 +8,7 @@ after all time limits of the keepers.
 from dataclasses import dataclass, field
 from itertools import count
 
-from watchdog.resources.api import ClusterView, PeerView
+from watchdog.child.resource_api import ClusterView, PeerView
 from watchdog.resources.postgresql.rules.actions import (
     Action,
     AwaitLease,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from watchdog.resources.api import ClusterView
+from watchdog.child.resource_api import ClusterView
 from watchdog.resources.postgresql.rules import actions, archive, payload
 from watchdog.resources.postgresql.rules.disks import HUNG, SUCCESSOR_MS, DiskPolicy
 from watchdog.resources.postgresql.rules.durability import CommitPolicy

@@ -1,7 +1,7 @@
 """Planned switchovers: the primary shuts down cleanly, and the successor has all WAL."""
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster
-from watchdog.resources.api import ClusterView, PeerView
+from watchdog.child.resource_api import ClusterView, PeerView
 from watchdog.resources.postgresql.rules import payload as payload_format
 from watchdog.resources.postgresql.rules.choice import Candidate
 from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload, WalPosition

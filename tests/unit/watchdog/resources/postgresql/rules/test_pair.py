@@ -2,7 +2,7 @@
 
 import pytest
 
-from watchdog.resources.api import ClusterView, PeerFence
+from watchdog.child.resource_api import ClusterView, PeerFence
 from watchdog.resources.postgresql.rules import payload
 from watchdog.resources.postgresql.rules.actions import OverrideStandbys
 from watchdog.resources.postgresql.rules.durability import CommitPolicy

@@ -10,7 +10,7 @@ from tests.unit.watchdog.resources.postgresql.rules.test_validator import (
     payload_of,
     settle,
 )
-from watchdog.resources.api import ClusterView, PeerView
+from watchdog.child.resource_api import ClusterView, PeerView
 from watchdog.resources.postgresql.rules.payload import NO_RECORD
 
 NO_VOTE = ClusterView(need=2, weight=1, two_node="manual", pair_peer="b")

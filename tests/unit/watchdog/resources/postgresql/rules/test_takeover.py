@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster, Node
 from tests.unit.watchdog.resources.postgresql.rules.stories import run_story
-from watchdog.resources.api import ClusterView
+from watchdog.child.resource_api import ClusterView
 from watchdog.resources.postgresql.rules import selection, validator
 from watchdog.resources.postgresql.rules.actions import Action, Promote, ReleaseServer, StopServer
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateChoice, LastPrimary

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from watchdog.resources.api import ClusterView, PeerView, ResourceReport
+from watchdog.child.resource_api import ClusterView, PeerView, ResourceReport
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, read, write
 from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
 from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState

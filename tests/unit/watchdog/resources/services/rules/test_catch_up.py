@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, service
+from watchdog.child.resource_api import ClusterView
 from watchdog.plan.services import CATCH_UP_AT_STOP_MS, CATCH_UP_MS
-from watchdog.resources.api import ClusterView
 from watchdog.resources.services.rules import summary
 from watchdog.resources.services.rules.catch_up import OVERDUE_BLOCK_MS
 from watchdog.resources.services.rules.positions import ReplicationSample

@@ -18,7 +18,7 @@ from watchdog.resources.services.rules.payload import (
     cut,
     read,
 )
-from watchdog.wire.maintenance import SIZE_MAX
+from watchdog.system.slot_format import RECORD_SIZE_MAX
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_the_largest_payload_fits_into_hello_and_the_state_file() -> None:
     note = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300), machine=machines[0])
     assert read(note.text) == note
     assert len(note.text) <= NOTE_MAX
-    assert len(zlib.compress(stored.text.encode())) <= SIZE_MAX
+    assert len(zlib.compress(stored.text.encode())) <= RECORD_SIZE_MAX
 
 
 @pytest.mark.parametrize("machine", ["a", "a\nport=1@::1", "-a@::1", "a@::1\n", "a@::1 -v"])

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, running, service
-from watchdog.resources.api import ClusterView
+from watchdog.child.resource_api import ClusterView
 from watchdog.resources.services.rules import summary
 from watchdog.resources.services.rules.data_rank import SAVED_AFTER_MS
 from watchdog.resources.services.rules.promotion import ABSENT_MS, SCORE_WAIT_MS, SETTLE_MS

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import ADDRESSES, Cluster, service
-from watchdog.resources.api import PeerFence
+from watchdog.child.resource_api import PeerFence
 from watchdog.resources.services.rules.payload import ElectionState
 from watchdog.resources.services.rules.peer_contact import UNSEEN_MAX_MS
 from watchdog.resources.services.rules.peer_fence import PeerFencing

@@ -1,7 +1,7 @@
 """The service runner beside a keeper."""
 
 from tests.unit.watchdog.resources.services.rules.cluster import Cluster, running, service
-from watchdog.resources.api import ClusterView
+from watchdog.child.resource_api import ClusterView
 from watchdog.resources.services.rules import summary
 from watchdog.resources.services.rules.planner import SILENT_MS
 

@@ -1,0 +1,63 @@
+"""The messages between the node process and a resource manager."""
+
+import json
+
+from ipc.requests import parse_verb
+from watchdog.child.resource_api import (
+    RUNNER,
+    ClusterView,
+    HandoverProgress,
+    PeerView,
+    ResourceReport,
+)
+from watchdog.core.events import PreparationReported, ResourceReported
+from watchdog.shell.handlers.resources import events_of
+from watchdog.status.reasons import Reason, ReasonCode
+
+
+def parsed(report):
+    return parse_verb({"verb": "report", "own": report.to_message()}).own
+
+
+def test_a_view_arrives_unchanged_and_keys_of_a_later_version_are_ignored():
+    view = ClusterView(9, "a", 2, (PeerView("b", 1, "x"),), 1, coming=(("a", 1),), fit=("b",))
+    assert (
+        ClusterView.from_message(json.loads(json.dumps(view.to_message() | {"later": 1}))) == view
+    )
+
+
+def test_a_report_reaches_the_core_and_never_calls_the_node_unhealthy():
+    progress = HandoverProgress(needed=True, done=3, successor="b")
+    own = parsed(
+        ResourceReport(
+            Reason(ReasonCode.POSTGRESQL, "a standby"),
+            "slow",
+            7,
+            6,
+            progress,
+            "1 7 b",
+            "1 7",
+            "odd",
+        )
+    )
+    assert (own.verdict, own.reason, own.veto) == ("alive", "odd", "slow")
+    assert (own.manager.code, own.elsewhere) == ("postgresql", "a standby")
+    assert events_of(RUNNER, own) == [
+        ResourceReported("1 7 b", 7, "1 7", 6, RUNNER),
+        PreparationReported(is_needed=True, done=3, successor="b", manager=RUNNER),
+    ]
+
+
+def test_no_record_differs_from_an_unknown_one_which_a_manager_of_0_2_0_has():
+    assert [parsed(ResourceReport(record=one)).manager.record for one in ("", None)] == ["", None]
+    assert parse_verb({"verb": "report", "own": {"verdict": "alive"}}).own.manager.record is None
+
+
+def test_during_a_change_a_quorum_is_one_of_both_lists() -> None:
+    """Otherwise the next voters might not remember the line."""
+    council = ClusterView(need=2, weight=1, others=(PeerView("b", 1, ""), PeerView("c", 1, "")))
+    assert council.has_quorum({"a", "c"}, "a")
+    changing = council._replace(coming=(("a", 1), ("b", 1)))
+    assert not changing.has_quorum({"a", "c"}, "a")
+    assert changing.has_quorum({"a", "b"}, "a")
+    assert not council._replace(coming=(("a", 1),)).has_quorum({"a"}, "a")
