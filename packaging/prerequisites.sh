@@ -89,6 +89,7 @@ for group in "$@"; do
         [ -e "$1" ] || missing="$missing libfaketime"
         # Programs that lifecheck, the control socket and the health port are tested with.
         need /usr/sbin/wd_cli pgpool2
+        need /usr/sbin/keepalived keepalived
         need /usr/sbin/nginx nginx
         need redis-server redis-server
         need /usr/sbin/mariadbd mariadb-server

@@ -99,6 +99,7 @@ CATCHERS = {
     "watchdog/log/history_writer.py": "the history process's edge",
     "watchdog/web/__main__.py": "the health port's edge",
     "watchdog/resources/process.py": "the edge of the resource managers",
+    "watchdog/scripts/runner.py": "the script runner's edge",
     "lifecheck/__main__.py": "the process's edge",
     "watchdog/cli/demo/": "cleans up after anything, then raises again",
 }

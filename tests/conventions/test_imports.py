@@ -95,6 +95,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.guardian.resources.service_groups",
             "watchdog.providers.catalog",
             "watchdog.resources",
+            "watchdog.scripts.programs",
             "ipc.key",
         ),
         ("pydantic", "pydantic_core"),
@@ -170,6 +171,15 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "ipc.requests.NOTE_MAX",  # the space for a payload
         ),
         ("cryptography",),
+    ),
+    "watchdog.scripts": (
+        (
+            *SHARED,
+            "watchdog.guardian.hooks.hook_files",
+            "watchdog.guardian.programs",
+            "watchdog.resources.services.launcher",
+        ),
+        (),
     ),
     "ipc": ((), ()),
     "lifecheck": ((*SHARED, "ipc"), ("h11",)),

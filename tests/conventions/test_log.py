@@ -22,6 +22,7 @@ LOGGING_PATHS: Final = (
     "watchdog/log/",
     "watchdog/child/",
     "watchdog/web/",
+    "watchdog/scripts/",
     "watchdog/resources/",
     "lifecheck/",
 )

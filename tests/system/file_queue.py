@@ -57,6 +57,7 @@ LONGEST: Final = (
     "test_json_fields.py",
     "services/test_agents.py",
     "services/test_promotion.py",
+    "operations/test_notify_scripts.py",
     "operations/test_rolling.py",
     "operations/test_why.py",
     "network/test_gate_cluster.py",

@@ -1,7 +1,7 @@
 """Packets between the privileged guardian process and its children, sent over socketpairs.
 
 The layouts are fixed, so the guardian needs no parser for data that originates on the network. A
-packet is a kind byte, a reserved zero byte (node process only), and the fields of one NamedTuple
+packet is a kind byte, a reserved zero byte (not for helpers), and the fields of one NamedTuple
 below, big-endian. Strings are truncated and padded with NUL. The field `no` identifies a period of
 leadership, and `round` identifies a lease renewal in that period. `n` is the sequence number of a
 command that changes what the guardian holds. Replies carry the `n` of the last executed command
@@ -10,6 +10,7 @@ command that changes what the guardian holds. Replies carry the `n` of the last 
 
 import struct
 from collections.abc import Callable, Iterator
+from enum import IntEnum
 from typing import Final, NamedTuple, cast
 
 from watchdog.timing.instant import Instant
@@ -43,6 +44,18 @@ _INC_SIZE: Final = 16
 
 class PacketError(ValueError):
     """A packet has an invalid kind, size or value, which indicates a bug in its sender."""
+
+
+class NotifyState(IntEnum):
+    """The state of a node as keepalived names it to notify scripts."""
+
+    UNKNOWN = 0
+    BACKUP = 1
+    MASTER = 2
+    FAULT = 3
+    STOP = 4
+    RELEASING = 5
+    """No longer MASTER, but not yet in the next state. Like UNKNOWN, it runs no script."""
 
 
 # --- node process -> guardian
@@ -161,6 +174,13 @@ class Notify(NamedTuple):
     new_coordinator: str
     epoch: int
     reason: str
+
+
+class StateReported(NamedTuple):
+    """Reports a NotifyState. An older guardian rejects it, but its plan never has `notify`."""
+
+    state: int
+    priority: int
 
 
 class TickleConnections(NamedTuple):
@@ -399,6 +419,16 @@ class RequestEnded(NamedTuple):
     detail: str
 
 
+# --- guardian -> script runner
+
+
+class StateEntered(NamedTuple):
+    """The node's current NotifyState and priority. It may repeat the previous packet."""
+
+    state: int
+    priority: int
+
+
 Command = Extend | Escalate | Deescalate
 """The commands that carry a sequence number `n`."""
 ConnectionBatch = TickleConnections | AbortConnections
@@ -416,6 +446,7 @@ ToGuardian = (
     | ResolveAddress
     | CheckReady
     | Notify
+    | StateReported
     | Reannounce
     | ConnectionBatch
 )
@@ -439,7 +470,14 @@ FromKeeper = ServerFound | ServerWanted | VipsWanted | PromotionWanted
 """The requests from a resource manager to the guardian. `ticket` is the request ID."""
 
 Packet = (
-    ToGuardian | ToNode | AddressResolved | RestartWanted | RestartEnded | FromKeeper | RequestEnded
+    StateEntered
+    | ToGuardian
+    | ToNode
+    | AddressResolved
+    | RestartWanted
+    | RestartEnded
+    | FromKeeper
+    | RequestEnded
 )
 
 _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
@@ -459,6 +497,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (14, IgnoreClaims, "c"),
     (15, ProbeNeighbour, "tt"),
     (20, ResolveAddress, "qtt?q"),
+    (25, StateReported, "qq"),
     (33, RestartWanted, "qt"),
     (65, Welcome, "q???"),
     (66, RoundOpened, "qq"),
@@ -479,6 +518,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (85, ExternalState, "tqt?trr"),
     (90, AddressResolved, "q?c"),
     (97, RestartEnded, "q?r"),
+    (129, StateEntered, "qq"),
     (161, ServerFound, "qq??"),
     (162, ServerWanted, "qtt"),
     (163, VipsWanted, "qq"),
@@ -504,8 +544,9 @@ w: exit release, b: connection records, a: addresses, c: VIP claims."""
 
 _DIRECTION: Final = 0b1110_0000
 _BY_NODE, _BY_LIFECHECK, _TO_NODE, _TO_LIFECHECK, _BY_KEEPER, _TO_KEEPER = 0, 32, 64, 96, 160, 224
+_TO_SCRIPTS: Final = 128
 _OF_HELPER: Final = 32
-"""Bit set in the kind byte unless the packet is to or from the node process."""
+"""Bit set in the kind byte unless the packet is to or from the node process or script runner."""
 
 
 class _Kind(NamedTuple):
@@ -566,6 +607,11 @@ def unpack_from_keeper(data: bytes) -> FromKeeper:
 def unpack_to_keeper(data: bytes) -> RequestEnded:
     """Decode a packet from the guardian to a resource manager. Raises PacketError."""
     return cast("RequestEnded", _unpack(data, _TO_KEEPER, "the keeper"))
+
+
+def unpack_to_scripts(data: bytes) -> StateEntered:
+    """Decode a packet from the guardian to a script runner. Raises PacketError."""
+    return cast("StateEntered", _unpack(data, _TO_SCRIPTS, "the script runner"))
 
 
 def _unpack(data: bytes, direction: int, receiver: str) -> Packet:

@@ -143,6 +143,10 @@ KEY_HINTS_BY_TABLE: Final[dict[str, dict[str, str]]] = {
             ("agent", "agent_port", "agent_listen"), 'write agent_check = "0.0.0.0:8781"'
         ),
     },
+    "notify": {
+        **{state: f"it is `notify_{state}`" for state in ("master", "backup", "fault", "stop")},
+        "script_user": "it is `user`",
+    },
     "lifecheck": {"port": "it is not needed: the nodes use `port` in [cluster]"},
     "nodes": dict.fromkeys(("ip", "addr", "ipaddr", "ip_address"), "it is `address`"),
     "vip": {
@@ -243,8 +247,8 @@ def hint_for_unknown(path: Path) -> str:
     known_hint = KEY_HINTS_BY_TABLE.get(path[0], {}).get(word) or KEY_HINTS.get(word)
     if known_hint is not None:
         return known_hint
-    if word.startswith("notify"):
-        return "it is a hook in [hooks]: escalation, de_escalation or state_change"
+    if word.startswith("notify") and path[0] != "notify":
+        return "keepalived's scripts belong in a table named after its instance: [notify.VI_1]"
     if len(path) > 1 and word in (*TABLES, *NAMED):
         return f"[{word}] is a table of its own, not a part of [{'.'.join(path[:-1])}]"
     for other in OPTIONS:

@@ -29,21 +29,30 @@ from watchdog.config.schema import (
     IpcConfig,
     LifecheckConfig,
     NodeConfig,
+    NotifyConfig,
     PostgresqlConfig,
     TimingConfig,
     VipConfig,
 )
 from watchdog.config.services.schema import SERVICES_MAX, ServiceConfig
-from watchdog.config.values import check_name, is_name, read_node_address, read_vip
+from watchdog.config.values import (
+    check_name,
+    is_instance_name,
+    is_name,
+    read_node_address,
+    read_vip,
+)
 from watchdog.plan.model import EXTERNALS_MAX, VIPS_MAX
 
 NODES_MAX: Final = 31
+NOTIFY_MAX: Final = 16
 _EXAMPLES: Final = {
     "nodes": "alpha",
     "vip": "db",
     "external": "db",
     "check": "db",
     "service": "app",
+    "notify": "VI_1",
 }
 
 
@@ -57,6 +66,7 @@ class PartialConfig:
     vip: dict[str, VipConfig] = field(default_factory=dict)
     external: dict[str, ExternalConfig] = field(default_factory=dict)
     hooks: HooksConfig | None = None
+    notify: dict[str, NotifyConfig] = field(default_factory=dict)
     timing: TimingConfig | None = None
     ipc: IpcConfig | None = None
     lifecheck: LifecheckConfig | None = None
@@ -88,6 +98,7 @@ def validate_tables(data: Mapping[str, Any]) -> PartialConfig:
     partial.http = _table(partial, "http", data) if "http" in data else None
     if "postgresql" in data:
         partial.postgresql = _table(partial, "postgresql", data)
+    partial.notify = _named(partial, "notify", data, NOTIFY_MAX)
     partial.check = _checks(partial, data)
     partial.vip = _named(partial, "vip", data, VIPS_MAX)
     partial.external = _named(partial, "external", data, EXTERNALS_MAX)
@@ -232,6 +243,8 @@ def _no_table(table: str, name: str, value: object) -> OptionProblem:
         hint = f"write `{name} = {{ address = {_address(NodeConfig, value)} }}`"
     elif table == "vip" and name not in VipConfig.model_fields:
         hint = f'write `{name} = {{ address = {_address(VipConfig, value)}, interface = "eth0" }}`'
+    elif table == "notify":
+        hint = f"name the table after keepalived's instance, such as [{example}]"
     elif table == "check" and name not in siblings((table, name, "")):
         hint = f'write `{name} = {{ tcp = "127.0.0.1:5432" }}`, or another kind of probe'
     elif table == "service" and name not in NAMED[table].model_fields:
@@ -257,6 +270,12 @@ def _address(model: type[BaseModel], value: object) -> str:
 
 
 def _bad_name(table: str, name: str) -> list[OptionProblem]:
+    if table == "notify":  # scripts get the name, so it keeps the spelling that keepalived had
+        hint = "use 1 to 63 characters of A-Z a-z 0-9 _ . : @ + -"
+        problem = OptionProblem(
+            (table, name), f"{name!r} is not a valid name in [notify]", "", hint
+        )
+        return [] if is_instance_name(name) else [problem]
     try:
         check_name(name)
     except ValueError as error:

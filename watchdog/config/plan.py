@@ -70,6 +70,7 @@ def resolve(
         ],
         "vips_max": vips_max(timing_ms(config)["drop"]),
         "hooks": _hooks(config),
+        "notify": [] if is_witness else _notify(config),
         "timing_ms": timing_ms(config),
         "gate": cluster.gate,
         "reset_connections": cluster.reset_connections == "auto",
@@ -129,6 +130,22 @@ def _hooks(config: Config) -> dict[str, Any]:
         "order": hooks.order,
         "user": hooks.user,
     }
+
+
+def _notify(config: Config) -> list[dict[str, Any]]:
+    return [
+        {
+            "name": name,
+            "type": table.type,
+            "scripts": {key: list(argv) for key, argv in table.scripts.items()},
+            "user": table.user or "",
+            "sandbox": table.sandbox,
+            "umask": int(table.umask, 8),
+            "timeout_ms": table.timeout,
+        }
+        for name, table in config.notify.items()
+        if table.scripts
+    ]
 
 
 def _node_process(config: Config, node: str, env: Mapping[str, str]) -> dict[str, Any]:

@@ -135,6 +135,7 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     result = ReloadResult(plan, changes, restart)
     _reload_plain_options(result, wanted["options"])
     _reload_probes(result, wanted["vip_probes"])
+    _reload_notify(result, wanted["notify"])
     if f"nodes.{running['node']}.second_address" not in old:
         _defer_second_addresses(result)
     changes.extend(services.effects(running, plan))
@@ -150,6 +151,20 @@ def _reload_probes(result: ReloadResult, wanted: Options) -> None:
     )
     if is_supported:
         result.plan["vip_probes"] = wanted
+
+
+def _reload_notify(result: ReloadResult, wanted: list[Options]) -> None:
+    old, new = (
+        {row["name"]: row for row in rows} for rows in (result.plan.get("notify", []), wanted)
+    )
+    is_supported = "notify" in result.plan
+    (result.changes if is_supported else result.restart).extend(
+        _line(f"notify.{name}", old.get(name), new.get(name))
+        for name in {**old, **new}
+        if old.get(name) != new.get(name)
+    )
+    if is_supported:
+        result.plan["notify"] = wanted
 
 
 def _defer_second_addresses(result: ReloadResult) -> None:

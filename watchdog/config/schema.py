@@ -38,6 +38,7 @@ from watchdog.config.values import (
     Name,
     NodeAddress,
     Port,
+    Script,
     Text,
     Uids,
     ValueKind,
@@ -88,6 +89,14 @@ def _whole_seconds(value: int) -> int:
 
 def _device(value: object) -> str:
     return "" if value == "" else read_path(value)
+
+
+def _umask(value: object) -> str:
+    if not isinstance(value, str) or not re.fullmatch(r"0?[0-7]{1,3}", value):
+        refuse(
+            f"needs octal digits in quotes, found {shown(value)}", hint='write for example "022"'
+        )
+    return value
 
 
 def _loss(value: object) -> int | str:
@@ -304,6 +313,26 @@ class HooksConfig(BaseModel):
     user: Text | None = None
 
 
+class NotifyConfig(BaseModel):
+    """`[notify.NAME]`: the scripts of a keepalived instance, which may differ between nodes."""
+
+    model_config = STRICT
+    notify: Script | None = None
+    notify_master: Script | None = None
+    notify_backup: Script | None = None
+    notify_fault: Script | None = None
+    notify_stop: Script | None = None
+    type: Literal["INSTANCE", "GROUP"] = "INSTANCE"
+    user: Text | None = None
+    sandbox: Flag = True
+    umask: Annotated[str, ValueKind("octal string"), BeforeValidator(_umask)] = "077"
+    timeout: Bound = 30_000
+
+    @property
+    def scripts(self) -> dict[str, tuple[str, ...]]:
+        return {key: argv for key, argv in self if key.startswith("notify") and argv}
+
+
 class TimingConfig(BaseModel):
     """`[timing]`: overrides individual values of the timing profile."""
 
@@ -376,6 +405,7 @@ class Config(BaseModel):
     vip: dict[str, VipConfig] = {}
     external: dict[str, ExternalConfig] = {}
     hooks: HooksConfig = HooksConfig()
+    notify: dict[str, NotifyConfig] = {}
     timing: TimingConfig = TimingConfig()
     ipc: IpcConfig = IpcConfig()
     lifecheck: LifecheckConfig = LifecheckConfig()
@@ -436,6 +466,7 @@ NAMED: Final[dict[str, type[BaseModel]]] = {
     "vip": VipConfig,
     "external": ExternalConfig,
     "check": CheckOptions,
+    "notify": NotifyConfig,
     "service": with_plain_options(ServiceConfig, ServicePlan),
 }
 """The pydantic model of each configuration table with named entries, such as `[vip.NAME]`."""

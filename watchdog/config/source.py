@@ -74,7 +74,7 @@ def _known_names(data: Mapping[str, Any], words: list[str]) -> Path:
     table: Any = data
     for word in words:
         names = table if isinstance(table, dict) else {}
-        alike = [n for n in names if n.replace("-", "_").replace(".", "_") == word]
+        alike = [n for n in names if n.lower().replace("-", "_").replace(".", "_") == word]
         path.append(alike[0] if len(alike) == 1 and word not in names else word)
         table = names.get(path[-1])
     return tuple(path)

@@ -6,6 +6,7 @@ without a unit is refused, because 200 could be milliseconds or seconds.
 """
 
 import ipaddress
+import os
 import re
 from dataclasses import dataclass
 from typing import Annotated, Final, NoReturn
@@ -26,6 +27,9 @@ SHELL_SIGNS: Final = frozenset("&|;<>$*?`(){}~'\"\\")
 ARG_SIZE_MAX: Final = 4096
 
 is_name: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}").fullmatch
+is_instance_name: Final = re.compile(r"\w[\w.:@+-]{0,62}", re.ASCII).fullmatch
+_command_pieces: Final = re.compile(r"\\(?:x[0-9a-fA-F]{1,2}|[0-7]{1,3}|c.|.)|.", re.DOTALL).findall
+_ESCAPES: Final = dict(zip("abEfnrtv", "\a\b\x1b\f\n\r\t\v", strict=True))
 _is_interface: Final = re.compile(r"[^\s/:]{1,15}").fullmatch
 
 
@@ -283,6 +287,52 @@ def read_command(value: object) -> tuple[str, ...]:
     return (read_path(words[0]), *words[1:])
 
 
+def command_words(text: str) -> list[str]:
+    """Split a command as keepalived does: quotes group words, and escapes also work inside them."""
+    words: list[str] = []
+    quote, is_between = "", True
+    for piece in _command_pieces(text):
+        if piece in (" ", "\t") and not quote:
+            is_between = True
+            continue
+        if is_between:
+            words.append("")
+            is_between = False
+        if piece == quote or (piece in "'\"" and not quote):
+            quote = "" if quote else piece
+        else:
+            words[-1] += _unescaped(piece[1:]) if piece[0] == "\\" else piece
+    if quote:
+        refuse(f"lacks a closing {quote}", hint='add it, or write an array: ["/path", "argument"]')
+    return words
+
+
+def _unescaped(escape: str) -> str:
+    if not escape:
+        refuse("ends with a backslash", hint="remove it, or write two")
+    if escape[0] in "01234567":
+        return os.fsdecode(bytes([int(escape, 8) & 0xFF]))
+    if len(escape) > 1:
+        code = int(escape[1:], 16) if escape[0] == "x" else ord(escape[1]) & 0x1F
+        return os.fsdecode(bytes([code]))
+    return _ESCAPES.get(escape, escape)
+
+
+def read_script(value: object) -> tuple[str, ...]:
+    """Parse a command that may also be in keepalived's form: one string, or a program in PATH."""
+    if isinstance(value, list):
+        words = [need_text(word) for word in value]
+    else:
+        words = command_words(need_text(value.replace("\t", " ") if type(value) is str else value))
+    if not words or not words[0]:
+        refuse("is empty", hint='write "/path argument", or remove the option')
+    if len(words) > ARGS_MAX or any(len(word) > ARG_SIZE_MAX for word in words):
+        refuse(f"is too long: at most {ARGS_MAX} words of {ARG_SIZE_MAX} characters")
+    if "\0" in "".join(words):
+        refuse("contains a NUL character", hint="remove it")
+    return (read_path(words[0]) if "/" in words[0] else words[0], *words[1:])
+
+
 Text = Annotated[str, ValueKind("string"), BeforeValidator(need_text)]
 Name = Annotated[str, ValueKind("name"), BeforeValidator(need_text), AfterValidator(check_name)]
 Duration = Annotated[int, ValueKind("duration"), BeforeValidator(read_duration)]
@@ -302,5 +352,6 @@ Interfaces = Annotated[
 FilePath = Annotated[str, ValueKind("path"), BeforeValidator(read_path)]
 KeyPath = Annotated[str, ValueKind("path"), BeforeValidator(read_key_path)]
 Command = Annotated[tuple[str, ...], ValueKind("command"), BeforeValidator(read_command)]
+Script = Annotated[tuple[str, ...], ValueKind("command line"), BeforeValidator(read_script)]
 Port = Annotated[int, ValueKind("integer 1-65535"), Field(ge=1, le=65_535)]
 Uids = Annotated[list[Annotated[int, Field(ge=0, lt=2**32 - 1)]], ValueKind("array of user ids")]

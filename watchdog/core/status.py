@@ -2,6 +2,7 @@
 
 from typing import Final, NamedTuple, TypedDict, cast
 
+from watchdog.child.packets import NotifyState, StateReported
 from watchdog.child.resource_api import RUNNER, ClusterView, PeerFence, PeerView
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.leadership import LeadershipPhase
@@ -112,6 +113,21 @@ def summary(parts: NodeComponents, now: Instant) -> StatusSummary:
             for name, peer in roster.peers.items()
         ),
     )
+
+
+def notify_state(parts: NodeComponents, *, is_serving: bool) -> StateReported:
+    """Return the node's state in keepalived's terms.
+
+    A node without a quorum is BACKUP, because many scripts demote a service only in that state.
+    """
+    eligibility = parts.eligibility
+    if eligibility.is_stopping:
+        state = NotifyState.STOP
+    elif is_serving:
+        state = NotifyState.MASTER
+    else:
+        state = NotifyState.FAULT if eligibility.is_faulty else NotifyState.BACKUP
+    return StateReported(state, eligibility.priority)
 
 
 def cluster_view(

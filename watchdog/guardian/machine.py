@@ -18,6 +18,7 @@ from watchdog.child.packets import (
     PacketError,
     ProbeNeighbour,
     ResolveAddress,
+    StateReported,
     TickleConnections,
     ToNode,
     Welcome,
@@ -49,6 +50,7 @@ from watchdog.guardian.programs.feeds import NODE, PlanFeeds
 from watchdog.guardian.programs.helpers import COMMANDS, Helpers, HelperSetup, helpers_of
 from watchdog.guardian.programs.providers import ProviderRunner
 from watchdog.guardian.programs.reaper import Reaper
+from watchdog.guardian.programs.script_runners import ScriptRunners
 from watchdog.guardian.programs.users import Account
 from watchdog.guardian.reload.coordinator import ReloadCoordinator
 from watchdog.guardian.reload.plan_change import PlanChange, PlanChangeContext
@@ -132,6 +134,7 @@ class Machine:
             helpers_of(plan), loop, self._reaper, log, self._restarts, handler, tag
         )
         self._feeds = PlanFeeds(loop, is_used=bool(plan.node.file))
+        self.scripts = ScriptRunners(plan, loop, log, self._feeds, tag)
         self.reloads = ReloadCoordinator(plan, loop, self._reaper, log, self._feeds, self)
         self._tickles = tcp_reset.TickleSender(self._settled_vips, loop.call_in)
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
@@ -194,6 +197,7 @@ class Machine:
             )
         )
         self.reloads.begin(plan)
+        self.scripts.apply_plan(self._plan, prepared.handles)
         self._handler.is_server_bound = deadline.is_server_bound
         self._restarts.is_settled = lambda: deadline.is_settled
         self._restarts.epoch = lambda: deadline.epoch_for_hooks
@@ -430,12 +434,14 @@ class Machine:
         handles = self._prepared.handles._replace(plan=sealed)
         self._startup = self._prepared._replace(handles=handles)
         self._restarts.apply_plan(plan)
+        self.scripts.apply_plan(plan, handles)
         self._helpers.apply_plan(helpers_of(plan), sealed)
         if self.needs_subreaper:
             libc.become_subreaper()
 
     def replace_helper(self, name: str, why: str) -> None:
         self._helpers.replace(name, why)
+        self.scripts.replace(name)
 
     # --- the node process
 
@@ -504,6 +510,8 @@ class Machine:
             self._tickles.send(packet.records)
         if isinstance(packet, AbortConnections) and not self._deadline.is_on:
             tcp_reset.abort(self._plan.held_vips, packet.records)
+        if isinstance(packet, StateReported):
+            self.scripts.on_report(packet)
         if isinstance(packet, IgnoreClaims):
             self._gateways.ignore(packet.claims)
         if isinstance(packet, ProbeNeighbour):
@@ -522,6 +530,7 @@ class Machine:
         self._node = None
         if self._prepared.sentinel:
             self._prepared.sentinel.node_gone()
+        self.scripts.on_node_exited()
         self._feed(act.NodeExited(code))
 
     def _send(self, packet: ToNode) -> None:

@@ -79,6 +79,8 @@ class Guardian:
             self._loop.turn(deadline.next_deadline, self._pump)
             self._log.flush()
         self.machine.close()
+        is_restart = deadline.is_restarting or self.machine.exit.code != 0
+        self.machine.scripts.close(prepared.supervisor, is_restart=is_restart)
         return self.machine.exit
 
     def _pump(self) -> None:
@@ -102,6 +104,7 @@ class Guardian:
             self.machine.providers.set_lease(self._deadline.lease)
             for action in actions:
                 self.machine.perform(action)
+            self.machine.scripts.observe(self._deadline)
         raise AssertionError("the guardian is in an infinite feedback loop")
 
     def _install_signals(self) -> int:

@@ -287,6 +287,20 @@ class HookPlan:
     """Whether the de-escalation hook runs before the VIPs are removed."""
 
 
+@dataclass(frozen=True, slots=True)
+class NotifyPlan:
+    """The notify scripts of one keepalived instance or sync group."""
+
+    name: str
+    type: Literal["INSTANCE", "GROUP"]
+    scripts: Mapping[str, list[str]]
+    """The commands by their keyword, such as `notify_master`."""
+    user: str
+    sandbox: bool
+    umask: int
+    timeout_ms: int
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodePlan:
     TABLE: ClassVar = "cluster"
@@ -442,6 +456,13 @@ class Plan:
     def announced_vips(self) -> tuple[VipPlan, ...]:
         routed = self.routed
         return tuple(vip for vip in self.vips if vip.address not in routed)
+
+    notify: tuple[NotifyPlan, ...] = ()
+
+    @property
+    def script_sandboxes(self) -> set[bool]:
+        """The `sandbox` settings in use. Each needs a script runner process of its own."""
+        return {table.sandbox for table in self.notify}
 
     @property
     def vips_by_address(self) -> list[VipPlan]:

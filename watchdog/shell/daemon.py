@@ -253,6 +253,7 @@ class NodeDaemon:
             plan.node.name, self._peers, self._inbox, clock.boot_ns, self._restart_superseded
         )
         self._moves = MoveTracker()
+        self._notify_state: packets.StateReported | None = None
         self._damage = self._unrecorded = ""
         self._start = self._load()
         # This must reach the core before any message from a peer.
@@ -474,6 +475,7 @@ class NodeDaemon:
 
     def _after_step(self, event: Event, _outcome: tuple[Effect, ...]) -> None:
         self._subscribers.notify()
+        self._report_notify_state()
         self._resetter.observe(event)
         self._serving.observe(event)
         self._prober.observe(event, self._summary())
@@ -484,6 +486,15 @@ class NodeDaemon:
         self._detect_move()
         if isinstance(event, UplinkChanged) and event.up:
             self._peers.wake()
+
+    def _report_notify_state(self) -> None:
+        if not self._plan.notify:
+            self._notify_state = None
+            return
+        state = self._election.node.notify_state(is_serving=self._is_holder())
+        if state != self._notify_state:
+            self._notify_state = state
+            self._guard.send(state)
 
     def _detect_move(self) -> None:
         local = self._plan.node.name

@@ -58,6 +58,10 @@ class ChildProcess:
         self._loop.add_reader(self._pipe, self._read)
         self._loop.add_reader(self._pidfd, self._reap)
 
+    @property
+    def pid(self) -> int:
+        return self._pid
+
     async def wait(self) -> int:
         """Wait for the program to exit; return its exit code, or the negated signal number."""
         await self._exited.wait()

@@ -11,18 +11,17 @@ from pathlib import Path
 import pytest
 
 from harness.cluster import VIPS, SystemCluster, run_cluster
-from tests.support import REPOSITORY
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.cluster import RunningNode, children
 from watchdog.cli.demo.lab import VIP, run
 
 pytestmark = pytest.mark.root
-GUIDE = (REPOSITORY / "docs/migrate.md").read_text(encoding="utf-8")
 AS_NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
 HOOKS = """[hooks]
 de_escalation = "{shared}/backup.sh"
 de_escalation_timeout = "3s"
-state_change = ["{shared}/notify", "{shared}/notify.sh"]
+[notify.VI_1]
+notify = "{shared}/notify.sh"
 [check.fault]
 command = ["/usr/bin/test", "!", "-e", "{home}/fault"]
 every = "1s"
@@ -68,13 +67,11 @@ def test_check_names_a_replacement_for_signal_0_that_works_without_privileges() 
 
 
 def install_scripts(cluster: SystemCluster) -> None:
-    """Install the guide's adapter, and two old scripts that record their runs."""
-    (adapter,) = (s for s in re.findall(r"```sh\n(.*?)```", GUIDE, re.DOTALL) if "INSTANCE" in s)
+    """Install two scripts that record their runs."""
     record = f">> {cluster.folder}/$QUORUMDOG_NODE"
     count = f"$(ip -o address show to {VIP} | wc -l)"
     scripts = {
-        "notify": adapter,
-        "notify.sh": f'#!/bin/sh\necho "$*" {record}/notified',
+        "notify.sh": f'#!/bin/sh\necho "$1 $2 $3" {record}/notified',
         "backup.sh": f'#!/bin/sh\nsleep 0.7\necho "VIPs: {count}" {record}/left',
     }
     for name, text in scripts.items():
@@ -122,7 +119,7 @@ def _leave_in_every_way(cluster: SystemCluster) -> None:
         return lines(cluster.home(name) / "left")
 
     def wait_notified(name: str, state: str) -> None:
-        file, last = cluster.home(name) / "notified", [f"INSTANCE demo {state} 100"]
+        file, last = cluster.home(name) / "notified", [f"INSTANCE VI_1 {state}"]
         cluster.wait(f"notify {state}", lambda: lines(file)[-1:] == last, 20)
 
     leader = cluster.wait_healthy(90)
@@ -140,8 +137,9 @@ def _leave_in_every_way(cluster: SystemCluster) -> None:
         former, leader = leader, cluster.wait_coordinator(other_than=leader, seconds=40)
         assert runs(former) == [*before, "VIPs: 0"], how
         if how == "stop":
+            wait_notified(former, "STOP")
             start_container(cluster, former)
-        wait_notified(former, "BACKUP")
+        wait_notified(former, "FAULT" if how == "fault" else "BACKUP")
         (cluster.home(former) / "fault").unlink(missing_ok=True)
         leader = cluster.wait_healthy(90)
 

@@ -32,6 +32,7 @@ from watchdog.config.local.files import (
     USER,
     hook_marks,
     key_fingerprint,
+    notify_problems,
     program_problems,
     socket_key,
     socket_key_warnings,
@@ -123,6 +124,8 @@ def _next(running: Mapping[str, Any], checked: ConfigReport) -> reloading.Reload
     checked.refuse(reloading.obstacles(running, wanted))
     checked.refuse(_dead_links(running, wanted))
     checked.refuse(_broken_checks(running, wanted, checked.config))
+    changed = {row["name"] for row in wanted["notify"] if row not in running.get("notify", ())}
+    checked.refuse(one for one in notify_problems(checked.config) if one.path[1] in changed)
     checked.refuse(_bad_ports(running["http"], wanted["http"]))
     if checked.errors:
         raise ConfigError(checked.errors, EXIT_REFUSED)

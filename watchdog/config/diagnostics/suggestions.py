@@ -50,6 +50,7 @@ EXAMPLES: Final[dict[str, tuple[object, ...]]] = {
     "string": ("postgres",),
     "array of user ids": ([1000],),
     "command": (["/path", "argument"],),
+    "command line": ("/path argument",),
     "host:port": ("127.0.0.1:5432",),
     "URL": ("http://127.0.0.1:8008/health",),
     "unit": ("haproxy.service",),

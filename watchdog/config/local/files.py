@@ -5,6 +5,7 @@ because the daemon checks each program again before running it. The bytes of a k
 """
 
 import os
+import re
 import shlex
 import stat
 from collections.abc import Iterator, Mapping
@@ -25,6 +26,7 @@ from watchdog.config.local.root_checks import root_warnings
 from watchdog.config.schema import Config
 from watchdog.guardian.hooks import hook_files
 from watchdog.guardian.programs import users
+from watchdog.scripts import programs
 from watchdog.system import executables
 
 USER: Final = "quorumdog"
@@ -32,6 +34,7 @@ USER: Final = "quorumdog"
 HOOKS: Final = ("escalation", "de_escalation", "state_change")
 CREDENTIAL: Final = "credential:"
 CREDENTIALS_ENV: Final = "CREDENTIALS_DIRECTORY"
+_is_shell_operator: Final = re.compile(r"[&|;]{1,2}|[12&]?>\S*").fullmatch
 _MAKE_KEY: Final = "`quorumdog key gen FILE` creates one; copy it to every node"
 _GUESSES: Final = "anyone who can connect can test keys offline, so the key must be unguessable"
 
@@ -246,6 +249,40 @@ def hook_warnings(config: Config, node: str | None = None) -> Iterator[OptionPro
         if argv is not None and not (is_witness and name != "state_change"):
             path = ("hooks", name)
             yield from _run_by_guardian(path, f"the {name} hook {argv[0]}", argv, config.hooks.user)
+    if not is_witness:
+        yield from notify_problems(config)
+        yield from _notify_warnings(config)
+
+
+def notify_problems(config: Config) -> Iterator[OptionProblem]:
+    """Find the notify scripts that the daemon would refuse or fail to start."""
+    for name, table in config.notify.items():
+        for key, argv in table.scripts.items():
+            try:
+                programs.prepare(argv, table.user or "")
+            except OSError as error:
+                what, _, hint = str(error).partition("; ")
+                path = ("notify", name, key)
+                yield OptionProblem(path, f"[notify.{name}] {key} cannot run: {what}", "", hint)
+
+
+def _notify_warnings(config: Config) -> Iterator[OptionProblem]:
+    for name, table in config.notify.items():
+        path = ("notify", name)
+        if not table.scripts:
+            yield OptionProblem(path, f"[notify.{name}] has no script", "", "add one, or remove it")
+        elif "sandbox" not in table.model_fields_set:
+            yield OptionProblem(
+                path,
+                f"the scripts of [notify.{name}] run in the sandbox of the systemd unit",
+                "they cannot write to most files there, and their daemons stop with quorumdog",
+                "add `sandbox = false` to run them as keepalived does, or `sandbox = true`",
+            )
+        for key, argv in table.scripts.items():
+            if operator := next((word for word in argv if _is_shell_operator(word)), ""):
+                what = f"[notify.{name}] {key} passes {operator} as an argument"
+                why, hint = "as in keepalived 2, no shell runs it", "write \"/bin/sh -c '...'\""
+                yield OptionProblem((*path, key), what, why, hint)
 
 
 def check_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:

@@ -256,6 +256,12 @@ class Eligibility:
         is_worse = self.veto or self.guardian_error or self.gateway_error or self.vip_links.down
         return bool(is_worse or self._paused_veto)
 
+    @property
+    def is_faulty(self) -> bool:
+        """True if a check or an interface has failed, which keepalived calls FAULT."""
+        has_network = self.has_uplink and not (self.vip_links.down or self.vip_links.is_missing)
+        return bool(self.veto) or not (self.is_healthy and has_network)
+
     def effective_veto(self, now: Instant) -> str:
         """Return this node's health problem if a healthier node could lead instead; otherwise "".
 

@@ -21,15 +21,17 @@ class HookRefusal(NamedTuple):
     advice: str = ""
     command: str = ""
 
+    @property
+    def text(self) -> str:
+        advice = f"; {self.advice}" if self.advice else ""
+        command = f" (`{self.command}`)" if self.command else ""
+        return f"{self.what}{advice}{command}"
+
 
 def problem(argv: tuple[str, ...], owners: set[int], account: users.Account | None = None) -> str:
     """Return a one-line explanation of why the hook cannot run, or ""."""
     found = refusal(argv, owners, account)
-    if not found:
-        return ""
-    advice = f"; {found.advice}" if found.advice else ""
-    command = f" (`{found.command}`)" if found.command else ""
-    return f"hook {argv[0]}: {found.what}{advice}{command}"
+    return f"hook {argv[0]}: {found.text}" if found else ""
 
 
 def refusal(
@@ -57,6 +59,12 @@ def refusal(
     barrier = users.not_runnable(account, real) if account else ""
     if account and barrier:
         return HookRefusal(f"{account.name} may not use {barrier}", f"see `ls -ld {barrier}`")
+    return ownership_refusal(path, owners)
+
+
+def ownership_refusal(path: str, owners: set[int]) -> HookRefusal | None:
+    """Return how a user outside `owners` could change the existing file `path`, or None."""
+    real = os.path.realpath(path)
     places = [real, *_parents(real), *_parents(path)]
     return next(filter(None, (_writable(place, path, owners) for place in places)), None)
 

@@ -22,6 +22,7 @@ from watchdog.guardian.programs import children, processes
 from watchdog.guardian.programs.feeds import NODE, PlanFeeds
 from watchdog.guardian.programs.helpers import LIFECHECK, RUNNER, helpers_of
 from watchdog.guardian.programs.reaper import Reaper
+from watchdog.guardian.programs.script_runners import runners_of
 from watchdog.guardian.reload.file_checker import FileChecker
 from watchdog.guardian.rules.due import Due
 from watchdog.guardian.storage.sealed_memory import SealedPlan, seal
@@ -217,7 +218,7 @@ class ReloadCoordinator:
 
     def _behind(self) -> list[str]:
         """Return the children that have not acknowledged the current configuration."""
-        names = (NODE, *helpers_of(self._plan))
+        names = (NODE, *helpers_of(self._plan), *runners_of(self._plan))
         return [name for name in names if self._feeds.taken.get(name) != self._plan.node.number]
 
     def _on_delivered(self, run: _Run, code: int) -> None:

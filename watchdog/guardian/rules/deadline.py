@@ -33,6 +33,7 @@ from watchdog.child.packets import (
     ReadyChecked,
     Reannounce,
     ResolveAddress,
+    StateReported,
     TickleConnections,
     ToGuardian,
     ToNode,
@@ -97,6 +98,14 @@ class Deadline:
     def is_on(self) -> bool:
         """True if a VIP, a hook or a service may be active on this node."""
         return self.phase not in (ClaimPhase.OFF, *WAITING)
+
+    @property
+    def is_stopping(self) -> bool:
+        return self._supervisor.is_stopping
+
+    @property
+    def is_restarting(self) -> bool:
+        return self._supervisor.is_restart
 
     @property
     def has_vips(self) -> bool:
@@ -362,6 +371,7 @@ class Deadline:
                 | IgnoreClaims()
                 | ProbeNeighbour()
                 | ResolveAddress()
+                | StateReported()
             ):
                 pass  # these do not affect the lease; `machine` executes them
             case _:

@@ -45,9 +45,22 @@ def main(args: list[str]) -> int:
         os.execv(RUNNER[0], [*RUNNER, *args])
     path, unit = Path(plan.node.run_dir, SOCKET), f"quorumdog-runner-{options['--tag']}.service"
     subprocess.run(["systemctl", "stop", unit], check=False, stderr=subprocess.DEVNULL)
+    link = start_unit(unit, PROPERTIES, [*RUNNER, *args], path, descriptors)
+    signal.signal(signal.SIGTERM, lambda *_: link.shutdown(socket.SHUT_WR))
+    link.recv(1)
+    return 0
+
+
+def start_unit(
+    unit: str, properties: tuple[str, ...], command: list[str], path: Path, descriptors: list[int]
+) -> socket.socket:
+    """Run `command` in a transient unit, and pass it `descriptors` and stderr over socket `path`.
+
+    The command must call `receive` with the values of its options `--socket` and `--peer`.
+    """
     argv = ["systemd-run", "--quiet", "--collect", f"--unit={unit}"]
-    argv += [f"--property={one}" for one in PROPERTIES]
-    argv += ["--", *RUNNER, *args]
+    argv += [f"--property={one}" for one in properties]
+    argv += ["--", *command]
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
         path.unlink(missing_ok=True)
         listener.bind(str(path))
@@ -58,11 +71,9 @@ def main(args: list[str]) -> int:
         path.unlink()
     if _peer_of(link)[1] != os.geteuid():
         raise PermissionError(f"another user has connected to {path}")
-    descriptors.append(sys.stderr.fileno())
+    descriptors = [*descriptors, sys.stderr.fileno()]
     socket.send_fds(link, [bytes(descriptors)], descriptors)
-    signal.signal(signal.SIGTERM, lambda *_: link.shutdown(socket.SHUT_WR))
-    link.recv(1)
-    return 0
+    return link
 
 
 def receive(path: str, peer: int) -> tuple[socket.socket, dict[int, int]]:

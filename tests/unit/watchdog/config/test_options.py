@@ -10,7 +10,6 @@ from watchdog.config.options import OPTIONS, Option, did_you_mean, hint_for_unkn
 from watchdog.config.timing import PROFILES, in_ms, timing_for
 
 PAGE = (REPOSITORY / "docs/reference/configuration.md").read_text(encoding="utf-8")
-TABLES = {"nodes": "nodes", "vip.NAME": "vip", "service.NAME": "service", "check.NAME": "check"}
 PROBE_KINDS = next(o.kind for o in OPTIONS.values() if o.path[-1] == "kind").split(" | ")
 
 
@@ -20,7 +19,7 @@ def documented() -> Iterator[tuple[str, str, str, str]]:
         heading = re.match(r"`\[([a-zA-Z.]+)\]`(: kinds of probes)?", section)
         if heading is None:
             continue
-        table, prefix = TABLES.get(heading[1], heading[1]), ""
+        table, prefix = heading[1].removesuffix(".NAME"), ""
         for row in re.findall(r"^\| (`.*)\|$", section, re.MULTILINE):
             names, *cells = (cell.strip() for cell in re.split(r"(?<!\\)\|", row))
             for name in re.findall(r"`([\w.]+)`", names):

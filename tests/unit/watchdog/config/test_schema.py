@@ -35,6 +35,9 @@ def with_option(path: tuple[str, ...], value: str) -> str:
         case "service":
             rest = "" if path[-1] == "agent" else 'agent = "ocf:heartbeat:Dummy"\n'
             return f"{GOOD}[service.s]\n{path[-1]} = {value}\n{rest}"
+        case "notify":
+            rest = "" if path[-1] == "notify" else 'notify = "/a"\n'
+            return f"{GOOD}[notify.n]\n{path[-1]} = {value}\n{rest}"
         case "postgresql":
             rest = "" if key == "data" else 'data = "/srv/pg"\n'
             nodes = '[nodes]\na = { address = "10.0.0.1" }\n'
@@ -80,6 +83,8 @@ WRONG_BY_KIND = {
     "path": ["5", '""', '"relative/path"', "[]", "true", '"/with\\u0000zero"'],
     "device": ["5", '"watchdog0"', "[]", "true", '"/with\\u0000zero"'],
     "address": ["5", '""', '"db.example.org"', '"10.0.0.256"', '"fe80::1%eth0"', '"224.0.0.1"'],
+    "octal string": ["22", '""', '"088"', '"7777"', "[]"],
+    "command line": ["5", '""', '"relative/path"', "[]", "[5]"],
     "address/prefix": [
         "5", '""', '"10.0.0.9"', '"10.0.0.9/33"', '"10.0.0.0/24"', '"10.0.0.255/24"',
         '"0.0.0.0/0"', '"ff02::1/64"', '"x/24"',
@@ -230,7 +235,7 @@ def test_error_says_what_to_type_instead(line: str, sentence: str, tmp_path: Pat
         ("[vip.x]\ndev = 'eth0'", "it is `interface`"),
         ("[http.nodes]\na = 1", "[nodes] is a table of its own, not a part of [http]"),
         ("[hooks]\nwd_escalation_command = '/x'", "it is `escalation` in [hooks]"),
-        ("[hooks]\nnotify_fault = '/x'", "it is a hook in [hooks]"),
+        ("[hooks]\nnotify_fault = '/x'", "[notify.VI_1]"),
         ("[check]\nweb = '127.0.0.1:80'", 'write `web = { tcp = "127.0.0.1:5432" }`'),
         ("[check.x]\ntype = 'tcp'", "the key selects the probe"),
         ("[timing]\nsitout = '1s'", "it always equals `promise`"),

@@ -1,0 +1,105 @@
+"""Notify scripts under systemd: outside the sandbox, and across a restart, a crash and a stop."""
+
+import pytest
+
+from tests.boot.machines import CONFIGURATION, VIP, configure, connected
+from tests.system.manager import UNIT
+
+pytestmark = pytest.mark.root
+TABLES = """
+[notify.VI_1]
+notify_master = "/root/master.sh"
+notify = "/root/notify.sh"
+sandbox = false
+timeout = "2m"
+[notify.user]
+notify_master = "sh -c 'id > /tmp/user'"
+user = "nobody daemon"
+sandbox = false
+[notify.confined]
+notify_master = "touch /etc/confined"
+sandbox = true
+"""
+FILES = {
+    "root/master.sh": """#!/bin/sh -e
+systemctl start app
+nft add table ip mine
+mkdir -p /run/mounted && mount -t tmpfs none /run/mounted
+touch /tmp/written /etc/written /root/written /run/mounted/written
+[ -e /run/daemon ] || { while echo alive; do sleep 0.2; done & echo $! > /run/daemon; }
+""",
+    "root/notify.sh": """#!/bin/sh
+echo $3 > /run/begun
+while [ -e /run/block ]; do sleep 0.1; done
+echo $3 >> /var/log/states
+""",
+    "etc/systemd/system/app.service": "[Unit]\nDefaultDependencies=no\n"
+    "[Service]\nExecStart=/bin/sleep infinity\n",
+}
+
+
+def has_vip(machine):
+    return f" {VIP}/" in machine.run("ip", "-o", "address")
+
+
+def test_scripts_are_unrestricted_and_they_and_their_daemons_outlive_the_unit(tmp_path, stage):
+    with connected(tmp_path, stage) as machines:
+        for machine in machines.values():
+            for name, text in FILES.items():
+                (machine.root / name).write_text(text)
+                (machine.root / name).chmod(0o755)
+            configure(machine, CONFIGURATION + TABLES)
+        machines["alpha"].run("quorumdog", "wait", "--ready", "--timeout", "100s")
+        other, name = sorted(("alpha", "beta"), key=lambda one: has_vip(machines[one]))
+        node, peer = machines[name], machines[other]
+        block = node.root / "run/block"
+
+        def read(path):
+            return node.run("cat", path, check=False).split()
+
+        def expect(*states):
+            node.wait(str(states), lambda: len(read("/var/log/states")) >= len(states), 60)
+            assert read("/var/log/states") == [*states]
+            node.run("rm", "/var/log/states")
+            node.wait("the daemon", lambda: read("/run/daemon"), 30)
+            node.run("kill", "-0", *read("/run/daemon"))
+
+        def lead():
+            node.wait("ready", lambda: "failover: ready" in status())
+            if not has_vip(node):
+                node.run("quorumdog", "switchover", name, "--wait")
+
+        def status():
+            return node.run("quorumdog", "status", check=False)
+
+        expect("BACKUP", "MASTER")
+        node.run("ls", "/tmp/written", "/etc/written", "/root/written", "/run/mounted/written")
+        node.run("systemctl", "is-active", "app")
+        node.wait("the user", lambda: "gid=1(daemon)" in read("/tmp/user"), 30)
+        assert "uid=65534(nobody)" in read("/tmp/user")
+        node.wait("the advice", lambda: "Read-only file system" in node.log(), 30)
+        assert not (node.root / "etc/confined").exists()
+
+        node.run("systemctl", "reload", UNIT)
+        block.touch()
+        node.run("systemctl", "restart", UNIT)
+        lead()
+        assert read("/run/begun") == ["STOP"]
+        block.unlink()
+        expect("STOP", "BACKUP", "MASTER")
+
+        node.run("systemctl", "kill", "--signal=KILL", UNIT, check=False)
+        peer.wait("the failover", lambda: has_vip(peer))
+        expect("FAULT", "BACKUP")
+        lead()
+        expect("MASTER")
+
+        block.touch()
+        node.run("systemctl", "stop", "--no-block", UNIT)
+        peer.wait("the failover", lambda: has_vip(peer))
+        node.run("sleep", "35")  # longer than WatchdogSec= and TimeoutStopSec=
+        assert node.property("ActiveState") == "deactivating"
+        block.unlink()
+        node.wait("the stop", lambda: node.property("ActiveState") == "inactive", 30)
+        expect("STOP")
+        assert not node.run("pgrep", "qd-scripts", check=False)

@@ -1,0 +1,214 @@
+"""Supervises the script runners (`watchdog.scripts`), and tells them the node's keepalived state.
+
+A node has up to two: one inside the restrictions of its systemd unit, and one in a unit of its own.
+A runner is never killed, and neither is anything that it has started. It counts as running while
+its socket is open, and finishes its scripts when the guardian closes that socket or dies.
+"""
+
+import contextlib
+import os
+import select
+import socket
+from typing import Final
+
+from watchdog.child.packets import NotifyState, StateEntered, StateReported, pack
+from watchdog.guardian import scheduling
+from watchdog.guardian.hooks.hook_group import HookGroup
+from watchdog.guardian.hooks.hook_start import in_group
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop, WakeupTimer
+from watchdog.guardian.programs import children, processes
+from watchdog.guardian.programs.feeds import PlanFeeds
+from watchdog.guardian.resources.admin_launcher import is_under_systemd
+from watchdog.guardian.rules.deadline import Deadline
+from watchdog.guardian.rules.due import Due
+from watchdog.guardian.rules.helper_supervisor import HelperSupervisor
+from watchdog.guardian.systemd_notify import SystemdNotifier
+from watchdog.plan.model import Plan
+from watchdog.timing import clock
+from watchdog.timing.instant import MS, SECOND
+
+SANDBOXED: Final = "scripts"
+UNRESTRICTED: Final = "host-scripts"
+COMMAND: Final = (*children.PYTHON, "-m", "watchdog.scripts")
+PLAN_FD, GUARD_FD, HISTORY_FD = 3, 4, 5
+REPEAT_NS: Final = SECOND
+STATES_AT_STOP: Final = 4
+"""The most states whose scripts a stop waits for: a running one, BACKUP, FAULT and STOP."""
+START_NS: Final = 5 * SECOND
+"""Extra time at a stop for a runner that has only just been started."""
+
+
+def runners_of(plan: Plan) -> set[str]:
+    return {SANDBOXED if sandbox else UNRESTRICTED for sandbox in plan.script_sandboxes}
+
+
+def next_state(
+    last: NotifyState, reported: NotifyState, *, has_vips: bool, is_on: bool, is_stopping: bool
+) -> NotifyState:
+    """Combine the state that the node process `reported` with what this machine really holds.
+
+    MASTER lasts exactly as long as the VIPs. The next state begins when nothing `is_on` any more
+    and the node process has given the reason, so that no BACKUP precedes a FAULT or STOP.
+    """
+    if has_vips and NotifyState.MASTER in (last, reported):
+        return NotifyState.MASTER
+    is_outdated = reported is NotifyState.MASTER
+    if last in (NotifyState.MASTER, NotifyState.RELEASING) and (is_on or is_outdated):
+        return NotifyState.RELEASING
+    if is_stopping:
+        return NotifyState.STOP
+    return last if is_outdated else reported
+
+
+class ScriptRunners:
+    def __init__(
+        self, plan: Plan, loop: EventLoop, log: GuardianLog, feeds: PlanFeeds, tag: str
+    ) -> None:
+        self._plan = plan
+        self._loop = loop
+        self._log = log
+        self._feeds = feeds
+        self._tag = tag
+        self._inherited: dict[int, int] = {}
+        self._supervisors: dict[str, HelperSupervisor] = {}
+        self._links: dict[str, socket.socket] = {}
+        self._state = self._reported = NotifyState.UNKNOWN
+        self._priority = 0
+        self._repeat: Due | None = None
+        self._wakeups = WakeupTimer(loop, self._dues, self._poll)
+        # The cgroup prefix of restart actions, whose processes also outlive the guardian.
+        self._group = HookGroup(f"quorumdog-restart-scripts-{tag}", lambda _: True, is_used=False)
+
+    def apply_plan(self, plan: Plan, handles: children.InheritedDescriptors) -> None:
+        """Run exactly the runners that `plan` needs. Call at the start and after each reload."""
+        self._plan = plan
+        self._inherited = {PLAN_FD: handles.plan.public, HISTORY_FD: handles.history}
+        for name in self._supervisors.keys() - runners_of(plan):
+            self.replace(name)
+            del self._supervisors[name]
+        if not plan.notify:
+            self._state = self._reported = NotifyState.UNKNOWN
+            self._send()
+        for name in runners_of(plan):
+            self._supervisors.setdefault(name, HelperSupervisor()).renew(clock.now())
+        self._wakeups.arm()
+
+    def replace(self, name: str) -> None:
+        """Let the runner `name`, if there is one, exit without reporting FAULT; start another."""
+        if link := self._links.get(name):
+            with contextlib.suppress(OSError):
+                link.send(pack(StateEntered(NotifyState.UNKNOWN, 0)), children.SEND_FLAGS)
+            self._on_closed(name)
+
+    def on_report(self, report: StateReported) -> None:
+        with contextlib.suppress(ValueError):  # not a state
+            self._reported, self._priority = NotifyState(report.state), report.priority
+
+    def on_node_exited(self) -> None:
+        if self._plan.notify and self._reported is not NotifyState.STOP:
+            self._reported = NotifyState.FAULT
+
+    def observe(self, deadline: Deadline) -> None:
+        """Pass on a change of state. Call after the actions of each step of `deadline`."""
+        if not self._plan.notify:
+            return
+        state = next_state(
+            self._state,
+            self._reported,
+            has_vips=deadline.has_vips,
+            is_on=deadline.is_on,
+            is_stopping=deadline.is_stopping,
+        )
+        if state is not self._state:
+            self._state = state
+            self._send()
+
+    def close(self, systemd: SystemdNotifier, *, is_restart: bool) -> None:
+        """Report STOP and wait for the scripts, which the end of a unit or container would kill.
+
+        Call this last: nothing that another node needs may wait for a script.
+        """
+        self._state = NotifyState.STOP
+        self._send()
+        for link in self._links.values():
+            link.shutdown(socket.SHUT_WR)
+        for name, link in self._links.items():
+            if is_restart and name == UNRESTRICTED and is_under_systemd():
+                continue  # the vote is needed back soon, and the next runner waits for this one
+            tables = [one for one in self._plan.notify if one.sandbox == (name == SANDBOXED)]
+            timeout_ms = max((one.timeout_ms for one in tables), default=0)
+            limit_ns = START_NS + STATES_AT_STOP * timeout_ms * MS
+            systemd.stopping(limit_ns)
+            systemd.send("STATUS=stopping: waiting for scripts")
+            poll = select.poll()
+            poll.register(link, select.POLLIN)
+            poll.poll(limit_ns // MS)
+
+    def _send(self) -> None:
+        # The runner takes silence after MASTER for a hung guardian.
+        is_repeated = self._state is NotifyState.MASTER
+        for link in self._links.values():
+            try:
+                link.send(pack(StateEntered(self._state, self._priority)), children.SEND_FLAGS)
+            except OSError:
+                is_repeated = True
+        self._repeat = Due(clock.now(), REPEAT_NS) if is_repeated else None
+        self._wakeups.arm()
+
+    def _dues(self) -> list[Due]:
+        dues = [due for supervisor in self._supervisors.values() for due in supervisor.dues]
+        return [*dues, self._repeat] if self._repeat else dues
+
+    def _poll(self) -> None:
+        for name, supervisor in self._supervisors.items():
+            if supervisor.poll(clock.now()):  # it is never asked to stop, so this is a start
+                self._start(name)
+        self._send()
+
+    def _start(self, name: str) -> None:
+        self._supervisors[name].on_started(clock.now())
+        try:
+            ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+            with theirs, self._feeds.opened(name) as feed:
+                inherited = {**self._inherited, GUARD_FD: theirs.fileno()}
+                pid = children.spawn(self._argv(name), inherited, children.ENVIRONMENT, feed=feed)
+        except OSError as error:
+            self._log.warning("helper_not_started", helper=name, why=str(error))
+            self._supervisors[name].on_exited(clock.now(), 1)
+            return
+        processes.set_oom_score(pid, processes.KEPT_OOM_SCORE)  # before a teardown can see it
+        scheduling.apply_to_hook(pid, self._plan.node.scheduling)
+        self._links[name] = ours
+        self._loop.watch(ours.fileno(), lambda: self._on_readable(name))
+        self._log.info("helper_started", helper=name, pid=pid)
+
+    def _argv(self, name: str) -> list[str]:
+        argv = [*COMMAND, f"--plan-fd={PLAN_FD}", f"--guard-fd={GUARD_FD}"]
+        argv.append(f"--history-fd={HISTORY_FD}")
+        if name == SANDBOXED:
+            argv.append("--sandbox")
+        elif is_under_systemd():
+            # A new name each time, as the previous unit remains while its daemons run.
+            argv.append(f"--unit=quorumdog-scripts-{self._tag}-{os.urandom(4).hex()}")
+        self._group.use()
+        return in_group(self._group, processes.KEPT_OOM_SCORE, argv)
+
+    def _on_readable(self, name: str) -> None:
+        try:
+            self._links[name].recv(1, socket.MSG_DONTWAIT)  # a runner sends nothing
+        except BlockingIOError:
+            return
+        except OSError:
+            pass  # it has left reports unread
+        self._log.warning("helper_exited", helper=name, again=f"in {self._on_closed(name)} ms")
+
+    def _on_closed(self, name: str) -> int:
+        """Forget the runner, and return the milliseconds until the next one starts."""
+        link = self._links.pop(name)
+        self._loop.forget(link.fileno())
+        link.close()
+        self._feeds.close(name)
+        delay_ns = self._supervisors[name].on_exited(clock.now(), 1)
+        self._wakeups.arm()
+        return (delay_ns or 0) // MS

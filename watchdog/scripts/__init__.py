@@ -1,0 +1,1 @@
+"""The script runner: the root process that runs notify scripts and privileged checks."""

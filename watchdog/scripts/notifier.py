@@ -1,0 +1,235 @@
+"""Runs the keepalived-style scripts of one `[notify.NAME]` table, one state at a time.
+
+The scripts for a state start when those for the previous state have exited, even if an earlier run
+of the daemon started them. So the last script to finish is that of the current state. No script is
+ever killed: one that exceeds the timeout merely stops holding up the others.
+"""
+
+import asyncio
+import contextlib
+import fcntl
+import os
+import struct
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from watchdog.child.packets import NotifyState
+from watchdog.guardian.programs import processes
+from watchdog.log.writer import LogWriter
+from watchdog.masking import CREDENTIAL_MAX, mask
+from watchdog.plan.model import NodePlan, NotifyPlan
+from watchdog.scripts import programs
+from watchdog.system.file_checks import open_own
+from watchdog.timing import clock
+from watchdog.timing.duration import format_ms
+
+HEAD_START_S: Final = 0.2
+"""How long `notify` waits for the state's own script. keepalived starts them in that order."""
+POLL_S: Final = 0.05
+LINES_MAX: Final = 20
+LINE_MAX: Final = 1000
+FLOCK: Final = struct.Struct("hhqqi4x")
+RUNNING: Final = struct.Struct("iQ")
+"""The pid and start time of a script."""
+SANDBOX_HINT: Final = "; if the systemd unit's restrictions are the cause, set `sandbox = false`"
+
+
+class Notification(NamedTuple):
+    state: NotifyState
+    priority: int
+
+
+class NotificationQueue:
+    """The states whose scripts have yet to start.
+
+    MASTER is withdrawn when the node loses the VIPs. Any other state waits at most once, at the
+    place of its latest occurrence, so flapping builds up no backlog behind a slow script.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: list[Notification] = []
+        self.current = NotifyState.UNKNOWN
+        self.delivered = Notification(NotifyState.UNKNOWN, 0)
+
+    def put(self, new: Notification) -> None:
+        self.current = new.state
+        outdated = (NotifyState.MASTER, new.state)
+        self._waiting = [one for one in self._waiting if one.state not in outdated]
+        if new.state not in (NotifyState.UNKNOWN, NotifyState.RELEASING):
+            self._waiting.append(new)
+
+    def take(self) -> Notification | None:
+        while self._waiting:
+            if (first := self._waiting.pop(0)).state is not self.delivered.state:
+                self.delivered = first
+                return first
+        return None
+
+    def script_exited(self, state: NotifyState) -> None:
+        """Repeat the current state if an overdue script for another `state` may have undone it."""
+        if state is not self.delivered.state:
+            if self.delivered.state is self.current:
+                self.put(self.delivered)
+            self.delivered = self.delivered._replace(state=state)
+
+
+def commands(table: NotifyPlan, event: Notification) -> Iterator[tuple[str, ...]]:
+    """Yield the commands for `event`, with keepalived's order and arguments."""
+    if specific := table.scripts.get(f"notify_{event.state.name.lower()}"):
+        yield tuple(specific)
+    if generic := table.scripts.get("notify"):
+        priority = 0 if table.type == "GROUP" else event.priority
+        yield (*generic, table.type, table.name, event.state.name, str(priority))
+
+
+class TicketLock:
+    """Orders the processes that run the scripts of one table, such as before and after a restart.
+
+    Each locks the byte of a file whose offset is its time of arrival, and waits until no lower byte
+    is locked. The file lists the latest scripts, which keep running if their process is killed.
+    """
+
+    def __init__(self, path: str) -> None:
+        self._ticket = clock.boot_ns()
+        self._fd = open_own(path)
+        self._lock(fcntl.F_OFD_SETLK, self._ticket, 1)
+
+    def has_predecessor(self) -> bool:
+        return self._lock(fcntl.F_OFD_GETLK, 0, self._ticket) != fcntl.F_UNLCK
+
+    def has_successor(self) -> bool:
+        return self._lock(fcntl.F_OFD_GETLK, self._ticket + 1, 0) != fcntl.F_UNLCK
+
+    def has_orphans(self) -> bool:
+        size = 2 * RUNNING.size
+        listed = RUNNING.iter_unpack(os.pread(self._fd, size, 0).ljust(size, b"\0"))
+        return any(processes.is_alive(pid, start) for pid, start in listed)
+
+    def list_scripts(self, pids: Iterable[int]) -> None:
+        rows = [RUNNING.pack(pid, stat.start) for pid in pids if (stat := processes.stat_of(pid))]
+        with contextlib.suppress(OSError):  # a full disk must not stop the notifications
+            os.pwrite(self._fd, b"".join(rows).ljust(2 * RUNNING.size, b"\0"), 0)
+
+    def close(self) -> None:
+        os.close(self._fd)
+
+    def _lock(self, command: int, start: int, length: int) -> int:
+        request = FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, start, length, 0)
+        return int(FLOCK.unpack(fcntl.fcntl(self._fd, command, request))[0])
+
+
+class Notifier:
+    """Delivers the states given to `put`. A reload may replace `table` at any time."""
+
+    def __init__(self, table: NotifyPlan, node: NodePlan, log: LogWriter) -> None:
+        self.table = table
+        self._node = node
+        self._log = log
+        self._queue = NotificationQueue()
+        self._changed = asyncio.Event()
+        self._is_closed = False
+        self._lock: TicketLock | None = None
+        self._listing: asyncio.Future[None] | None = None
+        self._scripts: set[asyncio.Task[None]] = set()
+
+    def put(self, notification: Notification) -> None:
+        self._queue.put(notification)
+        self._changed.set()
+
+    def close(self) -> None:
+        """Make `run` return after the waiting states, except MASTER, which nothing confirms now."""
+        self._is_closed = True
+        self.put(Notification(NotifyState.UNKNOWN, 0))
+
+    async def run(self) -> None:
+        try:
+            self._lock = TicketLock(f"{self._node.data_dir}/guardian.notify.{self.table.name}")
+            is_due = await self._wait_for_predecessors(self._lock)
+        except OSError as error:
+            why = f"scripts from before a restart may still be running: {error}"
+            self._log.warning("notify_failed", name=self.table.name, why=why)
+            is_due = True
+        if is_due:
+            await self._deliver_all()
+        if self._listing:
+            await self._listing
+        if self._lock:
+            self._lock.close()
+
+    async def _wait_for_predecessors(self, lock: TicketLock) -> bool:
+        """Return False if the daemon was restarted again meanwhile, so our states are outdated."""
+        while lock.has_predecessor():
+            if self._is_closed and lock.has_successor():
+                return False
+            await asyncio.sleep(POLL_S)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self.table.timeout_ms / 1000):
+                while lock.has_orphans():  # noqa: ASYNC110 they are not our children
+                    await asyncio.sleep(POLL_S)
+        return True
+
+    async def _deliver_all(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            while (event := self._queue.take()) or not self._is_closed:
+                if event:
+                    await self._deliver(event, tasks)
+                else:
+                    self._changed.clear()
+                    await self._changed.wait()
+            for overdue in self._scripts:
+                overdue.cancel()
+
+    async def _deliver(self, event: Notification, tasks: asyncio.TaskGroup) -> None:
+        table = self.table
+        self._log.info("notify", name=table.name, state=event.state.name)
+        started: list[asyncio.Task[None]] = []
+        pids: list[int] = []
+        for argv in commands(table, event):
+            if started:
+                await asyncio.wait(started, timeout=HEAD_START_S)
+            started.append(tasks.create_task(self._run_script(argv, table, event.state, pids)))
+            self._scripts.add(started[-1])
+            started[-1].add_done_callback(self._scripts.discard)
+        if started and (await asyncio.wait(started, timeout=table.timeout_ms / 1000))[1]:
+            why = (
+                f"a script is still running after {format_ms(table.timeout_ms)}, and later ones "
+                "do not wait for it; raise `timeout` if they should"
+            )
+            self._log.warning("notify_slow", name=table.name, state=event.state.name, why=why)
+            self._list_scripts([])
+
+    async def _run_script(
+        self, argv: tuple[str, ...], table: NotifyPlan, state: NotifyState, pids: list[int]
+    ) -> None:
+        fields = {"name": table.name, "state": state.name}
+        environment = {"QUORUMDOG_CLUSTER": self._node.cluster, "QUORUMDOG_NODE": self._node.name}
+        try:
+            program = await asyncio.to_thread(programs.prepare, argv, table.user)
+            if state is NotifyState.MASTER and self._queue.current is not state:
+                return
+            child = programs.start(program, environment, table.umask)
+        except OSError as error:
+            self._log.warning("notify_failed", **fields, why=str(error))
+            return
+        pids.append(child.pid)
+        self._list_scripts([*pids])
+        try:
+            code = await child.wait()
+        finally:
+            child.forget()  # if it is overdue at the end, it keeps running
+            output = programs.finish(child).decode(errors="replace")
+        for line in output.splitlines()[-LINES_MAX:]:
+            text = mask(line[: LINE_MAX + CREDENTIAL_MAX])[:LINE_MAX]
+            self._log.info("hook_output", hook=f"notify.{table.name}", text=text)
+        if code:
+            how = f"exited with status {code}" if code > 0 else f"was killed by signal {-code}"
+            why = f"{argv[0]} {how}{SANDBOX_HINT if table.sandbox else ''}"
+            self._log.warning("notify_failed", **fields, why=why)
+        self._queue.script_exited(state)
+        self._changed.set()
+
+    def _list_scripts(self, pids: list[int]) -> None:
+        """Record `pids` from a thread, and only if the disk keeps up, so that no script waits."""
+        if self._lock and (self._listing is None or self._listing.done()):
+            loop = asyncio.get_running_loop()
+            self._listing = loop.run_in_executor(None, self._lock.list_scripts, pids)
