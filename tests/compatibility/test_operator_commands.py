@@ -9,7 +9,7 @@ import pytest
 from harness.release import V0_2_0, V0_3_0, export
 from tests.wire.samples import FULL, largest_store
 from watchdog.core.maintenance import WORK_MAX, entries_of, split_for_0_2
-from watchdog.core.members.membership import SEATS_MAX, MemberEntry, Membership
+from watchdog.core.members.membership import ONLINE_MEMBERS_MAX, MemberEntry, Membership
 from watchdog.wire import codec
 from watchdog.wire.codec import FRAME_SIZE_MAX
 from watchdog.wire.record import pack_commands, pack_work, unpack_commands
@@ -31,8 +31,8 @@ def count_entries(commit, code, data, directory):
 
 @pytest.mark.parametrize(("commit", "count"), [(V0_1_0, 0), (V0_2_0, WORK_MAX), (V0_3_0, WORK_MAX)])
 def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
-    seats = tuple(MemberEntry(f"{n:063}", "fd00::1", 9000, 1) for n in range(SEATS_MAX))
-    names = tuple(seat.name for seat in seats)
+    entries = tuple(MemberEntry(f"{n:063}", "fd00::1", 9000, 1) for n in range(ONLINE_MEMBERS_MAX))
+    names = tuple(entry.name for entry in entries)
     work, commands = split_for_0_2(largest_store())
     hello = replace(
         FULL[0],
@@ -42,7 +42,7 @@ def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
         config_digests=tuple((name, bytes(32)) for name in names),
         claimants=(bytes(22),) * 16,
         foreign=(bytes(22),) * 16,
-        membership=Membership(1, 1, 1, seats, seats),
+        membership=Membership(1, 1, 1, entries, entries),
         note="x" * 256,
         note_rest=(bytes(1024),) * 16,
         work=work,

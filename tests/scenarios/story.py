@@ -186,8 +186,8 @@ class Story:
 
     def do_members(self, at: str, *names: str) -> None:
         """`members b a b d`: an operator commands at b that a, b and d are the members."""
-        asked, seats = self.machine(at), tuple(m.seat for m in self._members if m.name in names)
-        change = MemberChange(asked.node.membership.seats, seats)
+        asked, entries = self.machine(at), tuple(m.entry for m in self._members if m.name in names)
+        change = MemberChange(asked.node.membership.entries, entries)
         self._rid += 1
         asked.post(
             ev.CommandReceived(self._rid, ev.Command.CHANGE_MEMBERS, reason="root", change=change)
@@ -196,7 +196,7 @@ class Story:
     def do_expect_voters(self, at: str, *names: str) -> None:
         """`expect-voters b a b d`: at b no change is under way, and a, b and d have a vote."""
         membership = self.machine(at).node.membership
-        voters = tuple(s.name for s in membership.seats if s.weight and not s.joining)
+        voters = tuple(s.name for s in membership.entries if s.weight and not s.joining)
         self.expect(voters == names and not membership.before, f"other voters than {membership}")
 
     def do_accept(self, name: str) -> None:
@@ -633,16 +633,16 @@ def _says(machine: Machine) -> tuple[object, object]:
 
 def run_story(text: str) -> str:
     """Run a scenario. Returns each command, followed by what it caused."""
-    story, told = Story(), []
+    story, transcript = Story(), []
     for number, line in enumerate(text.splitlines(), 1):
         words = line.partition("#")[0].strip()
-        told.append(f"> {line}" if line.strip() else ">")
+        transcript.append(f"> {line}" if line.strip() else ">")
         if words:
             try:
                 story.tell(words)
             except AssertionError as error:
                 said = "\n".join(story.world.said[-30:])
                 raise StoryError(f"line {number}: {words}: {error}\n{said}") from error
-        told += story.world.said
+        transcript += story.world.said
         story.world.said.clear()
-    return "\n".join(told) + "\n"
+    return "\n".join(transcript) + "\n"

@@ -25,10 +25,10 @@ def commands_of(text: str) -> str:
 def test_a_scenario_produces_its_recorded_output(story: Path) -> None:
     text = story.read_text(encoding="utf-8")
     assert commands_of(text), "no line of it begins with `> `: an empty story"
-    told = run_story(commands_of(text))
+    transcript = run_story(commands_of(text))
     if os.environ.get("GOLDEN") == "rewrite":
-        story.write_text(told, encoding="utf-8")
-    assert told == story.read_text(encoding="utf-8"), "see `make golden`"
+        story.write_text(transcript, encoding="utf-8")
+    assert transcript == story.read_text(encoding="utf-8"), "see `make golden`"
 
 
 def test_scenario_files_are_found() -> None:

@@ -178,7 +178,7 @@ class World:
         for arrive in self.held.pop((sender, peer, kind), []):
             self.heap.after(NET_NS, arrive)
 
-    def send_will(self, name: str, inc: bytes) -> None:
+    def send_exit_release(self, name: str, inc: bytes) -> None:
         """Send the guardian's will to every peer."""
         gone = Release(Tenure(name, inc, GONE_NO), 0, None, gone=True)
         self.say(name, "guardian sends the will")

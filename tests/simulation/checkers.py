@@ -24,7 +24,7 @@ from watchdog.core.two_node.deciding_vote import TERM_STEP
 class Watched(Protocol):
     """The view of a machine that checkers get."""
 
-    stage: SimulationContext
+    context: SimulationContext
     index: int
     name: str
     kernel: Kernel
@@ -45,9 +45,9 @@ class Watched(Protocol):
 class NeverTwoOn:
     """Two machines never serve the VIP or are escalated at once. See `kernel` for the exemption."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
-        stage.watch.held.append(self.look)
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
+        context.watch.held.append(self.look)
 
     def look(self, _: Watched) -> None:
         """Check the invariant after a machine has acquired something."""
@@ -65,9 +65,9 @@ class NeverTwoPrimaries:
     watchdog, or the clean-up that the service manager runs, can stop its server.
     """
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
-        stage.watch.held.append(self.look)
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
+        context.watch.held.append(self.look)
 
     def look(self, _: Watched) -> None:
         """Check the invariant after a machine has acquired something."""
@@ -79,14 +79,14 @@ class NeverTwoPrimaries:
 class DocumentedExceptions:
     """Decides whether a term won twice, or a decreasing epoch, is a documented exception."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
         self._lost: set[str] = set()
         self._old_copy = self._forgot = self._took_over_behind = False
         self._recovering: set[str] = set()
         self._highest = 0
-        stage.watch.state_gone.append(self.state_gone)
-        stage.watch.saved.append(self.saw_record)
+        context.watch.state_gone.append(self.state_gone)
+        context.watch.saved.append(self.saw_record)
 
     def state_gone(self, machine: Watched, how: str) -> None:
         """A disk was wiped or damaged, or an old copy was put back."""
@@ -111,25 +111,25 @@ class DocumentedExceptions:
 
     def or_raise(self, checker: str, text: str) -> None:
         """Count the case if it is documented. Otherwise it is a violation."""
-        stage = self._stage
-        offsets = stage.wall_offsets_ms
+        context = self._stage
+        offsets = context.wall_offsets_ms
         wrong_walls = max(offsets) != min(offsets)
         most = 2 * len(self._lost) > len(offsets)
         if not (
             self._old_copy or self._took_over_behind or (wrong_walls and (most or self._forgot))
         ):
             raise Violation(checker, text)
-        stage.excused[checker] += 1
+        context.excused[checker] += 1
 
 
 class OneWinnerPerTerm:
     """Only one node ever leads in a term."""
 
-    def __init__(self, stage: SimulationContext, excuse: DocumentedExceptions) -> None:
+    def __init__(self, context: SimulationContext, excuse: DocumentedExceptions) -> None:
         self._excuse = excuse
         self._leader: dict[int, str] = {}
-        stage.watch.sent.setdefault(Beacon, []).append(self.saw_beacon)
-        stage.watch.changed_state.append(self.saw_change)
+        context.watch.sent.setdefault(Beacon, []).append(self.saw_beacon)
+        context.watch.changed_state.append(self.saw_change)
 
     def saw_beacon(self, process: NodeProcess, _: str, beacon: Beacon) -> None:
         """The sender of a beacon leads."""
@@ -152,10 +152,10 @@ class OneWinnerPerTerm:
 class EpochsRise:
     """The fencing token of an escalation is higher than those of all earlier tenures."""
 
-    def __init__(self, stage: SimulationContext, excuse: DocumentedExceptions) -> None:
+    def __init__(self, context: SimulationContext, excuse: DocumentedExceptions) -> None:
         self._excuse = excuse
         self._last: tuple[int, str] = (0, "")
-        stage.watch.accepted.append(self.saw_claim)
+        context.watch.accepted.append(self.saw_claim)
 
     def saw_claim(self, machine: Watched, claim: packets.Extend | packets.Escalate) -> None:
         """Check a guardian that has escalated."""
@@ -171,8 +171,8 @@ class EpochsRise:
 class KeeperAgrees:
     """No guardian escalates in an epoch for which its resource manager has not reported ready."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        stage.watch.accepted.append(self.saw_claim)
+    def __init__(self, context: SimulationContext) -> None:
+        context.watch.accepted.append(self.saw_claim)
 
     def saw_claim(self, machine: Watched, claim: packets.Extend | packets.Escalate) -> None:
         """Check a guardian that has escalated."""
@@ -186,9 +186,9 @@ class KeeperAgrees:
 class WorkEndsFirst:
     """A planned resignation names a successor only after local resources have stopped cleanly."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
-        stage.watch.sent.setdefault(Release, []).append(self.saw_release)
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
+        context.watch.sent.setdefault(Release, []).append(self.saw_release)
 
     def saw_release(self, process: NodeProcess, _: str, release: Release) -> None:
         """A tenure has ended."""
@@ -203,12 +203,12 @@ class WorkEndsFirst:
 class SavedBeforeSent:
     """What a VOTE or GRANT relies on is durable on the disk of its sender."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
         self._hard_ms: dict[Tenure, int] = {}
-        stage.watch.sent.setdefault(Vote, []).append(self.saw_vote)
-        stage.watch.sent.setdefault(Beacon, []).append(self.saw_beacon)
-        stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
+        context.watch.sent.setdefault(Vote, []).append(self.saw_vote)
+        context.watch.sent.setdefault(Beacon, []).append(self.saw_beacon)
+        context.watch.sent.setdefault(Grant, []).append(self.saw_grant)
 
     def saw_beacon(self, _: NodeProcess, peer: str, beacon: Beacon) -> None:
         """Record how long the lease holder may stay escalated."""
@@ -243,10 +243,10 @@ class SavedBeforeSent:
 class TermNeverFalls:
     """The term on a disk never falls, unless the disk was changed from outside."""
 
-    def __init__(self, stage: SimulationContext) -> None:
+    def __init__(self, context: SimulationContext) -> None:
         self._terms: dict[int, int] = {}
-        stage.watch.saved.append(self.saw_save)
-        stage.watch.state_gone.append(self.gone)
+        context.watch.saved.append(self.saw_save)
+        context.watch.state_gone.append(self.gone)
 
     def saw_save(self, machine: Watched, record: fx.HardState) -> None:
         """A record is durable."""
@@ -263,12 +263,12 @@ class TermNeverFalls:
 class ReleaseAfterOff:
     """A RELEASE or exit release is sent only after its tenure's final de-escalation."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
         self._over: dict[bytes, int] = {}
-        stage.watch.sent.setdefault(Release, []).append(self.saw_release)
-        stage.watch.will_sent.append(self.saw_will)
-        stage.watch.accepted.append(self.saw_claim)
+        context.watch.sent.setdefault(Release, []).append(self.saw_release)
+        context.watch.exit_release_sent.append(self.saw_will)
+        context.watch.accepted.append(self.saw_claim)
 
     def saw_release(self, process: NodeProcess, _: str, release: Release) -> None:
         """A node reports that one of its tenures has ended."""
@@ -299,9 +299,9 @@ class ReleaseAfterOff:
 class OffByHard:
     """A running guardian has de-escalated by the hard deadline of its tenure."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
-        stage.watch.went_off.append(self.off)
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
+        context.watch.went_off.append(self.off)
 
     def off(self, machine: Watched) -> None:
         """Check the time at which a guardian reports its de-escalation."""
@@ -312,9 +312,9 @@ class OffByHard:
 class GateShutsByHard:
     """The gate is never armed beyond the hard bound, even if the process was stopped before."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
-        stage.watch.armed.append(self.armed)
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
+        context.watch.armed.append(self.armed)
 
     def armed(self, machine: Watched) -> None:
         """The kernel has accepted a lease."""
@@ -328,17 +328,17 @@ class LeaseIsCovered:
     The node's own weight counts until it grants another node, which ends all its earlier tenures.
     """
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
         self._newest: dict[Tenure, dict[str, int]] = {}
         self._claimed: dict[bytes, int] = {}
         self._lent: dict[bytes, int] = {}
         self._deciding: set[bytes] = set()
         """The processes that have had the deciding vote of a pair since their last grant."""
-        stage.watch.logged.append(self.saw_event)
-        stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
-        stage.watch.sent.setdefault(Vote, []).append(self.saw_vote)
-        stage.watch.accepted.append(self.saw_claim)
+        context.watch.logged.append(self.saw_event)
+        context.watch.sent.setdefault(Grant, []).append(self.saw_grant)
+        context.watch.sent.setdefault(Vote, []).append(self.saw_vote)
+        context.watch.accepted.append(self.saw_claim)
 
     def saw_event(self, process: NodeProcess, event: fx.LogEvent) -> None:
         if event.name == "deciding_vote" and ("held", "true") in event.fields:

@@ -38,7 +38,7 @@ def expect_clean_stop(world: World, rng: Random) -> None:
                 raise Violation("a stop is bounded", f"{running} still run")
             world.advance(20 * MS)
 
-    world.stage.watch.gave_up.append(saw_end)
+    world.context.watch.gave_up.append(saw_end)
     gap_ns = rng.choice((*GAPS_NS, None))  # None: each command waits for the previous one
     for machine in rng.sample(world.voters, len(world.voters)):
         machine.stop_service()
@@ -47,4 +47,4 @@ def expect_clean_stop(world: World, rng: Random) -> None:
         else:
             world.advance(rng.randrange(gap_ns))
     wait_for(world.voters)
-    world.stage.watch.gave_up.remove(saw_end)
+    world.context.watch.gave_up.remove(saw_end)

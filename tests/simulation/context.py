@@ -60,7 +60,7 @@ class CheckerHooks:
         """(machine): its gate has just got a lease."""
         self.went_off: list[Callback] = []
         """(machine): its guardian is off."""
-        self.will_sent: list[Callback] = []
+        self.exit_release_sent: list[Callback] = []
         """(machine, inc)."""
         self.state_gone: list[Callback] = []
         """(machine, how): its state was lost, or an old copy was put back."""
@@ -129,7 +129,7 @@ class SimulationContext:
 class Host(Protocol):
     """What a process needs of its machine."""
 
-    stage: SimulationContext
+    context: SimulationContext
     index: int
     name: str
     clock: ClockPair

@@ -121,7 +121,7 @@ def rules_flushed(world: World, rng: Random) -> bool:
     if not machine.kernel.has_gate or any(g is None or g.frozen for g in guards):
         return False
     machine.kernel.flush_rules()
-    world.stage.watch.tell(world.stage.watch.held, machine)
+    world.context.watch.tell(world.context.watch.held, machine)
     return True
 
 
@@ -184,7 +184,7 @@ def freeze_while_resigning(world: World, rng: Random) -> bool:
 
 def wipe(world: World, machine: Machine, rng: Random) -> None:
     """Replace the disk while the machine is off. Often the guardian's file is lost too."""
-    world.stage.watch.tell(world.stage.watch.state_gone, machine, "lost")
+    world.context.watch.tell(world.context.watch.state_gone, machine, "lost")
     machine.disk.node_file.wipe()
     machine.work = None
     if rng.random() < 2 / 3:
@@ -206,7 +206,7 @@ def old_copy(world: World, rng: Random) -> bool:
     if not file.history:
         return False
     cycle_power(world, machine, down_ns(rng))
-    world.stage.watch.tell(world.stage.watch.state_gone, machine, "old copy")
+    world.context.watch.tell(world.context.watch.state_gone, machine, "old copy")
     file.data = rng.choice(file.history)
     return True
 
@@ -215,7 +215,7 @@ def state_corrupt(world: World, rng: Random) -> bool:
     """One slot or both are damaged."""
     machine = victim(world, rng)
     cycle_power(world, machine, down_ns(rng))
-    world.stage.watch.tell(world.stage.watch.state_gone, machine, "corrupt")
+    world.context.watch.tell(world.context.watch.state_gone, machine, "corrupt")
     for slot in rng.choice(((0,), (1,), (0, 1))):
         machine.disk.node_file.flip(rng, slot_format.offset(slot), 160)
         if rng.random() < 0.3:
@@ -284,7 +284,7 @@ def switchover_in_trouble(world: World, rng: Random) -> bool:
 def wall_stepped(world: World, rng: Random) -> bool:
     """A wall clock is set wrong. The next process reads it."""
     machine = rng.choice(world.voters)
-    world.stage.wall_offsets_ms[machine.index] = rng.randint(-15_000, 15_000)
+    world.context.wall_offsets_ms[machine.index] = rng.randint(-15_000, 15_000)
     return True
 
 

@@ -95,7 +95,7 @@ def settings_for(
         has_keeper=file.has_keeper and not is_witness,
         consent_wait_ns=file.consent_wait_ns,
         preparation_ns=file.preparation_ns,
-        file_seats=tuple(member.seat for member in file.members),
+        file_entries=tuple(member.entry for member in file.members),
         two_node=file.two_node,
         takeover=file.takeover,
         fence_delay_ns=SECOND,

@@ -73,7 +73,7 @@ class GateThread:
         late = CALL_NS + int(machine.rng.expovariate(1 / CALL_NS))
         if machine.is_nft_busy:
             late += int(machine.rng.random() * BUSY_NS)
-        heap = machine.stage.heap
+        heap = machine.context.heap
         self._last = max(self._last, heap.now + late)
         heap.at(self._last, self._run, lambda: call(*args))
 
@@ -98,7 +98,7 @@ class GateThread:
         if closings != self._closings:
             self._guardian.post(act.TicketOpened(no, number, False, DROPPED))
             return
-        ok = machine.kernel.open_ticket((no, number), timeout_ns, machine.stage.heap.now)
+        ok = machine.kernel.open_ticket((no, number), timeout_ns, machine.context.heap.now)
         if not ok:
             self._make_anew()
         self._guardian.post(act.TicketOpened(no, number, ok, "" if ok else NO_TABLE))
@@ -109,14 +109,14 @@ class GateThread:
         if closings != self._closings:
             self._guardian.post(act.GateArmed(no, number, False, DROPPED))
             return
-        now = machine.stage.heap.now
+        now = machine.context.heap.now
         why = machine.kernel.arm((no, number), timeout_ns, now)
         if why == NO_TABLE:
             self._make_anew()
         if not why:
             if ahead:
                 machine.kernel.open_ticket((no, ahead), ahead_ns, now)
-            watch = machine.stage.watch
+            watch = machine.context.watch
             watch.tell(watch.armed, machine)
             watch.tell(watch.held, machine)
         self._guardian.post(act.GateArmed(no, number, not why, why))

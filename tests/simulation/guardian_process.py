@@ -49,7 +49,7 @@ class GuardianHost(Host, Protocol):
     def terminate_node(self) -> None:
         """SIGTERM the node process."""
 
-    def send_will(self, inc: bytes) -> None:
+    def send_exit_release(self, inc: bytes) -> None:
         """Send an exit release to every peer."""
 
     def lose_power(self) -> None:
@@ -73,7 +73,7 @@ class GuardianProcess:
 
     def __init__(self, machine: GuardianHost, policy: Policy) -> None:
         self.machine = machine
-        self.stage = machine.stage
+        self.context = machine.context
         self.alive = True
         self.frozen = False
         self.has_read_clock = True
@@ -93,7 +93,7 @@ class GuardianProcess:
         ledger = ledger._replace(server=machine.stored_server, has_services=machine.stored_services)
         if not self._is_sound:
             ledger = ledger._replace(dirty=True)
-        now = machine.clock.read(self.stage.heap.now)
+        now = machine.clock.read(self.context.heap.now)
         self.deadline = Deadline(policy, ledger, now)
         self._inputs: deque[Callable[[], None]] = deque()
         self._wake = -1
@@ -126,7 +126,7 @@ class GuardianProcess:
         if server != self._named:
             self._named = server
             self.post(act.ServerRegistered(server))
-        self.stage.heap.after(self.machine.rng.randrange(MS, 100 * MS), self._look_at_server)
+        self.context.heap.after(self.machine.rng.randrange(MS, 100 * MS), self._look_at_server)
 
     @property
     def is_on(self) -> bool:
@@ -147,7 +147,7 @@ class GuardianProcess:
         if type(packet) is packets.Escalate:
             self._claim = packet
         elif type(packet) is packets.ArmExitRelease and self.machine.sentinel is not None:
-            self.machine.sentinel.will = packet.datagram
+            self.machine.sentinel.exit_release = packet.datagram
         self._step(act.FromNode(packet), packet)
 
     def post(self, event: act.Input) -> None:
@@ -173,7 +173,7 @@ class GuardianProcess:
         if self.alive and not self.frozen:
             self.frozen = True
             self.machine.kernel.exempt = True
-            self.stage.heap.after(duration, self.thaw)
+            self.context.heap.after(duration, self.thaw)
 
     def thaw(self) -> None:
         """Run again, and process everything that has waited. The timer has fired long ago."""
@@ -190,7 +190,7 @@ class GuardianProcess:
         if self._runs:
             self._step(act.TimerFired())
             self.machine.kernel.exempt &= self.is_late
-            self.stage.watch.tell(self.stage.watch.held, self.machine)
+            self.context.watch.tell(self.context.watch.held, self.machine)
 
     @property
     def _runs(self) -> bool:
@@ -202,15 +202,15 @@ class GuardianProcess:
         return self.alive and self.deadline.phase in (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
 
     def _step(self, event: act.Input, packet: packets.ToGuardian | None = None) -> None:
-        now = self.machine.clock.read(self.stage.heap.now)
-        if self.stage.log is not None:
-            self.stage.log(self.machine.name, "guardian <-", repr(event))
+        now = self.machine.clock.read(self.context.heap.now)
+        if self.context.log is not None:
+            self.context.log(self.machine.name, "guardian <-", repr(event))
         actions = self.deadline.step(now, event)
         for number, action in enumerate(actions):
             if isinstance(action, act.AddVips):
                 # It is a primary by now. A server that starts during a freeze is a standby.
                 self.machine.kernel.is_primary = bool(self.machine.kernel.server)
-                self.stage.watch.tell(self.stage.watch.accepted, self.machine, self._claim)
+                self.context.watch.tell(self.context.watch.accepted, self.machine, self._claim)
             if self.freeze_at_act and self._is_worth_a_stop(action):
                 self._stop_before(actions[number:], packet)
                 return
@@ -243,14 +243,14 @@ class GuardianProcess:
         on = self.deadline.is_on
         if on != self._was_on:
             self._was_on = on
-            watch = self.stage.watch
+            watch = self.context.watch
             watch.tell(watch.held if on else watch.went_off, self.machine)
             self.machine.kernel.exempt &= on
         self._arm()
 
     def _arm(self) -> None:
         due = self.deadline.next_deadline
-        heap = self.stage.heap
+        heap = self.context.heap
         if due is None:
             self._wake = -1
             return
@@ -272,7 +272,7 @@ class GuardianProcess:
         self._wake = -1
         if not self.frozen:
             due = self.deadline.next_deadline
-            now = self.machine.clock.read(self.stage.heap.now)
+            now = self.machine.clock.read(self.context.heap.now)
             if due is not None and now.boot_ns >= due:
                 self._step(act.TimerFired())
             else:
@@ -281,9 +281,9 @@ class GuardianProcess:
     # --- actions
 
     def _perform(self, action: act.Action, packet: packets.ToGuardian | None) -> None:
-        machine, stage = self.machine, self.stage
-        if stage.log is not None:
-            stage.log(machine.name, "guardian ->", repr(action))
+        machine, context = self.machine, self.context
+        if context.log is not None:
+            context.log(machine.name, "guardian ->", repr(action))
         match action:
             case act.SendToNode(answer):
                 self._tell(answer)
@@ -319,12 +319,12 @@ class GuardianProcess:
             case act.CheckHooks(rid):
                 self._answer(act.HooksChecked(rid, True, ""))
             case act.ProbeVips(rid, duration_ms):
-                stage.heap.after(duration_ms * MS, self._probed, rid)
+                context.heap.after(duration_ms * MS, self._probed, rid)
             case act.SendProbe():
                 machine.send_probe(action)
-            case act.SendExitRelease(will):
-                stage.watch.tell(stage.watch.will_sent, machine, will.datagram)
-                machine.send_will(will.datagram)
+            case act.SendExitRelease(exit_release):
+                context.watch.tell(context.watch.exit_release_sent, machine, exit_release.datagram)
+                machine.send_exit_release(exit_release.datagram)
             case act.StartNode():
                 self._start_node()
             case act.KillNode():
@@ -337,18 +337,18 @@ class GuardianProcess:
             case act.Announce() | act.RunNotify() | act.WriteLog():
                 pass
             case act.Fence():
-                stage.watch.tell(stage.watch.went_off, machine)
+                context.watch.tell(context.watch.went_off, machine)
                 machine.lose_power()
             case act.PetWatchdog() | act.CloseWatchdog():
                 raise AssertionError(f"no policy here asks for {action}")
             case act.RaiseAlarm(name, _):
-                stage.alarms[name] += 1
+                context.alarms[name] += 1
             case _:
                 self._change(action)
 
     def _change(self, action: act.ChangeAction) -> None:
         """Apply a VIP change. The model's single VIP also stands for the added one."""
-        after, errand_ns = self.stage.heap.after, self.machine.rng.randrange(200 * MS)
+        after, errand_ns = self.context.heap.after, self.machine.rng.randrange(200 * MS)
         match action:
             case act.ProtectVips():
                 after(errand_ns, self.post, act.VipsProtected("", self._policy.has_gate))
@@ -357,7 +357,7 @@ class GuardianProcess:
             case act.SwitchVips(lifetime_s):
                 if lifetime_s:
                     self.machine.kernel.has_vip = True
-                    self.stage.watch.tell(self.stage.watch.held, self.machine)
+                    self.context.watch.tell(self.context.watch.held, self.machine)
                 self._answer(act.VipsSwitched(""))
             case act.UnprotectVips():
                 after(errand_ns, self.post, act.VipsUnprotected())
@@ -371,7 +371,7 @@ class GuardianProcess:
     def _tell(self, answer: packets.ToNode) -> None:
         node = self.machine.node
         if node is not None:
-            self.stage.heap.after(GUARD_DELAY_NS, node.from_guardian, answer)
+            self.context.heap.after(GUARD_DELAY_NS, node.from_guardian, answer)
 
     def _start_node(self) -> None:
         self.machine.start_node()
@@ -380,7 +380,7 @@ class GuardianProcess:
     def _refresh_vips(self) -> None:
         kernel = self.machine.kernel
         put_back, kernel.has_vip = "" if kernel.has_vip else "the VIP", True
-        self.stage.watch.tell(self.stage.watch.held, self.machine)
+        self.context.watch.tell(self.context.watch.held, self.machine)
         self._answer(act.VipsAdded(True, "", put_back))
 
     def _look_around(self) -> None:
@@ -391,7 +391,7 @@ class GuardianProcess:
     def _tell_sentinel(
         self, action: act.WatchClaim | act.UnwatchClaim, packet: packets.ToGuardian | None
     ) -> None:
-        machine, watch = self.machine, self.stage.watch
+        machine, watch = self.machine, self.context.watch
         if isinstance(action, act.UnwatchClaim):
             if machine.sentinel is not None:
                 machine.sentinel.unwatch()
@@ -406,25 +406,25 @@ class GuardianProcess:
 
     def _permit_services(self, epoch: int) -> None:
         """Start the services immediately. The runner asks for the VIPs a while later."""
-        kernel, watch = self.machine.kernel, self.stage.watch
+        kernel, watch = self.machine.kernel, self.context.watch
         kernel.has_services = True
         watch.tell(watch.held, self.machine)
         late_ns = self.machine.rng.randrange(MS, self._policy.soft_ns // 4)
-        self.stage.heap.after(late_ns, self.post, act.ServicesReady(epoch))
+        self.context.heap.after(late_ns, self.post, act.ServicesReady(epoch))
 
     def _add_vips(self) -> None:
-        kernel, watch = self.machine.kernel, self.stage.watch
+        kernel, watch = self.machine.kernel, self.context.watch
         ok = self.machine.vips_added()
         kernel.has_vip = ok
-        self.stage.escalations += ok
+        self.context.escalations += ok
         watch.tell(watch.held, self.machine)
         self._answer(act.VipsAdded(ok, "" if ok else "RTNETLINK answers: no such device"))
 
     def _answer(self, event: act.Input, least: int = 20_000) -> None:
         """Answers arrive in the order of the actions."""
         late = least + int(self.machine.rng.expovariate(1 / 50_000))
-        self._answered = max(self._answered, self.stage.heap.now + late)
-        self.stage.heap.at(self._answered, self.post, event)
+        self._answered = max(self._answered, self.context.heap.now + late)
+        self.context.heap.at(self._answered, self.post, event)
 
     def _save(self, ledger: act.LedgerRecord) -> None:
         """Write the slots in turn, or both after damage or a failure, as the product does."""
@@ -458,7 +458,7 @@ class GuardianProcess:
         duration, ok = self.machine.hook_time(action)
         self._hook += 1
         self.machine.kernel.hook = action.kind
-        self.stage.heap.after(duration, self._hook_done, self._hook, action.kind, ok)
+        self.context.heap.after(duration, self._hook_done, self._hook, action.kind, ok)
 
     def _hook_done(self, number: int, kind: act.HookKind, ok: bool) -> None:
         if number == self._hook and self.machine.kernel.hook is kind and self.alive:

@@ -49,8 +49,8 @@ class Moves:
 
     def __init__(self, world: World) -> None:
         self.count = 0
-        world.stage.watch.changed_state.append(self._changed)
-        world.stage.watch.went_off.append(self._off)
+        world.context.watch.changed_state.append(self._changed)
+        world.context.watch.went_off.append(self._off)
 
     def _changed(self, _: NodeProcess, change: StateChanged) -> None:
         self.count += change.old == "COORDINATOR"
@@ -68,13 +68,13 @@ def minute(row: LossRow, seed: int) -> None:
     world.advance(SETTLES_NS)
     moves = Moves(world)
     network.loss, network.is_tcp_stalled = row.loss, row.tcp_stalled
-    rounds, datagrams = world.stage.rounds, network.datagrams
+    rounds, datagrams = world.context.rounds, network.datagrams
     world.advance(MINUTE_NS)
     row.minutes += 1
     row.minutes_with_a_lost_lease += moves.count > 0
     row.moves += moves.count
     row.datagrams += network.datagrams - datagrams
-    row.rounds_a_second += (world.stage.rounds - rounds) / (MINUTE_NS / SECOND)
+    row.rounds_a_second += (world.context.rounds - rounds) / (MINUTE_NS / SECOND)
 
 
 def measure(row: LossRow, seeds: int) -> LossRow:

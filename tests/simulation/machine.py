@@ -21,7 +21,7 @@ from watchdog.core import effects as fx
 from watchdog.core import events
 from watchdog.core.events import Command
 from watchdog.core.health.eligibility import USABLE
-from watchdog.core.members.membership import MemberChange, MemberEntry, Seats
+from watchdog.core.members.membership import MemberChange, MemberEntries, MemberEntry
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import Policy
@@ -44,17 +44,17 @@ class Machine:
 
     guardian_class = GuardianProcess
 
-    def __init__(self, stage: SimulationContext, index: int, name: str, file: ConfigFile) -> None:
-        self.stage = stage
+    def __init__(self, context: SimulationContext, index: int, name: str, file: ConfigFile) -> None:
+        self.context = context
         self.index = index
         self.name = name
         self.address = address_of(index)
         self.file = file
-        self.rng = stage.rng("machine", NAMES[index])
+        self.rng = context.rng("machine", NAMES[index])
         rates = [self.rng.choice((-10_000, 10_000, self._ppm())) for _ in range(2)]
         boot_ns = self.rng.randrange(1000 * SECOND)
         self.clock = ClockPair(boot_ns, self.rng.randrange(boot_ns + 1), *rates)
-        self.disk = Disk(stage.heap, stage.rng("disk", name))
+        self.disk = Disk(context.heap, context.rng("disk", name))
         self.kernel = Kernel(self.clock)
         self.power = False
         self.accept_membership = False
@@ -65,7 +65,7 @@ class Machine:
         self.work: bytes | None = None
         """The maintenance state on disk."""
         self.lifecheck = Lifecheck(name, self._post)
-        self.keeper = Keeper(name, stage.heap, stage.rng("keeper", name), self._post)
+        self.keeper = Keeper(name, context.heap, context.rng("keeper", name), self._post)
         self.uplink = True
         self.vip_link = USABLE
         self.is_gated = True
@@ -110,10 +110,10 @@ class Machine:
         self.power = False
         self._life += 1
         if self.kernel.suspended:
-            self.clock.set_rates(self.stage.heap.now, *self._rates)
+            self.clock.set_rates(self.context.heap.now, *self._rates)
         if self.node is not None:
             self.node.alive = False
-            self.stage.network.vanished(self.node)
+            self.context.network.vanished(self.node)
         if self.guardian is not None:
             self.guardian.alive = False
         self.node = self.guardian = None
@@ -166,11 +166,11 @@ class Machine:
         node = self.node
         if node is not None:
             if self.rng.random() < 0.7:
-                self.stage.heap.after(self.rng.randrange(MS), self._pdeathsig, node)
+                self.context.heap.after(self.rng.randrange(MS), self._pdeathsig, node)
             else:
                 node.post(events.GuardianLost())
         restart = self.rng.randrange(100 * MS, 1500 * MS)
-        self.stage.heap.after(restart, self._start_guardian, self._life)
+        self.context.heap.after(restart, self._start_guardian, self._life)
 
     def _pdeathsig(self, node: NodeProcess) -> None:
         if self.node is node:
@@ -188,7 +188,7 @@ class Machine:
         self._end_sentinel()
         if self.guardian is not None:
             event = act.SentinelLost("killed")
-            self.stage.heap.after(PIDFD_NS, self.guardian.post, event)
+            self.context.heap.after(PIDFD_NS, self.guardian.post, event)
 
     def sentinel_done(self, sentinel: SentinelProcess) -> None:
         """The sentinel has cleaned up after its dead guardian, and ended."""
@@ -208,7 +208,7 @@ class Machine:
             self.sentinel.guardian_died()
         if code != 0:
             restart = self.rng.randrange(500 * MS, 1500 * MS)
-            self.stage.heap.after(restart, self._start_guardian, self._life)
+            self.context.heap.after(restart, self._start_guardian, self._life)
 
     def stop_service(self) -> None:
         """An operator stops the service: SIGTERM to the guardian."""
@@ -231,7 +231,7 @@ class Machine:
         """Start a node process. It runs after its imports."""
         self._boots += 1
         late = self.rng.randrange(20 * MS, 150 * MS)
-        self.stage.heap.after(late, self._node_runs, self._life, self.guardian)
+        self.context.heap.after(late, self._node_runs, self._life, self.guardian)
 
     def _node_runs(self, life: int, guardian: GuardianProcess | None) -> None:
         if life != self._life or guardian is None or guardian is not self.guardian:
@@ -269,7 +269,7 @@ class Machine:
             return
         node.alive = False
         self.node = None
-        self.stage.network.died(node)
+        self.context.network.died(node)
         self.disk.node_file.settle(self.rng)
 
     def kill_node(self, code: int = -9) -> None:
@@ -280,7 +280,7 @@ class Machine:
         self._kill_node_process()
         if self.guardian is not None:
             guardian = self.guardian
-            self.stage.heap.after(PIDFD_NS, guardian.post, act.NodeExited(code))
+            self.context.heap.after(PIDFD_NS, guardian.post, act.NodeExited(code))
 
     def node_ended(self, process: NodeProcess, code: int) -> None:
         """The process has asked to exit."""
@@ -298,23 +298,23 @@ class Machine:
             process.post(events.SaveFailed(save.ticket, "EIO"))
             return
         self.durable = save.record
-        self.stage.watch.tell(self.stage.watch.saved, self, save.record)
+        self.context.watch.tell(self.context.watch.saved, self, save.record)
         process.post(events.Saved(save.ticket))
 
     def node_rng(self) -> Random:
         """The random numbers of one process."""
-        return self.stage.rng("node", self.name, self._boots)
+        return self.context.rng("node", self.name, self._boots)
 
     # --- what processes ask of the machine
 
     def wall_ms(self) -> int:
-        return wall_ms(self.stage.heap.now, self.stage.wall_offsets_ms[self.index])
+        return wall_ms(self.context.heap.now, self.context.wall_offsets_ms[self.index])
 
-    def send_will(self, inc: bytes) -> None:
+    def send_exit_release(self, inc: bytes) -> None:
         """Send an exit release to every peer."""
-        for other in self.stage.machines:
+        for other in self.context.machines:
             if other is not self:
-                self.stage.network.send_will(self.index, inc, other.node)
+                self.context.network.send_exit_release(self.index, inc, other.node)
 
     def hook_time(self, action: act.StartHook) -> tuple[int, bool]:
         """How long a hook runs, and whether it succeeds."""
@@ -339,16 +339,16 @@ class Machine:
 
     def hears_vip(self) -> tuple[bytes, ...]:
         """The other machines that answer for the VIP, if they can be reached."""
-        stage = self.stage
-        up = stage.network.up
+        context = self.context
+        up = context.network.up
         return tuple(
             mac_of(other.index)
-            for other in stage.machines
+            for other in context.machines
             if other is not self
             and up[self.index][other.index]
             and up[other.index][self.index]
-            and other.kernel.is_serving(stage.heap.now)
-        ) + tuple(stage.strangers)
+            and other.kernel.is_serving(context.heap.now)
+        ) + tuple(context.strangers)
 
     # --- conditions that outlive a process
 
@@ -390,15 +390,15 @@ class Machine:
         )
         self._post(events.CommandReceived(OPERATOR_RID, Command.PLAN, node, work=work))
 
-    def order_members(self, seats: Seats) -> None:
+    def order_members(self, entries: MemberEntries) -> None:
         """Submit a membership change on this machine."""
-        change = MemberChange(self.node.node.membership.seats, seats)
+        change = MemberChange(self.node.node.membership.entries, entries)
         self._post(events.CommandReceived(OPERATOR_RID, Command.CHANGE_MEMBERS, change=change))
 
     @property
-    def own_seat(self) -> MemberEntry:
+    def own_entry(self) -> MemberEntry:
         """Return this machine's member entry from its own configuration."""
-        return next(member.seat for member in self.file.members if member.name == self.name)
+        return next(member.entry for member in self.file.members if member.name == self.name)
 
     def _post(self, event: events.Event) -> None:
         if self.node is not None:
@@ -427,7 +427,7 @@ class Machine:
     @property
     def is_serving(self) -> bool:
         """Whether a client gets an answer from this machine."""
-        return self.power and self.kernel.is_serving(self.stage.heap.now)
+        return self.power and self.kernel.is_serving(self.context.heap.now)
 
     def suspend(self) -> None:
         """Suspend the machine. The RAW clock stops, and BOOTTIME continues."""
@@ -435,7 +435,7 @@ class Machine:
             return
         self.kernel.suspended = self.kernel.exempt = True
         self._rates = self.clock.boot_ppm, self.clock.raw_ppm
-        self.clock.set_rates(self.stage.heap.now, self.clock.boot_ppm, -1_000_000)
+        self.clock.set_rates(self.context.heap.now, self.clock.boot_ppm, -1_000_000)
         if self.node is not None:
             self.node.frozen = True
         if self.guardian is not None:
@@ -447,12 +447,12 @@ class Machine:
         """End the suspend."""
         if not self.kernel.suspended:
             return
-        self.clock.set_rates(self.stage.heap.now, *self._rates)
+        self.clock.set_rates(self.context.heap.now, *self._rates)
         self.kernel.suspended = False
         if self.sentinel is not None:
             self.sentinel.thaw()
-        self.stage.watch.tell(self.stage.watch.held, self)
+        self.context.watch.tell(self.context.watch.held, self)
         if self.guardian is not None:
-            self.stage.heap.after(50_000, self.guardian.thaw)
+            self.context.heap.after(50_000, self.guardian.thaw)
         if self.node is not None:
-            self.stage.heap.after(80_000, self.node.thaw)
+            self.context.heap.after(80_000, self.node.thaw)

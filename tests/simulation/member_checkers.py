@@ -15,9 +15,11 @@ from watchdog.core.members.membership import Membership
 
 def is_majority(addresses: Collection[str], membership: Membership) -> bool:
     """True if these machines have more than half of the votes in each part of the list."""
-    for seats in (membership.seats, membership.before):
-        votes = [s.weight if s.address in addresses else -s.weight for s in seats if not s.joining]
-        if seats and sum(votes) <= 0:
+    for entries in (membership.entries, membership.before):
+        votes = [
+            s.weight if s.address in addresses else -s.weight for s in entries if not s.joining
+        ]
+        if entries and sum(votes) <= 0:
             return False
     return True
 
@@ -25,7 +27,7 @@ def is_majority(addresses: Collection[str], membership: Membership) -> bool:
 @lru_cache(maxsize=1024)
 def _split(one: Membership, other: Membership) -> tuple[str, ...] | None:
     """Return a quorum of `one` whose complement is a quorum of `other`, or None."""
-    every = {seat.address for each in (one, other) for seat in (*each.seats, *each.before)}
+    every = {entry.address for each in (one, other) for entry in (*each.entries, *each.before)}
     sides = (side for size in range(len(every)) for side in combinations(sorted(every), size))
     split = (s for s in sides if is_majority(s, one) and is_majority(every - set(s), other))
     return next(split, None)
@@ -34,13 +36,13 @@ def _split(one: Membership, other: Membership) -> tuple[str, ...] | None:
 class QuorumsIntersect:
     """Every quorum of a new member list intersects those of all lists that can still elect."""
 
-    def __init__(self, stage: SimulationContext, first: Membership) -> None:
-        self._stage = stage
+    def __init__(self, context: SimulationContext, first: Membership) -> None:
+        self._stage = context
         self._lists = [first]
         self._newest: dict[str, Membership] = {}
         """Address -> the newest list that the machine has stored."""
-        stage.watch.saved.append(self._saw_save)
-        stage.watch.used_list.append(self._saw_list)
+        context.watch.saved.append(self._saw_save)
+        context.watch.used_list.append(self._saw_list)
 
     def _saw_save(self, machine, record: HardState) -> None:
         if stored := record.membership:

@@ -14,7 +14,7 @@ from tests.simulation.machine import Machine
 from tests.simulation.victims import down_ns
 from watchdog.core.effects import HardState
 from watchdog.core.events import Command
-from watchdog.core.members.membership import MemberEntry, Membership, Seats
+from watchdog.core.members.membership import MemberEntries, MemberEntry, Membership
 from watchdog.core.settings import Member
 from watchdog.timing.instant import SECOND
 
@@ -36,54 +36,54 @@ def change_ordered(world: World, rng: Random) -> bool:
 
 
 def _order(world: World, typed_on: Machine, rng: Random) -> None:
-    seats = list(typed_on.node.node.membership.seats)
+    entries = list(typed_on.node.node.membership.entries)
     what, count = rng.choice(("add", "add", "remove", "replace")), rng.choice((1, 1, 2))
     free = list(range(len(world.machines), len(world.network.up)))
-    if what == "add" or len(seats) <= count:
+    if what == "add" or len(entries) <= count:
         for _ in range(count):
-            seats += _one_more(world, seats, free, rng)
+            entries += _one_more(world, entries, free, rng)
     elif what == "replace" and free:
-        at = rng.randrange(len(seats))
-        seats[at] = seats[at]._replace(address=address_of(free[0]))
+        at = rng.randrange(len(entries))
+        entries[at] = entries[at]._replace(address=address_of(free[0]))
     else:
-        for seat in rng.sample(seats, count):
-            seats.remove(seat)
-    for machine in set_up(world, tuple(seats)):
+        for entry in rng.sample(entries, count):
+            entries.remove(entry)
+    for machine in set_up(world, tuple(entries)):
         world.later(rng.choice((0, down_ns(rng))), machine.power_on)
-    typed_on.order_members(tuple(seats))
+    typed_on.order_members(tuple(entries))
 
 
 def _one_more(
-    world: World, seats: list[MemberEntry], free: list[int], rng: Random
+    world: World, entries: list[MemberEntry], free: list[int], rng: Random
 ) -> list[MemberEntry]:
     """A machine that is not a member now, or else a new one; none if there is no room."""
-    names = {seat.name for seat in seats}
-    if outside := [machine.own_seat for machine in world.machines if machine.name not in names]:
+    names = {entry.name for entry in entries}
+    if outside := [machine.own_entry for machine in world.machines if machine.name not in names]:
         return [rng.choice(outside)]
     if not free:
         return []
-    index, weight = free.pop(0), min(seat.weight for seat in seats)
+    index, weight = free.pop(0), min(entry.weight for entry in entries)
     return [MemberEntry(NAMES[index], address_of(index), PORT, weight, rng.random() < 0.2)]
 
 
-def set_up(world: World, seats: Seats) -> list[Machine]:
-    """Make the machines of `seats` that do not exist yet, with these members in their files."""
-    made = [world.add_machine(s.name) for s in seats if s.address not in world.stage.index_of]
+def set_up(world: World, entries: MemberEntries) -> list[Machine]:
+    """Make the machines of `entries` that do not exist yet, with these members in their files."""
+    made = [world.add_machine(s.name) for s in entries if s.address not in world.context.index_of]
     for machine in made:
-        write_file(machine, seats)
+        write_file(machine, entries)
     return made
 
 
-def write_file(machine: Machine, seats: Seats) -> None:
+def write_file(machine: Machine, entries: MemberEntries) -> None:
     """Give a machine a file with these members. It always has the machine itself."""
-    if all(seat.address != machine.address for seat in seats):
-        others = [seat for seat in seats if seat.name != machine.name]
+    if all(entry.address != machine.address for entry in entries):
+        others = [entry for entry in entries if entry.name != machine.name]
         if not others:
             return  # with such a file it would be a cluster of its own
-        seats = (*others, machine.own_seat)
+        entries = (*others, machine.own_entry)
     members = tuple(
-        Member(seat.name, seat.weight, 100 - 10 * i, seat.witness, i, seat.address, seat.port)
-        for i, seat in enumerate(seats)
+        Member(entry.name, entry.weight, 100 - 10 * i, entry.witness, i, entry.address, entry.port)
+        for i, entry in enumerate(entries)
     )
     machine.file = replace(machine.file, members=members)
 
@@ -95,8 +95,8 @@ class RecoveryOperator:
         self._world = world
         self._last: dict[int, Membership] = {}
         self._has_lost = False
-        world.stage.watch.saved.append(self._saw_save)
-        world.stage.watch.state_gone.append(self._state_gone)
+        world.context.watch.saved.append(self._saw_save)
+        world.context.watch.state_gone.append(self._state_gone)
 
     def _saw_save(self, machine: Machine, record: HardState) -> None:
         if record.membership is not None and record.membership != self._last.get(machine.index):
@@ -106,18 +106,18 @@ class RecoveryOperator:
     def _state_gone(self, machine: Machine, _: str) -> None:
         self._has_lost = True
         if machine.index in self._last:
-            write_file(machine, self._last[machine.index].seats)
+            write_file(machine, self._last[machine.index].entries)
 
     def help_after_losses(self, wait_ns: int) -> None:
         """If the healed cluster finds no coordinator: correct files, then `quorumdog form`."""
         world = self._world
         if not (self._has_lost and self._last) or self._is_led_within(wait_ns):
             return
-        world.stage.excused["an operator helped after a change of members"] += 1
+        world.context.excused["an operator helped after a change of members"] += 1
         newest = self._surviving_list()
         for machine in world.machines:
             if machine.durable is None:
-                write_file(machine, newest.seats)
+                write_file(machine, newest.entries)
                 machine.kill_node()
         if not self._is_led_within(wait_ns):
             for machine in world.machines:
@@ -130,10 +130,10 @@ class RecoveryOperator:
         """
         newest = max(self._last.values())
         intact = [m for m in self._world.machines if m.durable is not None and m.node is not None]
-        lists = [(m.own_seat, m.node.node.membership) for m in intact]
+        lists = [(m.own_entry, m.node.node.membership) for m in intact]
         if any(known.number >= newest.number for _, known in lists):
             return newest
-        return max((known for seat, known in lists if seat in newest.seats), default=newest)
+        return max((known for entry, known in lists if entry in newest.entries), default=newest)
 
     def _is_led_within(self, wait_ns: int) -> bool:
         for _ in range(wait_ns // SECOND):

@@ -16,13 +16,13 @@ from watchdog.timing.instant import elapsed_lo
 class LostMemoryWaits:
     """A node without intact state sits out, recovers, and only then promises anything."""
 
-    def __init__(self, stage: SimulationContext) -> None:
+    def __init__(self, context: SimulationContext) -> None:
         self._blank: dict[int, NodeProcess] = {}
-        stage.watch.process_started.append(self.saw_start)
-        stage.watch.sent.setdefault(Grant, []).append(self.said)
-        stage.watch.sent.setdefault(Vote, []).append(self.said)
-        stage.watch.sent.setdefault(StateRequest, []).append(self.asks)
-        stage.watch.saved.append(self.saw_save)
+        context.watch.process_started.append(self.saw_start)
+        context.watch.sent.setdefault(Grant, []).append(self.said)
+        context.watch.sent.setdefault(Vote, []).append(self.said)
+        context.watch.sent.setdefault(StateRequest, []).append(self.asks)
+        context.watch.saved.append(self.saw_save)
 
     def saw_start(self, process: NodeProcess) -> None:
         """A process has started, with its state or without."""
@@ -50,7 +50,7 @@ class LostMemoryWaits:
             raise Violation("lost memory waits", text)
 
     def _sat_out(self, process: NodeProcess, what: str) -> None:
-        now = process.machine.clock.read(process.stage.heap.now)
+        now = process.machine.clock.read(process.context.heap.now)
         if elapsed_lo(now, process.born) < process.settings.timing.promise_ns:
             text = f"{process.name} {what} before it has sat out a promise"
             raise Violation("lost memory waits", text)
@@ -59,12 +59,12 @@ class LostMemoryWaits:
 class MembersAgree:
     """A voter promises a tenure only if the two have had the same list of members."""
 
-    def __init__(self, stage: SimulationContext) -> None:
+    def __init__(self, context: SimulationContext) -> None:
         self._digests: dict[Tenure, set[bytes]] = {}
         self._agreed: set[tuple[bytes, Tenure]] = set()
-        stage.watch.sent.setdefault(Vote, []).append(self.asked)
-        stage.watch.sent.setdefault(Beacon, []).append(self.asked)
-        stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
+        context.watch.sent.setdefault(Vote, []).append(self.asked)
+        context.watch.sent.setdefault(Beacon, []).append(self.asked)
+        context.watch.sent.setdefault(Grant, []).append(self.saw_grant)
 
     def asked(self, process: NodeProcess, _: str, message: Vote | Beacon) -> None:
         """A node claims a tenure, under its own digest."""
@@ -84,11 +84,11 @@ class MembersAgree:
 class MembershipMovesTogether:
     """A node uses a new list only when the rest of the old one is no longer a quorum of it."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
         self._old: dict[int, NodeProcess] = {}
-        stage.watch.process_started.append(self.saw_start)
-        stage.watch.saved.append(self.saw_save)
+        context.watch.process_started.append(self.saw_start)
+        context.watch.saved.append(self.saw_save)
 
     def saw_start(self, process: NodeProcess) -> None:
         """A process has started in the middle of a change of members."""

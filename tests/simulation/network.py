@@ -269,7 +269,7 @@ class Network:
         if sink.alive:
             sink.datagram_arrived(source, datagram)
 
-    def send_will(self, source: int, inc: bytes, sink: Process | None) -> None:
+    def send_exit_release(self, source: int, inc: bytes, sink: Process | None) -> None:
         """Send one copy of an exit release by UDP."""
         for late in self._fates(source, sink):
             self._heap.after(late, self._will, sink, source, inc)

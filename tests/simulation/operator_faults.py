@@ -138,7 +138,7 @@ def vip_links_down(world: World, rng: Random) -> bool:
 def stranger_comes(world: World, rng: Random) -> bool:
     """One or two machines outside of the cluster answer for the VIP for a while."""
     stranger = bytes((6, 0, 0, 0, 0, rng.randrange(2))) + bytes(16)
-    strangers: list[bytes] = world.stage.strangers
+    strangers: list[bytes] = world.context.strangers
     if stranger in strangers:
         return False
     strangers.append(stranger)

@@ -21,10 +21,10 @@ BY_HEALTH: Final = (
 class PlannedWorkIsObeyed:
     """A drained node never takes the VIP, and in a pause no check takes it from a node."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
-        stage.watch.claimed.append(self.saw_claim)
-        stage.watch.gave_up.append(self.saw_end)
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
+        context.watch.claimed.append(self.saw_claim)
+        context.watch.gave_up.append(self.saw_end)
 
     @staticmethod
     def _has(process: NodeProcess, kind: str) -> bool:

@@ -391,13 +391,13 @@ def _removed_still_vote(right: Function) -> Function:
 
 
 def _known_by_name(right: Function) -> Function:
-    def make(changes: MemberChanges, seats: Any, lead: Leadership, now: Any) -> None:
+    def make(changes: MemberChanges, entries: Any, lead: Leadership, now: Any) -> None:
         was = changes._parts.roster.membership
-        if {seat.name for seat in seats} != {seat.name for seat in was.seats}:
-            right(changes, seats, lead, now)
+        if {entry.name for entry in entries} != {entry.name for entry in was.entries}:
+            right(changes, entries, lead, now)
             return
-        voting = tuple(seat._replace(joining=False) for seat in seats)
-        changes._lists.use(was._replace(number=was.number + 1, seats=voting), now)
+        voting = tuple(entry._replace(joining=False) for entry in entries)
+        changes._lists.use(was._replace(number=was.number + 1, entries=voting), now)
 
     return make
 

@@ -41,11 +41,11 @@ class OutstandingPromise:
 class PromiseIsKept:
     """While a promise stands, the voter grants no other node and sends no round of its own."""
 
-    def __init__(self, stage: SimulationContext) -> None:
+    def __init__(self, context: SimulationContext) -> None:
         self._debts: dict[int, dict[str, OutstandingPromise]] = {}
         self._asked: dict[int, dict[Round, tuple[Instant, int]]] = {}
         """When each round arrived first, and how long its holder may be on."""
-        watch = stage.watch
+        watch = context.watch
         watch.handled.setdefault(events.MessageReceived, []).append(self.handled)
         watch.sent.setdefault(Grant, []).append(self.saw_grant)
         watch.sent.setdefault(Vote, []).append(self.own_round)
@@ -75,7 +75,7 @@ class PromiseIsKept:
         asked = self._asked[process.index]
         key = (message.tenure, message.round)
         if key not in asked:
-            now = process.machine.clock.read(process.stage.heap.now)
+            now = process.machine.clock.read(process.context.heap.now)
             asked[key] = now, message.hard_ms * MS
             if len(asked) > ASKED_MAX:
                 del asked[next(iter(asked))]
@@ -88,7 +88,7 @@ class PromiseIsKept:
 
     def saw_grant(self, process: NodeProcess, _: str, grant: Grant) -> None:
         """A voter promises."""
-        now = process.machine.clock.read(process.stage.heap.now)
+        now = process.machine.clock.read(process.context.heap.now)
         asked = self._asked[process.index].get((grant.tenure, grant.round))
         if asked is None:
             raise Violation("promise is kept", f"{process.name} grants what it was not asked")
@@ -97,7 +97,7 @@ class PromiseIsKept:
 
     def own_round(self, process: NodeProcess, _: str, message: Vote | Beacon) -> None:
         """A candidate or coordinator relies on its own promise."""
-        now = process.machine.clock.read(process.stage.heap.now)
+        now = process.machine.clock.read(process.context.heap.now)
         self._check_other_debts(process, message.tenure, now)
         self._owe(process, message.tenure, now, message.hard_ms * MS)
 
@@ -127,9 +127,9 @@ class PromiseIsKept:
 class PromiseIsNewer:
     """Only a newer round renews a promise. The round granted last may be granted again."""
 
-    def __init__(self, stage: SimulationContext) -> None:
+    def __init__(self, context: SimulationContext) -> None:
         self._last: dict[tuple[bytes, bytes], tuple[int, int]] = {}
-        stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
+        context.watch.sent.setdefault(Grant, []).append(self.saw_grant)
 
     def saw_grant(self, process: NodeProcess, _: str, grant: Grant) -> None:
         """A voter promises."""
@@ -147,10 +147,10 @@ class PromiseIsNewer:
 class ReleasedStaysReleased:
     """After the RELEASE of a tenure, a voter promises nothing more to it."""
 
-    def __init__(self, stage: SimulationContext) -> None:
+    def __init__(self, context: SimulationContext) -> None:
         self._over: dict[tuple[bytes, bytes], int] = {}
-        stage.watch.handled.setdefault(events.MessageReceived, []).append(self.handled)
-        stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
+        context.watch.handled.setdefault(events.MessageReceived, []).append(self.handled)
+        context.watch.sent.setdefault(Grant, []).append(self.saw_grant)
 
     def handled(self, process: NodeProcess, event: events.MessageReceived) -> None:
         """A RELEASE ends a tenure, and all earlier ones of that process."""
@@ -172,9 +172,9 @@ class ReleasedStaysReleased:
 class SitsOut:
     """A restarted node neither votes nor campaigns while a promise from before may be valid."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
-        stage.watch.sent.setdefault(Vote, []).append(self.saw_vote)
+    def __init__(self, context: SimulationContext) -> None:
+        context.watch.sent.setdefault(Grant, []).append(self.saw_grant)
+        context.watch.sent.setdefault(Vote, []).append(self.saw_vote)
 
     def saw_grant(self, process: NodeProcess, _: str, grant: Grant) -> None:
         """Only votes are forbidden: a node with intact state may grant beacons."""
@@ -186,7 +186,7 @@ class SitsOut:
         self._look(process)
 
     def _look(self, process: NodeProcess) -> None:
-        now = process.machine.clock.read(process.stage.heap.now)
+        now = process.machine.clock.read(process.context.heap.now)
         gone = elapsed_lo(now, process.born)
         if gone < process.settings.timing.promise_ns:
             raise Violation("sits out", f"{process.name} votes {gone / 1e6:.1f} ms after its start")
@@ -198,14 +198,14 @@ class ForgottenPromises:
     Exceptions: the process of its holder is gone, or an old copy of the state was put back.
     """
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
         self._hard: dict[Tenure, int] = {}
         self._given: dict[int, dict[bytes, dict[Tenure, tuple[Instant, int]]]] = {}
-        stage.watch.sent.setdefault(Vote, []).append(self.asks)
-        stage.watch.sent.setdefault(Beacon, []).append(self.asks)
-        stage.watch.sent.setdefault(Grant, []).append(self.grants)
-        stage.watch.state_gone.append(self.state_gone)
+        context.watch.sent.setdefault(Vote, []).append(self.asks)
+        context.watch.sent.setdefault(Beacon, []).append(self.asks)
+        context.watch.sent.setdefault(Grant, []).append(self.grants)
+        context.watch.state_gone.append(self.state_gone)
 
     def asks(self, process: NodeProcess, _: str, message: Vote | Beacon) -> None:
         """Record how long a round lets its sender stay escalated. The sender supports itself."""
@@ -246,11 +246,11 @@ class ForgottenPromises:
 class PromiseCoversHard:
     """A voter's promise outlasts the hard deadline of the lease holder."""
 
-    def __init__(self, stage: SimulationContext) -> None:
+    def __init__(self, context: SimulationContext) -> None:
         self._hard: dict[Tenure, int] = {}
-        stage.watch.sent.setdefault(Vote, []).append(self.asked)
-        stage.watch.sent.setdefault(Beacon, []).append(self.asked)
-        stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
+        context.watch.sent.setdefault(Vote, []).append(self.asked)
+        context.watch.sent.setdefault(Beacon, []).append(self.asked)
+        context.watch.sent.setdefault(Grant, []).append(self.saw_grant)
 
     def asked(self, process: NodeProcess, _: str, message: Vote | Beacon) -> None:
         """Record how long a round lets its sender stay escalated."""

@@ -66,18 +66,18 @@ def measure(nodes: int, profile: str, seed: int) -> ScaleRow:
     led(world)
     row.first_leader_s = round(world.heap.now / SECOND, 3)
     world.advance(SETTLES_NS)
-    stage, node_seconds = world.stage, nodes * QUIET_NS / SECOND
-    sends, steps, cpu = stage.sends, stage.steps, time.process_time()
+    context, node_seconds = world.context, nodes * QUIET_NS / SECOND
+    sends, steps, cpu = context.sends, context.steps, time.process_time()
     world.advance(QUIET_NS)
-    row.messages_per_node_second = round((stage.sends - sends) / node_seconds, 1)
-    row.steps_per_node_second = round((stage.steps - steps) / node_seconds, 1)
+    row.messages_per_node_second = round((context.sends - sends) / node_seconds, 1)
+    row.steps_per_node_second = round((context.steps - steps) / node_seconds, 1)
     row.cpu_ms_per_node_second = round((time.process_time() - cpu) * 1000 / node_seconds, 3)
     leader = led(world)
-    sends, cpu = stage.sends, time.process_time()
+    sends, cpu = context.sends, time.process_time()
     leader.lose_power()
     row.elect_s = round(_wait(world, "leader"), 3)
     row.serve_s = round(row.elect_s + _wait(world, "holder"), 3)
-    row.election_messages_per_node = round((stage.sends - sends) / nodes, 1)
+    row.election_messages_per_node = round((context.sends - sends) / nodes, 1)
     row.election_cpu_ms_per_node = round((time.process_time() - cpu) * 1000 / nodes, 1)
     return row
 

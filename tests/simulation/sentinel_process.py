@@ -25,7 +25,7 @@ class SentinelHost(Host, Protocol):
     def kill_orphan(self) -> None:
         """SIGKILL the node process of a dead guardian."""
 
-    def send_will(self, inc: bytes) -> None:
+    def send_exit_release(self, inc: bytes) -> None:
         """Send an exit release to every peer."""
 
     def sentinel_done(self, sentinel: "SentinelProcess") -> None:
@@ -37,10 +37,10 @@ class SentinelProcess:
 
     def __init__(self, machine: SentinelHost, slack_ns: int, *, owes_hooks: bool) -> None:
         self.machine = machine
-        self.stage = machine.stage
+        self.context = machine.context
         self.alive = True
         self.frozen = False
-        self.will: bytes | None = None
+        self.exit_release: bytes | None = None
         self._slack_ns = slack_ns
         self._owes_hooks = owes_hooks
         self._claim: tuple[Instant, int] | None = None
@@ -66,13 +66,13 @@ class SentinelProcess:
         """The pidfd of the guardian is readable."""
         self._is_orphan = True
         late = int(self.machine.rng.random() * DEATH_NS)
-        self.stage.heap.after(late, self._act)
+        self.context.heap.after(late, self._act)
 
     def freeze(self, duration: int) -> None:
         """SIGSTOP, and SIGCONT later."""
         if self.alive and not self.frozen:
             self.frozen = True
-            self.stage.heap.after(duration, self.thaw)
+            self.context.heap.after(duration, self.thaw)
 
     def thaw(self) -> None:
         """Run again, and check the guardian and the time."""
@@ -90,12 +90,12 @@ class SentinelProcess:
         s, hard_ns = self._claim
         left = hard_ns - self._slack_ns - elapsed_hi(self._now, s)
         late = int(self.machine.rng.random() * 0.9 * self._slack_ns)
-        self._wake = self.stage.heap.now + max(0, left - left // 50) + late
-        self.stage.heap.at(self._wake, self._tick, self._wake)
+        self._wake = self.context.heap.now + max(0, left - left // 50) + late
+        self.context.heap.at(self._wake, self._tick, self._wake)
 
     @property
     def _now(self) -> Instant:
-        return self.machine.clock.read(self.stage.heap.now)
+        return self.machine.clock.read(self.context.heap.now)
 
     def _tick(self, wake: int) -> None:
         if wake == self._wake:
@@ -123,21 +123,25 @@ class SentinelProcess:
         if not self.alive or self.frozen:
             return
         self._take_off()
-        self.stage.heap.after(MS, self._say_will)
+        self.context.heap.after(MS, self._say_will)
 
     def _say_will(self) -> None:
         """Send the exit release once the node process is gone too."""
         if not self.alive or self.frozen:
             return
         self.machine.kill_orphan()
-        if self.will is not None and self._may_send_will():
-            self.stage.watch.tell(self.stage.watch.will_sent, self.machine, self.will)
+        if self.exit_release is not None and self._may_send_exit_release():
+            self.context.watch.tell(
+                self.context.watch.exit_release_sent, self.machine, self.exit_release
+            )
             for copy in range(COPIES):
-                self.stage.heap.after(copy * COPY_GAP_NS, self.machine.send_will, self.will)
+                self.context.heap.after(
+                    copy * COPY_GAP_NS, self.machine.send_exit_release, self.exit_release
+                )
         self.alive = False
         self.machine.sentinel_done(self)
 
-    def _may_send_will(self) -> bool:
+    def _may_send_exit_release(self) -> bool:
         if not self._owes_hooks or self._claim is None:
             return True
         s, hard_ns = self._claim

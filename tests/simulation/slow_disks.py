@@ -68,9 +68,9 @@ def _wait(world: World, what: str, is_done: Callable[[], object], limit_ns: int)
 
 def _expect_steady(world: World, extra_ns: int) -> None:
     """The VIP stays where it is, for long enough that a restarted node becomes eligible."""
-    holder, escalations = world.holder, world.stage.escalations
+    holder, escalations = world.holder, world.context.escalations
     world.advance(2 * world.mix.timing.promise_ns + 6 * SECOND + extra_ns)
-    if world.holder is not holder or world.stage.escalations != escalations:
+    if world.holder is not holder or world.context.escalations != escalations:
         raise Violation(CHECKER, f"{holder.name} has lost the VIP without a fault")
 
 

@@ -74,22 +74,22 @@ def run_seed(
         world = World(mix, outcomes_only=outcomes_only)
         cluster = f"{name_of(mix.profile, has_hook=mix.has_hook)} {mix.topology}"
     if log is not None:
-        world.stage.log = log(world)
+        world.context.log = log(world)
     outcome = Outcome(seed, cluster)
     started = time.process_time()
     try:
         world.run()
     except Violation as violation:
         outcome.checker, outcome.text = violation.checker, violation.text
-    stage = world.stage
+    context = world.context
     outcome.cpu_s = time.process_time() - started
     outcome.simulated_ns = world.heap.now
-    outcome.crc = stage.crc
-    outcome.faults = stage.faults
-    outcome.escalations = stage.escalations
-    outcome.steps = stage.steps
+    outcome.crc = context.crc
+    outcome.faults = context.faults
+    outcome.escalations = context.escalations
+    outcome.steps = context.steps
     outcome.liveness = tuple(world.live_after_ns)
-    outcome.excused = stage.excused
+    outcome.excused = context.excused
     return outcome
 
 

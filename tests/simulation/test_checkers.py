@@ -38,25 +38,25 @@ def _record(term: int) -> HardState:
 
 def test_two_escalated_nodes_are_detected() -> None:
     """By what the guardians report, even if no client could notice it."""
-    stage = _stage()
-    checkers.NeverTwoOn(stage)
-    stage.machines += [_machine("a", on=True), _machine("b", on=True)]
+    context = _stage()
+    checkers.NeverTwoOn(context)
+    context.machines += [_machine("a", on=True), _machine("b", on=True)]
     with pytest.raises(Violation, match="never two on"):
-        stage.watch.tell(stage.watch.held, stage.machines[0])
+        context.watch.tell(context.watch.held, context.machines[0])
 
 
 def test_a_frozen_guardian_counts_by_its_gate_only() -> None:
     """The exemption is for `on`, never for what clients see."""
-    stage = _stage()
-    checkers.NeverTwoOn(stage)
-    stage.machines += [_machine("a", on=True), _machine("b", on=True, exempt=True)]
-    stage.watch.tell(stage.watch.held, stage.machines[0])
-    stage.machines[:] = [
+    context = _stage()
+    checkers.NeverTwoOn(context)
+    context.machines += [_machine("a", on=True), _machine("b", on=True, exempt=True)]
+    context.watch.tell(context.watch.held, context.machines[0])
+    context.machines[:] = [
         _machine("a", serving=True),
         _machine("b", serving=True, exempt=True),
     ]
     with pytest.raises(Violation, match="never two on"):
-        stage.watch.tell(stage.watch.held, stage.machines[0])
+        context.watch.tell(context.watch.held, context.machines[0])
 
 
 def _beacon(term: int) -> Beacon:
@@ -65,9 +65,9 @@ def _beacon(term: int) -> Beacon:
 
 def test_a_term_led_by_two_is_seen() -> None:
     """The second leader is the violation. The first may go on."""
-    stage = _stage()
-    checkers.OneWinnerPerTerm(stage, checkers.DocumentedExceptions(stage))
-    look = stage.watch.sent[Beacon][0]
+    context = _stage()
+    checkers.OneWinnerPerTerm(context, checkers.DocumentedExceptions(context))
+    look = context.watch.sent[Beacon][0]
     look(Fake(name="a"), "c", _beacon(5))
     look(Fake(name="a"), "c", _beacon(5))
     look(Fake(name="b"), "c", _beacon(6))
@@ -77,17 +77,17 @@ def test_a_term_led_by_two_is_seen() -> None:
 
 def test_an_epoch_that_falls_is_seen() -> None:
     """A fencing token must never be below an earlier one."""
-    stage = _stage()
-    checkers.EpochsRise(stage, checkers.DocumentedExceptions(stage))
-    stage.watch.tell(stage.watch.accepted, _machine("a"), _escalate(5))
-    stage.watch.tell(stage.watch.accepted, _machine("b"), _escalate(6))
+    context = _stage()
+    checkers.EpochsRise(context, checkers.DocumentedExceptions(context))
+    context.watch.tell(context.watch.accepted, _machine("a"), _escalate(5))
+    context.watch.tell(context.watch.accepted, _machine("b"), _escalate(6))
     with pytest.raises(Violation, match="epochs only rise"):
-        stage.watch.tell(stage.watch.accepted, _machine("a"), _escalate(5))
+        context.watch.tell(context.watch.accepted, _machine("a"), _escalate(5))
 
 
-def _falls(stage: SimulationContext) -> None:
-    checkers.EpochsRise(stage, checkers.DocumentedExceptions(stage))
-    stage.watch.tell(stage.watch.accepted, _machine("a"), _escalate(6))
+def _falls(context: SimulationContext) -> None:
+    checkers.EpochsRise(context, checkers.DocumentedExceptions(context))
+    context.watch.tell(context.watch.accepted, _machine("a"), _escalate(6))
 
 
 @pytest.mark.parametrize(
@@ -104,16 +104,16 @@ def test_an_epoch_is_excused_only_for_the_documented_residuals(
     offsets_ms: tuple[int, ...], lost: list[str], how: str, excused: bool
 ) -> None:
     """Most nodes lost their state while clocks are wrong, or an old copy is back. It is counted."""
-    stage = _stage(*offsets_ms)
-    _falls(stage)
+    context = _stage(*offsets_ms)
+    _falls(context)
     for name in lost:
-        stage.watch.tell(stage.watch.state_gone, _machine(name), how)
+        context.watch.tell(context.watch.state_gone, _machine(name), how)
     if excused:
-        stage.watch.tell(stage.watch.accepted, _machine("b"), _escalate(5))
-        assert stage.excused["epochs only rise"] == 1
+        context.watch.tell(context.watch.accepted, _machine("b"), _escalate(5))
+        assert context.excused["epochs only rise"] == 1
     else:
         with pytest.raises(Violation, match="epochs only rise"):
-            stage.watch.tell(stage.watch.accepted, _machine("b"), _escalate(5))
+            context.watch.tell(context.watch.accepted, _machine("b"), _escalate(5))
 
 
 @pytest.mark.parametrize(
@@ -129,16 +129,16 @@ def test_a_term_won_twice_is_excused_if_a_wiped_node_came_back_below_it(
     offsets_ms: tuple[int, ...], lost: list[str], term: int, excused: bool
 ) -> None:
     """Only this voter was in both quorums. If the clocks agree, there is no excuse."""
-    stage = _stage(*offsets_ms)
-    checkers.OneWinnerPerTerm(stage, checkers.DocumentedExceptions(stage))
-    look = stage.watch.sent[Beacon][0]
+    context = _stage(*offsets_ms)
+    checkers.OneWinnerPerTerm(context, checkers.DocumentedExceptions(context))
+    look = context.watch.sent[Beacon][0]
     look(Fake(name="a"), "c", _beacon(5))
     for name in lost:
-        stage.watch.tell(stage.watch.state_gone, _machine(name), "lost")
-    stage.watch.tell(stage.watch.saved, _machine("a"), _record(term))
+        context.watch.tell(context.watch.state_gone, _machine(name), "lost")
+    context.watch.tell(context.watch.saved, _machine("a"), _record(term))
     if excused:
         look(Fake(name="b"), "c", _beacon(5))
-        assert stage.excused["one winner per term"] == 1
+        assert context.excused["one winner per term"] == 1
     else:
         with pytest.raises(Violation, match="one winner per term"):
             look(Fake(name="b"), "c", _beacon(5))
@@ -146,19 +146,19 @@ def test_a_term_won_twice_is_excused_if_a_wiped_node_came_back_below_it(
 
 def test_a_term_that_falls_on_a_disk_is_seen() -> None:
     """Unless the disk was changed from outside."""
-    stage = _stage()
-    checkers.TermNeverFalls(stage)
-    stage.watch.tell(stage.watch.saved, _machine("a"), _record(5))
-    stage.watch.tell(stage.watch.state_gone, _machine("a"), "lost")
-    stage.watch.tell(stage.watch.saved, _machine("a"), _record(4))
+    context = _stage()
+    checkers.TermNeverFalls(context)
+    context.watch.tell(context.watch.saved, _machine("a"), _record(5))
+    context.watch.tell(context.watch.state_gone, _machine("a"), "lost")
+    context.watch.tell(context.watch.saved, _machine("a"), _record(4))
     with pytest.raises(Violation, match="terms only rise"):
-        stage.watch.tell(stage.watch.saved, _machine("a"), _record(3))
+        context.watch.tell(context.watch.saved, _machine("a"), _record(3))
 
 
 def test_a_guardian_that_is_late_is_seen() -> None:
     """It must be off at `hard`, unless it was frozen."""
-    stage = _stage()
-    checkers.OffByHard(stage)
-    stage.watch.tell(stage.watch.went_off, _machine("a", on=True, exempt=True))
+    context = _stage()
+    checkers.OffByHard(context)
+    context.watch.tell(context.watch.went_off, _machine("a", on=True, exempt=True))
     with pytest.raises(Violation, match="off by hard"):
-        stage.watch.tell(stage.watch.went_off, _machine("a", on=True))
+        context.watch.tell(context.watch.went_off, _machine("a", on=True))

@@ -76,7 +76,7 @@ class World:
         names = NAMES[:size]
         network = self.network_class(self.heap, _stream(mix.seed, "network"), size + mix.room)
         self.rng = _stream(mix.seed, "faults")
-        self.stage = SimulationContext(
+        self.context = SimulationContext(
             seed=mix.seed,
             heap=self.heap,
             network=network,
@@ -100,11 +100,11 @@ class World:
         self.slowest = mix.timing
         """The slowest timing that a node may still have: a change is rolled out node by node."""
         self.edited = replace(self.file, members=grown(members, mix.spare))
-        self.machines: list[Machine] = self.stage.machines
+        self.machines: list[Machine] = self.context.machines
         for name in names:
             self.add_machine(name)
         self._caretaker = RecoveryOperator(self)
-        self.excuse = checkers.DocumentedExceptions(self.stage)
+        self.excuse = checkers.DocumentedExceptions(self.context)
         self._watch_outcomes()
         if not outcomes_only:
             self._watch_conduct()
@@ -120,50 +120,50 @@ class World:
 
     def add_machine(self, name: str) -> Machine:
         """Make one more machine, without power."""
-        stage, machine = self.stage, self._new_machine(name)
+        context, machine = self.context, self._new_machine(name)
         machine.is_gated = self.mix.is_gated
-        stage.index_of[machine.address] = machine.index
+        context.index_of[machine.address] = machine.index
         half = self.mix.wall_spread_ms // 2
-        stage.wall_offsets_ms.append(self.rng.randint(-half, half))
+        context.wall_offsets_ms.append(self.rng.randint(-half, half))
         self.machines.append(machine)
         return machine
 
     def _new_machine(self, name: str) -> Machine:
-        machine = self.machine_class(self.stage, len(self.machines), name, self.file)
+        machine = self.machine_class(self.context, len(self.machines), name, self.file)
         machine.has_services = self.mix.has_server and self.mix.has_services
         machine.has_server = self.mix.has_server and (self.mix.has_both or not machine.has_services)
         return machine
 
     def _watch_outcomes(self) -> None:
-        checkers.NeverTwoOn(self.stage)
-        checkers.NeverTwoPrimaries(self.stage)
-        checkers.OneWinnerPerTerm(self.stage, self.excuse)
-        checkers.EpochsRise(self.stage, self.excuse)
+        checkers.NeverTwoOn(self.context)
+        checkers.NeverTwoPrimaries(self.context)
+        checkers.OneWinnerPerTerm(self.context, self.excuse)
+        checkers.EpochsRise(self.context, self.excuse)
 
     def _watch_conduct(self) -> None:
-        stage = self.stage
-        checkers.SavedBeforeSent(stage)
-        checkers.TermNeverFalls(stage)
-        checkers.ReleaseAfterOff(stage)
-        checkers.OffByHard(stage)
-        checkers.GateShutsByHard(stage)
-        checkers.KeeperAgrees(stage)
+        context = self.context
+        checkers.SavedBeforeSent(context)
+        checkers.TermNeverFalls(context)
+        checkers.ReleaseAfterOff(context)
+        checkers.OffByHard(context)
+        checkers.GateShutsByHard(context)
+        checkers.KeeperAgrees(context)
         self._watch_handovers()
-        checkers.LeaseIsCovered(stage)
-        memory_checkers.LostMemoryWaits(stage)
-        memory_checkers.MembersAgree(stage)
-        memory_checkers.MembershipMovesTogether(stage)
-        QuorumsIntersect(stage, Membership(0, 0, 0, tuple(m.seat for m in self.file.members)))
-        planned_checkers.PlannedWorkIsObeyed(stage)
-        promise_checkers.PromiseIsKept(stage)
-        promise_checkers.PromiseIsNewer(stage)
-        promise_checkers.ReleasedStaysReleased(stage)
-        promise_checkers.SitsOut(stage)
-        promise_checkers.ForgottenPromises(stage)
-        promise_checkers.PromiseCoversHard(stage)
+        checkers.LeaseIsCovered(context)
+        memory_checkers.LostMemoryWaits(context)
+        memory_checkers.MembersAgree(context)
+        memory_checkers.MembershipMovesTogether(context)
+        QuorumsIntersect(context, Membership(0, 0, 0, tuple(m.entry for m in self.file.members)))
+        planned_checkers.PlannedWorkIsObeyed(context)
+        promise_checkers.PromiseIsKept(context)
+        promise_checkers.PromiseIsNewer(context)
+        promise_checkers.ReleasedStaysReleased(context)
+        promise_checkers.SitsOut(context)
+        promise_checkers.ForgottenPromises(context)
+        promise_checkers.PromiseCoversHard(context)
 
     def _watch_handovers(self) -> None:
-        checkers.WorkEndsFirst(self.stage)
+        checkers.WorkEndsFirst(self.context)
 
     @property
     def voters(self) -> list[Machine]:
@@ -233,9 +233,9 @@ class World:
     def inject(self, kind: str) -> None:
         """Cause one fault now."""
         if self.faults[kind](self, self.rng):
-            self.stage.faults[kind] += 1
-            if self.stage.log is not None:
-                self.stage.log("world", "fault", kind)
+            self.context.faults[kind] += 1
+            if self.context.log is not None:
+                self.context.log("world", "fault", kind)
 
     def later(self, delay: int, action: Callable[..., object], *args: object) -> None:
         """Do something later as part of a fault, unless all faults are healed by then."""
@@ -255,10 +255,10 @@ class World:
             self._heal()
 
     def _heal(self) -> None:
-        if self.stage.log is not None:
-            self.stage.log("world", "fault", "all healed")
+        if self.context.log is not None:
+            self.context.log("world", "fault", "all healed")
         self.heals += 1
-        self.stage.strangers.clear()
+        self.context.strangers.clear()
         self.network.heal()
         if not self.mix.room and any(m.file.members != self.file.members for m in self.machines):
             self.finish_edit()

@@ -79,12 +79,16 @@ def largest_store():
     return tuple(entries)
 
 
-SEATS: Final = (
+MEMBER_ENTRIES: Final = (
     MemberEntry("alpha", "10.0.0.11", 9000, 3),
     MemberEntry("beta", "10.0.0.12", 9000, 2, witness=True),
 )
 JOINT: Final = Membership(
-    1, TERM, 4, (SEATS[0], MemberEntry("beta", "fd00::2", 9001, 2, joining=True)), SEATS
+    1,
+    TERM,
+    4,
+    (MEMBER_ENTRIES[0], MemberEntry("beta", "fd00::2", 9001, 2, joining=True)),
+    MEMBER_ENTRIES,
 )
 
 FULL: Final[tuple[Message, ...]] = (
@@ -158,7 +162,7 @@ FULL: Final[tuple[Message, ...]] = (
     CheckReply(rid=14, outcome="done", text="every=1s", left_ms=600_000),
     KeyState(INC, OTHER_INC, NONCE, DIGEST, proofs=(DIGEST,), saved=True, fault="disk"),
     KeyOffer(after=INC, key=DIGEST),
-    MembersRequest(rid=13, base=SEATS, seats=JOINT.seats, by="root"),
+    MembersRequest(rid=13, base=MEMBER_ENTRIES, entries=JOINT.entries, by="root"),
     TickleRequest(rid=15, connections=bytes(range(36))),
     TickleReply(rid=15),
 )

@@ -260,10 +260,10 @@ def test_a_stream_of_tiny_pieces_is_kept_once() -> None:
 def test_a_damaged_exit_release_is_refused() -> None:
     """Any machine can send one by UDP."""
     rng = Random(6)
-    will = seal_exit_release(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE)
+    exit_release = seal_exit_release(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE)
     for _ in range(ROUNDS // 3):
-        for datagram in (mutated(will, rng), rng.randbytes(rng.randrange(300))):
-            if datagram != will:
+        for datagram in (mutated(exit_release, rng), rng.randbytes(rng.randrange(300))):
+            if datagram != exit_release:
                 with pytest.raises(ProtocolError):
                     open_exit_release(AUTHKEY, CLUSTER_ID, datagram)
 

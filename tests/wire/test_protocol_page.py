@@ -75,7 +75,7 @@ def test_every_kind_has_its_bounds_on_the_page() -> None:
         f"| map | {codec.KEYS_MAX} pairs |",
         f"| text, bytes | {codec.STRING_SIZE_MAX:,} bytes each |",
         f"salt `{seal.SALT.decode()}`",
-        f"At most {seal.WILL_SIZE_MAX} bytes",
+        f"At most {seal.EXIT_RELEASE_SIZE_MAX} bytes",
         f"| {seal.NONCE_SIZE} | nonce",
         f"the tag ({seal.TAG_SIZE})",
         f"At most {seal.DATAGRAM_SIZE_MAX:,} bytes; what is longer goes by TCP alone",

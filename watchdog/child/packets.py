@@ -17,8 +17,8 @@ from watchdog.timing.instant import Instant
 
 VERSION: Final = 2
 """Packet format version. The guardian passes it to children, which may be newer after upgrades."""
-WILL_SIZE_MAX: Final = 256
-WILL_ADDRESSES_MAX: Final = 127
+EXIT_RELEASE_SIZE_MAX: Final = 256
+EXIT_RELEASE_ADDRESSES_MAX: Final = 127
 PACKET_SIZE_MAX: Final = 8192
 TEXT_SIZE: Final = 64
 REASON_SIZE: Final = 160
@@ -533,9 +533,9 @@ _FORMATS: Final = {
     "i": "16s",
     "t": f"{TEXT_SIZE}s",
     "r": f"{REASON_SIZE}s",
-    "w": f"H{WILL_SIZE_MAX}s",
+    "w": f"H{EXIT_RELEASE_SIZE_MAX}s",
     "b": f"H{RECORDS_SIZE_MAX}s",
-    "a": "B" + f"{TEXT_SIZE - 16}sH" * WILL_ADDRESSES_MAX,
+    "a": "B" + f"{TEXT_SIZE - 16}sH" * EXIT_RELEASE_ADDRESSES_MAX,
     "c": "B" + f"{CLAIM_SIZE}s" * CLAIMS_MAX,
 }
 """The struct format of each letter. q: integer, ?: flag, s: instant, i: incarnation, t and r: text,
@@ -641,7 +641,9 @@ def _flatten(letter: str, value: object) -> list[int | bytes]:
         case "t" | "r", str():
             return [_truncate(value, TEXT_SIZE if letter == "t" else REASON_SIZE)]
         case "w" | "b", bytes():
-            assert len(value) <= (WILL_SIZE_MAX if letter == "w" else RECORDS_SIZE_MAX), "too long"
+            assert len(value) <= (EXIT_RELEASE_SIZE_MAX if letter == "w" else RECORDS_SIZE_MAX), (
+                "too long"
+            )
             return [len(value), value]
         case "a", tuple():
             return _flatten_addresses(value)
@@ -653,12 +655,12 @@ def _flatten(letter: str, value: object) -> list[int | bytes]:
 
 
 def _flatten_addresses(addresses: tuple[tuple[str, int], ...]) -> list[int | bytes]:
-    assert len(addresses) <= WILL_ADDRESSES_MAX, "too many addresses"
+    assert len(addresses) <= EXIT_RELEASE_ADDRESSES_MAX, "too many addresses"
     fields: list[int | bytes] = [len(addresses)]
     for address, port in addresses:
         assert len(address) <= TEXT_SIZE - 16, "no address is that long"
         fields += [address.encode(), port]
-    return fields + [b"", 0] * (WILL_ADDRESSES_MAX - len(addresses))
+    return fields + [b"", 0] * (EXIT_RELEASE_ADDRESSES_MAX - len(addresses))
 
 
 def _truncate(text: str, size: int) -> bytes:
@@ -705,11 +707,11 @@ def _sized(what: str, size: int, field: bytes) -> bytes:
 
 
 def _addresses(count: int, values: Iterator[int | bytes]) -> tuple[tuple[str, int], ...]:
-    if count > WILL_ADDRESSES_MAX:
+    if count > EXIT_RELEASE_ADDRESSES_MAX:
         raise PacketError(f"{count} addresses")
     pairs = [
         (_text(cast("bytes", next(values))), cast("int", next(values)))
-        for _ in range(WILL_ADDRESSES_MAX)
+        for _ in range(EXIT_RELEASE_ADDRESSES_MAX)
     ]
     return tuple(pairs[:count])
 

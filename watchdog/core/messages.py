@@ -8,7 +8,7 @@ docs/internals/protocol.md specifies their encoding.
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from watchdog.core.members.membership import Membership, Seats
+from watchdog.core.members.membership import MemberEntries, Membership
 from watchdog.timing.instant import Instant
 
 PROTOCOL: Final = 1
@@ -366,11 +366,11 @@ class KeyOffer:
 
 @dataclass(frozen=True, slots=True)
 class MembersRequest:
-    """Asks the leader to replace the member list `base` by `seats`, unless `base` is outdated."""
+    """Asks the leader to replace the member list `base` by `entries`, unless `base` is outdated."""
 
     rid: int
-    base: Seats
-    seats: Seats
+    base: MemberEntries
+    entries: MemberEntries
     """The leader sets `joining`."""
     by: str
 

@@ -7,7 +7,7 @@ Durations are integer nanoseconds (`_ns`); messages between nodes carry millisec
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.core.members.membership import MemberEntry, Membership, Seats
+from watchdog.core.members.membership import MemberEntries, MemberEntry, Membership
 from watchdog.timing.instant import SECOND
 from watchdog.timing.intervals import Timing
 
@@ -30,7 +30,7 @@ class Member:
     port: int = 0
 
     @property
-    def seat(self) -> MemberEntry:
+    def entry(self) -> MemberEntry:
         return MemberEntry(self.name, self.address, self.port, self.weight, self.witness)
 
     @property
@@ -71,7 +71,7 @@ class Settings:
     """(name, weight) of the list that `--accept-membership` replaces; None in ordinary starts."""
     membership: Membership | None = None
     """The member list from disk, if any, which overrides the members in the configuration file."""
-    file_seats: Seats = ()
+    file_entries: MemberEntries = ()
     """The members in the configuration file, if they can differ from `members`; otherwise ()."""
     two_node: str = ""
     """The configured mode of a two-node cluster: "manual", "fence" or "gateway"; "" if none."""
@@ -83,7 +83,7 @@ class Settings:
         """Return the member list as it was at startup, and its digest."""
         if self.membership is not None:
             return self.membership, self.membership.digest(self.cluster_id)
-        return Membership(0, 0, 0, tuple(member.seat for member in self.members)), self.digest
+        return Membership(0, 0, 0, tuple(member.entry for member in self.members)), self.digest
 
 
 LEFT_OUT_STEP: Final = 100_000

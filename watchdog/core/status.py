@@ -173,7 +173,7 @@ def cluster_view(
         inherited=vote.inherited if vote.mode else parts.inherited,
         sync_ms=parts.store.slow_write_ns // MS,
         paused=parts.maintenance.is_paused,
-        coming=votes_of(roster.membership.seats) if roster.membership.before else (),
+        coming=votes_of(roster.membership.entries) if roster.membership.before else (),
         eligible=parts.ctx.voter.is_sitting_out(now)
         or not parts.eligibility.ineligibility_reason(now, is_prepared=True),
         two_node=vote.mode,
@@ -238,7 +238,7 @@ def report(
 ) -> CoreStatus:
     leadership, roster = parts.leadership, parts.roster
     have = roster.reachable_weight(now)
-    lists = roster.membership.before, roster.membership.seats
+    lists = roster.membership.before, roster.membership.entries
     lease_left_ns = max(0, leadership.lease.left_ns(now)) if leadership else 0
     unfit = parts.eligibility.ineligibility_reason(now) or NO_REASON
     return {
@@ -271,7 +271,7 @@ def report(
         "unfit_code": unfit.code,
         "uplink": "" if parts.eligibility.has_uplink else uplink_why,
         "membership": _membership(parts, now),
-        "votes": [dict(votes_of(seats)) for seats in lists if seats],
+        "votes": [dict(votes_of(entries)) for entries in lists if entries],
         "planned_work": list(parts.maintenance.valid(now)),
         "alarms": [[name, text] for name, text in sorted(parts.out.alarms.items())],
         "past_alarms": [
@@ -290,8 +290,8 @@ def _membership(parts: NodeComponents, now: Instant) -> MembershipStatus:
         "stored": membership.is_stored,
         "number": membership.number,
         "changing": bool(membership.before),
-        "standing": roster.standing.value,
-        "seats": [cast("MemberStatus", seat._asdict()) for seat in membership.seats],
+        "standing": roster.role.value,
+        "seats": [cast("MemberStatus", entry._asdict()) for entry in membership.entries],
         "earlier_version": roster.earlier_versions(now),
         "file_differs": sorted(name for name, names in alarms.items() if FILE_OUTDATED in names),
     }

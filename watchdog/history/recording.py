@@ -7,7 +7,7 @@ arguments of `Node`, then one line per step.
 
 import json
 import random
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, fields, is_dataclass
 from enum import Enum
 from pathlib import Path
@@ -42,6 +42,15 @@ _RECORDED_AS: Final = {
     "SealExitRelease": "SealWill",
 }
 """Maps each renamed class to its original name, which the recording format still uses."""
+_FIELDS_RECORDED_AS: Final = {
+    ("MemberChange", "entries"): "seats",
+    ("MembersRequest", "entries"): "seats",
+    ("Membership", "entries"): "seats",
+    ("Reconfigured", "file_entries"): "file_seats",
+    ("Settings", "file_entries"): "file_seats",
+}
+"""Maps each renamed field, as (class, field), to its name in the recording format."""
+_FIELD_NAMES: Final = {(kind, old): new for (kind, new), old in _FIELDS_RECORDED_AS.items()}
 
 
 class RecordingError(ValueError):
@@ -126,8 +135,7 @@ def recorded_name(kind: type) -> str:
 def encode(value: object) -> Any:  # noqa: ANN401 - any JSON value
     """Convert nested dataclasses, tuples, enums and scalars to JSON values."""
     if is_dataclass(value) and not isinstance(value, type):
-        members = {field.name: encode(getattr(value, field.name)) for field in fields(value)}
-        return {_TYPE: recorded_name(type(value)), **members}
+        return _encode_fields(value, [field.name for field in fields(value)])
     if isinstance(value, Enum):
         return {_TYPE: recorded_name(type(value)), "value": value.value}
     if isinstance(value, bytes):
@@ -136,9 +144,15 @@ def encode(value: object) -> Any:  # noqa: ANN401 - any JSON value
         names = getattr(value, "_fields", None)
         if names is None:
             return [encode(item) for item in value]
-        return {_TYPE: recorded_name(type(value)), **{n: encode(getattr(value, n)) for n in names}}
+        return _encode_fields(value, names)
     assert value is None or isinstance(value, str | int | float), f"cannot record {value!r}"
     return value
+
+
+def _encode_fields(value: object, names: Iterable[str]) -> dict[str, Any]:
+    kind = type(value)
+    keys = {_FIELDS_RECORDED_AS.get((kind.__name__, name), name): name for name in names}
+    return {_TYPE: recorded_name(kind)} | {k: encode(getattr(value, n)) for k, n in keys.items()}
 
 
 def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
@@ -150,8 +164,9 @@ def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
     name = value[_TYPE]
     if name == "bytes":
         return bytes.fromhex(value["value"])
-    members = {key: decode(item) for key, item in value.items() if key != _TYPE}
-    return _TYPES[name](**members)
+    kind = _TYPES[name]
+    names = {key: _FIELD_NAMES.get((kind.__name__, key), key) for key in value if key != _TYPE}
+    return kind(**{field: decode(value[key]) for key, field in names.items()})
 
 
 def _core_types() -> dict[str, Any]:

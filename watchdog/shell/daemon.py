@@ -273,7 +273,7 @@ class NodeDaemon:
             guard=self._guard,
             control=self._control,
             log=log,
-            will=self._exit_release(),
+            exit_release=self._exit_release(),
             epoch=self._epoch,
             use_members=self._use_members,
         )
@@ -618,7 +618,7 @@ class NodeDaemon:
         nonce = secrets.token_bytes(seal.NONCE_SIZE)
         sealed = seal.seal_exit_release(key.secret, node.cluster_id, node.name, self._inc, nonce)
         addresses = tuple((at, link.port) for link in self._peers.links() for at in link.addresses)
-        return packets.ArmExitRelease(sealed, addresses[: packets.WILL_ADDRESSES_MAX])
+        return packets.ArmExitRelease(sealed, addresses[: packets.EXIT_RELEASE_ADDRESSES_MAX])
 
     def _epoch(self) -> int:
         return int(self._election.node.status()["epoch"] or 0)

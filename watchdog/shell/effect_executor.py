@@ -26,7 +26,7 @@ class EffectExecutor:
         guard: GuardianLink,
         control: ControlHandler,
         log: LogWriter,
-        will: packets.ArmExitRelease,
+        exit_release: packets.ArmExitRelease,
         epoch: Callable[[], int],
         use_members: Callable[[Membership], None],
     ) -> None:
@@ -36,18 +36,18 @@ class EffectExecutor:
         self._guard = guard
         self._control = control
         self._log = log
-        self._exit_release = will
+        self._exit_release = exit_release
         self._is_armed = False
         self._epoch = epoch
         self._use_members = use_members
         self._coordinator: str | None = None
         self.exit_code: int | None = None
 
-    def rearm(self, will: packets.ArmExitRelease) -> None:
+    def rearm(self, exit_release: packets.ArmExitRelease) -> None:
         """Replace the message that the guardian sends to give up the lease if this process dies."""
-        self._exit_release = will
+        self._exit_release = exit_release
         if self._is_armed:
-            self._guard.send(will)
+            self._guard.send(exit_release)
 
     def perform(self, effect: effects.Effect) -> None:
         match effect:

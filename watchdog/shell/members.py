@@ -8,14 +8,14 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from watchdog.core.members.membership import MemberEntry, Membership, Seats
+from watchdog.core.members.membership import MemberEntries, MemberEntry, Membership
 from watchdog.plan.model import STORED_NOTICE, MemberPlan, Plan
 
 PRIORITY: Final = 1
 """The default node priority in the configuration file."""
 
 
-def seats_of(members: Iterable[MemberPlan]) -> Seats:
+def member_entries(members: Iterable[MemberPlan]) -> MemberEntries:
     return tuple(MemberEntry(m.name, m.address, m.port, m.weight, m.is_witness) for m in members)
 
 

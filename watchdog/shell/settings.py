@@ -13,7 +13,7 @@ from watchdog.core.events import Reconfigured
 from watchdog.core.members.membership import Membership, are_same
 from watchdog.core.settings import Member, Settings, is_before_left_out
 from watchdog.plan.model import MemberPlan, Plan
-from watchdog.shell.members import in_file, seats_of
+from watchdog.shell.members import in_file, member_entries
 from watchdog.timing.instant import MS, SECOND
 
 CONSENT_WAIT_NS: Final = 30 * SECOND
@@ -44,12 +44,12 @@ def _with_list(plan: Plan, record: HardState, stored: Membership) -> Settings:
     a restart of the node process would undo a later `quorumdog node` command.
     """
     node = plan.node
-    settings, seats = _settings(plan, node.members), seats_of(node.members)
+    settings, entries = _settings(plan, node.members), member_entries(node.members)
     is_accepted = node.accept_membership and node.stored_list == (stored.era, stored.number)
-    if not is_accepted or stored.before or are_same(seats, stored.seats):
+    if not is_accepted or stored.before or are_same(entries, stored.entries):
         return replace(settings, membership=stored)
     _refuse_unfinished(record)
-    return replace(settings, membership=stored.replaced_by(seats), old_members=record.members)
+    return replace(settings, membership=stored.replaced_by(entries), old_members=record.members)
 
 
 def _refuse_unfinished(record: HardState) -> None:
@@ -86,7 +86,7 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
             Member(m.name, m.weight, m.priority, m.is_witness, order, m.address, m.port)
             for order, m in enumerate(members)
         ),
-        file_seats=seats_of(in_file(plan)),
+        file_entries=member_entries(in_file(plan)),
         digest=node.digest,
         timing=plan.timing,
         config_digests=node.config_digests,
@@ -121,7 +121,7 @@ def reconfigured(plan: Plan) -> Reconfigured:
         follows_service=settings.follows_service,
         on_loss_release=settings.on_loss_release,
         lifecheck_deadtime_ns=settings.lifecheck_deadtime_ns,
-        file_seats=settings.file_seats,
+        file_entries=settings.file_entries,
         has_services=settings.has_services,
         preparation_ns=settings.preparation_ns,
         two_node=settings.two_node,

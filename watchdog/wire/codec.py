@@ -33,11 +33,11 @@ from watchdog.wire.fields import (
     INSTANT,
     ITEMS_MAX,
     MARK,
+    MEMBER_ENTRIES,
     MEMBERSHIP,
     MS,
     NAME,
     PIECE,
-    SEATS,
     SHORT_SIZE,
     TENURE,
     TEXT,
@@ -119,6 +119,10 @@ class FrameSplitter:
 
 
 REQUIRED: Final = object()
+"""Stands in for the default of a field that has none."""
+RENAMED_KEYS: Final = {"entries": "seats"}
+"""The key on the wire of each attribute that was renamed after its release."""
+_ATTRIBUTES: Final = {key: attribute for attribute, key in RENAMED_KEYS.items()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +140,8 @@ class MessageLayout:
 def _layout(number: int, cls: type[Message], **kinds: FieldKind) -> MessageLayout:
     defaults = {f.name: REQUIRED if f.default is MISSING else f.default for f in fields(cls)}
     assert list(defaults) == list(kinds), f"layout of {cls.__name__} differs from its class"
+    kinds = {RENAMED_KEYS.get(name, name): kind for name, kind in kinds.items()}
+    defaults = dict(zip(kinds, defaults.values(), strict=True))
     rows = tuple((key, kind, defaults[key]) for key, kind in kinds.items())
     readers = tuple((key, kind.read, default) for key, kind, default in rows)
     later = frozenset(key for key, kind in kinds.items() if kind.is_added)
@@ -306,7 +312,9 @@ LAYOUTS: Final = (
         fault=TEXT,
     ),
     _layout(21, messages.KeyOffer, after=MARK, key=DIGEST),
-    _layout(22, messages.MembersRequest, rid=U64, base=SEATS, seats=SEATS, by=TEXT),
+    _layout(
+        22, messages.MembersRequest, rid=U64, base=MEMBER_ENTRIES, entries=MEMBER_ENTRIES, by=TEXT
+    ),
     _layout(
         23, messages.TickleRequest, rid=U64, connections=CONNECTIONS, remaining=added(maybe(U64))
     ),
@@ -379,7 +387,7 @@ def pack(message: Message) -> Packed:
 def _packed(message: Message, layout: MessageLayout) -> Packed:
     body = {}
     for key, kind, default in layout.fields:
-        value = getattr(message, key)
+        value = getattr(message, _ATTRIBUTES.get(key, key))
         if key in layout.added and value == default:
             continue
         try:

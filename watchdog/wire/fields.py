@@ -16,7 +16,12 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from watchdog.core.maintenance import SERVICE_KINDS
-from watchdog.core.members.membership import SEATS_MAX, MemberEntry, Membership, Seats
+from watchdog.core.members.membership import (
+    ONLINE_MEMBERS_MAX,
+    MemberEntries,
+    MemberEntry,
+    Membership,
+)
 from watchdog.core.messages import INC_SIZE, MaintenanceEntry, Tenure
 from watchdog.timing.instant import Instant
 
@@ -142,7 +147,7 @@ def read_work(value: object) -> MaintenanceEntry:
     raise ValueError("a maintenance entry [kind, node, stamp, author, for_ms, age_ms, by, reason]")
 
 
-def _read_seat(value: object) -> MemberEntry:
+def _read_member(value: object) -> MemberEntry:
     if isinstance(value, tuple) and len(value) == len(MemberEntry._fields):
         name, address, port, weight, witness, joining = value
         if _is_address(address) and max(read_u64(port), read_u64(weight)) <= U16_MAX:
@@ -161,21 +166,21 @@ def _is_address(value: object) -> bool:
     return True
 
 
-def read_seats(value: object) -> Seats:
+def read_members(value: object) -> MemberEntries:
     """Validate a member list: unique names, and short enough that the state file can hold two."""
-    if isinstance(value, tuple) and len(value) <= SEATS_MAX:
-        seats = tuple([_read_seat(item) for item in value])
-        if len({seat.name for seat in seats}) == len(seats):
-            return seats
-    raise ValueError(f"at most {SEATS_MAX} members with different names")
+    if isinstance(value, tuple) and len(value) <= ONLINE_MEMBERS_MAX:
+        entries = tuple([_read_member(item) for item in value])
+        if len({entry.name for entry in entries}) == len(entries):
+            return entries
+    raise ValueError(f"at most {ONLINE_MEMBERS_MAX} members with different names")
 
 
 def read_membership(value: object) -> Membership:
     """Validate a versioned member list, whose counters must be too low to overflow."""
     if isinstance(value, tuple) and len(value) == len(Membership._fields):
         era, term, number = (read_u64(part) for part in value[:3])
-        read = Membership(era, term, number, read_seats(value[3]), read_seats(value[4]))
-        if max(era, term, number) <= U64_MAX // 4 and read.is_stored and read.seats:
+        read = Membership(era, term, number, read_members(value[3]), read_members(value[4]))
+        if max(era, term, number) <= U64_MAX // 4 and read.is_stored and read.entries:
             return read
     raise ValueError("a list of members [era, term, number, seats, before]")
 
@@ -234,7 +239,7 @@ CONNECTIONS: Final = FieldKind("piece", read_connections)
 TENURE: Final = FieldKind("tenure", read_tenure)
 INSTANT: Final = FieldKind("instant", read_instant)
 WORK: Final = FieldKind("work", read_work)
-SEATS: Final = FieldKind("seats", read_seats)
+MEMBER_ENTRIES: Final = FieldKind("seats", read_members)
 MEMBERSHIP: Final = FieldKind("membership", read_membership)
 
 

@@ -101,7 +101,7 @@ def unpack_record(packed: bytes) -> HardState:
             voted_for=_voted_for(voted_for),
             max_promise_ms=read_ms(max_promise_ms),
             digest=read_digest(digest),
-            members=votes_of(membership.seats) if membership else _members(members),
+            members=votes_of(membership.entries) if membership else _members(members),
             old_members=_members(old),
             membership=membership,
             two_node="" if two_node is None else read_name(two_node),

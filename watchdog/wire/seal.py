@@ -34,9 +34,9 @@ AUTHKEY_SIZE_MIN: Final = 32
 CLUSTER_ID_SIZE: Final = 32
 NONCE_SIZE: Final = 12
 TAG_SIZE: Final = 16
-WILL_SIZE_MAX: Final = 256
-WILL_VERSION: Final = 1
-WILL_REASON: Final = "its node process died"
+EXIT_RELEASE_SIZE_MAX: Final = 256
+EXIT_RELEASE_VERSION: Final = 1
+EXIT_RELEASE_REASON: Final = "its node process died"
 """The reason text in a dead process's lease release. Receivers require this exact wording."""
 
 _EXIT_RELEASE_HEAD: Final = struct.Struct(f">BB{INC_SIZE}s")
@@ -73,20 +73,24 @@ def seal_exit_release(
     `nonce` must be NONCE_SIZE fresh random bytes. The result has at most WILL_SIZE_MAX bytes.
     """
     assert len(nonce) == NONCE_SIZE
-    header = _EXIT_RELEASE_HEAD.pack(WILL_VERSION, key_id, read_inc(inc))
-    cipher = ChaCha20Poly1305(_will_key(authkey, cluster_id, inc, key_id))
-    return header + nonce + cipher.encrypt(nonce, encode(will(read_name(node), inc)), header)
+    header = _EXIT_RELEASE_HEAD.pack(EXIT_RELEASE_VERSION, key_id, read_inc(inc))
+    cipher = ChaCha20Poly1305(_exit_release_key(authkey, cluster_id, inc, key_id))
+    return (
+        header + nonce + cipher.encrypt(nonce, encode(exit_release(read_name(node), inc)), header)
+    )
 
 
 def open_exit_release(authkey: bytes, cluster_id: bytes, datagram: bytes) -> tuple[str, bytes]:
     """Decrypt a dead process's lease release into (node, run ID), or raise ProtocolError."""
-    if not _EXIT_RELEASE_HEAD.size + NONCE_SIZE + TAG_SIZE < len(datagram) <= WILL_SIZE_MAX:
+    if not _EXIT_RELEASE_HEAD.size + NONCE_SIZE + TAG_SIZE < len(datagram) <= EXIT_RELEASE_SIZE_MAX:
         raise ProtocolError(UNKNOWN, f"invalid size for an exit release: {len(datagram)} bytes")
     version, key_id, inc = _EXIT_RELEASE_HEAD.unpack_from(datagram)
-    if version != WILL_VERSION:
-        raise ProtocolError(UNKNOWN, f"exit release of version {version}; expected {WILL_VERSION}")
+    if version != EXIT_RELEASE_VERSION:
+        raise ProtocolError(
+            UNKNOWN, f"exit release of version {version}; expected {EXIT_RELEASE_VERSION}"
+        )
     header, rest = datagram[: _EXIT_RELEASE_HEAD.size], datagram[_EXIT_RELEASE_HEAD.size :]
-    cipher = ChaCha20Poly1305(_will_key(authkey, cluster_id, inc, key_id))
+    cipher = ChaCha20Poly1305(_exit_release_key(authkey, cluster_id, inc, key_id))
     try:
         payload = cipher.decrypt(rest[:NONCE_SIZE], rest[NONCE_SIZE:], header)
     except InvalidTag:
@@ -94,18 +98,18 @@ def open_exit_release(authkey: bytes, cluster_id: bytes, datagram: bytes) -> tup
             UNKNOWN, "exit release encrypted with another key, or damaged"
         ) from None
     release = decode(payload, UNKNOWN)
-    if not isinstance(release, Release) or release != will(release.tenure.node, inc):
+    if not isinstance(release, Release) or release != exit_release(release.tenure.node, inc):
         raise ProtocolError(UNKNOWN, "authenticated datagram is not its sender's exit release")
     return release.tenure.node, inc
 
 
-def will(node: str, inc: bytes) -> Release:
+def exit_release(node: str, inc: bytes) -> Release:
     """Return the message that announces that process run `inc` has exited and holds no VIPs."""
     gone = Tenure(node, inc, GONE_NO)
-    return Release(gone, term=0, successor=None, gone=True, was_on=True, reason=WILL_REASON)
+    return Release(gone, term=0, successor=None, gone=True, was_on=True, reason=EXIT_RELEASE_REASON)
 
 
-def _will_key(authkey: bytes, cluster_id: bytes, inc: bytes, key_id: int) -> bytes:
+def _exit_release_key(authkey: bytes, cluster_id: bytes, inc: bytes, key_id: int) -> bytes:
     return derive(authkey, "will", cluster_id, key_id=key_id, context=inc)
 
 

@@ -135,28 +135,31 @@ def is_will(event: Event) -> bool:
     )
 
 
-def wills() -> Target:
+def exit_releases() -> Target:
     """Fuzz authenticated exit releases: a node with the right key may still be buggy."""
     port = Port()
     ciphers = {
         inc: ChaCha20Poly1305(seal.derive(AUTHKEY, "will", CLUSTER, context=inc)) for inc in INCS
     }
     mutate = Mutator(
-        [sample(encode(seal.will(node, INCS[0]))) for node in ("beta", "gamma", "alpha", "x")],
-        [part for part in POOL if len(part) < seal.WILL_SIZE_MAX],
+        [
+            sample(encode(seal.exit_release(node, INCS[0])))
+            for node in ("beta", "gamma", "alpha", "x")
+        ],
+        [part for part in POOL if len(part) < seal.EXIT_RELEASE_SIZE_MAX],
         damage=0.1,
     )
 
     def make(rng: Random) -> bytes:
         inc = INCS[0] if rng.random() < 0.8 else pick(INCS, rng)
-        head = seal._EXIT_RELEASE_HEAD.pack(seal.WILL_VERSION, 0, inc)
+        head = seal._EXIT_RELEASE_HEAD.pack(seal.EXIT_RELEASE_VERSION, 0, inc)
         return head + NONCE + ciphers[inc].encrypt(NONCE, mutate(rng)[:300], head)
 
     def judge(data: bytes) -> int:
         believed = port.take(data)
         if not believed:
             assert not port.is_changed, "a refused will changed what is known"
-            return PAST if len(data) <= seal.WILL_SIZE_MAX else REFUSED
+            return PAST if len(data) <= seal.EXIT_RELEASE_SIZE_MAX else REFUSED
         assert len(believed) == 1, "one datagram, several events"
         assert is_will(believed[0]), f"a datagram of wills became {believed[0]}"
         return VALID

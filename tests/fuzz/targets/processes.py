@@ -29,9 +29,13 @@ _VALUES: Final = {
     "i": (bytes(range(16)), bytes(16)),
     "t": ("standby", "", "x" * 64, "ä" * 32),
     "r": ("no heartbeat", "", "y" * 160, "\U0001f600" * 40),
-    "w": (b"will", b"", bytes(wire_packets.WILL_SIZE_MAX)),
+    "w": (b"will", b"", bytes(wire_packets.EXIT_RELEASE_SIZE_MAX)),
     "b": (bytes(range(36)), b"", bytes(wire_packets.RECORDS_SIZE_MAX)),
-    "a": ((("10.0.0.1", 9000),), (), (("fd00::1", 65535),) * wire_packets.WILL_ADDRESSES_MAX),
+    "a": (
+        (("10.0.0.1", 9000),),
+        (),
+        (("fd00::1", 65535),) * wire_packets.EXIT_RELEASE_ADDRESSES_MAX,
+    ),
     "c": ((bytes(range(22)),), (), (bytes(22),) * wire_packets.CLAIMS_MAX),
 }
 POOL: Final = (

@@ -18,10 +18,10 @@ def _why_taken(event: fx.LogEvent) -> str | None:
 class OneDecidingVote:
     """No two running processes have the deciding vote."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
-        stage.watch.sent.setdefault(Hello, []).append(self.saw_hello)
-        stage.watch.logged.append(self.saw_event)
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
+        context.watch.sent.setdefault(Hello, []).append(self.saw_hello)
+        context.watch.logged.append(self.saw_event)
 
     def saw_hello(self, process: NodeProcess, _: str, hello: Hello) -> None:
         if hello.deciding:
@@ -42,9 +42,9 @@ class OneDecidingVote:
 class ModeSavedBeforeSent:
     """A node passes the deciding vote on only under a mode that would survive a boot."""
 
-    def __init__(self, stage: SimulationContext) -> None:
-        self._stage = stage
-        stage.watch.sent.setdefault(Grant, []).append(self.saw_grant)
+    def __init__(self, context: SimulationContext) -> None:
+        self._stage = context
+        context.watch.sent.setdefault(Grant, []).append(self.saw_grant)
 
     def saw_grant(self, process: NodeProcess, _: str, grant: Grant) -> None:
         record = self._stage.machines[process.index].durable
@@ -56,10 +56,10 @@ class ModeSavedBeforeSent:
 class ClockBehindAtTakeover:
     """Excuses a falling epoch if a node took over with a wall clock behind the latest term (T7)."""
 
-    def __init__(self, stage: SimulationContext, excuse: DocumentedExceptions) -> None:
-        self._stage = stage
+    def __init__(self, context: SimulationContext, excuse: DocumentedExceptions) -> None:
+        self._stage = context
         self._excuse = excuse
-        stage.watch.logged.append(self.saw_event)
+        context.watch.logged.append(self.saw_event)
 
     def saw_event(self, process: NodeProcess, event: fx.LogEvent) -> None:
         if _why_taken(event) not in WITHOUT_PEER:

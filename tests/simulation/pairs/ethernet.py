@@ -41,7 +41,7 @@ class Ethernet(Network):
         return machine.power and not machine.kernel.suspended and index not in self._isolated
 
     def neighbours(self, machine: Any) -> list[Any]:
-        others = (other for other in machine.stage.machines if other is not machine)
+        others = (other for other in machine.context.machines if other is not machine)
         return list(filter(self.is_plugged, others)) if self.is_plugged(machine) else []
 
     def send_probe(self, machine: Any, probe: packets.ProbeGateway, *, has_vips: bool) -> None:

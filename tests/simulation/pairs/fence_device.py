@@ -24,7 +24,7 @@ class FenceDevice:
     def __init__(self, world: Any, machine: Any) -> None:
         self._world = world
         self._machine = machine
-        self._rng = world.stage.rng("fence", machine.index)
+        self._rng = world.context.rng("fence", machine.index)
         self._guardian = None
         self._rules = PeerFencing()
         self._sent: tuple[object, object] = (None, None)

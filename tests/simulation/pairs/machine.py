@@ -23,13 +23,13 @@ class PairMachine(Machine):
             super().resume()
 
     def hears_vip(self) -> tuple[bytes, ...]:
-        network = self.stage.network
+        network = self.context.network
         holders = (mac_of(other.index) for other in network.neighbours(self) if other.is_serving)
-        return (*holders, *self.stage.strangers) if network.is_plugged(self) else ()
+        return (*holders, *self.context.strangers) if network.is_plugged(self) else ()
 
     def send_probe(self, action: act.SendProbe) -> None:
         probe, has_vips = action
-        self.stage.network.send_probe(self, probe, has_vips=has_vips)
+        self.context.network.send_probe(self, probe, has_vips=has_vips)
 
     def reload_mode(self, mode: str) -> None:
         self.file = replace(self.file, two_node=mode)

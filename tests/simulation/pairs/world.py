@@ -29,19 +29,19 @@ class PairWorld(World):
         super()._watch_outcomes()
         self.have_met_leader: set[bytes] = set()
         self._wiped_for: set[Membership] = set()
-        watch = self.stage.watch
+        watch = self.context.watch
         watch.handled.setdefault(MessageReceived, []).append(self._saw_message)
         watch.used_list.append(self._wipe_removed_peer)
         watch.stepped.append(lambda node: node.machine.fence_device.serve(node))
-        checkers.ClockBehindAtTakeover(self.stage, self.excuse)
+        checkers.ClockBehindAtTakeover(self.context, self.excuse)
 
     def _wipe_removed_peer(self, process: NodeProcess, made: Membership) -> None:
         """A node of a pair may be removed in its absence. The manual says to wipe it then."""
-        staying = {seat.address for seat in made.seats}
+        staying = {entry.address for entry in made.entries}
         for _, address, _ in sorted(made.pair) if process.machine.has_deciding_vote else ():
             if address not in staying and made not in self._wiped_for:
                 self._wiped_for.add(made)
-                machine = self.machines[self.stage.index_of[address]]
+                machine = self.machines[self.context.index_of[address]]
                 machine.lose_power()
                 wipe(self, machine, self.rng)
 
@@ -51,8 +51,8 @@ class PairWorld(World):
 
     def _watch_conduct(self) -> None:
         super()._watch_conduct()
-        checkers.OneDecidingVote(self.stage)
-        checkers.ModeSavedBeforeSent(self.stage)
+        checkers.OneDecidingVote(self.context)
+        checkers.ModeSavedBeforeSent(self.context)
 
     def heal(self) -> None:
         while any(machine.is_kept_down for machine in self.machines):
@@ -70,7 +70,7 @@ class PairWorld(World):
         if holder is None or not all(machine.mode_in_effect for machine in self.machines):
             return  # a penalty or a planned switchover from the last round is still running
         next(machine for machine in self.machines if machine is not holder).lose_power()
-        lost = self.stage.notes["lease_lost"]
+        lost = self.context.notes["lease_lost"]
         self.advance(3 * self.slowest.promise_ns)
-        if self.stage.notes["lease_lost"] > lost:
+        if self.context.notes["lease_lost"] > lost:
             raise Violation("losing the standby costs nothing", f"{holder.name} lost its lease")

@@ -44,7 +44,7 @@ class CommitChecker:
             server.data.is_protected = False
         if _is_manual(server):
             return
-        for machine in server.machine.stage.machines:
+        for machine in server.machine.context.machines:
             other = machine.postgres
             if other is not server and other.accepts_writes and not _is_manual(other):
                 raise Violation(ONE_WRITER, f"{_origin(server)} and {_origin(other)}")
@@ -71,7 +71,7 @@ class CommitChecker:
         if not server.data.is_protected and end > self._acknowledged.get(timeline, 0):
             self._acknowledged[timeline] = end
             if server.machine.is_serving:
-                self.last_commit_ns = server.machine.stage.heap.now
+                self.last_commit_ns = server.machine.context.heap.now
 
     def on_release(self, _: Any, __: str, release: Release) -> None:
         """A coordinator has stepped down."""
@@ -96,7 +96,7 @@ class CommitChecker:
     def _require(self, checker: str, server: PostgresServer, commits: dict[Timeline, int]) -> None:
         for timeline, end in commits.items():
             if not server.instance.target.includes(timeline, end):
-                machines = [one for one in server.machine.stage.machines if one.has_server]
+                machines = [one for one in server.machine.context.machines if one.has_server]
                 states = "; ".join(f"{one.name}: {one.postgres.describe()}" for one in machines)
                 raise Violation(checker, f"{server.name} lacks {timeline.number}:{end:x}. {states}")
 
@@ -110,5 +110,5 @@ def _origin(server: PostgresServer) -> str:
     requested_ns = server.instance.promotion_requested_ns
     if requested_ns is None:
         return f"{server.name} (started as a primary)"
-    ago_s = (server.machine.stage.heap.now - requested_ns) / SECOND
+    ago_s = (server.machine.context.heap.now - requested_ns) / SECOND
     return f"{server.name} (asked to promote {ago_s:.1f} s ago)"

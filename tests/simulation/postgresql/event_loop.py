@@ -15,7 +15,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         self.machine = machine
         self.is_killed = False
         self.is_frozen = False
-        self._heap = machine.stage.heap
+        self._heap = machine.context.heap
         self._ready: deque[asyncio.Handle] = deque()
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._is_scheduled = False

@@ -330,7 +330,7 @@ def _kill(pid: int, number: int) -> None:
 
 def _now_ms() -> int:
     machine = local_machine()
-    return machine.clock.read(machine.stage.heap.now).boot_ns // MS
+    return machine.clock.read(machine.context.heap.now).boot_ns // MS
 
 
 REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (

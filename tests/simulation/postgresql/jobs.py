@@ -28,8 +28,8 @@ class ServerJobs:
 
     def __init__(self, server: PostgresServer) -> None:
         self._server = server
-        self._heap = server.machine.stage.heap
-        self._rng = server.machine.stage.rng("jobs", server.name)
+        self._heap = server.machine.context.heap
+        self._rng = server.machine.context.rng("jobs", server.name)
         self._job: Job | None = None
         self._is_half_rewound = False
 

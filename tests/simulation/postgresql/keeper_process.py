@@ -148,8 +148,8 @@ class KeeperProcess:
 
     def _log(self, event: str, **fields: object) -> None:
         machine = local_machine()
-        if machine.stage.log is not None:
-            machine.stage.log(machine.name, "keeper", f"{event} {fields}")
+        if machine.context.log is not None:
+            machine.context.log(machine.name, "keeper", f"{event} {fields}")
         if event == "takeover_ordered" and fields["is_done"]:
             self._observer.on_loss_accepted(machine.postgres)
         if event == "order_done" and fields.get("lost") == 0:
@@ -161,7 +161,7 @@ class ControlConnection:
 
     def __init__(self, machine: Any, keeper: ManagerLink) -> None:
         self._machine = machine
-        self._heap = machine.stage.heap
+        self._heap = machine.context.heap
         self._loop = machine.keeper.loop
         self._keeper = keeper
         self._node: Any = None

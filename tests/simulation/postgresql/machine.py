@@ -68,7 +68,7 @@ class PostgresGuardian(GuardianProcess):
             if not answer.done():
                 answer.set_result(error)
 
-        self.stage.heap.after(0, self._when_running, handle)
+        self.context.heap.after(0, self._when_running, handle)
         return await answer
 
     def _handle(self, request: FromKeeper) -> str:
@@ -95,7 +95,7 @@ class PostgresMachine(Machine):
     guardian_class = PostgresGuardian
 
     def __init__(self, world: Any, name: str, file: ConfigFile) -> None:
-        super().__init__(world.stage, len(world.machines), name, file)
+        super().__init__(world.context, len(world.machines), name, file)
         self.database = world.database
         self.has_server = not file.members[self.index].witness
         self.kernel = PostgresKernel(self)

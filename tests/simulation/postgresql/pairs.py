@@ -36,12 +36,12 @@ class PostgresPairMachine(PostgresMachine, PairMachine):
         def finish() -> None:
             if request.action == "off":
                 peer.postgres.trace("fenced")
-                self.stage.faults["takeover: power-off"] += 1
+                self.context.faults["takeover: power-off"] += 1
                 peer.lose_power()
             if node.alive:
                 node.post(PeerFenceReported(request.no, "on" if peer.power else "off"))
 
-        self.stage.heap.after(self.fence_ns, finish)
+        self.context.heap.after(self.fence_ns, finish)
 
     def accept_loss(self) -> None:
         """`quorumdog takeover --accept-loss`."""
@@ -90,7 +90,7 @@ class PostgresPairWorld(PostgresWorld):
 
     def _watch_outcomes(self) -> None:
         super()._watch_outcomes()
-        checkers.ClockBehindAtTakeover(self.stage, self.excuse)
+        checkers.ClockBehindAtTakeover(self.context, self.excuse)
 
     def heal(self) -> None:
         while any(machine.is_kept_down for machine in self.machines):

@@ -626,7 +626,7 @@ def _choose(world: PostgresWorld, server: PostgresServer, restored: Timeline, *,
 
 def restore_while_all_daemons_are_stopped(world, alpha, *_):
     """On any node, to a timeline ID that may be in use, with the daemons started in any order."""
-    rng, point = world.stage.rng("restore"), alpha.flush_position
+    rng, point = world.context.rng("restore"), alpha.flush_position
     world.advance(2 * SECOND)
     expect_clean_stop(world, rng)
     server = rng.choice(world.servers)

@@ -107,8 +107,8 @@ class PostgresServer:
         """The keeper's value of `synchronous_standby_names`, in postgresql.auto.conf."""
         self.need = need
         self._observer = observer
-        self._heap = machine.stage.heap
-        self._rng = machine.stage.rng("postgres", machine.name)
+        self._heap = machine.context.heap
+        self._rng = machine.context.rng("postgres", machine.name)
         self._last_pid = 1 << 22  # beyond the pids of Linux
 
     @property
@@ -147,8 +147,8 @@ class PostgresServer:
 
     def trace(self, text: str) -> None:
         """Add a line to the trace."""
-        if self.machine.stage.log is not None:
-            self.machine.stage.log(self.name, "postgres", f"{text} ({self.describe()})")
+        if self.machine.context.log is not None:
+            self.machine.context.log(self.name, "postgres", f"{text} ({self.describe()})")
 
     # --- the postmaster
 
@@ -430,10 +430,10 @@ class PostgresServer:
 
     def peer(self, name: str) -> "PostgresServer":
         """The server of another machine."""
-        return next(one.postgres for one in self.machine.stage.machines if one.name == name)
+        return next(one.postgres for one in self.machine.context.machines if one.name == name)
 
     def _reaches(self, other: "PostgresServer") -> bool:
-        here, there, network = self.machine, other.machine, self.machine.stage.network
+        here, there, network = self.machine, other.machine, self.machine.context.network
         is_open = network.up[here.index][there.index] and network.up[there.index][here.index]
         is_stalled = self.is_cut_off or network.is_tcp_stalled or there.kernel.suspended
         return is_open and here.power and there.power and not is_stalled

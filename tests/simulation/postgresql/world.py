@@ -59,7 +59,7 @@ class PostgresWorld(World):
         return self.machine_class(self, name, self.file)
 
     def _watch_handovers(self) -> None:
-        self.stage.watch.sent.setdefault(Release, []).append(self.checker.on_release)
+        self.context.watch.sent.setdefault(Release, []).append(self.checker.on_release)
 
     @contextmanager
     def _judged(self) -> Iterator[None]:

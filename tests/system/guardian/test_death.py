@@ -23,12 +23,12 @@ def test_a_killed_node_loses_the_vip_and_its_exit_release_is_sent(bench: Bench) 
     node = bench.node()
     assert node.greet().off_clean
     assert node.key_size == 32
-    will = os.urandom(200)
-    node.arm_will(will)
+    exit_release = os.urandom(200)
+    node.arm_will(exit_release)
     node.escalate(epoch=5)
     assert bench.has_all_vips()
     os.kill(node.pid, signal.SIGKILL)
-    assert [listener.recv(1000) for _ in range(3)] == [will] * 3
+    assert [listener.recv(1000) for _ in range(3)] == [exit_release] * 3
     assert not bench.has_vip()
     successor = bench.node()
     assert successor.pid != node.pid
@@ -114,13 +114,13 @@ def test_a_killed_guardian_loses_the_vip_immediately_and_the_exit_release_is_sen
     bench.start()
     node = bench.node()
     node.greet()
-    will = os.urandom(200)
-    node.arm_will(will)
+    exit_release = os.urandom(200)
+    node.arm_will(exit_release)
     node.escalate(epoch=5)
     sentinel = bench.sentinel_pid
     assert bench.process
     bench.process.kill()
-    assert [listener.recv(1000) for _ in range(3)] == [will] * 3
+    assert [listener.recv(1000) for _ in range(3)] == [exit_release] * 3
     assert not bench.has_vip()
     assert not is_alive(node.pid)
     wait_for("the sentinel ended", lambda: not is_alive(sentinel))

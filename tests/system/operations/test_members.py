@@ -81,8 +81,10 @@ class GrowingCluster:
         """Wait until exactly these nodes vote."""
 
         def is_so(body: dict) -> bool:
-            seats = body["membership"]["seats"]
-            voters = {seat["name"] for seat in seats if seat["weight"] and not seat["joining"]}
+            entries = body["membership"]["seats"]
+            voters = {
+                entry["name"] for entry in entries if entry["weight"] and not entry["joining"]
+            }
             return voters == set(names) and not body["membership"]["changing"]
 
         self.wait(machine, f"the voters are {names}", is_so)

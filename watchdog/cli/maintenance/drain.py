@@ -88,9 +88,9 @@ command.params += DAEMON_PARAMS
 
 def _quorum_warnings(status: StatusReply, name: str) -> Iterator[str]:
     """Yield a warning if stopping node `name`, or all drained nodes, would lose the quorum."""
-    seats = status["membership"]["seats"] if status["membership"] else []
+    entries = status["membership"]["seats"] if status["membership"] else []
     reachable = {row["name"] for row in status["nodes"] if row["reachable"]}
-    votes = {seat["name"]: seat["weight"] for seat in seats if not seat["joining"]}
+    votes = {entry["name"]: entry["weight"] for entry in entries if not entry["joining"]}
     if name not in reachable or not votes.get(name):
         return
     pair = status["two_node"]

@@ -175,9 +175,9 @@ class MemberOperation:
 
     def _already_done(self) -> Iterator[str]:
         """Describe the parts of the request that were in effect before this command."""
-        seats = {entry["name"]: entry for entry in _membership(self._before)["seats"]}
+        entries = {entry["name"]: entry for entry in _membership(self._before)["seats"]}
         for name, address in self._fields.get("replace", {}).items():
-            if name in seats and seats[name]["address"] == address and seats[name]["weight"]:
+            if name in entries and entries[name]["address"] == address and entries[name]["weight"]:
                 yield (
                     f"{name} already has the address {address}. A new machine at the same address "
                     "needs no command: start it with an empty data directory"
@@ -244,8 +244,8 @@ def _reachable(status: StatusReply) -> set[str]:
 
 
 def _voters(status: StatusReply) -> set[str]:
-    seats = _membership(status)["seats"] if _is_finished(status) else []
-    return {entry["name"] for entry in seats if entry["weight"] and not entry["joining"]}
+    entries = _membership(status)["seats"] if _is_finished(status) else []
+    return {entry["name"] for entry in entries if entry["weight"] and not entry["joining"]}
 
 
 EXIT_CODES: Final = (

@@ -242,11 +242,11 @@ def membership_lines(body: StatusReply) -> Iterator[str]:
             "replace` on a member. Do not use `quorumdog form` then"
         )
     if membership["changing"]:
-        names = ", ".join(seat["name"] for seat in membership["seats"])
+        names = ", ".join(entry["name"] for entry in membership["seats"])
         yield f"the members are changing to: {names}"
-    for seat in membership["seats"]:
-        if seat["joining"]:
-            yield f"{seat['name']} is joining: it gets its vote when it runs at {seat['address']}"
+    for entry in membership["seats"]:
+        if entry["joining"]:
+            yield f"{entry['name']} is joining: it gets its vote when it runs at {entry['address']}"
     if names := ", ".join(membership["file_differs"]):
         yield (
             f"the configured member list is outdated on: {names}. `quorumdog check` there "

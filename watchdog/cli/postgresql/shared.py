@@ -74,7 +74,7 @@ def server_node(config: str, node: str | None, settings: tuple[str, ...]) -> Ser
         fail(CONFIG_CODE, f"{config} has no [postgresql] table", remedy)
     servers = {one.name: one.address for one in plan.node.members if not one.is_witness}
     if listed := read_stored_state(resolved).listed:
-        servers = {seat.name: seat.address for seat in listed.present if not seat.witness}
+        servers = {entry.name: entry.address for entry in listed.present if not entry.witness}
     if plan.node.is_witness:
         what = f"{plan.node.name} is a witness, which has no PostgreSQL server"
         fail(REFUSED_CODE, what, f"run this on {' or '.join(servers)}")

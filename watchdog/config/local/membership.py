@@ -99,15 +99,15 @@ def compare(
 
 def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> MembershipDiff:
     """Compare the configured members with the stored membership, including roles and the port."""
-    seats = {seat.name: seat for seat in listed.seats}
-    weights = [(name, seat.weight) for name, seat in seats.items()]
-    found = compare(members, weights, {name: seat.address for name, seat in seats.items()})
+    entries = {entry.name: entry for entry in listed.entries}
+    weights = [(name, entry.weight) for name, entry in entries.items()]
+    found = compare(members, weights, {name: entry.address for name, entry in entries.items()})
     others = [
         f"{m['name']} is a witness only in the {'file' if m['witness'] else 'stored list'}"
         for m in members
-        if m["name"] in seats and m["witness"] != seats[m["name"]].witness
+        if m["name"] in entries and m["witness"] != entries[m["name"]].witness
     ]
-    if (was := listed.seats[0].port) != (now := members[0]["port"]):
+    if (was := listed.entries[0].port) != (now := members[0]["port"]):
         others.append(f"the members are stored with port {was}, the file has {now}")
     return replace(found, others=tuple(others))
 
@@ -171,7 +171,7 @@ def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -
             raise ConfigError([ConfigDiagnostic(file, what, _WHY, remedy)])
         _refuse_too_many_dropped(plan, stored)
         return None
-    if plan["port"] != listed.seats[0].port:
+    if plan["port"] != listed.entries[0].port:
         remedy = "write the stored port, or on every node `quorumdog accept` and a restart"
         raise ConfigError(
             [ConfigDiagnostic(file, difference.others[-1], "no member could reach it", remedy)]

@@ -12,7 +12,7 @@ from typing import Final
 
 from watchdog.core.context import NodeContext
 from watchdog.core.effects import BLOCKED
-from watchdog.core.members.membership import Seats, are_same
+from watchdog.core.members.membership import MemberEntries, are_same
 from watchdog.core.messages import StateReply, StateRequest
 from watchdog.quorum import Weights
 from watchdog.timing.instant import MS, Instant, elapsed_lo
@@ -76,17 +76,17 @@ class Bootstrap:
         return durable.digest == self._ctx.roster.digest
 
     @property
-    def _file_seats(self) -> Seats:
+    def _file_entries(self) -> MemberEntries:
         settings = self._ctx.settings
-        return settings.file_seats or tuple(member.seat for member in settings.members)
+        return settings.file_entries or tuple(member.entry for member in settings.members)
 
     @property
     def matches_config_file(self) -> bool:
         """True if the configuration file lists the current members; revoked votes may differ."""
-        seats = self._ctx.roster.membership.seats
-        left_out = {seat.name for seat in seats if not seat.weight}
-        file = tuple(s._replace(weight=0) if s.name in left_out else s for s in self._file_seats)
-        return are_same(file, seats)
+        entries = self._ctx.roster.membership.entries
+        left_out = {entry.name for entry in entries if not entry.weight}
+        file = tuple(s._replace(weight=0) if s.name in left_out else s for s in self._file_entries)
+        return are_same(file, entries)
 
     def members_changed(self, now: Instant) -> None:
         """Handle a new member list during recovery. The peers' earlier replies no longer count."""
@@ -132,7 +132,7 @@ class Bootstrap:
     def _joined_peers(self) -> set[str]:
         """Return the peers that may have voted or led under the current member list."""
         membership = self._ctx.roster.membership
-        joined = {s.name for s in (*membership.before, *membership.seats) if not s.joining}
+        joined = {s.name for s in (*membership.before, *membership.entries) if not s.joining}
         return joined & set(self._ctx.roster.peers)
 
     # --- sending queries
@@ -327,7 +327,9 @@ class Bootstrap:
         """True if all voters and configured nodes replied, which rules out a newer member list."""
         membership = self._ctx.roster.membership
         asked = {s.machine for s in membership.present if s.name in (self._ctx.me, *self._answers)}
-        return not self.waiting_for() and all(seat.machine in asked for seat in self._file_seats)
+        return not self.waiting_for() and all(
+            entry.machine in asked for entry in self._file_entries
+        )
 
     def _has_outlived_promises(self, now: Instant) -> bool:
         """Return True if every lease that this node may have supported before restarting is over.

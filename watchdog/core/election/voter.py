@@ -178,7 +178,7 @@ class StableStore:
             voted_for=voted_for,
             max_promise_ms=self.max_promise_ms,
             digest=digest,
-            members=votes_of(membership.seats),
+            members=votes_of(membership.entries),
             old_members=self.old_members,
             membership=membership if membership.is_stored else None,
             two_node=self.two_node,

@@ -238,21 +238,21 @@ class OperatorHandler:
     def _reply_when_replicated(self, now: Instant) -> None:
         """Reply to the commands that all reachable nodes have confirmed, or that timed out."""
         waiting, self._replicating = self._replicating, []
-        for order in waiting:
+        for pending in waiting:
             missing = [
-                name for name in self._newer_versions(now) if not self._has_confirmed(name, order)
+                name for name in self._newer_versions(now) if not self._has_confirmed(name, pending)
             ]
-            text = order.text
-            if missing and now.boot_ns < order.until_ns:
-                self._replicating.append(order)
+            text = pending.text
+            if missing and now.boot_ns < pending.until_ns:
+                self._replicating.append(pending)
                 continue
             if missing:
                 text += f"; {', '.join(missing)} did not confirm it yet"
-            self._parts.handover.answer(order.asker, order.rid, text, now, ok=True)
+            self._parts.handover.answer(pending.asker, pending.rid, text, now, ok=True)
 
-    def _has_confirmed(self, name: str, order: _PendingReplication) -> bool:
+    def _has_confirmed(self, name: str, pending: _PendingReplication) -> bool:
         hello = self._parts.roster.peers[name].hello
-        return hello is not None and has_entries(entries_of(hello), [order.work])
+        return hello is not None and has_entries(entries_of(hello), [pending.work])
 
     def _newer_versions(self, now: Instant) -> list[str]:
         """Return the reachable peers whose version supports maintenance commands."""
@@ -268,7 +268,7 @@ class OperatorHandler:
     def _objection_to(self, work: MaintenanceEntry, now: Instant) -> str:
         """Return why a maintenance command must be refused, or ""."""
         parts, leadership = self._parts, self._parts.leadership
-        members = {seat.name: seat for seat in parts.roster.membership.present}
+        members = {entry.name: entry for entry in parts.roster.membership.present}
         if old := self._earlier_versions(now):
             return _too_old(old)
         if len(parts.maintenance.valid(now)) >= WORK_MAX:
@@ -516,7 +516,7 @@ class OperatorHandler:
         """Return the BOOTTIME at which `tick` must run next, if any."""
         if not self._waiting and not self._replicating:
             return self._wake_ns
-        ends = [*self._waiting.values(), *(order.until_ns for order in self._replicating)]
+        ends = [*self._waiting.values(), *(pending.until_ns for pending in self._replicating)]
         return min([*ends, self._wake_ns or NEVER_NS])
 
 

@@ -192,8 +192,8 @@ class Eligibility:
         ctx, elsewhere = self._ctx, self.elsewhere_prepared if is_prepared else self.elsewhere
         if ctx.roster.me.witness:
             return Reason(ReasonCode.WITNESS, "witness")
-        if ctx.roster.standing is not MemberRole.MEMBER:
-            return Reason(ReasonCode.NOT_A_VOTER, str(ctx.roster.standing.value))
+        if ctx.roster.role is not MemberRole.MEMBER:
+            return Reason(ReasonCode.NOT_A_VOTER, str(ctx.roster.role.value))
         if ctx.voter.is_amnesiac:
             return Reason(ReasonCode.STATE_LOST, "state lost")
         if ctx.voter.is_sitting_out(now):

@@ -32,9 +32,9 @@ from watchdog.core.health.local import LocalHealth
 from watchdog.core.members.membership import (
     FILE_OUTDATED,
     MemberChange,
+    MemberEntries,
     MemberRole,
     Membership,
-    Seats,
     are_same,
     members_digest,
     objection_to,
@@ -154,7 +154,7 @@ class VoteRemoval:
 
     def allows(self, theirs: Membership, now: Instant) -> bool:
         """Return False if `theirs` removes the vote of a reachable peer that has not agreed."""
-        lost = {s.name for s in theirs.seats if not s.weight} - set(self._parts.roster.left_out)
+        lost = {s.name for s in theirs.entries if not s.weight} - set(self._parts.roster.left_out)
         is_disputed = any(self._disagrees(name, now) for name in lost)
         return self._digest is None and (self._parts.ctx.me in lost or not is_disputed)
 
@@ -188,8 +188,8 @@ class VoteRemoval:
     def _without(self, names: Collection[str], term: int = 0) -> Membership:
         """Return the member list with weight 0 for `names`, dropping any unfinished change."""
         was = self._parts.roster.membership
-        seats = tuple(s._replace(weight=0) if s.name in names else s for s in was.present)
-        return was.replaced_by(seats, term) if was.is_stored else was._replace(seats=seats)
+        entries = tuple(s._replace(weight=0) if s.name in names else s for s in was.present)
+        return was.replaced_by(entries, term) if was.is_stored else was._replace(entries=entries)
 
     def _digest_without(self, names: Collection[str]) -> bytes:
         return self._without(names).digest(self._settings.cluster_id)
@@ -267,10 +267,10 @@ class MemberLists:
 
     def _was_missed(self, theirs: Membership) -> bool:
         """Return True if a peer's list shows that the change we are making is already complete."""
-        stored, accepted = self._parts.store.durable, self._parts.roster.membership.seats
+        stored, accepted = self._parts.store.durable, self._parts.roster.membership.entries
         if stored is not None and stored.membership is not None and theirs <= stored.membership:
             return False
-        return theirs.number > 0 and not theirs.before and are_same(theirs.seats, accepted)
+        return theirs.number > 0 and not theirs.before and are_same(theirs.entries, accepted)
 
     def _follow(self, theirs: Membership, now: Instant) -> None:
         parts, leadership, ours = self._parts, self._parts.leadership, self._parts.roster.membership
@@ -279,7 +279,9 @@ class MemberLists:
             self.use(theirs, now)
         elif self._has_left_out_since(theirs):
             self.use(
-                theirs.replaced_by(ours.seats, leadership.term if leadership else parts.store.term),
+                theirs.replaced_by(
+                    ours.entries, leadership.term if leadership else parts.store.term
+                ),
                 now,
             )
         elif leadership is not None and self._was_abandoned(theirs, leadership):
@@ -293,7 +295,7 @@ class MemberLists:
         roster = self._parts.roster
         if roster.membership.is_stored or not roster.left_out or not theirs.number:
             return False
-        if not any(seat.weight and seat.name in roster.left_out for seat in theirs.present):
+        if not any(entry.weight and entry.name in roster.left_out for entry in theirs.present):
             return False
         return bool(roster.me.weight) and is_before_left_out(theirs.term, self._parts.store.term)
 
@@ -332,8 +334,8 @@ class MemberLists:
 
     def update_alarms(self) -> None:
         parts, roster = self._parts, self._parts.roster
-        is_out = roster.standing in (MemberRole.LEAVING, MemberRole.REMOVED)
-        if roster.standing is MemberRole.REMOVED:
+        is_out = roster.role in (MemberRole.LEAVING, MemberRole.REMOVED)
+        if roster.role is MemberRole.REMOVED:
             parts.out.alarm(NOT_A_MEMBER, REMOVED_TEXT)
         else:
             parts.out.clear_alarm(NOT_A_MEMBER)
@@ -344,8 +346,8 @@ class MemberLists:
         self._vote_removal.update_alarm()
 
 
-def listed(seats: Seats) -> str:
-    return ", ".join(f"{s.name}={s.address}{' (joining)' if s.joining else ''}" for s in seats)
+def listed(entries: MemberEntries) -> str:
+    return ", ".join(f"{s.name}={s.address}{' (joining)' if s.joining else ''}" for s in entries)
 
 
 WAIT_NS: Final = 8 * SECOND
@@ -385,8 +387,8 @@ class MemberChanges:
     def ordered(self, rid: int, change: MemberChange, by: str, now: Instant) -> None:
         """Handle a `quorumdog node` command given here, forwarding it to the coordinator."""
         parts, leader = self._parts, self._parts.coordinator()
-        request = MembersRequest(rid, change.base, change.seats, by[:BY_MAX])
-        objection = objection_to(change.seats) or objection_to(change.base)
+        request = MembersRequest(rid, change.base, change.entries, by[:BY_MAX])
+        objection = objection_to(change.entries) or objection_to(change.base)
         objection = objection or self._objection_of_peers(now) or (BUSY if self._forwarded else "")
         if objection or leader is None:
             parts.out.put(CommandReply(rid, ok=False, text=objection or NO_LEADER))
@@ -400,37 +402,37 @@ class MemberChanges:
 
     def requested(self, asker: str, request: MembersRequest, now: Instant) -> None:
         leadership = self._parts.active
-        order = _PendingChange(asker, request, now.boot_ns + self._wait_ns)
+        pending = _PendingChange(asker, request, now.boot_ns + self._wait_ns)
         if leadership is None:
-            self._answer(order, "the coordinator has changed; try again", now, ok=False)
+            self._answer(pending, "the coordinator has changed; try again", now, ok=False)
         elif objection := BUSY if self._pending else self._objection_to(request, leadership, now):
-            self._answer(order, objection, now, ok=False)
+            self._answer(pending, objection, now, ok=False)
         else:
-            self._pending = order
+            self._pending = pending
 
     def answered(self, reply: ResignReply, now: Instant) -> None:
         if self._forwarded is not None and self._forwarded.request.rid == reply.rid:
             self._answer(self._forwarded, reply.reason, now, ok=reply.ok)
 
-    def _answer(self, order: _PendingChange, text: str, now: Instant, *, ok: bool) -> None:
-        if order is self._pending:
+    def _answer(self, pending: _PendingChange, text: str, now: Instant, *, ok: bool) -> None:
+        if pending is self._pending:
             self._pending = None
-        if order is self._forwarded:
+        if pending is self._forwarded:
             self._forwarded = None
-        self._parts.handover.answer(order.asker, order.request.rid, text, now, ok=ok)
+        self._parts.handover.answer(pending.asker, pending.request.rid, text, now, ok=ok)
 
     def _objection_to(self, request: MembersRequest, leadership: Leadership, now: Instant) -> str:
         roster, me = self._parts.roster, self._parts.ctx.me
-        if not are_same(request.base, roster.membership.seats):
+        if not are_same(request.base, roster.membership.entries):
             return OUTDATED
-        seats = self._with_joining(request.seats)
-        if objection := objection_to(seats) or self._objection_of_peers(now):
+        entries = self._with_joining(request.entries)
+        if objection := objection_to(entries) or self._objection_of_peers(now):
             return objection
-        if not any(s.name == me and not (s.joining or s.witness) for s in seats):
+        if not any(s.name == me and not (s.joining or s.witness) for s in entries):
             return f"{me} is the coordinator: it must hand over first (`quorumdog switchover`)"
         following = leadership.lease.followers(now)
-        if not Weights(dict(votes_of(seats))).has_quorum(following):
-            away = ", ".join(name for name, _ in votes_of(seats) if name not in following)
+        if not Weights(dict(votes_of(entries))).has_quorum(following):
+            away = ", ".join(name for name, _ in votes_of(entries) if name not in following)
             return f"the members that stay would have no quorum, because {away} cannot vote now"
         return ""
 
@@ -443,10 +445,10 @@ class MemberChanges:
                 return f"the files have different addresses for {name}: correct that first"
         return ""
 
-    def _with_joining(self, seats: Seats) -> Seats:
-        """Return the member list `seats`, with `joining` set on each member that gains a vote."""
-        voters = _voters(self._parts.roster.membership.seats)
-        return tuple(s._replace(joining=s.weight > 0 and s.machine not in voters) for s in seats)
+    def _with_joining(self, entries: MemberEntries) -> MemberEntries:
+        """Return the member list `entries`, with `joining` set on each member that gains a vote."""
+        voters = _voters(self._parts.roster.membership.entries)
+        return tuple(s._replace(joining=s.weight > 0 and s.machine not in voters) for s in entries)
 
     # --- the steps of a change
 
@@ -459,14 +461,14 @@ class MemberChanges:
         if not self.is_in_progress:
             self._cancel_unfinished(now)
             return
-        leadership, order = self._parts.active, self._pending
+        leadership, pending = self._parts.active, self._pending
         if self._forwarded is not None and now.boot_ns >= self._forwarded.until_ns:
             text = f"the coordinator did not answer; {UNCONFIRMED}"
             self._answer(self._forwarded, text, now, ok=False)
-        if order is not None and (leadership is None or now.boot_ns >= order.until_ns):
-            why = order.delay if leadership else "the coordinator has changed"
-            result = UNCONFIRMED if order.is_begun else "the members were not changed"
-            self._answer(order, f"{why}; {result}", now, ok=False)
+        if pending is not None and (leadership is None or now.boot_ns >= pending.until_ns):
+            why = pending.delay if leadership else "the coordinator has changed"
+            result = UNCONFIRMED if pending.is_begun else "the members were not changed"
+            self._answer(pending, f"{why}; {result}", now, ok=False)
         elif leadership is not None:
             self._advance(leadership, now)
 
@@ -493,7 +495,7 @@ class MemberChanges:
         if self._pending is not None and self._pending.is_begun:
             self._answer(self._pending, "a quorum has stored the change", now, ok=True)
         if membership.before:
-            self._make(membership.seats, leadership, now)
+            self._make(membership.entries, leadership, now)
         elif self._pending is not None:
             self._begin(self._pending, leadership, now)
         else:
@@ -507,28 +509,30 @@ class MemberChanges:
         """Return True if a quorum has stored the member list, which rules out all earlier lists."""
         return self._parts.roster.weights.has_quorum(stored_by)
 
-    def _begin(self, order: _PendingChange, leadership: Leadership, now: Instant) -> None:
-        request = order.request
+    def _begin(self, pending: _PendingChange, leadership: Leadership, now: Instant) -> None:
+        request = pending.request
         if objection := self._objection_to(request, leadership, now):
-            self._answer(order, objection, now, ok=False)
+            self._answer(pending, objection, now, ok=False)
             return
-        votes = dict(votes_of(self._with_joining(request.seats)))
+        votes = dict(votes_of(self._with_joining(request.entries)))
         if not Weights(votes).has_quorum(knowing := self._members_with_records(leadership)):
             names = ", ".join(name for name in votes if name not in knowing)
-            order.delay = f"the keeper of {names} has not stored which server is the primary"
+            pending.delay = f"the keeper of {names} has not stored which server is the primary"
             settings = self._parts.ctx.settings
             if settings.has_two_managers:
-                order.delay += ", or its service runner has not stored where services may run"
+                pending.delay += ", or its service runner has not stored where services may run"
             elif settings.has_services:
-                order.delay = f"the service runner of {names} has not stored where services may run"
+                pending.delay = (
+                    f"the service runner of {names} has not stored where services may run"
+                )
             return
-        if not self._keeps_quorum(self._with_joining(request.seats), leadership, now):
-            order.delay = f"this change needs {self._parts.roster.pair_peer}, which is absent"
+        if not self._keeps_quorum(self._with_joining(request.entries), leadership, now):
+            pending.delay = f"this change needs {self._parts.roster.pair_peer}, which is absent"
             return
-        order.is_begun, order.delay = True, NOT_STORED
-        members = listed(request.seats)
-        self._parts.out.log("members_ordered", members=members, by=request.by, on=order.asker)
-        self._make(self._with_joining(request.seats), leadership, now)
+        pending.is_begun, pending.delay = True, NOT_STORED
+        members = listed(request.entries)
+        self._parts.out.log("members_ordered", members=members, by=request.by, on=pending.asker)
+        self._make(self._with_joining(request.entries), leadership, now)
 
     def _members_with_records(self, leadership: Leadership) -> set[str]:
         """Return the members that have stored which server is primary and where services may run.
@@ -547,27 +551,27 @@ class MemberChanges:
 
     def _give_votes(self, stored_by: set[str], leadership: Leadership, now: Instant) -> None:
         """Give a vote to each joining member that has stored the member list."""
-        seats = self._parts.roster.membership.seats
-        joined = tuple(s._replace(joining=s.joining and s.name not in stored_by) for s in seats)
-        if joined != seats and self._keeps_quorum(joined, leadership, now):
+        entries = self._parts.roster.membership.entries
+        joined = tuple(s._replace(joining=s.joining and s.name not in stored_by) for s in entries)
+        if joined != entries and self._keeps_quorum(joined, leadership, now):
             self._make(joined, leadership, now)
 
-    def _make(self, seats: Seats, leadership: Leadership, now: Instant) -> None:
-        self._lists.use(self._next_list(seats, leadership), now)
+    def _make(self, entries: MemberEntries, leadership: Leadership, now: Instant) -> None:
+        self._lists.use(self._next_list(entries, leadership), now)
 
-    def _next_list(self, seats: Seats, leadership: Leadership) -> Membership:
-        """Return the list that leads to `seats`, which is a joint list if the voters change."""
+    def _next_list(self, entries: MemberEntries, leadership: Leadership) -> Membership:
+        """Return the list that leads to `entries`, which is a joint list if the voters change."""
         was = self._parts.roster.membership
-        before = () if _voters(seats) == _voters(was.seats) else was.seats
-        return Membership(was.era, leadership.term, was.number + 1, seats, before)
+        before = () if _voters(entries) == _voters(was.entries) else was.entries
+        return Membership(was.era, leadership.term, was.number + 1, entries, before)
 
-    def _keeps_quorum(self, seats: Seats, leadership: Leadership, now: Instant) -> bool:
+    def _keeps_quorum(self, entries: MemberEntries, leadership: Leadership, now: Instant) -> bool:
         """Return False if the change would void a deciding vote on which the lease depends."""
         if not self._parts.deciding_vote.is_held:
             return True
-        weights = self._next_list(seats, leadership).weights(self._parts.ctx.me)
+        weights = self._next_list(entries, leadership).weights(self._parts.ctx.me)
         return weights.has_quorum(leadership.lease.followers(now))
 
 
-def _voters(seats: Seats) -> dict[tuple[str, str, int], int]:
-    return {seat.machine: seat.weight for seat in seats if seat.weight and not seat.joining}
+def _voters(entries: MemberEntries) -> dict[tuple[str, str, int], int]:
+    return {entry.machine: entry.weight for entry in entries if entry.weight and not entry.joining}

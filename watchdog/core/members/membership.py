@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from watchdog.quorum import Weights
 
 PAIR_SIZE: Final = 2
-SEATS_MAX: Final = 16
+ONLINE_MEMBERS_MAX: Final = 16
 """The maximum number of members for online changes. More do not fit into a state record."""
 FILE_OUTDATED: Final = "FILE_OUTDATED"
 
@@ -45,14 +45,14 @@ class MemberEntry(NamedTuple):
         return self.name, self.address, self.port
 
 
-Seats = tuple[MemberEntry, ...]
+MemberEntries = tuple[MemberEntry, ...]
 
 
 class MemberChange(NamedTuple):
-    """An operator's request to replace the member list `base` by `seats`, if `base` is current."""
+    """An operator's request to change the members to `entries`, if they are still `base`."""
 
-    base: Seats
-    seats: Seats
+    base: MemberEntries
+    entries: MemberEntries
 
 
 class Membership(NamedTuple):
@@ -64,8 +64,8 @@ class Membership(NamedTuple):
     """The term of the coordinator that made or confirmed the list, or of `form --without`."""
     number: int
     """Counts the lists that coordinators have issued since the last forced replacement."""
-    seats: Seats
-    before: Seats = ()
+    entries: MemberEntries
+    before: MemberEntries = ()
     """The old list during a change of voters. A quorum of both lists is then needed."""
 
     @property
@@ -74,31 +74,33 @@ class Membership(NamedTuple):
         return bool(self.era or self.number)
 
     @property
-    def present(self) -> Seats:
+    def present(self) -> MemberEntries:
         """The members to communicate with: the old ones until a change of voters is complete."""
-        return self.before or self.seats
+        return self.before or self.entries
 
-    def standing_of(self, own: MemberEntry) -> MemberRole:
-        for seat in self.seats:
-            if seat.machine == own.machine:
-                return MemberRole.JOINING if seat.joining else MemberRole.MEMBER
-        is_leaving = any(seat.machine == own.machine for seat in self.before)
+    def role_of(self, own: MemberEntry) -> MemberRole:
+        for entry in self.entries:
+            if entry.machine == own.machine:
+                return MemberRole.JOINING if entry.joining else MemberRole.MEMBER
+        is_leaving = any(entry.machine == own.machine for entry in self.before)
         return MemberRole.LEAVING if is_leaving else MemberRole.REMOVED
 
     @property
     def pair(self) -> frozenset[tuple[str, str, int]]:
         """The two machines that vote, if they have equal weight and both can lead; else empty."""
-        voters = {seat for seat in (*self.before, *self.seats) if seat.weight and not seat.joining}
-        is_pair = len(voters) == len({seat.name for seat in voters}) == PAIR_SIZE
-        if not is_pair or len({seat.weight for seat in voters}) > 1:
+        voters = {
+            entry for entry in (*self.before, *self.entries) if entry.weight and not entry.joining
+        }
+        is_pair = len(voters) == len({entry.name for entry in voters}) == PAIR_SIZE
+        if not is_pair or len({entry.weight for entry in voters}) > 1:
             return frozenset()
-        is_witnessed = any(seat.witness for seat in voters)
-        return frozenset(() if is_witnessed else (seat.machine for seat in voters))
+        is_witnessed = any(entry.witness for entry in voters)
+        return frozenset(() if is_witnessed else (entry.machine for entry in voters))
 
     def weights(self, tie_breaker: str | None = None) -> Weights:
         """Return the votes. `tie_breaker` has the deciding vote, which counts only in a pair."""
         tie_breaker = tie_breaker if self.pair else None
-        weights = Weights(dict(votes_of(self.seats)), tie_breaker=tie_breaker)
+        weights = Weights(dict(votes_of(self.entries)), tie_breaker=tie_breaker)
         if not self.before:
             return weights
         return Weights(dict(votes_of(self.before)), weights, tie_breaker=tie_breaker)
@@ -106,35 +108,35 @@ class Membership(NamedTuple):
     def digest(self, cluster: bytes) -> bytes:
         """Return a hash of the list. Before any online change, it covers only names and weights."""
         if not self.number:
-            return members_digest(cluster, votes_of(self.seats))
-        both = self.seats, self.before
-        lists = (" ".join(",".join(map(str, seat)) for seat in seats) for seats in both)
+            return members_digest(cluster, votes_of(self.entries))
+        both = self.entries, self.before
+        lists = (" ".join(",".join(map(str, entry)) for entry in entries) for entries in both)
         text = "\n".join([f"{self.era} {self.term} {self.number}", *lists])
         return hashlib.sha256(cluster + text.encode()).digest()
 
-    def replaced_by(self, seats: Seats, term: int = 0) -> "Membership":
-        """Return a newer list of the members `seats`, forced by an operator without consensus."""
-        return Membership(self.era + 1, term, 0, seats)
+    def replaced_by(self, entries: MemberEntries, term: int = 0) -> "Membership":
+        """Return a newer list of the members `entries`, forced by an operator without consensus."""
+        return Membership(self.era + 1, term, 0, entries)
 
 
-def votes_of(seats: Seats) -> tuple[tuple[str, int], ...]:
-    return tuple((seat.name, seat.weight) for seat in seats if not seat.joining)
+def votes_of(entries: MemberEntries) -> tuple[tuple[str, int], ...]:
+    return tuple((entry.name, entry.weight) for entry in entries if not entry.joining)
 
 
-def are_same(one: Seats, other: Seats) -> bool:
+def are_same(one: MemberEntries, other: MemberEntries) -> bool:
     """Return True if both lists have the same members, ignoring order and the `joining` flag."""
     return {s._replace(joining=False) for s in one} == {s._replace(joining=False) for s in other}
 
 
-def objection_to(seats: Seats) -> str:
+def objection_to(entries: MemberEntries) -> str:
     """Return why no cluster can have these members; "" if one can."""
-    if len(seats) > SEATS_MAX:
-        return f"more than {SEATS_MAX} members can only be changed with `quorumdog accept`"
-    if len({seat.name for seat in seats}) < len(seats):
+    if len(entries) > ONLINE_MEMBERS_MAX:
+        return f"more than {ONLINE_MEMBERS_MAX} members can only be changed with `quorumdog accept`"
+    if len({entry.name for entry in entries}) < len(entries):
         return "two members would have the same name"
-    if len({(seat.address, seat.port) for seat in seats}) < len(seats):
+    if len({(entry.address, entry.port) for entry in entries}) < len(entries):
         return "two members would have the same address"
-    if not any(seat.weight and not (seat.witness or seat.joining) for seat in seats):
+    if not any(entry.weight and not (entry.witness or entry.joining) for entry in entries):
         return "no member would be left that can lead: add another one first"
     return ""
 

@@ -114,35 +114,40 @@ class Roster:
     def use(self, membership: Membership) -> list[str]:
         """Switch to a new member list. Return the names of the removed peers."""
         self.membership, self.digest = membership, membership.digest(self._settings.cluster_id)
-        machines = {seat.machine for seat in membership.present}
-        gone = [n for n, peer in self.peers.items() if peer.member.seat.machine not in machines]
+        machines = {entry.machine for entry in membership.present}
+        gone = [n for n, peer in self.peers.items() if peer.member.entry.machine not in machines]
         for name in gone:
             del self.peers[name]
         self._apply_membership()
         return gone
 
     def _apply_membership(self) -> None:
-        membership, known, own = self.membership, self.peers, self.me.seat
+        membership, known, own = self.membership, self.peers, self.me.entry
         self.me, self.peers = replace(self.me, weight=0), {}
-        for order, seat in enumerate(membership.present):
-            weight, priority = 0 if seat.joining else seat.weight, self.priorities.get(seat.name, 1)
-            member = Member(
-                seat.name, weight, priority, seat.witness, order, seat.address, seat.port
+        for order, entry in enumerate(membership.present):
+            weight, priority = (
+                0 if entry.joining else entry.weight,
+                self.priorities.get(entry.name, 1),
             )
-            if seat.machine == own.machine:
+            member = Member(
+                entry.name, weight, priority, entry.witness, order, entry.address, entry.port
+            )
+            if entry.machine == own.machine:
                 # A daemon that was started as a witness has no VIPs, whatever the list says.
-                self.me = replace(member, witness=seat.witness or own.witness)
-            elif seat.name != own.name:
-                self.peers[seat.name] = known.get(seat.name) or PeerState(member)
-                self.peers[seat.name].member = member
+                self.me = replace(member, witness=entry.witness or own.witness)
+            elif entry.name != own.name:
+                self.peers[entry.name] = known.get(entry.name) or PeerState(member)
+                self.peers[entry.name].member = member
         self.weights = membership.weights(self._tie_breaker)
         others = [name for name, _, _ in membership.pair if name in self.peers]
         self.pair_peer = others[0] if others and own.machine in membership.pair else None
         """The other voter, if this node is one of exactly two; otherwise None."""
-        self.standing: MemberRole = membership.standing_of(own)
-        self.left_out = tuple(sorted(seat.name for seat in membership.present if not seat.weight))
+        self.role: MemberRole = membership.role_of(own)
+        self.left_out = tuple(
+            sorted(entry.name for entry in membership.present if not entry.weight)
+        )
         """The members that have lost their vote."""
-        self.is_changing = bool(membership.before) or any(s.joining for s in membership.seats)
+        self.is_changing = bool(membership.before) or any(s.joining for s in membership.entries)
         self._weighed_until_ns = 0
 
     def set_tie_breaker(self, *, is_me: bool, needs_gateway: bool = False) -> None:
@@ -344,8 +349,8 @@ class Roster:
         hello = peer.hello
         if hello is None:
             return (False, peer.member.priority, -peer.member.order)
-        standing = not (hello.standing_down or hello.vetoed)
-        return (-hello.vips_down or standing, hello.priority, -peer.member.order)
+        is_preferred = not (hello.standing_down or hello.vetoed)
+        return (-hello.vips_down or is_preferred, hello.priority, -peer.member.order)
 
     def better_than(self, order: Order, now: Instant) -> list[str]:
         """Return the peers that could lead and rank higher than `order`, the best first."""

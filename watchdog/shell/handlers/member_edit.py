@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 from ipc.messages import ChangeMembers
 from watchdog.core.members.membership import (
     MemberChange,
+    MemberEntries,
     MemberEntry,
-    Seats,
     objection_to,
     votes_of,
 )
@@ -43,7 +43,7 @@ class MemberTable:
     """Members whose vote `form --without` revoked. A configuration file cannot express this."""
 
     @property
-    def seats(self) -> Seats:
+    def entries(self) -> MemberEntries:
         return tuple(row._replace(weight=self._weight(row)) for row in self.rows.values())
 
     def _weight(self, row: MemberEntry) -> int:
@@ -54,21 +54,21 @@ class MemberTable:
         return 2 * row.weight + (row.name == self.tie_breaker)
 
 
-def table_of(seats: Seats, plan: Plan) -> MemberTable:
+def table_of(entries: MemberEntries, plan: Plan) -> MemberTable:
     """Convert a stored member list to its [nodes] form, restoring the weight of revoked votes."""
     configured = {member.name: member.weight for member in in_file(plan)}
-    least = min(entry.weight for entry in seats if entry.weight)
-    weights = {entry.name: entry.weight or configured.get(entry.name, least) for entry in seats}
+    least = min(entry.weight for entry in entries if entry.weight)
+    weights = {entry.name: entry.weight or configured.get(entry.name, least) for entry in entries}
     if least > 1 and not any(weight > 1 for weight in configured.values()):
         weights = {
-            entry.name: entry.weight or 2 for entry in seats
+            entry.name: entry.weight or 2 for entry in entries
         }  # the file lacks the tie-breaker
     odd = [name for name, weight in weights.items() if weight % 2]
     tie_breaker = odd[0] if len(odd) == 1 and weights[odd[0]] > 1 else None
     unit = 1 if tie_breaker is None else 2
-    rows = {entry.name: entry._replace(weight=weights[entry.name] // unit) for entry in seats}
+    rows = {entry.name: entry._replace(weight=weights[entry.name] // unit) for entry in entries}
     return MemberTable(
-        rows, tie_breaker, frozenset(entry.name for entry in seats if not entry.weight)
+        rows, tie_breaker, frozenset(entry.name for entry in entries if not entry.weight)
     )
 
 
@@ -101,7 +101,7 @@ def edited(table: MemberTable, change: ChangeMembers, plan: Plan) -> MemberTable
         _require_member(change.tie_breaker, rows)
         tie_breaker = change.tie_breaker
     result = MemberTable(rows, tie_breaker, table.left_out - {*change.replace, *change.remove})
-    if objection := objection_to(result.seats):
+    if objection := objection_to(result.entries):
         raise EditError(objection)
     return result
 
@@ -113,7 +113,7 @@ def lines(table: MemberTable, plan: Plan) -> list[str]:
 
 
 def remarks(table: MemberTable, two_node: str = "off") -> Iterator[str]:
-    voters = [entry for entry in table.seats if entry.weight]
+    voters = [entry for entry in table.entries if entry.weight]
     total = sum(entry.weight for entry in voters)
     leading = [entry.name for entry in voters if not entry.witness]
     witness = "Add a witness (`quorumdog node add NAME=ADDRESS --witness`)"
@@ -240,18 +240,18 @@ def prepare(verb: ChangeMembers, plan: Plan, core: CoreStatus) -> PreparedChange
             _require_member(name, before.rows)
     if is_new:
         _require_coordinator(core)
-        _require_quorum_of(table.seats, core)
+        _require_quorum_of(table.entries, core)
     body: dict[str, object] = {
-        "seats": [entry._asdict() for entry in table.seats],
+        "seats": [entry._asdict() for entry in table.entries],
         "lines": lines(table, plan),
         "tie_breaker": table.tie_breaker,
         "tie_breaker_before": before.tie_breaker,
         "remarks": list(remarks(table, plan.node.two_node)),
-        "successor": _successor(table.seats, core) if is_new else None,
+        "successor": _successor(table.entries, core) if is_new else None,
         "earlier_version": membership["earlier_version"] if is_new else [],
         "unchanged": not is_new,
     }
-    return PreparedChange(MemberChange(base, table.seats), body)
+    return PreparedChange(MemberChange(base, table.entries), body)
 
 
 def _require_quorum(core: CoreStatus) -> None:
@@ -268,8 +268,8 @@ def _require_coordinator(core: CoreStatus) -> None:
         raise EditError("no coordinator can make the change now: `quorumdog status` shows why")
 
 
-def _require_quorum_of(seats: Seats, core: CoreStatus) -> None:
-    votes = dict(votes_of(seats))
+def _require_quorum_of(entries: MemberEntries, core: CoreStatus) -> None:
+    votes = dict(votes_of(entries))
     reachable = {row["name"] for row in core["nodes"] if row["reachable"]}
     if not Weights(votes).has_quorum(reachable):
         unreachable = ", ".join(name for name in votes if name not in reachable)
@@ -279,10 +279,10 @@ def _require_quorum_of(seats: Seats, core: CoreStatus) -> None:
         )
 
 
-def _successor(seats: Seats, core: CoreStatus) -> str | None:
+def _successor(entries: MemberEntries, core: CoreStatus) -> str | None:
     """Return the node that must take over before the change, or None if the coordinator stays."""
     staying = {
-        entry.name for entry in seats if entry.weight and not (entry.joining or entry.witness)
+        entry.name for entry in entries if entry.weight and not (entry.joining or entry.witness)
     }
     if core["coordinator"] in staying:
         return None

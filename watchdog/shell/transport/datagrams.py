@@ -42,7 +42,7 @@ GARBAGE_NS: Final = 10 * MS
 PAUSE_S: Final = 0.01
 CHEAP: Final = 1
 SEALED: Final = 2
-SEALED_WILL: Final = 8
+SEALED_EXIT_RELEASE: Final = 8
 """Relative CPU cost of rejecting a forged lease release; the highest, as a key is derived."""
 
 
@@ -72,7 +72,7 @@ class Datagrams:
         """Called with the name of a peer after one of its link probes was recorded."""
         self._garbage = 0
         self._garbage_ns = 0
-        self.wills = 0
+        self.exit_releases = 0
         self.unsent = 0
         """Number of datagrams that the kernel refused to send."""
 
@@ -111,7 +111,7 @@ class Datagrams:
         self._paths.rekey(authkeys)
 
     def stats(self) -> dict[str, int]:
-        return {"wills": self.wills, "unsent": self.unsent}
+        return {"wills": self.exit_releases, "unsent": self.unsent}
 
     # --- sending
 
@@ -250,16 +250,20 @@ class Datagrams:
         try:
             node, inc = self._open_exit_release(datagram)
         except ProtocolError as error:
-            cost = SEALED_WILL if datagram[:1] == bytes([seal.WILL_VERSION]) else CHEAP
-            self._refuse(RefusalKind.BAD_WILL, address, error.what, cost * len(self._authkeys))
+            cost = (
+                SEALED_EXIT_RELEASE if datagram[:1] == bytes([seal.EXIT_RELEASE_VERSION]) else CHEAP
+            )
+            self._refuse(
+                RefusalKind.BAD_EXIT_RELEASE, address, error.what, cost * len(self._authkeys)
+            )
             return
         if node not in self._paths:
             what = f"exit release of {node}, which is not a peer"
-            self._refuse(RefusalKind.BAD_WILL, address, what, SEALED_WILL)
+            self._refuse(RefusalKind.BAD_EXIT_RELEASE, address, what, SEALED_EXIT_RELEASE)
             return
-        self.wills += 1
+        self.exit_releases += 1
         self._paths.ended(node, inc)
-        self._inbox.put_peer(MessageReceived(node, inc, seal.will(node, inc)))
+        self._inbox.put_peer(MessageReceived(node, inc, seal.exit_release(node, inc)))
 
     def _open_exit_release(self, datagram: bytes) -> tuple[str, bytes]:
         used, *others = self._authkeys

@@ -31,7 +31,7 @@ class RefusalKind(Enum):
     TOO_MANY = "too_many"
     PROTOCOL = "protocol"
     OLD_PROCESS = "old_process"
-    BAD_WILL = "bad_will"
+    BAD_EXIT_RELEASE = "bad_will"
     BAD_ROUND = "bad_round"
     UNKNOWN_ROUND = "unknown_round"
     REPLAYED_ROUND = "replayed_round"

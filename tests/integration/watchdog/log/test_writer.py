@@ -46,8 +46,8 @@ def test_lost_lines_are_reported_with_the_next_line() -> None:
     log.close()
     os.close(writer)
     with os.fdopen(reader, "rb") as lines:
-        told = line("log_lines_dropped", "count=3 ", "warning")
-        assert lines.read() == told + line("next")
+        expected = line("log_lines_dropped", "count=3 ", "warning")
+        assert lines.read() == expected + line("next")
 
 
 def test_nothing_is_written_after_close() -> None:

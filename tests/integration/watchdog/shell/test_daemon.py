@@ -49,7 +49,7 @@ def _signals() -> Iterator[None]:
 
 
 @dataclass(frozen=True, slots=True)
-class Stage:
+class DaemonRig:
     """One daemon, its guardian, its socket and its log."""
 
     plan: Plan
@@ -100,33 +100,33 @@ def inputs(plan: Plan, guardian: FakeGuardian) -> NodeInputs:
     return NodeInputs(plan, KEY, guardian.node_end, guardian.questions)
 
 
-def play(plan: Plan, story: Callable[[Stage], Awaitable[None]]) -> tuple[int, Stage]:
+def play(plan: Plan, story: Callable[[DaemonRig], Awaitable[None]]) -> tuple[int, DaemonRig]:
     """Run a daemon and `story` beside it. Returns the exit code and the stage."""
     log_file = Path(plan.node.data_dir) / "log"
     descriptor = os.open(log_file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     log = LogWriter(plan.node.name, "node", fd=descriptor)
-    stage = Stage(plan, FakeGuardian(), log_file)
+    rig = DaemonRig(plan, FakeGuardian(), log_file)
 
     async def run() -> int:
-        stage.guardian.open()
+        rig.guardian.open()
         async with asyncio.timeout(20), asyncio.TaskGroup() as tasks:
-            daemon = tasks.create_task(NodeDaemon(inputs(plan, stage.guardian), log).run())
-            await story(stage)
+            daemon = tasks.create_task(NodeDaemon(inputs(plan, rig.guardian), log).run())
+            await story(rig)
             code = await daemon
-        stage.guardian.close()
+        rig.guardian.close()
         return code
 
     try:
-        return asyncio.run(run()), stage
+        return asyncio.run(run()), rig
     finally:
-        stage.guardian.discard()
+        rig.guardian.discard()
         log.close()
         os.close(descriptor)
 
 
-async def stop(stage: Stage) -> None:
+async def stop(rig: DaemonRig) -> None:
     """Stop the daemon as a service manager does."""
-    await stage.until_escalated()
+    await rig.until_escalated()
     os.kill(os.getpid(), signal.SIGTERM)
 
 
@@ -138,13 +138,13 @@ def plan(tmp_path: Path) -> Plan:
 
 def test_a_single_node_bootstraps_escalates_and_stops_cleanly(plan: Plan) -> None:
     """The full life cycle: start-up wait, election, lease, SIGTERM, teardown, exit 0."""
-    code, stage = play(plan, stop)
+    code, rig = play(plan, stop)
     assert code == 0
-    kinds = [type(packet) for packet in stage.guardian.heard]
+    kinds = [type(packet) for packet in rig.guardian.heard]
     assert kinds[0] is packets.NodeUp
     assert kinds.count(packets.ArmExitRelease) == 1
     assert kinds.index(packets.Escalate) < kinds.index(packets.Deescalate)
-    assert "event=election_won level=info node=alpha part=node state=COORDINATOR" in stage.log()
+    assert "event=election_won level=info node=alpha part=node state=COORDINATOR" in rig.log()
     assert not Path(plan.node.ipc.path).exists()
 
 
@@ -154,8 +154,8 @@ def test_state_survives_and_the_epoch_rises(plan: Plan) -> None:
     assert [code for code, _ in played] == [0, 0]
     epochs = [
         packet.epoch
-        for _, stage in played
-        for packet in stage.guardian.heard
+        for _, rig in played
+        for packet in rig.guardian.heard
         if isinstance(packet, packets.Escalate)
     ]
     assert epochs[0] < epochs[-1]
@@ -165,14 +165,14 @@ def test_state_survives_and_the_epoch_rises(plan: Plan) -> None:
 def test_status_describes_the_only_node(plan: Plan) -> None:
     """Through the socket, as the command line does."""
 
-    async def story(stage: Stage) -> None:
-        await stage.until_escalated()
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
         body = await asyncio.to_thread(call, Path(plan.node.ipc.path), "status")
         assert body["coordinator"] == "alpha"
         assert body["quorum"] == {"have": 1, "need": 1, "ok": True}
         assert body["last_move"] is not None
         assert body["scheduling"] == "normal"
-        await stop(stage)
+        await stop(rig)
 
     assert play(plan, story)[0] == 0
 
@@ -180,14 +180,14 @@ def test_status_describes_the_only_node(plan: Plan) -> None:
 def test_switchover_without_a_candidate_is_refused_with_the_reason(plan: Plan) -> None:
     """Otherwise an operator would wait in vain."""
 
-    async def story(stage: Stage) -> None:
-        await stage.until_escalated()
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
         attempts: list[dict[str, object]] = [{}, {"to": "beta"}, {"dry_run": True}, {"to": "alpha"}]
         for fields in attempts:
             with pytest.raises(RefusedError) as caught:
                 await asyncio.to_thread(call, Path(plan.node.ipc.path), "switchover", fields)
             assert caught.value.kind == "6"
-        await stop(stage)
+        await stop(rig)
 
     assert play(plan, story)[0] == 0
 
@@ -195,20 +195,20 @@ def test_switchover_without_a_candidate_is_refused_with_the_reason(plan: Plan) -
 def test_losing_the_guardian_stops_the_process(plan: Plan) -> None:
     """A node without a guardian cannot keep its deadline, so it must not lead."""
 
-    async def story(stage: Stage) -> None:
-        await stage.until_escalated()
-        stage.guardian.close()
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
+        rig.guardian.close()
 
-    code, stage = play(plan, story)
+    code, rig = play(plan, story)
     assert code == 1
-    assert "name=GUARDIAN_LOST" in stage.log()
+    assert "name=GUARDIAN_LOST" in rig.log()
 
 
 def test_an_exception_in_a_callback_stops_the_process(plan: Plan) -> None:
     """asyncio would only print it. Exiting makes the guardian release the VIPs."""
 
-    async def story(stage: Stage) -> None:
-        await stage.until_escalated()
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
         asyncio.get_running_loop().call_soon(list[int]().pop)
 
     with pytest.raises(ExceptionGroup) as caught:
@@ -241,27 +241,27 @@ def test_a_recording_without_space_does_not_stop_the_node(plan: Plan, tmp_path: 
     for name in ("record", *(f"record.{number}" for number in range(1, FILES_MAX))):
         (tmp_path / name).touch()
 
-    async def story(stage: Stage) -> None:
-        await stage.until_escalated()
-        await stage.until("warned", lambda body: "nothing is recorded" in str(body["warnings"]))
-        await stop(stage)
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
+        await rig.until("warned", lambda body: "nothing is recorded" in str(body["warnings"]))
+        await stop(rig)
 
-    code, stage = play(changed(plan, record=str(wanted)), story)
+    code, rig = play(changed(plan, record=str(wanted)), story)
     assert code == 0
-    assert "event=not_recording" in stage.log()
+    assert "event=not_recording" in rig.log()
 
 
 def test_a_second_daemon_is_refused_because_the_socket_is_in_use(plan: Plan) -> None:
     """It must not disturb the first one."""
 
-    async def story(stage: Stage) -> None:
-        await stage.until_escalated()
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
         guardian = FakeGuardian()
         second = NodeDaemon(inputs(plan, guardian), LogWriter("alpha", "node"))
         with pytest.raises(SocketPathError, match="another daemon"):
             await second.run()
         guardian.discard()
-        await stop(stage)
+        await stop(rig)
 
     assert play(plan, story)[0] == 0
 
@@ -269,7 +269,7 @@ def test_a_second_daemon_is_refused_because_the_socket_is_in_use(plan: Plan) -> 
 def test_a_port_in_use_fails_start_up(plan: Plan) -> None:
     """The text says which port and what to do."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: DaemonRig) -> None:
         return
 
     with socket.socket() as other:
@@ -293,7 +293,7 @@ def test_an_unknown_socket_group_fails_start_up(plan: Plan) -> None:
     """Only the node's own machine knows the groups for [ipc] group."""
     ipc = replace(plan.node.ipc, group="no-such-group-here")
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: DaemonRig) -> None:
         return
 
     with pytest.raises(ExceptionGroup) as caught:

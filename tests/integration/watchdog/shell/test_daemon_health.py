@@ -25,7 +25,7 @@ from ipc.client import (
 from tests.integration.plans import changed
 from tests.integration.ports import free_port
 from tests.integration.watchdog.shell.test_daemon import (
-    Stage,
+    DaemonRig,
     _signals,
     lonely_plan,
     play,
@@ -98,10 +98,10 @@ def test_pgpools_requests_are_served(plan: Plan) -> None:
         with pytest.raises(RefusedError, match="no node has the id 1"):
             inform(plan.node.ipc.path, 1, "dead")
 
-    async def story(stage: Stage) -> None:
-        await stage.until_escalated()
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
         await asyncio.to_thread(talk)
-        await stop(stage)
+        await stop(rig)
 
     assert play(plan, story)[0] == 0
 
@@ -127,12 +127,12 @@ def test_a_registered_client_gets_every_change_of_a_node(plan: Plan) -> None:
             until_pushed(line, "armed")
             return found
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: DaemonRig) -> None:
         line = await registered(plan)
         reason, called = await asyncio.to_thread(talk, line)
         assert reason == "no process"
         assert called == "{'lifecheck': {'alpha': 'no process'}}"
-        await stop(stage)
+        await stop(rig)
 
     assert play(plan, story)[0] == 0
 
@@ -145,22 +145,22 @@ def test_verdicts_of_a_lost_lifecheck_are_withdrawn(plan: Plan) -> None:
         report(line, "dead", "no process", valid_ms)
         return line
 
-    async def story(stage: Stage) -> None:
-        await stage.until_escalated()
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
         line = await asyncio.to_thread(fall, 15_000)
-        await stage.until("off", lambda body: not body["escalated"])
+        await rig.until("off", lambda body: not body["escalated"])
         line.close()
-        await stage.until_escalated()
+        await rig.until_escalated()
         line = await asyncio.to_thread(fall, 300)
-        await stage.until("off", lambda body: not body["escalated"])
-        await stage.until_escalated()
+        await rig.until("off", lambda body: not body["escalated"])
+        await rig.until_escalated()
         line.close()
-        await stop(stage)
+        await stop(rig)
 
-    code, stage = play(plan, story)
+    code, rig = play(plan, story)
     assert code == 0
-    assert 'why="its connection has ended"' in stage.log()
-    assert 'why="it has not reported for 0.3 s"' in stage.log()
+    assert 'why="its connection has ended"' in rig.log()
+    assert 'why="it has not reported for 0.3 s"' in rig.log()
 
 
 def test_status_shows_the_checks_and_warns_when_the_lifecheck_is_gone(
@@ -175,8 +175,8 @@ def test_status_shows_the_checks_and_warns_when_the_lifecheck_is_gone(
         assert request["verb"] == "details"
         line.call("answer", {"rid": request["rid"], "ok": True, "body": {"checks": [check]}})
 
-    async def story(stage: Stage) -> None:
-        await stage.until_escalated()
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
         body: Any = await asyncio.to_thread(call, plan.node.ipc.path, "status")
         assert "its checks are not evaluated" in str(body["warnings"])
         line = await registered(plan)
@@ -190,7 +190,7 @@ def test_status_shows_the_checks_and_warns_when_the_lifecheck_is_gone(
         assert found["lifecheck"]["verdict"] == "alive"
         assert found["warnings"] == body["warnings"][:-1]
         line.close()
-        await stop(stage)
+        await stop(rig)
 
     assert play(plan, story)[0] == 0
 
@@ -199,15 +199,15 @@ def test_on_loss_release_makes_a_node_without_lifecheck_step_down(plan: Plan) ->
     """After `deadtime`, and not while lifecheck restarts."""
     released = changed(plan, lifecheck=replace(EXPECTED, on_loss="release"))
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: DaemonRig) -> None:
         line = await registered(plan)
         await asyncio.to_thread(report, line, "alive")
-        await stage.until_escalated()
+        await rig.until_escalated()
         line.close()
-        await stage.until("off", lambda body: not body["escalated"])
+        await rig.until("off", lambda body: not body["escalated"])
         line = await registered(plan)
         await asyncio.to_thread(report, line, "alive")
-        await stop(stage)
+        await stop(rig)
         line.close()
 
     assert play(released, story)[0] == 0
@@ -216,12 +216,12 @@ def test_on_loss_release_makes_a_node_without_lifecheck_step_down(plan: Plan) ->
 def test_a_bug_in_a_readiness_rule_is_reported_and_the_node_keeps_its_vips(plan, monkeypatch):
     monkeypatch.setattr("watchdog.core.failover.RULES", (lambda _: 1 / 0,))
 
-    async def story(stage: Stage) -> None:
-        await stage.until_escalated()
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
         body: Any = await asyncio.to_thread(call, plan.node.ipc.path, "status")
         assert (body["escalated"], body["failover"]["state"]) == (True, "unknown")
         assert body["failover"]["problems"][0]["code"] == "internal_error"
-        await stop(stage)
+        await stop(rig)
 
     assert play(plan, story)[0] == 0
     assert "ZeroDivisionError" in (Path(plan.node.data_dir) / "log").read_text()
@@ -239,15 +239,15 @@ def test_a_bug_in_a_prediction_is_reported_and_keeps_the_coordinator(plan, monke
     def has_bug(body):
         return "internal_error" in [one["code"] for one in body["failover"]["problems"]]
 
-    async def story(stage):
-        await stage.until("serving with a bug", lambda body: body["escalated"] and has_bug(body))
+    async def story(rig):
+        await rig.until("serving with a bug", lambda body: body["escalated"] and has_bug(body))
         bug.undo()
-        await stage.until("recovered", lambda body: body["escalated"] and not has_bug(body))
-        await stop(stage)
+        await rig.until("recovered", lambda body: body["escalated"] and not has_bug(body))
+        await stop(rig)
 
     monkeypatch.setattr("watchdog.shell.containment.RESTART_S", 0.5)
     with monkeypatch.context() as bug:
         bug.setattr(faulty, None)
-        code, stage = play(plan, story)
+        code, rig = play(plan, story)
     assert code == 0
-    assert "status_crashed" in stage.log()
+    assert "status_crashed" in rig.log()

@@ -15,7 +15,7 @@ from watchdog.timing.instant import Instant
 S = Instant(1, 2)
 
 
-class Stage:
+class GuardianLinkRig:
     """A link with its inbox. The test has the guardian's end."""
 
     def __init__(self) -> None:
@@ -57,17 +57,17 @@ class Stage:
         self._theirs.close()
 
 
-def play(story: Callable[[Stage], Awaitable[None]]) -> None:
+def play(story: Callable[[GuardianLinkRig], Awaitable[None]]) -> None:
     """Run `story` with an open link."""
 
     async def run() -> None:
-        stage = Stage()
-        stage.link.open()
+        rig = GuardianLinkRig()
+        rig.link.open()
         try:
             async with asyncio.timeout(20):
-                await story(stage)
+                await story(rig)
         finally:
-            stage.close()
+            rig.close()
 
     asyncio.run(run())
 
@@ -75,11 +75,11 @@ def play(story: Callable[[Stage], Awaitable[None]]) -> None:
 def test_bulk_work_is_sent_only_when_the_guardian_has_read_everything() -> None:
     """So a packet of the lease waits behind one batch at most."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: GuardianLinkRig) -> None:
         batch = packets.TickleConnections(bytes(36))
-        assert [stage.link.send_if_idle(batch) for _ in range(2)] == [True, False]
-        assert await stage.read_all() == [batch]
-        assert stage.link.send_if_idle(batch)
+        assert [rig.link.send_if_idle(batch) for _ in range(2)] == [True, False]
+        assert await rig.read_all() == [batch]
+        assert rig.link.send_if_idle(batch)
 
     play(story)
 
@@ -87,14 +87,14 @@ def test_bulk_work_is_sent_only_when_the_guardian_has_read_everything() -> None:
 def test_packets_arrive_whole_and_in_order() -> None:
     """In both directions."""
 
-    async def story(stage: Stage) -> None:
-        stage.link.send(packets.NodeUp(b"i" * 16))
-        stage.link.send(packets.OpenRound(1, 2))
-        assert await stage.read_all() == [packets.NodeUp(b"i" * 16), packets.OpenRound(1, 2)]
+    async def story(rig: GuardianLinkRig) -> None:
+        rig.link.send(packets.NodeUp(b"i" * 16))
+        rig.link.send(packets.OpenRound(1, 2))
+        assert await rig.read_all() == [packets.NodeUp(b"i" * 16), packets.OpenRound(1, 2)]
         for packet in (packets.Welcome(5, off_clean=True), packets.Off(3)):
-            stage.ours.send(packets.pack(packet))
-        assert await stage.next_event() == Welcome(5, off_clean=True)
-        assert await stage.next_event() == Off(3)
+            rig.ours.send(packets.pack(packet))
+        assert await rig.next_event() == Welcome(5, off_clean=True)
+        assert await rig.next_event() == Off(3)
 
     play(story)
 
@@ -102,13 +102,13 @@ def test_packets_arrive_whole_and_in_order() -> None:
 def test_the_guardians_exit_is_reported_once() -> None:
     """Later packets are dropped, because the process is about to exit."""
 
-    async def story(stage: Stage) -> None:
-        stage.ours.close()
-        stage.link.send(packets.CheckReady(1))
-        assert await stage.next_event() == GuardianLost()
-        stage.link.send(packets.CheckReady(2))
-        await wait_for_event(stage.inbox, 0.05)
-        assert stage.inbox.take() is None
+    async def story(rig: GuardianLinkRig) -> None:
+        rig.ours.close()
+        rig.link.send(packets.CheckReady(1))
+        assert await rig.next_event() == GuardianLost()
+        rig.link.send(packets.CheckReady(2))
+        await wait_for_event(rig.inbox, 0.05)
+        assert rig.inbox.take() is None
 
     play(story)
 
@@ -116,13 +116,13 @@ def test_the_guardians_exit_is_reported_once() -> None:
 def test_full_socket_keeps_packets_in_order_for_later() -> None:
     """A guardian that was stopped for a moment gets all packets that fit the queue."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: GuardianLinkRig) -> None:
         count = 0
-        while not stage.link.waiting:
+        while not rig.link.waiting:
             count += 1
-            stage.link.send(packets.Extend(count, 1, 1, 1, S))
-        stage.link.send(packets.Deescalate(count + 1, "x"))
-        got = await stage.read_all()
+            rig.link.send(packets.Extend(count, 1, 1, 1, S))
+        rig.link.send(packets.Deescalate(count + 1, "x"))
+        got = await rig.read_all()
         numbers = [p.n for p in got if isinstance(p, packets.Extend | packets.Deescalate)]
         assert numbers == list(range(1, count + 2))
 
@@ -132,12 +132,12 @@ def test_full_socket_keeps_packets_in_order_for_later() -> None:
 def test_a_stalled_guardian_loses_the_oldest_renewals_but_no_command() -> None:
     """On resuming it must de-escalate, and stale packets must not extend its lease."""
 
-    async def story(stage: Stage) -> None:
-        sent = stage.fill()
-        stage.link.send(packets.Deescalate(sent + 1, "lease"))
-        got = await stage.read_all()
+    async def story(rig: GuardianLinkRig) -> None:
+        sent = rig.fill()
+        rig.link.send(packets.Deescalate(sent + 1, "lease"))
+        got = await rig.read_all()
         assert got[-1] == packets.Deescalate(sent + 1, "lease")
-        assert len(got) == sent - stage.link.dropped + 1
+        assert len(got) == sent - rig.link.dropped + 1
 
     play(story)
 
@@ -145,13 +145,13 @@ def test_a_stalled_guardian_loses_the_oldest_renewals_but_no_command() -> None:
 def test_a_queue_full_of_commands_still_accepts_a_deescalate() -> None:
     """The limit always holds, and the newest Deescalate is always in the queue."""
 
-    async def story(stage: Stage) -> None:
-        stage.fill()
+    async def story(rig: GuardianLinkRig) -> None:
+        rig.fill()
         for number in range(3 * QUEUE_MAX):
-            stage.link.send(packets.Deescalate(1000 + number, "x"))
-        stage.link.send(packets.CheckReady(1))
-        assert stage.link.waiting == QUEUE_MAX
-        assert (await stage.read_all())[-1] == packets.Deescalate(1000 + 3 * QUEUE_MAX - 1, "x")
+            rig.link.send(packets.Deescalate(1000 + number, "x"))
+        rig.link.send(packets.CheckReady(1))
+        assert rig.link.waiting == QUEUE_MAX
+        assert (await rig.read_all())[-1] == packets.Deescalate(1000 + 3 * QUEUE_MAX - 1, "x")
 
     play(story)
 
@@ -159,12 +159,12 @@ def test_a_queue_full_of_commands_still_accepts_a_deescalate() -> None:
 def test_a_queued_readiness_check_is_not_duplicated() -> None:
     """A standby repeats it while its guardian is stopped. Other packets must find room."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: GuardianLinkRig) -> None:
         for _ in range(10_000):
-            stage.link.send(packets.CheckReady(0))
-        assert stage.link.waiting == 1
-        assert not stage.link.dropped
-        stage.link.send(packets.OpenRound(1, 2))
-        assert (await stage.read_all())[-1] == packets.OpenRound(1, 2)
+            rig.link.send(packets.CheckReady(0))
+        assert rig.link.waiting == 1
+        assert not rig.link.dropped
+        rig.link.send(packets.OpenRound(1, 2))
+        assert (await rig.read_all())[-1] == packets.OpenRound(1, 2)
 
     play(story)

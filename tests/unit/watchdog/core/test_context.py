@@ -23,6 +23,6 @@ def test_other_messages_do_not_replace_a_hello() -> None:
 def test_nothing_is_sent_to_a_node_that_is_no_longer_a_member() -> None:
     parts = fit_parts()
     membership = parts.roster.membership
-    parts.roster.use(membership._replace(number=1, seats=membership.seats[:2]))
+    parts.roster.use(membership._replace(number=1, entries=membership.entries[:2]))
     parts.ctx.send("c", beacon("a"), READY)
     assert parts.out.drain() == ()

@@ -164,9 +164,9 @@ def test_without_a_peer_that_knows_it_a_stored_command_ends_by_the_clock() -> No
 def test_the_ages_are_brought_up_to_date_once_a_minute() -> None:
     """So that a restart does not begin again, and HELLO changes rarely."""
     maintenance = knowing(order(for_ms=10 * MINUTE_MS))
-    told = maintenance.announced
+    announced = maintenance.announced
     maintenance.expire(after(REFRESH_NS / MS - 1))
-    assert maintenance.announced is told
+    assert maintenance.announced is announced
     assert maintenance.next_ns() == START.boot_ns + REFRESH_NS
     maintenance.expire(after(REFRESH_NS / MS))
     assert [work.age_ms for work in maintenance.announced] == [MINUTE_MS]

@@ -5,7 +5,7 @@ from typing import Any
 from tests.integration.plans import changed, plan_for
 from tests.support import at
 from watchdog.plan.model import MemberPlan, Plan
-from watchdog.shell.members import seats_of
+from watchdog.shell.members import member_entries
 
 NOW = at(1000)
 
@@ -87,7 +87,7 @@ def core_status() -> dict[str, Any]:
             "number": 0,
             "changing": False,
             "standing": "member",
-            "seats": [seat._asdict() for seat in seats_of(plan().node.members)],
+            "seats": [entry._asdict() for entry in member_entries(plan().node.members)],
             "earlier_version": [],
             "file_differs": [],
         },

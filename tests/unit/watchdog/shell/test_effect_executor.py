@@ -64,7 +64,7 @@ class Guard:
         self._world.done.append(("guard", type(packet).__name__, packet))
 
 
-class Stage:
+class ExecutorRig:
     """An EffectExecutor with fake components."""
 
     def __init__(self) -> None:
@@ -79,7 +79,7 @@ class Stage:
             guard=Guard(self.world),
             control=self.world,
             log=self.log,
-            will=WILL,
+            exit_release=WILL,
             epoch=lambda: 77,
             use_members=lambda membership: self.world.done.append(("members", membership)),
         )
@@ -93,8 +93,8 @@ class Stage:
 
 
 @pytest.fixture
-def stage() -> Iterator[Stage]:
-    made = Stage()
+def rig() -> Iterator[ExecutorRig]:
+    made = ExecutorRig()
     yield made
     made.log.close()
 
@@ -120,42 +120,42 @@ def stage() -> Iterator[Stage]:
     ],
 )
 def test_each_effect_reaches_its_component(
-    stage: Stage, effect: effects.Effect, done: tuple[object, ...]
+    rig: ExecutorRig, effect: effects.Effect, done: tuple[object, ...]
 ) -> None:
     """One effect, one call, in the same step."""
-    stage.performer.perform(effect)
-    assert stage.world.done == [done]
+    rig.performer.perform(effect)
+    assert rig.world.done == [done]
 
 
-def test_state_change_is_one_line_and_one_packet(stage: Stage) -> None:
+def test_state_change_is_one_line_and_one_packet(rig: ExecutorRig) -> None:
     """The state_change hook gets the coordinator before and after."""
     for coordinator in ("beta", "alpha"):
-        stage.performer.perform(
+        rig.performer.perform(
             effects.StateChanged("STANDBY", "COORDINATOR", "election_won", "votes", 7, coordinator)
         )
-    sent = [packet for _, _, packet in stage.world.done]
+    sent = [packet for _, _, packet in rig.world.done]
     assert sent == [
         packets.Notify("STANDBY", "COORDINATOR", "", "beta", 77, "votes"),
         packets.Notify("STANDBY", "COORDINATOR", "beta", "alpha", 77, "votes"),
     ]
-    line = stage.lines()[0]
+    line = rig.lines()[0]
     assert line.startswith("event=election_won level=info node=alpha ")
     assert " state=COORDINATOR was=STANDBY term=7 coordinator=beta reason=votes " in line
 
 
-def test_log_events_and_alarms_are_logged(stage: Stage) -> None:
+def test_log_events_and_alarms_are_logged(rig: ExecutorRig) -> None:
     """An alarm is logged as an error, and a log event as information."""
-    stage.performer.perform(effects.LogEvent("vote_granted", (("to", "beta"), ("term", "7"))))
-    stage.performer.perform(effects.Alarm("SPLIT_BRAIN", "two leaders met"))
-    note, alarm = stage.lines()
+    rig.performer.perform(effects.LogEvent("vote_granted", (("to", "beta"), ("term", "7"))))
+    rig.performer.perform(effects.Alarm("SPLIT_BRAIN", "two leaders met"))
+    note, alarm = rig.lines()
     assert note.startswith("event=vote_granted level=info ")
     assert " to=beta term=7 " in note
     assert alarm.startswith("event=alarm level=error ")
     assert ' name=SPLIT_BRAIN text="two leaders met" ' in alarm
 
 
-def test_exit_is_remembered_with_its_code(stage: Stage) -> None:
+def test_exit_is_remembered_with_its_code(rig: ExecutorRig) -> None:
     """The daemon's loop checks it after all effects of the step."""
-    assert stage.performer.exit_code is None
-    stage.performer.perform(effects.Exit(0, "stopped"))
-    assert stage.performer.exit_code == 0
+    assert rig.performer.exit_code is None
+    rig.performer.perform(effects.Exit(0, "stopped"))
+    assert rig.performer.exit_code == 0

@@ -5,10 +5,10 @@ from dataclasses import replace
 from tests.unit.watchdog.shell import samples
 from watchdog.core.members.membership import MemberEntry, Membership
 from watchdog.plan.model import STORED_NOTICE
-from watchdog.shell.members import in_file, is_outside, seats_of, with_members
+from watchdog.shell.members import in_file, is_outside, member_entries, with_members
 
 PLAN = samples.plan(notices=(f"{STORED_NOTICE}delta is in the file", "the disk is full"))
-ALPHA, BETA, GAMMA = seats_of(PLAN.node.members)
+ALPHA, BETA, GAMMA = member_entries(PLAN.node.members)
 DELTA = MemberEntry("delta", "10.0.0.14", 9000, 1)
 
 
@@ -35,10 +35,10 @@ def test_a_node_that_leaves_is_a_peer_until_the_change_is_finished() -> None:
 
 def test_a_removed_or_replaced_machine_keeps_its_own_row() -> None:
     """`status` needs it, with the address of this machine."""
-    for seats in ((BETA,), (BETA, ALPHA._replace(address="10.0.0.21"))):
-        listed = Membership(0, 7, 3, seats)
+    for entries in ((BETA,), (BETA, ALPHA._replace(address="10.0.0.21"))):
+        listed = Membership(0, 7, 3, entries)
         plan = with_members(PLAN, listed)
-        assert seats_of(plan.node.members) == (BETA, ALPHA)
+        assert member_entries(plan.node.members) == (BETA, ALPHA)
         assert is_outside(plan, listed)
 
 
@@ -47,4 +47,4 @@ def test_a_second_address_applies_only_to_the_machine_that_the_file_describes() 
     listed = Membership(0, 7, 3, (ALPHA, BETA, GAMMA._replace(address="10.0.0.23"), DELTA))
     plan = with_members(samples.plan(members=rows), listed)
     assert plan.node.second_links == {"beta": "fd00::2"}
-    assert seats_of(plan.node.members) == listed.seats
+    assert member_entries(plan.node.members) == listed.entries

@@ -8,7 +8,7 @@ from watchdog.core.effects import HardState
 from watchdog.core.members.membership import Membership, votes_of
 from watchdog.core.settings import LEFT_OUT_STEP
 from watchdog.plan.model import LifecheckPlan
-from watchdog.shell.members import seats_of
+from watchdog.shell.members import member_entries
 from watchdog.shell.settings import MembershipError, settings_for
 from watchdog.timing.instant import MS
 
@@ -91,15 +91,15 @@ def test_every_later_start_continues_a_pending_change() -> None:
 
 # --- after `quorumdog node`
 
-FILED = seats_of(samples.plan().node.members)
+FILED = member_entries(samples.plan().node.members)
 PAIR = Membership(0, 7, 3, FILED[:2])
-RECORD = HardState(3, 7, None, 1250, b"2" * 32, votes_of(PAIR.seats), membership=PAIR)
+RECORD = HardState(3, 7, None, 1250, b"2" * 32, votes_of(PAIR.entries), membership=PAIR)
 
 
 def test_a_stored_list_overrides_the_configuration() -> None:
     """Restoring an old configuration file must not undo a change."""
     settings = settings_for(samples.plan(stored_list=(0, 3)), RECORD)
-    assert (settings.membership, settings.file_seats) == (PAIR, FILED)
+    assert (settings.membership, settings.file_entries) == (PAIR, FILED)
 
 
 def test_an_acceptance_replaces_only_the_list_with_which_the_daemon_started() -> None:

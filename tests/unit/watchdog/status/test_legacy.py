@@ -9,7 +9,7 @@ from watchdog.core.events import KEEPER, LIFECHECK, StandingReported
 from watchdog.core.health.verdicts import HealthSources
 from watchdog.status import legacy
 from watchdog.status.reasons import ReasonCode
-from watchdog.wire.seal import WILL_REASON
+from watchdog.wire.seal import EXIT_RELEASE_REASON
 
 
 @pytest.mark.parametrize(
@@ -28,7 +28,7 @@ from watchdog.wire.seal import WILL_REASON
         ("priority lowered", "priority_lowered", None),
         ("fell silent", "silent", None),
         ("a is lost: connection closed", "silent", None),
-        (WILL_REASON, "node_died", None),
+        (EXIT_RELEASE_REASON, "node_died", None),
         ("state lost", "state_lost", None),
         ("connection reset by the peer", "closed_by_peer", None),
         ("whatever an operator typed", "other", "whatever an operator typed"),

@@ -1,8 +1,16 @@
-"""Every message is decoded to what was encoded, and everything else is refused."""
+"""Every message is decoded to what was encoded, and everything else is refused.
+
+ProtocolError identifies the peer and the violation.
+
+Frames arrive as they were sent, however the network cuts them.
+
+The table of messages is complete and without duplicates.
+"""
 
 from collections.abc import Callable
+from dataclasses import fields as dataclass_fields
 from dataclasses import replace
-from typing import Any, cast
+from typing import Any, cast, get_args
 
 import msgpack
 import pytest
@@ -13,7 +21,7 @@ from watchdog.core.election.hello_sender import ALARMS_SENT_MAX, UNFIT_SENT_MAX
 from watchdog.core.health.findings import FINDINGS_MAX, TEXT_BYTES_MAX
 from watchdog.core.maintenance import split_for_0_2, with_short_texts
 from watchdog.core.members.membership import MemberEntry, Membership
-from watchdog.core.messages import Beacon, Hello, Message, StateRequest, Tenure, Vote
+from watchdog.core.messages import Beacon, Hello, Message, StateRequest, Tenure, Transfer, Vote
 from watchdog.core.resources import SHORT_NOTE_SIZE, pieces
 from watchdog.status import facts
 from watchdog.wire import codec
@@ -22,13 +30,179 @@ from watchdog.wire.codec import (
     HELLOS_MAX,
     LAYOUTS,
     REQUIRED,
+    FrameSplitter,
     ProtocolError,
     decode,
     decode_numbered,
     encode,
     pack,
+    pack_frame,
 )
-from watchdog.wire.fields import BY_SIZE_MAX, DURATION_MS_MAX, REASON_SIZE_MAX, SHORT_SIZE
+from watchdog.wire.fields import BY_SIZE_MAX, DURATION_MS_MAX, NAME, REASON_SIZE_MAX, SHORT_SIZE
+from watchdog.wire.fields import TENURE as TENURE_KIND
+
+
+def test_protocol_error_names_the_peer_and_the_violation() -> None:
+    """Counters need them separately, the log needs them in one line."""
+    error = ProtocolError("beta", "frame of 0 bytes")
+    assert (error.peer, error.what) == ("beta", "frame of 0 bytes")
+    assert str(error) == "beta: frame of 0 bytes"
+
+
+PAYLOADS = [b"a", b"bc" * 40, b"\0" * 5, b"x" * FRAME_SIZE_MAX, b"last"]
+
+
+def test_length_is_four_bytes_in_network_order() -> None:
+    """As docs/internals/protocol.md describes it."""
+    assert pack_frame(b"abc") == b"\0\0\0\x03abc"
+
+
+@pytest.mark.parametrize("size", [0, FRAME_SIZE_MAX + 1])
+def test_a_payload_that_no_peer_would_take_is_not_packed(size: int) -> None:
+    """To create one would be a bug of ours."""
+    with pytest.raises(AssertionError):
+        pack_frame(bytes(size))
+
+
+@pytest.mark.parametrize("cut", [1, 2, 3, 4, 5, 7, 1000, 70_000, 10**6])
+def test_payloads_survive_any_fragmentation(cut: int) -> None:
+    """TCP keeps only the order of the bytes."""
+    stream = b"".join(pack_frame(payload) for payload in PAYLOADS)
+    splitter = FrameSplitter("beta")
+    out = []
+    for start in range(0, len(stream), cut):
+        out += splitter.feed(stream[start : start + cut])
+    assert out == PAYLOADS
+    assert splitter.pending == 0
+
+
+def test_nothing_in_gives_nothing_out() -> None:
+    """An empty read does not end a frame."""
+    assert FrameSplitter("beta").feed(b"") == []
+
+
+def test_an_unfinished_frame_shows_as_pending() -> None:
+    """The shell closes a connection if a frame stays unfinished for too long."""
+    splitter = FrameSplitter("beta")
+    splitter.feed(pack_frame(b"abcdef")[:7])
+    assert splitter.pending == 7
+    assert splitter.feed(b"def" + b"\0") == [b"abcdef"]
+    assert splitter.pending == 1
+
+
+@pytest.mark.parametrize("length", [0, FRAME_SIZE_MAX + 1, 2**31, 2**32 - 1])
+def test_an_invalid_length_is_refused_before_its_frame_is_buffered(length: int) -> None:
+    """Four bytes of a peer must not reserve 4 GiB."""
+    splitter = FrameSplitter("beta")
+    with pytest.raises(ProtocolError, match=f"beta: frame of {length} bytes") as caught:
+        splitter.feed(length.to_bytes(4, "big") + b"x" * 100)
+    assert caught.value.peer == "beta"
+    assert splitter.pending == 0
+
+
+def test_after_an_impossible_length_nothing_is_read_any_more() -> None:
+    """The start of the next frame is unknown, so the rest could only be garbage."""
+    splitter = FrameSplitter("beta")
+    with pytest.raises(ProtocolError):
+        splitter.feed(bytes(4))
+    with pytest.raises(ProtocolError, match="frame of 0 bytes"):
+        splitter.feed(pack_frame(b"good"))
+    assert splitter.pending == 0
+
+
+def test_a_splitter_never_keeps_more_than_one_unfinished_frame() -> None:
+    """So a slow or hostile sender does no harm."""
+    splitter = FrameSplitter("beta")
+    frame = pack_frame(b"x" * FRAME_SIZE_MAX)
+    for _ in range(20):
+        assert len(splitter.feed(frame[:-1])) <= 1
+        assert splitter.pending <= len(frame)
+        splitter.feed(frame[-1:])
+    assert splitter.pending == 0
+
+
+def test_every_message_has_one_layout_and_one_number() -> None:
+    """The core could otherwise create a message that cannot be sent."""
+    assert {layout.make for layout in LAYOUTS} == set(get_args(Message))
+    assert [layout.number for layout in LAYOUTS] == list(range(1, len(LAYOUTS) + 1))
+
+
+def test_keys_are_the_attributes_of_the_message_in_order() -> None:
+    """The codec creates the message from the values in this order."""
+    for layout in LAYOUTS:
+        names = [field.name for field in dataclass_fields(cast("type[Message]", layout.make))]
+        names = [codec.RENAMED_KEYS.get(name, name) for name in names]
+        assert [key for key, _, _ in layout.fields] == names
+        assert [key for key, _, _ in layout.readers] == names
+
+
+def test_only_fields_with_a_default_may_be_missing() -> None:
+    """The defaults are those of the class."""
+    optional = {
+        (layout.name, key): default
+        for layout in LAYOUTS
+        for key, _, default in layout.fields
+        if default is not REQUIRED
+    }
+    assert optional == {
+        ("Hello", "verdicts"): (),
+        ("Hello", "alarms"): (),
+        ("Hello", "config_digests"): (),
+        ("Hello", "unfit"): "",
+        ("Hello", "unfit_code"): "",
+        ("Release", "reason_code"): "",
+        ("Hello", "vetoed"): False,
+        ("Hello", "unwatched"): False,
+        ("Hello", "vips_down"): 0,
+        ("Hello", "claimants"): (),
+        ("Hello", "foreign"): (),
+        ("Hello", "work"): None,
+        ("Hello", "commands"): None,
+        ("Hello", "runner_note"): (),
+        ("Hello", "findings"): None,
+        ("Hello", "unreachable"): (),
+        ("Hello", "stop_ms"): 0,
+        ("Hello", "stopping"): False,
+        ("Hello", "restarting"): False,
+        ("Hello", "may_exit"): (),
+        ("Hello", "standby_gap_ms"): 0,
+        ("Hello", "facts"): (),
+        ("Hello", "two_node"): "",
+        ("Hello", "two_node_stored"): False,
+        ("Hello", "deciding"): False,
+        ("Grant", "two_node"): "",
+        ("Hello", "hook_runs"): False,
+        ("Hello", "left_out"): (),
+        ("Hello", "history"): False,
+        ("Hello", "rotates"): False,
+        ("Hello", "note"): "",
+        ("Hello", "sets_checks"): False,
+        ("Hello", "tickles"): False,
+        ("Hello", "superseded"): False,
+        ("Hello", "successor_gone"): False,
+        ("CheckReply", "left_ms"): None,
+        ("Hello", "successor"): None,
+        ("Hello", "stored_for"): None,
+        ("Hello", "heir"): False,
+        ("Hello", "note_rest"): (),
+        ("Hello", "address"): "",
+        ("Hello", "membership"): None,
+        ("Grant", "stored"): None,
+        ("Vote", "transfer"): None,
+        ("Release", "was_on"): False,
+        ("Release", "reason"): "",
+        ("Release", "prepared"): 0,
+        ("TickleRequest", "remaining"): None,
+        ("HistoryRequest", "moves"): False,
+        ("HistoryReply", "fault"): "",
+    }
+
+
+def test_a_layout_that_differs_from_its_class_stops_the_import() -> None:
+    """So a new field of a message cannot be forgotten in its layout."""
+    with pytest.raises(AssertionError, match="Transfer"):
+        codec._layout(99, Transfer, tenure=TENURE_KIND, more=NAME)
+
 
 STATE_REQUEST = 13
 BEACON = next(message for message in FULL if isinstance(message, Beacon))
@@ -207,7 +381,7 @@ def test_a_long_payload_is_counted_before_it_is_built() -> None:
 def test_the_largest_hello_with_ascii_texts_fits_a_frame() -> None:
     """Every list is as long as a node sends it, and both resource managers use all their space."""
     names = tuple(f"{i:063d}" for i in range(16))
-    seats = tuple(MemberEntry(name, "ffff:" * 7 + "ffff", 65535, 65535) for name in names)
+    entries = tuple(MemberEntry(name, "ffff:" * 7 + "ffff", 65535, 65535) for name in names)
     work, commands = split_for_0_2(largest_store())
     note, wide = "x" * NOTE_MAX, "\U0001f527"
     wordy = [x._replace(by=wide * BY_SIZE_MAX, reason=wide * REASON_SIZE_MAX) for x in work]
@@ -226,7 +400,7 @@ def test_the_largest_hello_with_ascii_texts_fits_a_frame() -> None:
         config_digests=tuple((name, bytes(32)) for name in names),
         claimants=(bytes(22),) * 16,
         foreign=(bytes(22),) * 16,
-        membership=Membership(1, 2**61, 1, seats, seats),
+        membership=Membership(1, 2**61, 1, entries, entries),
         work=tuple(map(with_short_texts, wordy)),
         commands=tuple(x._replace(by="", reason="") for x in commands),
         note=note[:SHORT_NOTE_SIZE],

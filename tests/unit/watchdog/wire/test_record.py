@@ -11,10 +11,17 @@ from typing import Any
 import msgpack
 import pytest
 
-from tests.wire.samples import DIGEST, DRAIN, RECORD, RECORD_WITH_LIST, SEATS, largest_store
+from tests.wire.samples import (
+    DIGEST,
+    DRAIN,
+    MEMBER_ENTRIES,
+    RECORD,
+    RECORD_WITH_LIST,
+    largest_store,
+)
 from watchdog.core.effects import BLOCKED, HardState
 from watchdog.core.maintenance import CAPACITY, WORK_MAX
-from watchdog.core.members.membership import SEATS_MAX, MemberEntry, Membership, votes_of
+from watchdog.core.members.membership import ONLINE_MEMBERS_MAX, MemberEntry, Membership, votes_of
 from watchdog.system import slot_format
 from watchdog.wire.fields import read_work
 from watchdog.wire.record import (
@@ -174,29 +181,29 @@ def test_only_an_agreed_two_node_mode_needs_version_3(record: HardState, version
 
 def test_the_longest_joint_list_fits_a_slot() -> None:
     """A record that does not fit would end every node process that gets the list."""
-    record, address = wide(SEATS_MAX, 63), ":".join(["fd00"] * 8)
-    seats = tuple(MemberEntry(name, address, 65_535, 65_535) for name, _ in record.members)
-    joint = Membership(2**61, 2**61, 2**61, seats, seats)
-    packed = pack_record(replace(record, members=votes_of(seats), membership=joint))
-    assert len(slot_format.encode(1, packed, DIGEST, seats[0].name)) == slot_format.SLOT_SIZE
+    record, address = wide(ONLINE_MEMBERS_MAX, 63), ":".join(["fd00"] * 8)
+    entries = tuple(MemberEntry(name, address, 65_535, 65_535) for name, _ in record.members)
+    joint = Membership(2**61, 2**61, 2**61, entries, entries)
+    packed = pack_record(replace(record, members=votes_of(entries), membership=joint))
+    assert len(slot_format.encode(1, packed, DIGEST, entries[0].name)) == slot_format.SLOT_SIZE
 
 
 @pytest.mark.parametrize(
-    "seats",
+    "entries",
     [
         (),
         None,
         ("alpha",),
-        (SEATS[0], SEATS[0]),
-        (SEATS[0]._replace(address="db.example"),),
-        (SEATS[0]._replace(address=7),),
-        (SEATS[0]._replace(port=65_536),),
+        (MEMBER_ENTRIES[0], MEMBER_ENTRIES[0]),
+        (MEMBER_ENTRIES[0]._replace(address="db.example"),),
+        (MEMBER_ENTRIES[0]._replace(address=7),),
+        (MEMBER_ENTRIES[0]._replace(port=65_536),),
     ],
 )
-def test_a_list_with_impossible_members_is_refused(seats) -> None:
+def test_a_list_with_impossible_members_is_refused(entries) -> None:
     """The node connects to these addresses."""
     array = msgpack.unpackb(pack_record(RECORD_WITH_LIST))
-    array[6][3] = seats
+    array[6][3] = entries
     with pytest.raises(RecordError, match="member"):
         unpack_record(msgpack.packb(array))
 

@@ -105,12 +105,12 @@ def test_a_round_has_no_names_in_clear_text() -> None:
 
 def test_session_datagrams_and_exit_releases_are_never_confused() -> None:
     """They use the same port, and differ in the first byte."""
-    will = seal.seal_exit_release(AUTHKEY, CLUSTER_ID, "alpha", INC, bytes(12))
+    exit_release = seal.seal_exit_release(AUTHKEY, CLUSTER_ID, "alpha", INC, bytes(12))
     assert is_round(sealed())
-    assert not is_round(will)
+    assert not is_round(exit_release)
     assert not is_round(b"")
     with pytest.raises(ProtocolError, match="version 1"):
-        read_head(will)
+        read_head(exit_release)
     with pytest.raises(ProtocolError):
         seal.open_exit_release(AUTHKEY, CLUSTER_ID, sealed())
 
@@ -175,33 +175,33 @@ OTHER_KEY = bytes(32)
 LONGEST = "n" * 63
 
 
-def will(node: str = "alpha", nonce: bytes = NONCE) -> bytes:
+def exit_release(node: str = "alpha", nonce: bytes = NONCE) -> bytes:
     """Return the exit release of the sample incarnation."""
     return seal.seal_exit_release(AUTHKEY, CLUSTER_ID, node, INC, nonce)
 
 
 def test_an_exit_release_decrypts_to_its_node_and_incarnation() -> None:
     """It contains nothing else."""
-    assert seal.open_exit_release(AUTHKEY, CLUSTER_ID, will()) == ("alpha", INC)
+    assert seal.open_exit_release(AUTHKEY, CLUSTER_ID, exit_release()) == ("alpha", INC)
 
 
 def test_the_longest_exit_release_fits_the_guardians_packet() -> None:
     """Its field there has a fixed size."""
-    assert len(will(LONGEST)) <= seal.WILL_SIZE_MAX
-    assert seal.open_exit_release(AUTHKEY, CLUSTER_ID, will(LONGEST)) == (LONGEST, INC)
+    assert len(exit_release(LONGEST)) <= seal.EXIT_RELEASE_SIZE_MAX
+    assert seal.open_exit_release(AUTHKEY, CLUSTER_ID, exit_release(LONGEST)) == (LONGEST, INC)
 
 
 def test_an_exit_release_has_no_names_in_cleartext() -> None:
     """The receiver finds the key by the incarnation, which means nothing to a listener."""
-    assert INC in will()
-    assert b"alpha" not in will()
-    assert b"tenure" not in will()
-    assert will() != will(nonce=bytes(12))
+    assert INC in exit_release()
+    assert b"alpha" not in exit_release()
+    assert b"tenure" not in exit_release()
+    assert exit_release() != exit_release(nonce=bytes(12))
 
 
 def test_no_byte_of_an_exit_release_can_be_changed() -> None:
     """Header, nonce, text and tag are authenticated."""
-    good = will()
+    good = exit_release()
     for place in range(len(good)):
         for change in (1, 0x80, 0xFF):
             bad = bytearray(good)
@@ -212,7 +212,7 @@ def test_no_byte_of_an_exit_release_can_be_changed() -> None:
 
 def test_a_truncated_or_padded_exit_release_is_refused() -> None:
     """Cut off at any place, or with bytes after its end."""
-    good = will()
+    good = exit_release()
     for size in range(len(good)):
         with pytest.raises(ProtocolError):
             seal.open_exit_release(AUTHKEY, CLUSTER_ID, good[:size])
@@ -225,14 +225,14 @@ def test_another_cluster_or_key_cannot_decrypt_an_exit_release() -> None:
     """The error names no node, because the header proves nothing."""
     for authkey, cluster_id in ((OTHER_KEY, CLUSTER_ID), (AUTHKEY, bytes(32))):
         with pytest.raises(ProtocolError, match="another key") as caught:
-            seal.open_exit_release(authkey, cluster_id, will())
+            seal.open_exit_release(authkey, cluster_id, exit_release())
         assert caught.value.peer == seal.UNKNOWN
 
 
 def forge(header_inc: bytes, payload: bytes) -> bytes:
     """Return a datagram that is encrypted with the right key but is not an exit release."""
-    key = seal._will_key(AUTHKEY, CLUSTER_ID, header_inc, 0)
-    header = bytes([seal.WILL_VERSION, 0]) + header_inc
+    key = seal._exit_release_key(AUTHKEY, CLUSTER_ID, header_inc, 0)
+    header = bytes([seal.EXIT_RELEASE_VERSION, 0]) + header_inc
     return header + NONCE + ChaCha20Poly1305(key).encrypt(NONCE, payload, header)
 
 
@@ -242,7 +242,7 @@ LIVING = Release(Tenure("alpha", INC, 7), 0, None, gone=True, was_on=True)
 @pytest.mark.parametrize(
     ("datagram", "words"),
     [
-        (forge(INC, encode(seal.will("alpha", OTHER_INC))), "not its sender"),
+        (forge(INC, encode(seal.exit_release("alpha", OTHER_INC))), "not its sender"),
         (forge(INC, encode(LIVING)), "not its sender"),
         (forge(INC, encode(Nack(1, leading=True, reason=""))), "not its sender"),
         (forge(INC, b"garbage"), "not a message"),
@@ -257,7 +257,7 @@ def test_a_member_cannot_seal_anything_but_its_own_release(datagram: bytes, word
 def test_version_and_key_id_are_read_from_the_header() -> None:
     """So keys can be replaced node by node later."""
     rotated = seal.seal_exit_release(AUTHKEY, CLUSTER_ID, "alpha", INC, NONCE, key_id=3)
-    assert rotated[:2] == bytes([seal.WILL_VERSION, 3])
+    assert rotated[:2] == bytes([seal.EXIT_RELEASE_VERSION, 3])
     assert seal.open_exit_release(AUTHKEY, CLUSTER_ID, rotated) == ("alpha", INC)
     with pytest.raises(ProtocolError, match="exit release of version 9; expected 1"):
         seal.open_exit_release(AUTHKEY, CLUSTER_ID, b"\x09" + rotated[1:])
@@ -298,4 +298,4 @@ def test_a_short_key_or_invalid_cluster_id_fails_an_assertion(
 def test_an_exit_release_needs_a_full_nonce() -> None:
     """The caller supplies the nonce; this module uses no randomness."""
     with pytest.raises(AssertionError):
-        will(nonce=b"short")
+        exit_release(nonce=b"short")

@@ -63,7 +63,7 @@ CALM = StatusSummary("COORDINATOR", False, "alpha", True, True, 7, ("STANDBY", "
 COUNCIL = ClusterView(7, "alpha", 2, (), 1)
 
 
-class Stage:
+class ControlRig:
     """A ControlHandler with its inbox and a status."""
 
     def __init__(self) -> None:
@@ -134,16 +134,16 @@ async def _keys(verb: KeyCommand, uid: int) -> Reply:
     return ok({"action": verb.action, "uid": uid})
 
 
-def play(story: Callable[[Stage], Awaitable[None]]) -> None:
+def play(story: Callable[[ControlRig], Awaitable[None]]) -> None:
     """Run `story` on an event loop."""
 
     async def run() -> None:
-        stage = Stage()
+        rig = ControlRig()
         try:
             async with asyncio.timeout(10):
-                await story(stage)
+                await story(rig)
         finally:
-            stage.close()
+            rig.close()
 
     asyncio.run(run())
 
@@ -157,21 +157,21 @@ def message(reply: Reply) -> tuple[str, object]:
 def test_every_client_that_can_connect_may_read() -> None:
     """The permissions of the socket file decide who can connect."""
 
-    async def story(stage: Stage) -> None:
-        assert (await stage.control.handle(STRANGER, Native(Status()))).body == stage.status
-        ping = await stage.control.handle(STRANGER, Native(Ping()))
+    async def story(rig: ControlRig) -> None:
+        assert (await rig.control.handle(STRANGER, Native(Status()))).body == rig.status
+        ping = await rig.control.handle(STRANGER, Native(Ping()))
         assert ping.body == {"node": "alpha", "pid": os.getpid()}
-        history = await stage.control.handle(STRANGER, Native(History("beta", 7, 0)))
+        history = await rig.control.handle(STRANGER, Native(History("beta", 7, 0)))
         assert history.body == {"node": "beta", "before": 7}
-        nodes = await stage.control.handle(STRANGER, NodeList(-1))
+        nodes = await rig.control.handle(STRANGER, NodeList(-1))
         assert nodes.body is not None
         assert nodes.body["NodeCount"] == 3
-        one = await stage.control.handle(STRANGER, NodeList(1))
+        one = await rig.control.handle(STRANGER, NodeList(1))
         assert one.body is not None
         assert one.body["NodeCount"] == 1
-        state = await stage.control.handle(STRANGER, Variable("wdstate"))
+        state = await rig.control.handle(STRANGER, Variable("wdstate"))
         assert state.body == {"ValueDataType": 1, "ValueData": 4}
-        assert message(await stage.control.handle(STRANGER, Variable("x"))) == (
+        assert message(await rig.control.handle(STRANGER, Variable("x"))) == (
             "6",
             "unknown variable requested",
         )
@@ -188,11 +188,11 @@ def test_every_client_that_can_connect_may_read() -> None:
 def test_reader_may_not_change_anything(verb: Request, client: Client, may: str) -> None:
     """The core gets no event."""
 
-    async def story(stage: Stage) -> None:
-        kind, text = message(await stage.control.handle(client, verb))
+    async def story(rig: ControlRig) -> None:
+        kind, text = message(await rig.control.handle(client, verb))
         assert kind == "6"
         assert text == (f"uid {client.uid} may {may} here: use root, or add it to [ipc] admin_uids")
-        assert stage.inbox.take() is None
+        assert rig.inbox.take() is None
 
     play(story)
 
@@ -209,13 +209,13 @@ def test_reader_may_not_change_anything(verb: Request, client: Client, may: str)
 def test_a_reader_may_not_report_health(word: Request) -> None:
     """Not even if it has registered with the name of the built-in lifecheck."""
 
-    async def story(stage: Stage) -> None:
-        for client in (STRANGER, stage.join(STRANGER, "lifecheck")):
-            kind, text = message(await stage.control.handle(client, word))
+    async def story(rig: ControlRig) -> None:
+        for client in (STRANGER, rig.join(STRANGER, "lifecheck")):
+            kind, text = message(await rig.control.handle(client, word))
             assert kind == "6"
             assert "uid 4242 may only read here: use root, or add it to [ipc] rep" in str(text)
-        assert stage.inbox.take() is None
-        assert not stage.lifecheck.health().is_running
+        assert rig.inbox.take() is None
+        assert not rig.lifecheck.health().is_running
 
     play(story)
 
@@ -224,15 +224,13 @@ def test_a_reader_may_not_report_health(word: Request) -> None:
 def test_reporters_and_administrators_may_report_health(client: Client) -> None:
     """With pgpool's requests and with ours. pgpool's clients use the ids of the nodes."""
 
-    async def story(stage: Stage) -> None:
-        done = await stage.control.handle(client, StatusChange(1, 1, "no answer"))
+    async def story(rig: ControlRig) -> None:
+        done = await rig.control.handle(client, StatusChange(1, 1, "no answer"))
         assert done == Reply("7", None)
-        assert stage.inbox.take() == LifecheckReported(
-            "beta", ev.Verdict.DEAD, "no answer", "inform"
-        )
-        await stage.control.handle(client, StatusChange(1, 2, ""))
-        await stage.control.handle(client, Native(Inform("gamma", "dead", "smoke")))
-        found = [stage.inbox.take(), stage.inbox.take()]
+        assert rig.inbox.take() == LifecheckReported("beta", ev.Verdict.DEAD, "no answer", "inform")
+        await rig.control.handle(client, StatusChange(1, 2, ""))
+        await rig.control.handle(client, Native(Inform("gamma", "dead", "smoke")))
+        found = [rig.inbox.take(), rig.inbox.take()]
         assert [
             (e.subject, e.verdict.value) for e in found if isinstance(e, LifecheckReported)
         ] == [
@@ -246,14 +244,14 @@ def test_reporters_and_administrators_may_report_health(client: Client) -> None:
 def test_an_unknown_node_id_is_refused_with_the_valid_ids() -> None:
     """`wd_cli` checks the id itself, but other clients may not."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         for number in (3, -1):
-            reply = await stage.control.handle(ROOT, StatusChange(number, 1, ""))
+            reply = await rig.control.handle(ROOT, StatusChange(number, 1, ""))
             assert message(reply) == (
                 "6",
                 f"no node has the id {number}; the nodes are: 0 alpha, 1 beta, 2 gamma",
             )
-        assert stage.inbox.take() is None
+        assert rig.inbox.take() is None
 
     play(story)
 
@@ -261,16 +259,16 @@ def test_an_unknown_node_id_is_refused_with_the_valid_ids() -> None:
 def test_a_started_lifecheck_is_shown_in_the_list() -> None:
     """pgpool 4.8 reads this field in every list."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         def started() -> object:
-            rows = stage.control.nodes()["WatchdogNodes"]
+            rows = rig.control.nodes()["WatchdogNodes"]
             assert isinstance(rows, list)
             return rows[0]["LifecheckStarted"]
 
         assert started() == 0
-        assert (await stage.control.handle(ROOT, StatusChange(0, 3, ""))).kind == "7"
+        assert (await rig.control.handle(ROOT, StatusChange(0, 3, ""))).kind == "7"
         assert started() == 1
-        assert stage.inbox.take() is None
+        assert rig.inbox.take() is None
 
     play(story)
 
@@ -278,17 +276,17 @@ def test_a_started_lifecheck_is_shown_in_the_list() -> None:
 def test_a_registered_lifecheck_reports_and_its_disconnect_is_noticed() -> None:
     """List, pushes, reports and the disconnect all use one connection."""
 
-    async def story(stage: Stage) -> None:
-        client = stage.join(US, "lifecheck")
+    async def story(rig: ControlRig) -> None:
+        client = rig.join(US, "lifecheck")
         assert isinstance(client.channel, FakeChannel)
         assert client.channel.bodies("q") == [{"event": "armed", "epoch": 7}]
-        assert (await stage.control.handle(client, REPORT)).kind == "7"
-        assert stage.lifecheck.health().is_running
-        again = await stage.control.handle(client, Register("lifecheck", native=True))
+        assert (await rig.control.handle(client, REPORT)).kind == "7"
+        assert rig.lifecheck.health().is_running
+        again = await rig.control.handle(client, Register("lifecheck", native=True))
         assert again.kind == "6"
-        stage.control.gone(client.channel)
-        assert not stage.lifecheck.health().is_running
-        assert len(stage.subscribers) == 0
+        rig.control.gone(client.channel)
+        assert not rig.lifecheck.health().is_running
+        assert len(rig.subscribers) == 0
 
     play(story)
 
@@ -296,17 +294,17 @@ def test_a_registered_lifecheck_reports_and_its_disconnect_is_noticed() -> None:
 def test_another_user_cannot_replace_the_built_in_lifecheck() -> None:
     """Otherwise it would get the operators' requests, and replace the verdicts of the real one."""
 
-    async def story(stage: Stage) -> None:
-        await stage.control.handle(stage.join(US, "lifecheck"), REPORT)
+    async def story(rig: ControlRig) -> None:
+        await rig.control.handle(rig.join(US, "lifecheck"), REPORT)
         for client in (REPORTER, OPERATOR):
             liar = replace(client, channel=FakeChannel(9))
             assert liar.channel is not None
-            stage.control.registered(liar, Register("lifecheck", native=True), liar.channel)
-            assert (await stage.control.handle(liar, REPORT)).kind == "7"
-            kind, text = message(await stage.control.handle(liar, Native(Answer(1, True, {}))))
+            rig.control.registered(liar, Register("lifecheck", native=True), liar.channel)
+            assert (await rig.control.handle(liar, REPORT)).kind == "7"
+            kind, text = message(await rig.control.handle(liar, Native(Answer(1, True, {}))))
             assert (kind, text) == ("6", "only the built-in lifecheck of this node is asked")
-            stage.control.gone(liar.channel)
-        ours = stage.lifecheck.health().clients
+            rig.control.gone(liar.channel)
+        ours = rig.lifecheck.health().clients
         assert [(row["builtin"], row["uid"]) for row in ours] == [(True, os.geteuid())]
 
     play(story)
@@ -315,16 +313,16 @@ def test_another_user_cannot_replace_the_built_in_lifecheck() -> None:
 def test_status_asks_the_lifecheck_first_and_changes_of_checks_reach_it() -> None:
     """Its answers come as requests on its own connection."""
 
-    async def story(stage: Stage) -> None:
-        client = stage.join(ROOT, "lifecheck")
+    async def story(rig: ControlRig) -> None:
+        client = rig.join(ROOT, "lifecheck")
         assert isinstance(client.channel, FakeChannel)
         for verb in (Status(), CheckSet("db", {"every": "1s"}), CheckReset("db")):
             async with asyncio.TaskGroup() as tasks:
-                asked = tasks.create_task(stage.control.handle(OPERATOR, Native(verb)))
+                asked = tasks.create_task(rig.control.handle(OPERATOR, Native(verb)))
                 await asyncio.sleep(0)
                 request = client.channel.bodies("q")[-1]
                 answer = Answer(request["rid"], True, {"done": request["verb"]})
-                await stage.control.handle(client, Native(answer))
+                await rig.control.handle(client, Native(answer))
             assert asked.result().kind == "7"
         requests = [body for body in client.channel.bodies("q") if body["event"] == "request"]
         assert [body["verb"] for body in requests] == ["details", "check_set", "check_reset"]
@@ -337,10 +335,10 @@ def test_status_asks_the_lifecheck_first_and_changes_of_checks_reach_it() -> Non
 def test_only_an_administrator_changes_a_check_on_all_nodes() -> None:
     """The peers trust this node to have checked that."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         request = Native(CheckEverywhere("db", {}))
-        assert (await stage.control.handle(REPORTER, request)).kind == "6"
-        assert message(await stage.control.handle(OPERATOR, request)) == ("7", "db")
+        assert (await rig.control.handle(REPORTER, request)).kind == "6"
+        assert message(await rig.control.handle(OPERATOR, request)) == ("7", "db")
 
     play(story)
 
@@ -348,12 +346,10 @@ def test_only_an_administrator_changes_a_check_on_all_nodes() -> None:
 def test_only_an_administrator_rotates_the_key() -> None:
     """A client that may report must not be able to lock out a member."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         request = Native(KeyCommand("retire", force=True))
-        assert await stage.control.handle(OPERATOR, request) == ok(
-            {"action": "retire", "uid": 1234}
-        )
-        refused = await stage.control.handle(replace(OPERATOR, uid=5678), request)
+        assert await rig.control.handle(OPERATOR, request) == ok({"action": "retire", "uid": 1234})
+        refused = await rig.control.handle(replace(OPERATOR, uid=5678), request)
         assert "admin_uids" in str(refused.body)
 
     play(story)
@@ -363,14 +359,14 @@ def test_only_an_administrator_rotates_the_key() -> None:
 def test_administrator_commands_the_core_and_gets_its_answer(client: Client) -> None:
     """The reply waits for the core's Reply with the same number."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         body = Native(Switchover("beta", "update", dry_run=False))
         async with asyncio.TaskGroup() as tasks:
-            answer = tasks.create_task(stage.control.handle(client, body))
-            command = await stage.command()
+            answer = tasks.create_task(rig.control.handle(client, body))
+            command = await rig.command()
             assert command == CommandReceived(command.rid, Command.SWITCHOVER, "beta", "update")
             assert not answer.done()
-            stage.control.answer(command.rid, ok=True, text="handing over to beta")
+            rig.control.answer(command.rid, ok=True, text="handing over to beta")
             assert message(await answer) == ("7", "handing over to beta")
 
     play(story)
@@ -379,15 +375,15 @@ def test_administrator_commands_the_core_and_gets_its_answer(client: Client) -> 
 def test_answers_of_two_commands_do_not_cross() -> None:
     """Each command has a number. An answer with an unknown number is ignored."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         async with asyncio.TaskGroup() as tasks:
-            one = tasks.create_task(stage.control.handle(ROOT, Native(Form())))
-            first = await stage.command()
-            two = tasks.create_task(stage.control.handle(ROOT, SWITCHOVER))
-            second = await stage.command()
-            stage.control.answer(999, ok=True, text="for nobody")
-            stage.control.answer(second.rid, ok=False, text="no")
-            stage.control.answer(first.rid, ok=True, text="yes")
+            one = tasks.create_task(rig.control.handle(ROOT, Native(Form())))
+            first = await rig.command()
+            two = tasks.create_task(rig.control.handle(ROOT, SWITCHOVER))
+            second = await rig.command()
+            rig.control.answer(999, ok=True, text="for nobody")
+            rig.control.answer(second.rid, ok=False, text="no")
+            rig.control.answer(first.rid, ok=True, text="yes")
             assert message(await one) == ("7", "yes")
             assert message(await two) == ("6", "no")
 
@@ -397,13 +393,13 @@ def test_answers_of_two_commands_do_not_cross() -> None:
 def test_a_disconnected_client_leaves_no_pending_request() -> None:
     """A late answer of the core is dropped."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         async with asyncio.TaskGroup() as tasks:
-            gone = tasks.create_task(stage.control.handle(ROOT, Native(Form())))
-            command = await stage.command()
+            gone = tasks.create_task(rig.control.handle(ROOT, Native(Form())))
+            command = await rig.command()
             gone.cancel()
-        stage.control.answer(command.rid, ok=True, text="late")
-        assert not stage.control._waiting
+        rig.control.answer(command.rid, ok=True, text="late")
+        assert not rig.control._waiting
 
     play(story)
 
@@ -411,12 +407,12 @@ def test_a_disconnected_client_leaves_no_pending_request() -> None:
 def test_unknown_node_is_refused_with_the_names() -> None:
     """Before the core is asked."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         body = Native(Switchover("betta", "operator", dry_run=False))
-        kind, text = message(await stage.control.handle(ROOT, body))
+        kind, text = message(await rig.control.handle(ROOT, body))
         assert kind == "6"
         assert text == "no node is called betta; the nodes are: alpha, beta, gamma"
-        assert stage.inbox.take() is None
+        assert rig.inbox.take() is None
 
     play(story)
 
@@ -424,10 +420,10 @@ def test_unknown_node_is_refused_with_the_names() -> None:
 def test_dry_run_sends_no_command() -> None:
     """The answer is computed from the status."""
 
-    async def story(stage: Stage) -> None:
-        reply = await stage.control.handle(ROOT, Native(Switchover(None, "", dry_run=True)))
+    async def story(rig: ControlRig) -> None:
+        reply = await rig.control.handle(ROOT, Native(Switchover(None, "", dry_run=True)))
         assert message(reply) == ("7", "beta would take over from alpha")
-        assert stage.inbox.take() is None
+        assert rig.inbox.take() is None
 
     play(story)
 
@@ -445,10 +441,10 @@ def test_dry_run_has_the_reason_of_a_refusal(
 ) -> None:
     """An operator can act on the reason."""
 
-    async def story(stage: Stage) -> None:
-        stage.status |= change
+    async def story(rig: ControlRig) -> None:
+        rig.status |= change
         request = Native(Switchover(target, "", dry_run=True))
-        kind, found = message(await stage.control.handle(ROOT, request))
+        kind, found = message(await rig.control.handle(ROOT, request))
         assert kind == "6"
         assert str(found).startswith(text)
 
@@ -458,8 +454,8 @@ def test_dry_run_has_the_reason_of_a_refusal(
 def test_only_an_administrator_may_reload() -> None:
     """Also as a dry run: its answer quotes the file, which belongs to root."""
 
-    async def story(stage: Stage) -> None:
-        reply = await stage.control.handle(REPORTER, Native(Reload(dry_run=True)))
+    async def story(rig: ControlRig) -> None:
+        reply = await rig.control.handle(REPORTER, Native(Reload(dry_run=True)))
         assert "admin_uids" in str(reply.body)
 
     play(story)
@@ -468,17 +464,17 @@ def test_only_an_administrator_may_reload() -> None:
 def test_only_a_real_change_of_an_administrator_reaches_the_core() -> None:
     """The refusal of the coordinator goes back to the client."""
 
-    async def story(stage: Stage) -> None:
-        verb, handle = ChangeMembers({}, ("beta",), {}), stage.control.handle
+    async def story(rig: ControlRig) -> None:
+        verb, handle = ChangeMembers({}, ("beta",), {}), rig.control.handle
         assert "admin_uids" in (await handle(REPORTER, Native(verb))).body["MESSAGE"]
         assert (await handle(OPERATOR, Native(replace(verb, remove=("x",))))).kind == "6"
         assert (await handle(OPERATOR, Native(replace(verb, dry_run=True)))).body["lines"]
-        assert stage.inbox.take() is None
+        assert rig.inbox.take() is None
         async with asyncio.TaskGroup() as tasks:
             asked = tasks.create_task(handle(OPERATOR, Native(verb)))
-            command = await stage.command()
-            assert [seat.name for seat in command.change.seats] == ["alpha", "gamma"]
-            stage.control.answer(command.rid, False, "busy")
+            command = await rig.command()
+            assert [entry.name for entry in command.change.entries] == ["alpha", "gamma"]
+            rig.control.answer(command.rid, False, "busy")
         assert await asked == Reply("6", {"MESSAGE": "busy"})
 
     play(story)
@@ -486,25 +482,25 @@ def test_only_a_real_change_of_an_administrator_reaches_the_core() -> None:
 
 def test_the_votes_of_nodes_that_answer_are_not_removed() -> None:
     async def story() -> None:
-        stage = Stage()
-        stage.running = {"beta": SignOfLife("another key", is_frozen=False)}
-        reply = await stage.control.handle(ROOT, Native(LeaveOut(("beta", "gamma"))))
+        rig = ControlRig()
+        rig.running = {"beta": SignOfLife("another key", is_frozen=False)}
+        reply = await rig.control.handle(ROOT, Native(LeaveOut(("beta", "gamma"))))
         assert "are not down: beta (another key)" in reply.body["MESSAGE"]
-        assert stage.inbox.take() is None
+        assert rig.inbox.take() is None
 
     asyncio.run(story())
 
 
 def test_a_pair_takes_over_only_from_a_frozen_peer_whatever_the_error_says() -> None:
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         request = Native(LeaveOut(("beta",)))
-        stage.core = {"two_node": {"mode": "manual"}}
-        stage.running = {"beta": SignOfLife("the TLS handshake timed out", is_frozen=False)}
-        assert "are not down" in (await stage.control.handle(ROOT, request)).body["MESSAGE"]
-        stage.running = {"beta": SignOfLife("no reply", is_frozen=True)}
+        rig.core = {"two_node": {"mode": "manual"}}
+        rig.running = {"beta": SignOfLife("the TLS handshake timed out", is_frozen=False)}
+        assert "are not down" in (await rig.control.handle(ROOT, request)).body["MESSAGE"]
+        rig.running = {"beta": SignOfLife("no reply", is_frozen=True)}
         async with asyncio.TaskGroup() as tasks:
-            asked = tasks.create_task(stage.control.handle(ROOT, request))
-            assert (await stage.command()).nodes == ("beta",)
+            asked = tasks.create_task(rig.control.handle(ROOT, request))
+            assert (await rig.command()).nodes == ("beta",)
             asked.cancel()
 
     play(story)
@@ -512,11 +508,11 @@ def test_a_pair_takes_over_only_from_a_frozen_peer_whatever_the_error_says() -> 
 
 @pytest.mark.parametrize("verb", WHOLE)
 def test_every_command_that_changes_state_needs_a_permission(verb: str) -> None:
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         is_report = verb in {"inform", "report", "answer"}
         request = parse_request("q", {"verb": verb, **WHOLE[verb]})
-        reply = await stage.control.handle(STRANGER if is_report else REPORTER, request)
+        reply = await rig.control.handle(STRANGER if is_report else REPORTER, request)
         assert reply.body["MESSAGE"].endswith("report_uids" if is_report else "admin_uids")
-        assert stage.inbox.take() is None
+        assert rig.inbox.take() is None
 
     play(story)

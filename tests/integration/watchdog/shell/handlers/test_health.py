@@ -9,7 +9,7 @@ from ipc.messages import Answer, Inform, NodeHealth, Preparation, Report, Verdic
 from tests.integration.health_registry_stage import (
     EXPECTED,
     ONE_SHOT,
-    Stage,
+    ControlRig,
     play,
     pushed,
     report,
@@ -26,15 +26,15 @@ from watchdog.shell.inbox import CROWDED
 def test_each_verdict_of_a_report_reaches_the_core_with_its_source() -> None:
     """The built-in lifecheck is called `lifecheck`; other sources have a name and a number."""
 
-    async def story(stage: Stage) -> None:
-        ours, other = stage.join("lifecheck", 1), stage.join("mine", 2)
-        assert stage.registry.report(ours, report("dead", epoch=7)).kind == "7"
-        assert stage.events() == [
+    async def story(rig: ControlRig) -> None:
+        ours, other = rig.join("lifecheck", 1), rig.join("mine", 2)
+        assert rig.registry.report(ours, report("dead", epoch=7)).kind == "7"
+        assert rig.events() == [
             LifecheckReported("alpha", ev.Verdict.DEAD, "own dead", "lifecheck", 7),
             StandingReported("lifecheck", 0, ""),
         ]
-        stage.registry.report(other, report(gamma="dead"))
-        assert stage.events()[2] == LifecheckReported(
+        rig.registry.report(other, report(gamma="dead"))
+        assert rig.events()[2] == LifecheckReported(
             "gamma", ev.Verdict.DEAD, "gamma dead", "mine#2"
         )
 
@@ -44,11 +44,11 @@ def test_each_verdict_of_a_report_reaches_the_core_with_its_source() -> None:
 def test_the_built_in_lifecheck_reports_only_on_its_own_node() -> None:
     """One from before an upgrade expects heartbeats that newer nodes do not send."""
 
-    async def story(stage: Stage) -> None:
-        stage.registry.report(stage.join("lifecheck", 1), report(beta="dead"))
-        assert {event.subject for event in stage.events() if hasattr(event, "subject")} == {"alpha"}
-        stage.registry.report(stage.join("mine", 2), report(beta="dead"))
-        assert LifecheckReported("beta", ev.Verdict.DEAD, "beta dead", "mine#2") in stage.events()
+    async def story(rig: ControlRig) -> None:
+        rig.registry.report(rig.join("lifecheck", 1), report(beta="dead"))
+        assert {event.subject for event in rig.events() if hasattr(event, "subject")} == {"alpha"}
+        rig.registry.report(rig.join("mine", 2), report(beta="dead"))
+        assert LifecheckReported("beta", ev.Verdict.DEAD, "beta dead", "mine#2") in rig.events()
 
     play(story)
 
@@ -56,15 +56,15 @@ def test_the_built_in_lifecheck_reports_only_on_its_own_node() -> None:
 def test_a_verdict_that_a_report_leaves_out_is_unknown_again() -> None:
     """A report contains everything that the client has found."""
 
-    async def story(stage: Stage) -> None:
-        client = stage.join("mine", 1)
-        stage.registry.report(client, report(beta="dead", gamma="alive"))
-        stage.events()
-        stage.registry.report(client, report(gamma="alive"))
-        assert stage.events()[-1] == LifecheckReported(
+    async def story(rig: ControlRig) -> None:
+        client = rig.join("mine", 1)
+        rig.registry.report(client, report(beta="dead", gamma="alive"))
+        rig.events()
+        rig.registry.report(client, report(gamma="alive"))
+        assert rig.events()[-1] == LifecheckReported(
             "beta", ev.Verdict.UNKNOWN, "no longer reported", "mine#1"
         )
-        assert stage.registry.health().clients[0]["verdicts"] == {
+        assert rig.registry.health().clients[0]["verdicts"] == {
             "alpha": "alive",
             "gamma": "alive",
         }
@@ -75,40 +75,40 @@ def test_a_verdict_that_a_report_leaves_out_is_unknown_again() -> None:
 def test_a_repeated_report_does_not_reach_the_core() -> None:
     """A lifecheck repeats its report constantly. It is forwarded again only after an `inform`."""
 
-    async def story(stage: Stage) -> None:
-        client = stage.join("mine", 1)
+    async def story(rig: ControlRig) -> None:
+        client = rig.join("mine", 1)
         for _ in range(3):
-            assert stage.registry.report(client, report(beta="dead")).kind == "7"
-        assert len(stage.events()) == 3
-        stage.registry.inform(client, Inform("beta", "alive", ""))
-        stage.registry.report(client, report(beta="dead"))
-        assert len(stage.events()) == 1 + 3
+            assert rig.registry.report(client, report(beta="dead")).kind == "7"
+        assert len(rig.events()) == 3
+        rig.registry.inform(client, Inform("beta", "alive", ""))
+        rig.registry.report(client, report(beta="dead"))
+        assert len(rig.events()) == 1 + 3
 
     play(story)
 
 
 def test_a_priority_penalty_and_a_veto_are_forwarded() -> None:
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         own = NodeHealth("alive", "", 0, veto="no gateway answers", handicap=5)
-        stage.registry.report(stage.join("lifecheck", 1), Report(own, {}, 1000))
-        assert stage.events()[1] == StandingReported("lifecheck", 5, "no gateway answers")
+        rig.registry.report(rig.join("lifecheck", 1), Report(own, {}, 1000))
+        assert rig.events()[1] == StandingReported("lifecheck", 5, "no gateway answers")
 
     play(story)
 
 
 def test_verdicts_are_withdrawn_on_disconnect() -> None:
 
-    async def story(stage: Stage) -> None:
-        client = stage.join("mine", 1)
-        stage.registry.report(client, report(beta="dead"))
-        stage.events()
+    async def story(rig: ControlRig) -> None:
+        client = rig.join("mine", 1)
+        rig.registry.report(client, report(beta="dead"))
+        rig.events()
         assert client.channel is not None
-        stage.registry.gone(client.channel)
-        assert stage.events() == [LifecheckLost("mine#1", "its connection has ended")]
-        assert stage.registry.health().clients == []
-        stage.registry.gone(client.channel)
-        assert stage.events() == []
+        rig.registry.gone(client.channel)
+        assert rig.events() == [LifecheckLost("mine#1", "its connection has ended")]
+        assert rig.registry.health().clients == []
+        rig.registry.gone(client.channel)
+        assert rig.events() == []
 
     play(story)
 
@@ -116,11 +116,11 @@ def test_verdicts_are_withdrawn_on_disconnect() -> None:
 def test_a_client_that_never_reported_is_not_logged_as_lost() -> None:
     """For example `quorumdog wait`, which registers too."""
 
-    async def story(stage: Stage) -> None:
-        client = stage.join("wait", 1, native=False)
+    async def story(rig: ControlRig) -> None:
+        client = rig.join("wait", 1, native=False)
         assert client.channel is not None
-        stage.registry.gone(client.channel)
-        assert stage.events() == []
+        rig.registry.gone(client.channel)
+        assert rig.events() == []
 
     play(story)
 
@@ -128,18 +128,18 @@ def test_a_client_that_never_reported_is_not_logged_as_lost() -> None:
 def test_verdicts_expire_without_reports_and_return_with_the_next_one() -> None:
     """A hung lifecheck is treated like one that has exited."""
 
-    async def story(stage: Stage) -> None:
-        client = stage.join("lifecheck", 1)
-        stage.registry.report(client, report(valid_ms=20))
-        stage.registry.report(client, report(valid_ms=30))
-        stage.events()
-        await wait_for_event(stage.inbox, 5)
-        assert stage.events() == [LifecheckLost("lifecheck", "it has not reported for 0.03 s")]
-        assert stage.registry.health().own == (None, "")
-        assert "has not reported for too long" in stage.registry.warnings()[0]
-        stage.registry.report(client, report())
-        assert stage.registry.health().own == ("alive", "own alive")
-        assert stage.registry.warnings() == []
+    async def story(rig: ControlRig) -> None:
+        client = rig.join("lifecheck", 1)
+        rig.registry.report(client, report(valid_ms=20))
+        rig.registry.report(client, report(valid_ms=30))
+        rig.events()
+        await wait_for_event(rig.inbox, 5)
+        assert rig.events() == [LifecheckLost("lifecheck", "it has not reported for 0.03 s")]
+        assert rig.registry.health().own == (None, "")
+        assert "has not reported for too long" in rig.registry.warnings()[0]
+        rig.registry.report(client, report())
+        assert rig.registry.health().own == ("alive", "own alive")
+        assert rig.registry.warnings() == []
 
     play(story)
 
@@ -147,14 +147,14 @@ def test_verdicts_expire_without_reports_and_return_with_the_next_one() -> None:
 def test_informs_of_unregistered_clients_share_one_source_and_persist() -> None:
     """For example those of `wd_cli`."""
 
-    async def story(stage: Stage) -> None:
-        assert stage.registry.inform(ONE_SHOT, Inform("beta", "dead", "smoke")).kind == "7"
-        assert stage.registry.inform(ONE_SHOT, Inform("alpha", "alive", "")).kind == "7"
-        assert stage.events() == [
+    async def story(rig: ControlRig) -> None:
+        assert rig.registry.inform(ONE_SHOT, Inform("beta", "dead", "smoke")).kind == "7"
+        assert rig.registry.inform(ONE_SHOT, Inform("alpha", "alive", "")).kind == "7"
+        assert rig.events() == [
             LifecheckReported("beta", ev.Verdict.DEAD, "smoke", "inform"),
             LifecheckReported("alpha", ev.Verdict.ALIVE, "reported alive by uid 0", "inform"),
         ]
-        assert stage.registry.was_started
+        assert rig.registry.was_started
 
     play(story)
 
@@ -162,15 +162,15 @@ def test_informs_of_unregistered_clients_share_one_source_and_persist() -> None:
 def test_an_inform_of_a_registered_client_is_withdrawn_on_disconnect() -> None:
     """For example of a short script that keeps its connection open."""
 
-    async def story(stage: Stage) -> None:
-        client = stage.join("script", 3, native=False)
-        stage.registry.inform(client, Inform("beta", "dead", "smoke"))
-        assert stage.events() == [
+    async def story(rig: ControlRig) -> None:
+        client = rig.join("script", 3, native=False)
+        rig.registry.inform(client, Inform("beta", "dead", "smoke"))
+        assert rig.events() == [
             LifecheckReported("beta", ev.Verdict.DEAD, "smoke", "script#3"),
         ]
         assert client.channel is not None
-        stage.registry.gone(client.channel)
-        assert stage.events() == [LifecheckLost("script#3", "its connection has ended")]
+        rig.registry.gone(client.channel)
+        assert rig.events() == [LifecheckLost("script#3", "its connection has ended")]
 
     play(story)
 
@@ -178,15 +178,15 @@ def test_an_inform_of_a_registered_client_is_withdrawn_on_disconnect() -> None:
 def test_invalid_verdicts_are_refused_and_do_not_reach_the_core() -> None:
     """The refusal contains the valid names."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         names = "the nodes are: alpha, beta, gamma"
-        client = stage.join("mine", 1)
-        assert text(stage.registry.inform(ONE_SHOT, Inform("betta", "dead", ""))) == (
+        client = rig.join("mine", 1)
+        assert text(rig.registry.inform(ONE_SHOT, Inform("betta", "dead", ""))) == (
             f"no node is called betta; {names}"
         )
-        assert "belongs in `own`" in text(stage.registry.report(client, report(alpha="dead")))
-        assert "only a registered client" in text(stage.registry.report(ONE_SHOT, report()))
-        assert stage.events() == []
+        assert "belongs in `own`" in text(rig.registry.report(client, report(alpha="dead")))
+        assert "only a registered client" in text(rig.registry.report(ONE_SHOT, report()))
+        assert rig.events() == []
 
     play(story)
 
@@ -194,23 +194,23 @@ def test_invalid_verdicts_are_refused_and_do_not_reach_the_core() -> None:
 def test_a_verdict_on_an_unknown_node_does_not_affect_the_others() -> None:
     """A lifecheck with a newer list of nodes still checks the service of this one."""
 
-    async def story(stage: Stage) -> None:
-        client = stage.join("mine", 1)
+    async def story(rig: ControlRig) -> None:
+        client = rig.join("mine", 1)
         for _ in range(2):
-            reply = stage.registry.report(client, report("dead", beta="dead", delta="unknown"))
+            reply = rig.registry.report(client, report("dead", beta="dead", delta="unknown"))
             assert reply.kind == "7"
             assert reply.body == {
                 "MESSAGE": "verdicts on delta are ignored: the members are alpha, beta, gamma"
             }
-        assert stage.events() == [
+        assert rig.events() == [
             LifecheckReported("alpha", ev.Verdict.DEAD, "own dead", "mine#1"),
             StandingReported("mine#1", 0, ""),
             LifecheckReported("beta", ev.Verdict.DEAD, "beta dead", "mine#1"),
         ]
-        assert "verdicts on delta are ignored" in stage.registry.warnings()[0]
-        assert stage.registry.report(client, report()).body is None
-        assert stage.registry.warnings() == []
-        assert stage.logged().count("event=verdicts_not_counted") == 1
+        assert "verdicts on delta are ignored" in rig.registry.warnings()[0]
+        assert rig.registry.report(client, report()).body is None
+        assert rig.registry.warnings() == []
+        assert rig.logged().count("event=verdicts_not_counted") == 1
 
     play(story)
 
@@ -218,18 +218,17 @@ def test_a_verdict_on_an_unknown_node_does_not_affect_the_others() -> None:
 def test_a_flood_is_asked_to_wait() -> None:
     """Local events are never dropped, so their number must be limited here."""
 
-    async def story(stage: Stage) -> None:
-        client = stage.join("mine", 1)
+    async def story(rig: ControlRig) -> None:
+        client = rig.join("mine", 1)
         words: list[Verdict] = ["dead", "alive"]
         replies = [
-            stage.registry.report(client, report(words[number % 2])).kind
-            for number in range(CROWDED)
+            rig.registry.report(client, report(words[number % 2])).kind for number in range(CROWDED)
         ]
         assert replies[0] == "7"
         assert "5" in replies
-        assert stage.registry.inform(ONE_SHOT, Inform("beta", "dead", "")).kind == "5"
-        assert len(stage.events()) <= CROWDED + 2
-        assert stage.registry.report(client, report()).kind == "7"
+        assert rig.registry.inform(ONE_SHOT, Inform("beta", "dead", "")).kind == "5"
+        assert len(rig.events()) <= CROWDED + 2
+        assert rig.registry.report(client, report()).kind == "7"
 
     play(story)
 
@@ -237,19 +236,19 @@ def test_a_flood_is_asked_to_wait() -> None:
 def test_a_replaced_lifecheck_counts_again_when_the_other_has_gone() -> None:
     """A root script used the name briefly, and the real lifecheck kept reporting."""
 
-    async def story(stage: Stage) -> None:
-        ours = stage.join("lifecheck", 1)
-        stage.registry.report(ours, report("dead"))
-        script = stage.join("lifecheck", 2)
-        assert "another lifecheck" in text(stage.registry.report(ours, report("dead")))
+    async def story(rig: ControlRig) -> None:
+        ours = rig.join("lifecheck", 1)
+        rig.registry.report(ours, report("dead"))
+        script = rig.join("lifecheck", 2)
+        assert "another lifecheck" in text(rig.registry.report(ours, report("dead")))
         assert script.channel is not None
-        stage.registry.gone(script.channel)
-        stage.events()
-        assert stage.registry.report(ours, report("dead")).kind == "7"
-        assert stage.events()[0] == LifecheckReported(
+        rig.registry.gone(script.channel)
+        rig.events()
+        assert rig.registry.report(ours, report("dead")).kind == "7"
+        assert rig.events()[0] == LifecheckReported(
             "alpha", ev.Verdict.DEAD, "own dead", "lifecheck"
         )
-        assert stage.registry.health().is_running
+        assert rig.registry.health().is_running
 
     play(story)
 
@@ -257,21 +256,21 @@ def test_a_replaced_lifecheck_counts_again_when_the_other_has_gone() -> None:
 def test_the_newest_built_in_lifecheck_wins() -> None:
     """After a restart, the old lifecheck's exit may not have been noticed yet."""
 
-    async def story(stage: Stage) -> None:
-        old = stage.join("lifecheck", 1)
-        stage.registry.report(old, report("dead"))
-        stage.events()
-        new = stage.join("lifecheck", 2)
-        assert stage.events() == [LifecheckLost("lifecheck", "another one has registered")]
-        assert "another lifecheck" in text(stage.registry.report(old, report("dead")))
-        stage.registry.report(new, report())
+    async def story(rig: ControlRig) -> None:
+        old = rig.join("lifecheck", 1)
+        rig.registry.report(old, report("dead"))
+        rig.events()
+        new = rig.join("lifecheck", 2)
+        assert rig.events() == [LifecheckLost("lifecheck", "another one has registered")]
+        assert "another lifecheck" in text(rig.registry.report(old, report("dead")))
+        rig.registry.report(new, report())
         # A report of it would end with its connection, together with those of the new one.
-        assert "another lifecheck" in text(stage.registry.inform(old, Inform("alpha", "dead", "")))
-        stage.events()
+        assert "another lifecheck" in text(rig.registry.inform(old, Inform("alpha", "dead", "")))
+        rig.events()
         assert old.channel is not None
-        stage.registry.gone(old.channel)
-        assert stage.events() == []
-        assert stage.registry.health().own == ("alive", "own alive")
+        rig.registry.gone(old.channel)
+        assert rig.events() == []
+        assert rig.registry.health().own == ("alive", "own alive")
 
     play(story)
 
@@ -291,13 +290,13 @@ def test_a_missing_lifecheck_is_a_warning(
     """The VIP does not move because of it, but an operator must know that checks are missing."""
     monkeypatch.setattr(health, "START_S", 0.0)
 
-    async def story(stage: Stage) -> None:
-        found = stage.registry.warnings()
+    async def story(rig: ControlRig) -> None:
+        found = rig.registry.warnings()
         assert len(found) == (warning is not None)
         assert warning is None or warning in found[0]
         name = "mine" if lifecheck.method == "external" else "lifecheck"
-        stage.registry.report(stage.join(name, 1), report())
-        assert stage.registry.warnings() == []
+        rig.registry.report(rig.join(name, 1), report())
+        assert rig.registry.warnings() == []
 
     play(story, lifecheck)
 
@@ -305,16 +304,16 @@ def test_a_missing_lifecheck_is_a_warning(
 def test_a_lifecheck_that_has_just_been_started_is_not_missing() -> None:
     """It starts seconds after the node process, and this needs no warning."""
 
-    async def story(stage: Stage) -> None:
-        assert stage.registry.warnings() == []
-        assert stage.registry.health().is_starting
-        channel = stage.join("lifecheck", 1)
-        assert stage.registry.warnings() == []
-        stage.registry.report(channel, report())
-        assert not stage.registry.health().is_starting
+    async def story(rig: ControlRig) -> None:
+        assert rig.registry.warnings() == []
+        assert rig.registry.health().is_starting
+        channel = rig.join("lifecheck", 1)
+        assert rig.registry.warnings() == []
+        rig.registry.report(channel, report())
+        assert not rig.registry.health().is_starting
         assert channel.channel is not None
-        stage.registry.gone(channel.channel)
-        assert "its checks are not evaluated" in stage.registry.warnings()[0]
+        rig.registry.gone(channel.channel)
+        assert "its checks are not evaluated" in rig.registry.warnings()[0]
 
     play(story, EXPECTED)
 
@@ -327,14 +326,14 @@ SERVER = PostgresqlPlan("/srv/pg", uid=26)
 def test_the_payload_and_ready_epoch_of_the_keeper_reach_the_core() -> None:
     """Only the keeper can allow this node to take the VIPs."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ControlRig) -> None:
         ended = Preparation(needed=True, done=3, successor="beta")
         own = NodeHealth("alive", "", 0, "", 0, "", "line 2", 7, ended)
         said = Report(own, {}, 1000)
-        stage.registry.report(stage.join("mine", 1), said)
-        assert not [event for event in stage.events() if isinstance(event, ev.ResourceReported)]
-        stage.registry.report(stage.join("keeper", 2, uid=26), said)
-        assert stage.events()[1:] == [
+        rig.registry.report(rig.join("mine", 1), said)
+        assert not [event for event in rig.events() if isinstance(event, ev.ResourceReported)]
+        rig.registry.report(rig.join("keeper", 2, uid=26), said)
+        assert rig.events()[1:] == [
             StandingReported("keeper", 0, "", elsewhere=""),
             ev.ResourceReported("line 2", 7, record=None),
             ev.PreparationReported(is_needed=True, done=3, successor="beta"),
@@ -349,26 +348,26 @@ def test_only_the_owner_of_the_data_can_be_the_keeper(
 ) -> None:
     """Other users may also have permission to report."""
 
-    async def story(stage: Stage) -> None:
-        stage.registry.report(stage.join("keeper", 2, uid=uid), report())
-        assert stage.registry.health().clients[0]["name"] == "keeper"
-        stage.events()
-        stage.registry.report(stage.join("keeper", 2, uid=uid), report("dead"))
-        assert getattr(stage.events()[0], "source", "") == "keeper#2"
+    async def story(rig: ControlRig) -> None:
+        rig.registry.report(rig.join("keeper", 2, uid=uid), report())
+        assert rig.registry.health().clients[0]["name"] == "keeper"
+        rig.events()
+        rig.registry.report(rig.join("keeper", 2, uid=uid), report("dead"))
+        assert getattr(rig.events()[0], "source", "") == "keeper#2"
 
     play(story, postgresql=server)
 
 
 def test_a_lifecheck_that_comes_or_goes_does_not_cancel_a_request_to_a_manager() -> None:
-    async def story(stage: Stage) -> None:
-        keeper = stage.join("keeper", 1, uid=26)
-        stage.registry.report(keeper, report())
+    async def story(rig: ControlRig) -> None:
+        keeper = rig.join("keeper", 1, uid=26)
+        rig.registry.report(keeper, report())
         async with asyncio.TaskGroup() as tasks:
-            asked = tasks.create_task(stage.registry.choose_data("takeover", accept_loss=True))
+            asked = tasks.create_task(rig.registry.choose_data("takeover", accept_loss=True))
             await asyncio.sleep(0)
-            stage.registry.gone(stage.join("lifecheck", 2).channel)
+            rig.registry.gone(rig.join("lifecheck", 2).channel)
             rid = pushed(keeper)[-1][1]["rid"]
-            stage.registry.answer(keeper, Answer(rid, True, {"MESSAGE": "promoting"}))
+            rig.registry.answer(keeper, Answer(rid, True, {"MESSAGE": "promoting"}))
         assert (await asked).body == {"MESSAGE": "promoting"}
 
     play(story, postgresql=SERVER)
@@ -377,13 +376,13 @@ def test_a_lifecheck_that_comes_or_goes_does_not_cancel_a_request_to_a_manager()
 def test_a_new_keeper_replaces_the_old_one() -> None:
     """The old keeper may be hung, with a stale view of the server."""
 
-    async def story(stage: Stage) -> None:
-        old = stage.join("keeper", 1, uid=26)
-        stage.registry.report(old, report())
-        stage.events()
-        stage.join("keeper", 2, uid=26)
-        assert stage.events() == [LifecheckLost("keeper", "another one has registered")]
-        assert "another" in text(stage.registry.report(old, report()))
+    async def story(rig: ControlRig) -> None:
+        old = rig.join("keeper", 1, uid=26)
+        rig.registry.report(old, report())
+        rig.events()
+        rig.join("keeper", 2, uid=26)
+        assert rig.events() == [LifecheckLost("keeper", "another one has registered")]
+        assert "another" in text(rig.registry.report(old, report()))
 
     play(story, postgresql=SERVER)
 
@@ -392,15 +391,15 @@ def test_a_missing_keeper_and_its_warning_are_shown(monkeypatch: pytest.MonkeyPa
     """The VIP stays where it is, so nobody would notice."""
     monkeypatch.setattr(health, "START_S", 0)
 
-    async def story(stage: Stage) -> None:
-        assert "PostgreSQL is not monitored" in " ".join(stage.registry.warnings())
-        keeper = stage.join("keeper", 1, uid=26)
+    async def story(rig: ControlRig) -> None:
+        assert "PostgreSQL is not monitored" in " ".join(rig.registry.warnings())
+        keeper = rig.join("keeper", 1, uid=26)
         own = NodeHealth("alive", "", 0, "", 0, elsewhere="")
-        stage.registry.report(keeper, Report(own, {}, 1000))
-        assert "keeper" not in " ".join(stage.registry.warnings())
+        rig.registry.report(keeper, Report(own, {}, 1000))
+        assert "keeper" not in " ".join(rig.registry.warnings())
         odd = replace(own, reason="PostgreSQL does not let the keeper in: no pg_hba.conf entry")
-        stage.registry.report(keeper, Report(odd, {}, 1000))
-        assert odd.reason in stage.registry.warnings()
+        rig.registry.report(keeper, Report(odd, {}, 1000))
+        assert odd.reason in rig.registry.warnings()
 
     play(story, postgresql=SERVER)
 
@@ -409,15 +408,15 @@ def test_a_keeper_that_never_starts_is_published(monkeypatch: pytest.MonkeyPatch
     """It cannot report that itself."""
     monkeypatch.setattr(health, "START_S", 0)
 
-    async def story(stage: Stage) -> None:
-        stage.registry.start()
+    async def story(rig: ControlRig) -> None:
+        rig.registry.start()
         await asyncio.sleep(0.01)
-        (event,) = stage.events()
+        (event,) = rig.events()
         assert isinstance(event, ev.ResourceReported)
         assert "keeper_down" in event.note
-        assert [problem.code for problem in stage.registry.resources.problems] == ["keeper_down"]
-        stage.registry.report(stage.join("keeper", 1, uid=26), report())
-        assert ev.ResourceReported("", 0, record=None) in stage.events()
-        assert stage.registry.resources.problems == []
+        assert [problem.code for problem in rig.registry.resources.problems] == ["keeper_down"]
+        rig.registry.report(rig.join("keeper", 1, uid=26), report())
+        assert ev.ResourceReported("", 0, record=None) in rig.events()
+        assert rig.registry.resources.problems == []
 
     play(story, postgresql=SERVER)

@@ -10,7 +10,7 @@ from typing import Any
 
 from harness.deadlines import until
 from ipc.messages import History, Reply
-from tests.integration.history_stage import Stage
+from tests.integration.history_rig import HistoryRig
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
 from watchdog.log.history_format import HistoryEntries
 from watchdog.log.history_page import (
@@ -38,10 +38,10 @@ class Node:
         self.faults: dict[str, str] = {}
         self.sent: list[Message] = []
         folder.mkdir()
-        self.stage = Stage(HistoryFile(folder))
-        self.outlet = self.stage.outlet
+        self.rig = HistoryRig(HistoryFile(folder))
+        self.outlet = self.rig.outlet
         self.outlet.put("info", f"said_by_{name}", {})
-        self.link = HistoryLink(self.stage.questions)
+        self.link = HistoryLink(self.rig.questions)
         others = tuple(other for other in ("a", "b", "c") if other != name)
         self.handler = HistoryHandler(
             name, self.link, self.send, lambda peer: self.faults.get(peer, ""), others
@@ -67,7 +67,7 @@ def three(folder: Path) -> Iterator[dict[str, Node]]:
         yield world
     finally:
         for node in world.values():
-            node.stage.end()
+            node.rig.end()
 
 
 async def asked(node: Node, wanted: History) -> Reply:

@@ -155,9 +155,11 @@ def test_datagrams_and_exit_releases_of_both_keys_are_accepted_between_stages(
             assert alpha.takes_a_round_of(beta)
             assert beta.takes_a_round_of(alpha)
             for key in (OLD, NEW):
-                will = seal.seal_exit_release(key.secret, CLUSTER_ID, "beta", bytes(16), bytes(12))
-                alpha.node.datagrams.receive(will, "127.0.0.2")
-            assert alpha.node.datagrams.wills == 2
+                exit_release = seal.seal_exit_release(
+                    key.secret, CLUSTER_ID, "beta", bytes(16), bytes(12)
+                )
+                alpha.node.datagrams.receive(exit_release, "127.0.0.2")
+            assert alpha.node.datagrams.exit_releases == 2
 
     asyncio.run(story())
 
@@ -178,9 +180,11 @@ def test_an_earlier_version_is_waited_for_until_force_locks_it_out(tmp_path: Pat
             assert "retired" in await alpha.order("retire", force=True)
             assert alpha.node.core.closed("beta")[-1].why == "its authkey was retired"
             assert not alpha.takes_a_round_of(beta)
-            will = seal.seal_exit_release(OLD.secret, CLUSTER_ID, "beta", bytes(16), bytes(12))
-            alpha.node.datagrams.receive(will, "127.0.0.2")
-            assert alpha.node.datagrams.wills == 0
+            exit_release = seal.seal_exit_release(
+                OLD.secret, CLUSTER_ID, "beta", bytes(16), bytes(12)
+            )
+            alpha.node.datagrams.receive(exit_release, "127.0.0.2")
+            assert alpha.node.datagrams.exit_releases == 0
             await until(lambda: alpha.node.refusals.count(RefusalKind.WRONG_KEY) > 1)
             assert not alpha.node.is_linked("beta")
             assert not {KeyState, KeyOffer} & set(got)

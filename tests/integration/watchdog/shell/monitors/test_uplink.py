@@ -398,8 +398,8 @@ def test_vip_interfaces_are_monitored_in_a_loopback_cluster(
     async def story(uplink: InterfaceWatch) -> None:
         await until(lambda: uplink._vip_links.down == 3)
 
-    (told,) = vip_links(monkeypatch, story, kernel, {"eth2": 2}, "127.0.0.1")
-    assert told.why == "eth2 has no carrier (VIP db); eth3 does not exist (VIP web, mail)"
+    (reported,) = vip_links(monkeypatch, story, kernel, {"eth2": 2}, "127.0.0.1")
+    assert reported.why == "eth2 has no carrier (VIP db); eth3 does not exist (VIP web, mail)"
 
 
 def test_an_interface_is_found_as_the_kernel_finds_it() -> None:
@@ -431,9 +431,9 @@ def test_mac_addresses_are_reported_if_there_are_vips(
         with ExitStack() as stack:
             stack.callback(kernel.close)
             asyncio.run(beside(uplink.run(), story()))
-        told = [e.macs for e in inbox.events if isinstance(e, OwnAddressesChanged)]
+        reported = [e.macs for e in inbox.events if isinstance(e, OwnAddressesChanged)]
         macs = [(bytes((2, 0, 0, 0, 0, number)),) for number in (1, 7)]
-        assert told == (macs if vips else [])
+        assert reported == (macs if vips else [])
 
 
 @pytest.mark.parametrize(

@@ -30,7 +30,7 @@ CLUSTER_ID = plan_for("alpha", NAMES, 1).node.cluster_id
 BEACON = Beacon(1, Tenure("beta", INC, 1), 1, Instant(1, 1), 1200, b"d" * 32, 1)
 
 
-def will(node: str = "beta", authkey: Secret = AUTHKEY, inc: bytes = INC) -> bytes:
+def exit_release(node: str = "beta", authkey: Secret = AUTHKEY, inc: bytes = INC) -> bytes:
     """Return the encrypted exit release of `node`."""
     return seal.seal_exit_release(authkey.reveal(), CLUSTER_ID, node, inc, b"n" * 12)
 
@@ -90,7 +90,7 @@ def test_an_exit_release_releases_the_whole_incarnation() -> None:
     """This makes a failover fast after the death of a process."""
 
     async def story(alpha: Alpha, sender: socket.socket) -> None:
-        sender.send(will())
+        sender.send(exit_release())
         await until(lambda: bool(alpha.inbox.events))
 
     alpha = play(story)
@@ -109,9 +109,9 @@ def test_an_exit_release_releases_the_whole_incarnation() -> None:
 def test_an_exit_release_ends_the_session_of_its_process() -> None:
     """Its late datagrams do not count any more. Other processes are not affected."""
     alpha = Alpha()
-    alpha.take(will(inc=b"j" * 16))
+    alpha.take(exit_release(inc=b"j" * 16))
     assert alpha.take(alpha.round(1)) == {}
-    alpha.take(will())
+    alpha.take(exit_release())
     assert alpha.take(alpha.round(2)) == {"unknown_round": 1}
     kinds = [type(event.message) for event in messages(alpha)]
     assert kinds == [Release, Beacon, Release]
@@ -119,23 +119,23 @@ def test_an_exit_release_ends_the_session_of_its_process() -> None:
 
 def test_an_invalid_exit_release_is_counted_and_not_answered() -> None:
     """Garbage, another key, a stranger's name, our own name, one wrong bit."""
-    flipped = bytearray(will())
+    flipped = bytearray(exit_release())
     flipped[-1] ^= 1
     bad = [
         b"",
         b"hello",
         bytes(2000),
         bytes(flipped),
-        will()[:-1],
-        will(authkey=OTHER_AUTHKEY),
-        will("mallory"),
-        will("alpha"),
+        exit_release()[:-1],
+        exit_release(authkey=OTHER_AUTHKEY),
+        exit_release("mallory"),
+        exit_release("alpha"),
     ]
 
     async def story(alpha: Alpha, sender: socket.socket) -> None:
         for datagram in bad:
             sender.send(datagram)
-        await until(lambda: alpha.refusals.count(RefusalKind.BAD_WILL) == len(bad))
+        await until(lambda: alpha.refusals.count(RefusalKind.BAD_EXIT_RELEASE) == len(bad))
         assert_silence(sender)
 
     alpha = play(story)
@@ -313,11 +313,11 @@ def test_a_flood_of_garbage_pauses_reading_and_valid_datagrams_pass_afterwards(
 def test_a_forged_exit_release_costs_more_than_noise(monkeypatch: pytest.MonkeyPatch) -> None:
     """It costs more, because its key must be derived first."""
     monkeypatch.setattr(module, "GARBAGE_NS", 60 * 10**9)
-    noise, wills = Alpha(), Alpha()
+    noise, exit_releases = Alpha(), Alpha()
     for _ in range(8):
         noise.take(b"\xff" * 100)
-    wills.take(will(authkey=OTHER_AUTHKEY))
-    assert noise.datagrams._garbage == wills.datagrams._garbage
+    exit_releases.take(exit_release(authkey=OTHER_AUTHKEY))
+    assert noise.datagrams._garbage == exit_releases.datagrams._garbage
 
 
 def test_refusals_caused_by_a_restart_of_a_peer_are_counted_but_not_logged() -> None:

@@ -495,14 +495,14 @@ def test_a_replaced_process_is_told_whether_its_successor_is_gone(
             await linked(alpha, beta)
             evidence = beta.peers.links()[0].duplicates
 
-            def is_told(opinion: PeerOpinion) -> bool:
+            def has_opinion(opinion: PeerOpinion) -> bool:
                 return evidence.opinion(now_ns(), is_connected=False) is opinion
 
             twin = TestNode(beta.plan)
             connection = await twin.peers._dial(twin.peers.links()[0])
-            await until(lambda: is_told(PeerOpinion.USES_OTHER))
+            await until(lambda: has_opinion(PeerOpinion.USES_OTHER))
             connection.close(CloseReason("switched off"))
-            await until(lambda: is_told(PeerOpinion.OTHER_IS_GONE))
+            await until(lambda: has_opinion(PeerOpinion.OTHER_IS_GONE))
             assert not alpha.is_linked("beta")
             assert alpha.core.messages("beta")[-1].inc == twin.core.inc
 

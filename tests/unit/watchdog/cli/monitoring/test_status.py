@@ -566,9 +566,9 @@ def test_no_membership_line_is_printed_without_a_change() -> None:
 
 def test_joining_nodes_and_outdated_files_are_named() -> None:
     """Both need a step of the operator."""
-    seats = [{"name": "d", "address": "10.0.0.14", "joining": True}]
+    entries = [{"name": "d", "address": "10.0.0.14", "joining": True}]
     changing, joining, files = membership_text(
-        seats=seats, changing=True, file_differs=["alpha", "beta"]
+        entries=entries, changing=True, file_differs=["alpha", "beta"]
     )
     assert changing == "the members are changing to: d"
     assert joining == "d is joining: it gets its vote when it runs at 10.0.0.14"

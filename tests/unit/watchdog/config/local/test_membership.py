@@ -200,8 +200,10 @@ def test_address_that_is_not_a_string_is_ignored(tmp_path: Path) -> None:
 
 # --- after `quorumdog node`
 
-SEATS = tuple(MemberEntry(name, at, 9000, 1, name == "gamma") for name, at in ADDRESSES.items())
-LISTED = Membership(0, 7, 3, SEATS)
+MEMBER_ENTRIES = tuple(
+    MemberEntry(name, at, 9000, 1, name == "gamma") for name, at in ADDRESSES.items()
+)
+LISTED = Membership(0, 7, 3, MEMBER_ENTRIES)
 
 
 @pytest.mark.parametrize(
@@ -230,7 +232,7 @@ def test_another_port_needs_an_acceptance(tmp_path: Path) -> None:
 
 def test_nothing_is_accepted_in_the_middle_of_a_command(tmp_path: Path) -> None:
     """Two lists may have a quorum then, and an acceptance waits for only one."""
-    joint = LISTED._replace(seats=SEATS[:2], before=SEATS)
+    joint = LISTED._replace(entries=MEMBER_ENTRIES[:2], before=MEMBER_ENTRIES)
     with pytest.raises(ConfigError, match="is not finished here"):
         reconcile(plan(tmp_path, accept=True), STORED[:2], {}, joint)
 

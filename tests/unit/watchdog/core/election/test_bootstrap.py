@@ -76,7 +76,9 @@ def accepting() -> NodeComponents:
     return parts
 
 
-def told(parts: NodeComponents, node: str, ms: float = LATE_MS, **changes: Any) -> RecoveryState:
+def receive_reply(
+    parts: NodeComponents, node: str, ms: float = LATE_MS, **changes: Any
+) -> RecoveryState:
     """A member answers the newest request. Returns the memory of the node after that."""
     answer = state_reply(parts.bootstrap._rid, node, inc=inc_of(node), **changes)
     parts.bootstrap.answered(node, answer, after(ms))
@@ -143,29 +145,29 @@ def test_rule_i_takes_the_highest_term_of_the_answers() -> None:
     parts = parts_of(amnesiac=True, given=heavy)
     hear_all(parts, after(OVER_MS))
     parts.bootstrap.tick(after(OVER_MS))
-    assert told(parts, "c", term=30, amnesiac=True) is RecoveryState.AMNESIAC
-    assert told(parts, "b", term=9) is RecoveryState.INTACT
+    assert receive_reply(parts, "c", term=30, amnesiac=True) is RecoveryState.AMNESIAC
+    assert receive_reply(parts, "b", term=9) is RecoveryState.INTACT
     assert parts.store.term == 30
 
 
 def test_rule_ii_needs_a_quorum_of_replies_and_one_with_intact_state() -> None:
     """Three of five answer, and one has intact state: the term comes from the clock."""
     parts = outlived("abcde")
-    assert told(parts, "b", ALONE_MS, term=9) is RecoveryState.AMNESIAC
-    assert told(parts, "c", ALONE_MS, term=11, amnesiac=True) is RecoveryState.INTACT
+    assert receive_reply(parts, "b", ALONE_MS, term=9) is RecoveryState.AMNESIAC
+    assert receive_reply(parts, "c", ALONE_MS, term=11, amnesiac=True) is RecoveryState.INTACT
     assert parts.store.term == WALL_MS + round(ALONE_MS)
 
 
 def test_a_silent_member_delays_recovery_until_no_promise_to_it_can_stand() -> None:
     """Its timing may be the slowest, and this node has forgotten what it promised."""
     parts = blank()
-    assert told(parts, "b", LENT_MAX_MS - 1, term=9) is RecoveryState.AMNESIAC
-    assert told(parts, "b", LENT_MAX_MS, term=9) is RecoveryState.AMNESIAC
+    assert receive_reply(parts, "b", LENT_MAX_MS - 1, term=9) is RecoveryState.AMNESIAC
+    assert receive_reply(parts, "b", LENT_MAX_MS, term=9) is RecoveryState.AMNESIAC
     parts.out.drain()
     parts.bootstrap.tick(after(LENT_MAX_MS + 1))
     asked = sent(parts.out.drain(), StateRequest)
     assert {request.rid for _, request in asked} == {2}, "what was said before does not count"
-    assert told(parts, "b", ALONE_MS, term=9) is RecoveryState.INTACT
+    assert receive_reply(parts, "b", ALONE_MS, term=9) is RecoveryState.INTACT
 
 
 def test_a_silent_witness_does_not_delay_recovery() -> None:
@@ -174,35 +176,35 @@ def test_a_silent_witness_does_not_delay_recovery() -> None:
     parts = parts_of(amnesiac=True, given=given)
     hear_all(parts, after(OVER_MS))
     parts.bootstrap.tick(after(OVER_MS))
-    assert told(parts, "b", term=9) is RecoveryState.INTACT
+    assert receive_reply(parts, "b", term=9) is RecoveryState.INTACT
 
 
 def test_rule_ii_leaves_rule_i_an_interval_to_keep_the_term() -> None:
     """With b alone, the term would come from the clock. The answer of c arrives in time."""
     parts = blank()
-    assert told(parts, "b", ms=LATE_MS - 1, term=9) is RecoveryState.AMNESIAC
-    assert told(parts, "c", ms=LATE_MS - 1, term=11) is RecoveryState.INTACT
+    assert receive_reply(parts, "b", ms=LATE_MS - 1, term=9) is RecoveryState.AMNESIAC
+    assert receive_reply(parts, "c", ms=LATE_MS - 1, term=11) is RecoveryState.INTACT
     assert parts.store.term == 11
 
 
 def test_rule_ii_needs_every_voter_if_none_has_intact_state() -> None:
     """Blank nodes with an edited file must not form a cluster beside the old members."""
     parts = blank()
-    assert told(parts, "b", amnesiac=True, term=0) is RecoveryState.AMNESIAC
+    assert receive_reply(parts, "b", amnesiac=True, term=0) is RecoveryState.AMNESIAC
     assert parts.bootstrap.waiting_for() == ["c"]
-    assert told(parts, "c", amnesiac=True, term=0) is RecoveryState.INTACT
+    assert receive_reply(parts, "c", amnesiac=True, term=0) is RecoveryState.INTACT
     assert parts.bootstrap.waiting_for() == []
 
 
 def test_rule_ii_takes_a_term_that_no_epoch_has_reached() -> None:
     """The highest of answers, last epoch and unix_ms, so that epochs never fall."""
     parts = blank()
-    told(parts, "b", amnesiac=True, term=0)
-    told(parts, "c", amnesiac=True, term=0)
+    receive_reply(parts, "b", amnesiac=True, term=0)
+    receive_reply(parts, "c", amnesiac=True, term=0)
     assert parts.store.term == WALL_MS + round(LATE_MS)
     parts = blank()
-    told(parts, "b", amnesiac=True, term=2 * WALL_MS)
-    told(parts, "c", amnesiac=True, term=0)
+    receive_reply(parts, "b", amnesiac=True, term=2 * WALL_MS)
+    receive_reply(parts, "c", amnesiac=True, term=0)
     assert parts.store.term == 2 * WALL_MS
 
 
@@ -211,7 +213,8 @@ def test_rule_ii_takes_the_latest_clock_of_all_who_answer() -> None:
     parts = outlived()
     parts.bootstrap._wall_ms = 0
     assert (
-        told(parts, "b", ALONE_MS, term=WALL_MS - 5000, wall_ms=WALL_MS + 7) is RecoveryState.INTACT
+        receive_reply(parts, "b", ALONE_MS, term=WALL_MS - 5000, wall_ms=WALL_MS + 7)
+        is RecoveryState.INTACT
     )
     assert parts.store.term == WALL_MS + 7
 
@@ -220,8 +223,8 @@ def test_the_term_is_never_below_the_guardians_last_epoch() -> None:
     """The guardian has its own file, which may still be there."""
     parts = blank()
     parts.guardian.welcomed(Welcome(3 * WALL_MS, off_clean=True))
-    told(parts, "b", term=9)
-    told(parts, "c", term=9)
+    receive_reply(parts, "b", term=9)
+    receive_reply(parts, "c", term=9)
     assert parts.store.term == 3 * WALL_MS
 
 
@@ -230,7 +233,7 @@ def test_form_recovers_without_the_missing_members() -> None:
     parts = outlived()
     assert parts.bootstrap.force()
     assert parts.bootstrap.recovery is RecoveryState.AMNESIAC
-    assert told(parts, "b", ALONE_MS, amnesiac=True, term=0) is RecoveryState.INTACT
+    assert receive_reply(parts, "b", ALONE_MS, amnesiac=True, term=0) is RecoveryState.INTACT
 
 
 def test_form_does_nothing_on_a_node_with_intact_state() -> None:
@@ -240,8 +243,8 @@ def test_form_does_nothing_on_a_node_with_intact_state() -> None:
 def test_a_recovered_node_has_no_vote_in_its_term_and_writes_first() -> None:
     """It may have voted in that term before it lost its state."""
     parts = blank()
-    told(parts, "b", term=9)
-    told(parts, "c", term=9)
+    receive_reply(parts, "b", term=9)
+    receive_reply(parts, "c", term=9)
     assert parts.store.voted_for == BLOCKED
     assert not parts.voter.is_amnesiac
     assert parts.store.max_promise_ms == TIMING.promise_ms
@@ -254,16 +257,18 @@ def test_a_recovered_node_has_no_vote_in_its_term_and_writes_first() -> None:
 def test_an_answer_that_remembers_longer_promises_prolongs_the_sit_out() -> None:
     """After it, the node asks again."""
     parts = blank()
-    told(parts, "b", max_promise_ms=5000)
-    assert told(parts, "c", ms=OVER_MS + 1) is RecoveryState.AMNESIAC
+    receive_reply(parts, "b", max_promise_ms=5000)
+    assert receive_reply(parts, "c", ms=OVER_MS + 1) is RecoveryState.AMNESIAC
     assert parts.voter.is_sitting_out(after(4999))
     parts.out.drain()
     parts.bootstrap.tick(after(4999))
     assert parts.out.drain() == ()
     parts.bootstrap.tick(after(5000))
     assert {request.rid for _, request in sent(parts.out.drain(), StateRequest)} == {2}
-    told(parts, "b", ms=5000 + BEACON_MS, max_promise_ms=5000)
-    assert told(parts, "c", ms=5000 + BEACON_MS, max_promise_ms=5000) is RecoveryState.INTACT
+    receive_reply(parts, "b", ms=5000 + BEACON_MS, max_promise_ms=5000)
+    assert (
+        receive_reply(parts, "c", ms=5000 + BEACON_MS, max_promise_ms=5000) is RecoveryState.INTACT
+    )
     assert parts.store.max_promise_ms == 5000
 
 
@@ -271,40 +276,40 @@ def test_answers_during_a_new_sit_out_do_not_count() -> None:
     """The clock has jumped since the request."""
     parts = blank()
     parts.voter.restart_sitout(after(OVER_MS))
-    assert told(parts, "b") is RecoveryState.AMNESIAC
-    assert told(parts, "c") is RecoveryState.AMNESIAC
+    assert receive_reply(parts, "b") is RecoveryState.AMNESIAC
+    assert receive_reply(parts, "c") is RecoveryState.AMNESIAC
 
 
 def test_a_member_with_another_list_is_waited_for() -> None:
     """Until it answers with the same list. An alarm says so."""
     parts = blank()
-    told(parts, "c", digest=OTHER_DIGEST)
-    assert told(parts, "b", term=9) is RecoveryState.AMNESIAC
+    receive_reply(parts, "c", digest=OTHER_DIGEST)
+    assert receive_reply(parts, "b", term=9) is RecoveryState.AMNESIAC
     assert OTHER_LIST in parts.out.alarms
     assert parts.bootstrap.waiting_for() == ["c"]
-    assert told(parts, "c", term=9) is RecoveryState.INTACT
+    assert receive_reply(parts, "c", term=9) is RecoveryState.INTACT
     assert OTHER_LIST not in parts.out.alarms
 
 
 def test_a_blank_member_with_another_list_does_not_matter() -> None:
     """It has no state under any list."""
     parts = blank()
-    told(parts, "c", digest=OTHER_DIGEST, amnesiac=True)
-    assert told(parts, "b", term=9) is RecoveryState.INTACT
+    receive_reply(parts, "c", digest=OTHER_DIGEST, amnesiac=True)
+    assert receive_reply(parts, "b", term=9) is RecoveryState.INTACT
 
 
 @pytest.mark.parametrize(("spread_ms", "alarm"), [(2000, False), (2001, True), (-2201, True)])
 def test_wall_clocks_far_apart_are_an_alarm(spread_ms: int, alarm: bool) -> None:
     """The first term comes from them. The reply may be 200 ms old."""
     parts = blank()
-    told(parts, "b", wall_ms=WALL_MS + round(LATE_MS) + spread_ms)
+    receive_reply(parts, "b", wall_ms=WALL_MS + round(LATE_MS) + spread_ms)
     assert (CLOCKS in parts.out.alarms) is alarm
 
 
 @pytest.mark.parametrize(("behind_ms", "alarm"), [(2000, False), (2001, True)])
 def test_an_immediate_reply_shows_a_clock_that_is_behind(behind_ms: int, alarm: bool) -> None:
     parts = blank()
-    told(parts, "b", OVER_MS, wall_ms=WALL_MS + round(OVER_MS) - behind_ms)
+    receive_reply(parts, "b", OVER_MS, wall_ms=WALL_MS + round(OVER_MS) - behind_ms)
     assert (CLOCKS in parts.out.alarms) is alarm
 
 
@@ -316,7 +321,7 @@ def test_a_delayed_reply_is_not_taken_for_a_wrong_clock(has_reconnected: bool) -
     parts.bootstrap.tick(after(OVER_MS + 1000))
     parts.roster.peers["b"].is_linked = True
     parts.bootstrap.tick(after(OVER_MS + 5000))
-    told(parts, "b", OVER_MS + 5001, wall_ms=WALL_MS + round(OVER_MS))
+    receive_reply(parts, "b", OVER_MS + 5001, wall_ms=WALL_MS + round(OVER_MS))
     assert (CLOCKS in parts.out.alarms) is has_reconnected
 
 
@@ -341,20 +346,20 @@ def test_a_node_with_intact_state_also_queries_peers_and_writes_once_while_loadi
 def test_state_stays_intact_if_no_peer_remembers_a_newer_one() -> None:
     """The same seq does not mean that the state is an old copy."""
     parts = intact()
-    assert told(parts, "b", ms=1, remembered_seq=5) is RecoveryState.INTACT
+    assert receive_reply(parts, "b", ms=1, remembered_seq=5) is RecoveryState.INTACT
     assert parts.out.alarms == {}
 
 
 def test_a_restored_old_copy_counts_as_lost_state_during_the_sit_out() -> None:
     """A peer remembers a higher seq of this node."""
     parts = intact()
-    assert told(parts, "b", ms=1, remembered_seq=6) is RecoveryState.AMNESIAC
+    assert receive_reply(parts, "b", ms=1, remembered_seq=6) is RecoveryState.AMNESIAC
     assert parts.voter.is_amnesiac
     assert ROLLED_BACK in parts.out.alarms
     hear_all(parts, after(OVER_MS))
     parts.bootstrap.tick(after(OVER_MS))
-    told(parts, "b", remembered_seq=6, term=9)
-    assert told(parts, "c", term=9) is RecoveryState.INTACT
+    receive_reply(parts, "b", remembered_seq=6, term=9)
+    assert receive_reply(parts, "c", term=9) is RecoveryState.INTACT
     save = parts.store.next_save(after(OVER_MS))
     assert save is not None
     assert save.record.seq == 7
@@ -364,7 +369,7 @@ def test_a_restored_old_copy_counts_as_lost_state_during_the_sit_out() -> None:
 def test_a_higher_answer_after_the_sit_out_only_raises_the_seq_and_alarms() -> None:
     """The node may have voted by then."""
     parts = intact()
-    assert told(parts, "b", ms=OVER_MS, remembered_seq=60) is RecoveryState.INTACT
+    assert receive_reply(parts, "b", ms=OVER_MS, remembered_seq=60) is RecoveryState.INTACT
     assert ROLLED_BACK in parts.out.alarms
     assert parts.store.seq == 60
 
@@ -426,14 +431,14 @@ def test_an_accepting_node_keeps_silent_until_its_switch_is_durable() -> None:
 def test_new_members_do_not_help_to_accept() -> None:
     """Only the old list counts: d and e have never promised anything under it."""
     parts = accepting()
-    assert told(parts, "d", amnesiac=True) is RecoveryState.ACCEPTING
-    assert told(parts, "e", amnesiac=True) is RecoveryState.ACCEPTING
+    assert receive_reply(parts, "d", amnesiac=True) is RecoveryState.ACCEPTING
+    assert receive_reply(parts, "e", amnesiac=True) is RecoveryState.ACCEPTING
 
 
 def test_the_new_list_is_used_a_sit_out_after_the_old_one_has_lost_its_quorum() -> None:
     """The promises of earlier processes of the counted members must be over too."""
     parts = accepting()
-    assert told(parts, "b", amnesiac=True) is RecoveryState.ACCEPTING
+    assert receive_reply(parts, "b", amnesiac=True) is RecoveryState.ACCEPTING
     end_ms = LATE_MS + PROMISE_MS
     parts.bootstrap.tick(after(end_ms - 1))
     assert parts.bootstrap.recovery is RecoveryState.ACCEPTING
@@ -447,7 +452,7 @@ def test_the_new_list_is_used_a_sit_out_after_the_old_one_has_lost_its_quorum() 
 def test_a_member_that_still_uses_the_old_list_is_not_counted() -> None:
     """Its answer has another digest."""
     parts = accepting()
-    assert told(parts, "b", digest=OTHER_DIGEST) is RecoveryState.ACCEPTING
+    assert receive_reply(parts, "b", digest=OTHER_DIGEST) is RecoveryState.ACCEPTING
     parts.bootstrap.tick(after(OVER_MS + 3 * PROMISE_MS))
     assert parts.bootstrap.recovery is RecoveryState.ACCEPTING
     assert OTHER_LIST in parts.out.alarms
@@ -468,7 +473,7 @@ def test_nothing_is_accepted_in_a_sit_out_or_before_the_switch_is_durable(troubl
         parts.voter.restart_sitout(after(OVER_MS))
     else:
         parts.store.has_written = False
-    told(parts, "b", amnesiac=True)
+    receive_reply(parts, "b", amnesiac=True)
     assert not parts.bootstrap._is_counted
 
 
@@ -476,7 +481,7 @@ def test_a_node_that_accepted_is_not_below_the_guardians_epoch() -> None:
     """Epochs must never fall."""
     parts = accepting()
     parts.guardian.welcomed(Welcome(50, off_clean=True))
-    told(parts, "b", amnesiac=True)
+    receive_reply(parts, "b", amnesiac=True)
     parts.bootstrap.tick(after(LATE_MS + PROMISE_MS))
     assert (parts.store.term, parts.store.voted_for) == (50, BLOCKED)
 
@@ -484,8 +489,8 @@ def test_a_node_that_accepted_is_not_below_the_guardians_epoch() -> None:
 def test_after_an_online_change_an_answer_with_another_list_is_ignored_silently() -> None:
     """One of the two nodes will adopt the list of the other."""
     parts = blank()
-    parts.roster.use(Membership(0, 7, 1, parts.roster.membership.seats))
+    parts.roster.use(Membership(0, 7, 1, parts.roster.membership.entries))
     for name in "bc":
-        assert told(parts, name, digest=OTHER_DIGEST) is RecoveryState.AMNESIAC
+        assert receive_reply(parts, name, digest=OTHER_DIGEST) is RecoveryState.AMNESIAC
     assert OTHER_LIST not in parts.out.alarms
-    assert told(parts, "c", digest=parts.roster.digest) is RecoveryState.INTACT
+    assert receive_reply(parts, "c", digest=parts.roster.digest) is RecoveryState.INTACT

@@ -345,18 +345,18 @@ def test_a_second_survivor_leads_above_every_epoch_of_the_lost_nodes() -> None:
     cluster.do("expect-epoch e higher")
 
 
-def seats(names: str = "abc", **changes):
-    return tuple(member.seat for member in members(names, **changes))
+def entries(names: str = "abc", **changes):
+    return tuple(member.entry for member in members(names, **changes))
 
 
 @pytest.mark.parametrize(("term", "resigns"), [(8, False), (9, True)])
 def test_a_list_with_the_same_votes_ends_a_tenure_only_if_its_term_is_higher(term, resigns) -> None:
-    given = settings(digest=members_digest(CLUSTER, votes_of(seats())))
+    given = settings(digest=members_digest(CLUSTER, votes_of(entries())))
     rig = Rig(given, replace(record(), digest=given.digest))
     rig.said_by = {name: {"digest": given.digest} for name in "bc"}
     rig.advance(3000)
     assert (phase(rig), rig.node.status()["term"]) == ("escalated", 8)
-    theirs = Membership(1, term, 0, seats())
+    theirs = Membership(1, term, 0, entries())
     rig.hear("b", hello("b", digest=given.digest, membership=theirs))
     assert rig.node.membership == theirs
     assert bool(notes(rig, "resigns")) is resigns
@@ -364,20 +364,20 @@ def test_a_list_with_the_same_votes_ends_a_tenure_only_if_its_term_is_higher(ter
 
 def test_a_coordinator_overrides_the_uncommitted_first_change_of_an_earlier_one() -> None:
     rig = leader()
-    rig.hear("b", hello("b", membership=Membership(0, 7, 1, seats("bc"), before=seats())))
-    assert rig.node.membership == Membership(0, 8, 1, seats())
+    rig.hear("b", hello("b", membership=Membership(0, 7, 1, entries("bc"), before=entries())))
+    assert rig.node.membership == Membership(0, 8, 1, entries())
     assert phase(rig) == "escalated"
 
 
 @pytest.mark.parametrize(("weight", "names"), [(0, "abcd"), (1, "abc")])
 def test_a_survivor_adopts_a_missed_list_unless_it_restores_a_removed_vote(weight, names) -> None:
     rig = Rig(settings(members=members(b={"weight": 0})), record(term=7 + LEFT_OUT_STEP))
-    rig.hear("c", hello("c", membership=Membership(0, 7, 1, seats("abcd", b={"weight": weight}))))
-    assert rig.node.membership.seats == seats(names, b={"weight": 0})
+    rig.hear("c", hello("c", membership=Membership(0, 7, 1, entries("abcd", b={"weight": weight}))))
+    assert rig.node.membership.entries == entries(names, b={"weight": 0})
 
 
 def test_a_peer_that_reports_its_own_removal_gets_one_last_status_message() -> None:
-    rig, without_c = standby(), Membership(0, 7, 1, seats("ab"))
+    rig, without_c = standby(), Membership(0, 7, 1, entries("ab"))
     effects = rig.hear("c", hello("c", membership=without_c))
     assert [row["name"] for row in rig.node.status()["nodes"]] == ["a", "b"]
     assert [said.membership for peer, said in sent(effects, Hello) if peer == "c"] == [without_c]
@@ -474,7 +474,7 @@ def test_a_machine_that_never_starts_does_not_raise_the_quorum() -> None:
     cluster = Cluster()
     cluster.do("members a a b c d e; tick 1s; crash a; tick 3s; expect-one-coordinator b")
     cluster.do("members b a b c; tick 1s")
-    assert len(cluster.node("c").membership.seats) == 3
+    assert len(cluster.node("c").membership.entries) == 3
 
 
 def test_a_single_node_gets_two_more() -> None:

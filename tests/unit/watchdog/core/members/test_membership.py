@@ -3,7 +3,7 @@
 import pytest
 
 from watchdog.core.members.membership import (
-    SEATS_MAX,
+    ONLINE_MEMBERS_MAX,
     MemberEntry,
     MemberRole,
     Membership,
@@ -31,7 +31,7 @@ def test_an_accepted_list_has_the_digest_of_its_file() -> None:
 def test_every_part_of_a_changed_list_is_in_its_digest() -> None:
     """Votes and stored lists are compared by it."""
     one = Membership(0, 7, 2, (A, C))
-    changes = {"era": 1, "term": 8, "number": 3, "seats": (A, NEW_C), "before": (A,)}
+    changes = {"era": 1, "term": 8, "number": 3, "entries": (A, NEW_C), "before": (A,)}
     lists = [one, *(one._replace(**{key: value}) for key, value in changes.items())]
     assert len({each.digest(b"id") for each in lists}) == len(lists)
 
@@ -39,21 +39,21 @@ def test_every_part_of_a_changed_list_is_in_its_digest() -> None:
 def test_a_machine_with_the_same_name_at_another_address_is_another_member() -> None:
     """It has not given the promises of the former one."""
     joint = Membership(0, 7, 2, (A, NEW_C), (A, C))
-    assert [joint.standing_of(seat) for seat in (A, NEW_C, C, B)] == list(MemberRole)
-    assert not are_same(joint.seats, joint.before)
+    assert [joint.role_of(entry) for entry in (A, NEW_C, C, B)] == list(MemberRole)
+    assert not are_same(joint.entries, joint.before)
     assert are_same((A, B), (B._replace(joining=True), A))
 
 
 @pytest.mark.parametrize(
-    ("seats", "words"),
+    ("entries", "words"),
     [
         ((), "no member would be left"),
         ((A._replace(witness=True), NEW_C), "no member would be left"),
         ((C, NEW_C), "same name"),
         ((A, B._replace(address=A.address)), "same address"),
-        ((A,) * (SEATS_MAX + 1), "more than 16"),
+        ((A,) * (ONLINE_MEMBERS_MAX + 1), "more than 16"),
     ],
 )
-def test_impossible_members_are_refused(seats, words) -> None:
+def test_impossible_members_are_refused(entries, words) -> None:
     """The coordinator checks them itself, whatever sent the request."""
-    assert words in objection_to(seats)
+    assert words in objection_to(entries)

@@ -24,7 +24,7 @@ from watchdog.shell.handlers.member_edit import (
     remarks,
     table_of,
 )
-from watchdog.shell.members import seats_of
+from watchdog.shell.members import member_entries
 
 PLAN = samples.plan()
 DELTA = {"add": {"delta": "10.0.0.14"}}
@@ -32,9 +32,9 @@ DELTA = {"add": {"delta": "10.0.0.14"}}
 
 def after(fields: dict[str, Any], weights: tuple[int, ...] = (1, 1, 1)) -> MemberTable:
     """The table after a request, in a cluster with these final weights."""
-    pairs = zip(seats_of(PLAN.node.members), weights, strict=False)
-    seats = tuple(seat._replace(weight=weight) for seat, weight in pairs)
-    return edited(table_of(seats, PLAN), parse_verb({"verb": "change_members", **fields}), PLAN)
+    pairs = zip(member_entries(PLAN.node.members), weights, strict=False)
+    entries = tuple(entry._replace(weight=weight) for entry, weight in pairs)
+    return edited(table_of(entries, PLAN), parse_verb({"verb": "change_members", **fields}), PLAN)
 
 
 @pytest.mark.parametrize(
@@ -57,18 +57,18 @@ def test_a_file_with_the_printed_lines_has_the_new_members(
 ) -> None:
     """Otherwise `status` would call a corrected file outdated for ever."""
     table = after(fields, before)
-    assert tuple(seat.weight for seat in table.seats) == weights
+    assert tuple(entry.weight for entry in table.entries) == weights
     tie = f'tie_breaker = "{table.tie_breaker}"' if table.tie_breaker else ""
     text = "\n".join(["[cluster]", 'name = "x"', tie, "[nodes]", *lines(table, PLAN), ""])
     members = parse_plan(json.dumps(resolve(loaded(tmp_path, text), "alpha"))).node.members
-    assert are_same(seats_of(members), table.seats)
+    assert are_same(member_entries(members), table.entries)
     assert members[0].priority == 3
 
 
 def test_a_replaced_node_gets_a_whole_vote_although_the_file_lacks_the_tie_breaker() -> None:
     """With weight 1, the two nodes other than the tie-breaker would be no quorum."""
     table = after({"replace": {"gamma": "10.0.0.24"}}, (3, 2, 0))
-    assert [seat.weight for seat in table.seats] == [3, 2, 2]
+    assert [entry.weight for entry in table.entries] == [3, 2, 2]
 
 
 @pytest.mark.parametrize(
@@ -76,15 +76,15 @@ def test_a_replaced_node_gets_a_whole_vote_although_the_file_lacks_the_tie_break
     [{"remove": ["d"]}, {"replace": {"beta": "10.0.0.12"}}, {"add": {"beta": "10.0.0.12"}}],
 )
 def test_a_change_that_is_in_effect_leaves_the_members_as_they_are(fields: dict[str, Any]) -> None:
-    seats = after(fields).seats
-    assert [(seat.name, seat.joining) for seat in seats] == [
+    entries = after(fields).entries
+    assert [(entry.name, entry.joining) for entry in entries] == [
         (name, False) for name in ("alpha", "beta", "gamma")
     ]
 
 
 def test_a_node_that_was_left_out_gets_no_vote_by_another_change() -> None:
     """The node may be permanently lost."""
-    assert [seat.weight for seat in after(DELTA, (1, 0, 0)).seats] == [1, 0, 0, 1]
+    assert [entry.weight for entry in after(DELTA, (1, 0, 0)).entries] == [1, 0, 0, 1]
 
 
 @pytest.mark.parametrize(
@@ -154,7 +154,7 @@ def test_only_a_leaving_coordinator_needs_a_successor() -> None:
 def test_the_members_that_stay_must_have_a_quorum() -> None:
     """The dead node can be removed, a living one cannot."""
     order = removing("beta", {"reachable": False})
-    assert [seat.name for seat in order.change.seats] == ["alpha", "gamma"]
+    assert [entry.name for entry in order.change.entries] == ["alpha", "gamma"]
     with pytest.raises(EditError, match="Start or remove beta first"):
         removing("gamma", {"reachable": False})
 
@@ -176,7 +176,7 @@ def test_a_node_without_quorum_or_coordinator_refuses(facts: dict, words: str) -
 def test_a_second_address_stays_in_the_lines_and_cannot_be_given_to_a_new_member() -> None:
     alpha, *others = PLAN.node.members
     plan = samples.plan(members=(replace(alpha, second_address="10.0.0.14"), *others))
-    table = table_of(seats_of(plan.node.members), plan)
+    table = table_of(member_entries(plan.node.members), plan)
     assert 'second_address = "10.0.0.14"' in lines(table, plan)[0]
     with pytest.raises(EditError, match="is the second address of alpha"):
         edited(table, parse_verb({"verb": "change_members", **DELTA}), plan)

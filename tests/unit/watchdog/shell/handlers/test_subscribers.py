@@ -14,7 +14,7 @@ CALM = StatusSummary(
 )
 
 
-class Stage:
+class SubscribersRig:
     """Subscribers with a status summary that the test sets and whose reads it counts."""
 
     def __init__(self) -> None:
@@ -39,25 +39,25 @@ class Stage:
 
 def test_without_clients_nothing_is_compared() -> None:
     """The comparison would otherwise run after every step of the core."""
-    stage = Stage()
-    stage.change(coordinator="alpha")
-    assert (stage.glances, stage.listings) == (0, 0)
+    rig = SubscribersRig()
+    rig.change(coordinator="alpha")
+    assert (rig.glances, rig.listings) == (0, 0)
 
 
 def test_the_list_comes_at_once_and_then_only_changes() -> None:
     """The list at the registration contains all earlier changes."""
-    stage, channel = Stage(), FakeChannel()
-    stage.change(coordinator="alpha")
-    assert stage.subscribers.add(channel, native=False)["LeaderNodeName"] == "alpha"
-    stage.change()
+    rig, channel = SubscribersRig(), FakeChannel()
+    rig.change(coordinator="alpha")
+    assert rig.subscribers.add(channel, native=False)["LeaderNodeName"] == "alpha"
+    rig.change()
     assert channel.pushed == []
-    stage.change(coordinator=None)
+    rig.change(coordinator=None)
     assert channel.pushed == [
         ("4", {"NodeCount": 3, "LeaderNodeName": None, "Event": "coordinator"})
     ]
-    stage.change()
+    rig.change()
     assert len(channel.pushed) == 1
-    assert stage.listings == 2
+    assert rig.listings == 2
 
 
 @pytest.mark.parametrize(
@@ -83,24 +83,24 @@ def test_each_thing_that_changed_is_named(fields: dict[str, Any], events: list[s
 
 def test_each_client_gets_pushes_until_it_disconnects() -> None:
     """Other clients that leave make no difference."""
-    stage, one, two = Stage(), FakeChannel(1), FakeChannel(2)
-    stage.subscribers.add(one, native=False)
-    stage.subscribers.add(two, native=False)
-    stage.change(has_quorum=False)
-    stage.subscribers.remove(one)
-    stage.change(has_quorum=True)
+    rig, one, two = SubscribersRig(), FakeChannel(1), FakeChannel(2)
+    rig.subscribers.add(one, native=False)
+    rig.subscribers.add(two, native=False)
+    rig.change(has_quorum=False)
+    rig.subscribers.remove(one)
+    rig.change(has_quorum=True)
     assert [len(channel.pushed) for channel in (one, two)] == [1, 2]
-    assert len(stage.subscribers) == 1
+    assert len(rig.subscribers) == 1
 
 
 def test_a_native_client_gets_the_armed_epoch_and_its_end() -> None:
     """A check that applies only while this node holds the VIPs needs the epoch."""
-    stage, native, plain = Stage(), FakeChannel(1), FakeChannel(2)
-    stage.subscribers.add(native, native=True)
-    stage.subscribers.add(plain, native=False)
-    stage.change(is_on=True)
-    stage.change(armed_epoch=7)
-    stage.change(is_on=False, armed_epoch=0)
+    rig, native, plain = SubscribersRig(), FakeChannel(1), FakeChannel(2)
+    rig.subscribers.add(native, native=True)
+    rig.subscribers.add(plain, native=False)
+    rig.change(is_on=True)
+    rig.change(armed_epoch=7)
+    rig.change(is_on=False, armed_epoch=0)
     assert native.bodies("q") == [
         {"event": "disarmed"},
         {"event": "armed", "epoch": 7},
@@ -112,28 +112,28 @@ def test_a_native_client_gets_the_armed_epoch_and_its_end() -> None:
 
 def test_a_client_that_registers_late_gets_the_armed_epoch() -> None:
     """For example a lifecheck that was restarted."""
-    stage, late = Stage(), FakeChannel()
-    stage.change(is_on=True, armed_epoch=7)
-    stage.subscribers.add(late, native=True)
+    rig, late = SubscribersRig(), FakeChannel()
+    rig.change(is_on=True, armed_epoch=7)
+    rig.subscribers.add(late, native=True)
     assert late.bodies("q") == [{"event": "armed", "epoch": 7}]
 
 
 def test_only_a_resource_manager_receives_the_payloads_of_peers() -> None:
     """The push is immediate, because a takeover may be waiting for a payload."""
-    stage, keeper, other = Stage(), FakeChannel(1), FakeChannel(2)
-    stage.subscribers.add(keeper, native=True, source="keeper")
-    stage.subscribers.add(other, native=True)
-    stage.subscribers.notify()
-    stage.council = stage.council._replace(others=(PeerView("beta", 1, "line 2"),))
-    stage.subscribers.notify()
-    stage.subscribers.notify()
+    rig, keeper, other = SubscribersRig(), FakeChannel(1), FakeChannel(2)
+    rig.subscribers.add(keeper, native=True, source="keeper")
+    rig.subscribers.add(other, native=True)
+    rig.subscribers.notify()
+    rig.council = rig.council._replace(others=(PeerView("beta", 1, "line 2"),))
+    rig.subscribers.notify()
+    rig.subscribers.notify()
     councils = [body for kind, body in keeper.pushed if body["event"] == "council"]
     assert [body["others"] for body in councils] == [
         [{"node": "beta", "weight": 1, "note": ""}],
         [{"node": "beta", "weight": 1, "note": "line 2"}],
     ]
     assert [body["event"] for _, body in other.pushed] == ["disarmed"]
-    stage.subscribers.remove(keeper)
-    stage.council = stage.council._replace(epoch=9)
-    stage.subscribers.notify()
+    rig.subscribers.remove(keeper)
+    rig.council = rig.council._replace(epoch=9)
+    rig.subscribers.notify()
     assert len(councils) == 2

@@ -43,12 +43,12 @@ def test_a_flood_logs_one_line_per_kind_every_ten_seconds() -> None:
     )
     for _ in range(1000):
         refusals.record(RefusalKind.NOT_TLS, "10.0.0.9", "garbage")
-    refusals.record(RefusalKind.BAD_WILL, "10.0.0.9", "garbage")
+    refusals.record(RefusalKind.BAD_EXIT_RELEASE, "10.0.0.9", "garbage")
     clock.ns += 10 * SECOND
     refusals.record(RefusalKind.NOT_TLS, "10.0.0.9", "garbage")
     assert lines == [
         (RefusalKind.NOT_TLS, 1),
-        (RefusalKind.BAD_WILL, 1),
+        (RefusalKind.BAD_EXIT_RELEASE, 1),
         (RefusalKind.NOT_TLS, 1000),
     ]
 

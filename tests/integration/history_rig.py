@@ -15,7 +15,7 @@ from watchdog.log.history_writer import HistoryFile, HistoryWriter
 from watchdog.shell.handlers.history import HistoryLink
 
 
-class Stage:
+class HistoryRig:
     """A running history writer. `outlet` accepts entries; `link` is the node's query link."""
 
     def __init__(self, file: Any) -> None:
@@ -55,11 +55,11 @@ class Stage:
 
 
 @contextlib.contextmanager
-def started(file: Any) -> Iterator[Stage]:
+def started(file: Any) -> Iterator[HistoryRig]:
     """Start a history writer and shut it down cleanly afterwards."""
-    stage = Stage(file)
-    yield stage
-    stage.end()
+    rig = HistoryRig(file)
+    yield rig
+    rig.end()
 
 
 def stored(folder: Path) -> list[str]:
