@@ -19,7 +19,7 @@ READ_HELLO = (
     "from watchdog.wire.codec import decode; print(len(getattr(decode(data, 'a'), 'work', ())))"
 )
 READ_FILE = "from watchdog.wire.work import unpack_work; print(len(unpack_work(data, 0)))"
-READ_COMMANDS = "import watchdog.wire.record as m; print(len(m.unpack_commands(data, 0)))"
+READ_COMMANDS = "import watchdog.wire.maintenance as m; print(len(m.unpack_commands(data, 0)))"
 
 
 def count_entries(commit, code, data, directory):
