@@ -11,7 +11,7 @@ import pytest
 
 from tests.boot.machines import ADDRESSES, CONFIGURATION, VIP, configure, connected
 from tests.system.manager import UNIT, Systemd
-from watchdog.resources.postgresql import start_lock
+from watchdog.resources.postgresql import markers
 
 pytestmark = pytest.mark.root
 # The machines are copies of this one, so they have its distribution's PostgreSQL.
@@ -97,7 +97,7 @@ def test_a_server_changes_its_role_under_its_own_unit(machines: dict[str, System
     alpha.run("kill", "-KILL", before)
     alpha.wait("the resignation", lambda: "event=resigns" in alpha.log()[known:])
     data = alpha.root / DATA[1:]
-    assert start_lock.is_locked(data) or (data / "standby.signal").exists()
+    assert markers.is_start_locked(data) or (data / "standby.signal").exists()
     beta.wait("a new primary", lambda: insert(2))
     alpha.wait("a standby", lambda: ask(alpha, "select max(n) from rows") == "2")
     alpha.wait("its unit", lambda: postmaster(alpha) not in {"0", before})
@@ -149,7 +149,7 @@ def test_a_pause_allows_restarts_but_not_the_start_of_a_primary_that_was_killed(
     for tool in tools:
         tool("restart")
         assert ask(alpha, "select pg_is_in_recovery()") == "f"
-        alpha.wait("the lock", lambda: start_lock.is_locked(alpha.root / DATA[1:]))
+        alpha.wait("the lock", lambda: markers.is_start_locked(alpha.root / DATA[1:]))
     alpha.wait("the standby", lambda: ask(alpha, "select state from pg_stat_replication"), 60)
     (alpha.root / f"run/systemd/system/{UNIT}.d/down.conf").write_text("[Service]\nRestart=no\n")
     alpha.run("systemctl", "daemon-reload")

@@ -32,8 +32,8 @@ from watchdog.guardian.storage import stored_vips
 from watchdog.guardian.storage.ledger import SERVER, LedgerFile, read_server, split_targets
 from watchdog.log import history_format
 from watchdog.plan.model import parse_plan
-from watchdog.resources.postgresql.admin.state import AdoptionFile
-from watchdog.resources.postgresql.state_file import KeeperStateFile
+from watchdog.resources.postgresql.admin.installation import AdoptionFile
+from watchdog.resources.postgresql.keeper import KeeperStateFile
 from watchdog.resources.services.rules import payload
 from watchdog.status.parse import parse
 from watchdog.system import slot_format

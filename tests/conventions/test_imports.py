@@ -190,8 +190,7 @@ PURE = (
     "watchdog.resources.agents.calls",
     "watchdog.resources.agents.clones",
     "watchdog.resources.agents.metadata",
-    "watchdog.resources.agents.status_text",
-    "watchdog.resources.agents.unit_timeouts",
+    "watchdog.resources.agents.fence_checks",
     "watchdog.status.services",
     "watchdog.status.postgresql",
     "watchdog.core",
@@ -211,8 +210,6 @@ PURE = (
     "watchdog.log.history_page",
     "watchdog.child.packets",
     "watchdog.guardian.rules",
-    "watchdog.resources.postgresql.tasks.cluster_state",
-    "watchdog.resources.postgresql.client.protocol",
     "watchdog.resources.postgresql.rules",
     "watchdog.resources.services.rules",
     "watchdog.guardian.network.arp",
@@ -284,7 +281,7 @@ CORE_STDLIB = (
 LATE_IMPORTS = (
     "watchdog.cli",
     "lifecheck.probes",
-    "watchdog.resources.postgresql.client.host_lookup",
+    "watchdog.resources.postgresql.tasks.route_finder",
     "watchdog.system.executables",
     "watchdog.authkey",
 )

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING, Final
 from watchdog.child.resource_api import PeerFence
 from watchdog.core.events import PeerFenceReported
 from watchdog.core.node import Node
+from watchdog.resources.services.rules.fencing import PeerFencing
 from watchdog.resources.services.rules.payload import election_state_of
-from watchdog.resources.services.rules.peer_fence import PeerFencing
 from watchdog.timing.instant import MS, SECOND
 
 if TYPE_CHECKING:

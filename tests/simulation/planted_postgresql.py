@@ -7,10 +7,9 @@ from tests.simulation.postgresql import checkers
 from tests.simulation.postgresql.world import COMMITS_RESUME
 from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
-from watchdog.resources.postgresql.rules import selection, takeover
-from watchdog.resources.postgresql.rules.pair_primary import PairPrimary
-from watchdog.resources.postgresql.rules.pair_proof import PairProof
-from watchdog.resources.postgresql.rules.replay import ReplayControl
+from watchdog.resources.postgresql.rules import failover, takeover
+from watchdog.resources.postgresql.rules.failover import ReplayControl
+from watchdog.resources.postgresql.rules.pair import PairPrimary, PairProof
 
 
 def _end_always_known(right: Function) -> Function:
@@ -87,7 +86,7 @@ POSTGRES_PLANTS: Final = {
     ): checkers.ONE_WRITER,
     Plant(
         "an unknown loss is reported as 0",
-        selection,
+        failover,
         "choose",
         _unknown_is_zero,
         "asynchronous_failover",

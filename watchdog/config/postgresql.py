@@ -13,7 +13,7 @@ from typing import Final
 from watchdog.config.errors import OptionProblem
 from watchdog.config.schema import Config, plain_values
 from watchdog.plan.model import PostgresqlPlan
-from watchdog.resources.postgresql import binaries
+from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.files import control_of
 from watchdog.resources.postgresql.rules import requirements, settings
 
@@ -87,7 +87,9 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
         data = FilePath(table.data)
         servers = sum(member.role != "witness" for member in config.nodes.values())
         with contextlib.suppress(OSError, ValueError):
-            unmet += requirements.program_problems(binaries.installed(data), table.rejoin)
+            unmet += requirements.program_problems(
+                postmaster.installed_programs(data), table.rejoin
+            )
             unmet += requirements.setting_problems(configured_settings(data, version), servers)
         yield from _takeover_warnings(data, version, table)
     for problem in unmet:

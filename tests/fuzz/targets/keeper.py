@@ -11,8 +11,8 @@ from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, Sample, damaged
 from tests.fuzz.texts import JsonMutator, pieces_sample
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
-from tests.unit.watchdog.resources.postgresql.rules.test_control import HISTORY, pg_control
 from tests.unit.watchdog.resources.postgresql.rules.test_drift import APP, CLIENTS, server
+from tests.unit.watchdog.resources.postgresql.rules.test_wal import HISTORY, pg_control
 from tests.unit.watchdog.resources.postgresql.speech import (
     AUTHENTICATION_OK,
     READY,
@@ -20,21 +20,19 @@ from tests.unit.watchdog.resources.postgresql.speech import (
     message,
     row_of,
 )
-from watchdog.resources.postgresql.client import protocol
-from watchdog.resources.postgresql.client.protocol import PgMessageSplitter, PgProtocolError
 from watchdog.resources.postgresql.rules import (
-    command_line,
     conninfo,
-    control,
     drift,
-    inventory,
     payload,
+    protocol,
+    settings,
     stats,
     synchronous,
-    timelines,
+    wal,
 )
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.protocol import PgMessageSplitter, PgProtocolError
 from watchdog.resources.postgresql.rules.readiness import ReadinessRules, ServerSettings
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 from watchdog.status import postgresql
 from watchdog.status.postgresql import NodeProblem
 
@@ -148,7 +146,7 @@ def server_texts() -> Target:
 
     def published(text: str) -> None:
         packed = zlib.compress(text.encode(), wbits=9)  # the default window alone needs 128 KiB
-        wanted = inventory.decode(base64.b64encode(packed).decode())
+        wanted = drift.decode_inventory(base64.b64encode(packed).decode())
         drift.findings(drift.Survey(server(APP, "off"), clients=CLIENTS), wanted, "a")
 
     readers = (
@@ -156,10 +154,10 @@ def server_texts() -> Target:
         (connection, b"postgresql://user:p%40ss@[::1]:5432,db/postgres?sslmode=require&ssl=true"),
         (standby_names, b'ANY 2 (b, "c""d", *)'),
         (standby_names, b"b, c"),
-        (control.read, pg_control()),
-        (lambda text: timelines.lineage(3, text), HISTORY.encode()),
+        (wal.parse_control_data, pg_control()),
+        (lambda text: wal.parse_lineage(3, text), HISTORY.encode()),
         (
-            lambda text: command_line.options_of(command_line.split(text)[1:]),
+            lambda text: settings.options_of(settings.split_command_line(text)[1:]),
             b'/usr/bin/postgres "-D" "/data" "-c" "config_file=/etc/pg.conf" "--port=5433"\n',
         ),
         (published, json.dumps(server(f"{APP};hostssl sameuser +a ::/0 md5")._asdict()).encode()),

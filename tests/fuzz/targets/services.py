@@ -9,8 +9,9 @@ from tests.fuzz.mutate import Mutator
 from tests.fuzz.texts import JsonMutator, pieces_sample
 from tests.unit.watchdog.resources.services.rules.cluster import service
 from watchdog.quorum import Weights
-from watchdog.resources.agents import metadata, results
-from watchdog.resources.agents.status_text import StatusText
+from watchdog.resources.agents import calls, metadata
+from watchdog.resources.agents.calls import StatusText
+from watchdog.resources.agents.systemd import unit_cgroup, unit_properties
 from watchdog.resources.services.rules import payload, summary
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState
@@ -136,13 +137,13 @@ def agent_output():
         return bytes([rng.choice((0, 0, 1, 3, 7, 8, 190, 255))]) + mutate(rng)
 
     def judge(data):
-        ended = results.CallExit(data[0] if data else 0, data[1:].decode(errors="replace"), 1)
+        ended = calls.CallExit(data[0] if data else 0, data[1:].decode(errors="replace"), 1)
         for plan in plans:
-            result = results.result_of(plan, "monitor", ended)
+            result = calls.result_of(plan, "monitor", ended)
             text = brief(StatusText("auto", "").read(ended, result).text, 600)
             assert text.isprintable()
             assert plan.kind == "systemd" or "hunter2" not in text
-        results.unit_cgroup(results.unit_properties(ended.output))
+        unit_cgroup(unit_properties(ended.output))
         return VALID
 
     # Masking is linear, but the longest inputs have 12 kB and are interpreted three times.

@@ -11,8 +11,8 @@ from tests.simulation.node_process import NodeProcess
 from tests.simulation.victims import down_ns
 from watchdog.child.resource_api import PeerFence
 from watchdog.core.events import PeerFenceReported
+from watchdog.resources.services.rules.fencing import PeerFencing
 from watchdog.resources.services.rules.payload import election_state_of
-from watchdog.resources.services.rules.peer_fence import PeerFencing
 from watchdog.timing.instant import MS, SECOND
 
 TIMEOUT_NS: Final = 3 * SECOND

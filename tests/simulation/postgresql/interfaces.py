@@ -21,17 +21,14 @@ from watchdog.resources.postgresql import (
     controller,
     files,
     keeper,
+    markers,
     monitor,
     postmaster,
     recovery,
     registration,
-    restore_files,
-    shutdown,
-    standby_signal,
 )
-from watchdog.resources.postgresql.client.protocol import PgErrorResponse
-from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
-from watchdog.resources.postgresql.rules import control, synchronous
+from watchdog.resources.postgresql.rules import synchronous, wal
+from watchdog.resources.postgresql.rules.protocol import PgErrorResponse
 from watchdog.resources.postgresql.rules.server import (
     DataOrigin,
     DiskState,
@@ -40,6 +37,7 @@ from watchdog.resources.postgresql.rules.server import (
     WalExtent,
     text_of,
 )
+from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 from watchdog.timing.instant import MS, SECOND
 
 SYSTEM: Final = 7_000_000_000_000_000_001
@@ -90,9 +88,9 @@ class SimulatedSession:
                 return (str(instance.receiver.pid),) if instance.receiver else ()
             case recovery.IN_RECOVERY:
                 return ("t" if instance.in_recovery else "f",)
-            case shutdown.WRITERS:
+            case controller.WRITERS:
                 return "0", "0"
-            case shutdown.LOGICAL_SENDERS | recovery.TERMINATE_SLOT_SYNC:
+            case controller.LOGICAL_SENDERS | recovery.TERMINATE_SLOT_SYNC:
                 return (None,)
             case "SHOW synchronous_standby_names":
                 return (server.machine.database.standby_names,)
@@ -254,7 +252,7 @@ class SimulatedPath(NamedTuple):
     def exists(self) -> bool:
         """For standby.signal and WAL segments."""
         data = local_machine().postgres.data
-        if self.stem == standby_signal.FILE:
+        if self.stem == markers.STANDBY_SIGNAL:
             return data.has_standby_signal
         number, start = int(self.stem[:8], 16), int(self.stem[8:], 16) * SEGMENT
         return any(
@@ -298,7 +296,7 @@ def _find_postmaster(_: object) -> postmaster.Postmaster | None:
 def _control_of(_: object) -> SimpleNamespace:
     data = local_machine().postgres.data
     timeline, end = data.checkpoint
-    state = control.STATES.index(data.cluster_state)
+    state = wal.STATES.index(data.cluster_state)
     return SimpleNamespace(state=state, system=SYSTEM, timeline=timeline.number, end=end)
 
 
@@ -337,7 +335,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (PgSession, "log_in", _log_in),
     (postmaster, "find", _find_postmaster),
     (files, "control_of", _control_of),
-    (restore_files, "origin_of", _origin_of),
+    (markers, "origin_of", _origin_of),
     (monitor, "Path", SimulatedPath),
     (controller, "Path", SimulatedPath),
     (os, "kill", _kill),  # for every module: a simulated pid must never get a real signal

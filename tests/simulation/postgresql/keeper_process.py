@@ -19,12 +19,11 @@ from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.keeper import Keeper
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
-from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
-from watchdog.resources.postgresql.rules.record import KeeperRecord
-from watchdog.resources.postgresql.rules.server import SetupState
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.pair import TakeoverTimes
+from watchdog.resources.postgresql.rules.server import KeeperRecord, SetupState
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 from watchdog.resources.process import REPEAT_S, ManagerLink
 from watchdog.shell.handlers.resources import events_of
 from watchdog.timing.instant import MS, SECOND

@@ -18,8 +18,7 @@ from tests.simulation.postgresql.wal import RECORD, DataDirectory, Timeline
 from tests.simulation.postgresql.world import PostgresWorld
 from watchdog.core.events import Command
 from watchdog.core.maintenance import DRAIN, PAUSE
-from watchdog.resources.postgresql.rules.record import KeeperRecord
-from watchdog.resources.postgresql.rules.server import SetupState
+from watchdog.resources.postgresql.rules.server import KeeperRecord, SetupState
 from watchdog.resources.postgresql.rules.synchronous import StandbyList
 from watchdog.timing.instant import MS, SECOND
 

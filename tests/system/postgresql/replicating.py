@@ -9,10 +9,10 @@ from typing import Any, Final
 
 from tests.system.postgresql.servers import Servers, wait
 from watchdog.resources.postgresql import postmaster
-from watchdog.resources.postgresql.client.session import PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo
+from watchdog.resources.postgresql.session import PgSession
 from watchdog.resources.postgresql.tasks.login_probe import LoginProbe
 from watchdog.resources.postgresql.tasks.route_finder import RouteFinder
 from watchdog.resources.postgresql.tasks.settings_reconciler import SettingsReconciler

@@ -10,11 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.system.postgresql.servers import PATIENCE_S, Servers
-from watchdog.resources.postgresql import monitor, postmaster, standby_signal
+from watchdog.resources.postgresql import markers, monitor, postmaster
+from watchdog.resources.postgresql.admin.lifecycle import SIGNAL
 from watchdog.resources.postgresql.admin.rejoin import NEW, OLD
-from watchdog.resources.postgresql.admin.standby import SIGNAL
 from watchdog.resources.postgresql.files import control_of
-from watchdog.resources.postgresql.rules.durability import COMMITS_WAIT
+from watchdog.resources.postgresql.rules.synchronous import COMMITS_WAIT
 
 pytestmark = pytest.mark.root
 Make = Callable[..., Servers]
@@ -58,7 +58,7 @@ def test_a_concurrent_start_keeps_standby_signal_only_if_it_has_read_it(is_in_ti
     directory = os.open(data, os.O_PATH)
     if is_in_time:
         servers.stop("a", "immediate")
-    assert standby_signal.create(directory)
+    assert markers.create_standby_signal(directory)
     shutil.chown(data / SIGNAL, "postgres")
     with ThreadPoolExecutor() as pool:
         if is_in_time:
@@ -66,7 +66,7 @@ def test_a_concurrent_start_keeps_standby_signal_only_if_it_has_read_it(is_in_ti
         deadline = time.monotonic() + PATIENCE_S
         while postmaster.find(data) is None:  # without a pause, to see the start's first moments
             assert time.monotonic() < deadline
-        assert standby_signal.confirm(data, directory) == is_in_time
+        assert markers.confirm_standby_signal(data, directory) == is_in_time
     os.close(directory)
     assert (data / SIGNAL).exists() == is_in_time
     assert servers.ask("a", "select pg_is_in_recovery()") == ("t" if is_in_time else "f")

@@ -15,11 +15,10 @@ from tests.system.postgresql.servers import PATIENCE_S, Servers, wait
 from tests.system.postgresql.test_admin import ROWS, diverged
 from tests.system.postgresql.test_rejoin import CRASH, put
 from watchdog.cli.demo.lab import LabError
-from watchdog.resources.postgresql import diverged_wal
-from watchdog.resources.postgresql.admin import volumes
-from watchdog.resources.postgresql.admin.clone import NEW, OLD, STAGE
-from watchdog.resources.postgresql.client.remote_login import REWIND_FUNCTIONS
-from watchdog.resources.postgresql.rules import configuration_export
+from watchdog.resources.postgresql import files
+from watchdog.resources.postgresql.admin.clone import NEW, OLD, STAGE, tablespace_links
+from watchdog.resources.postgresql.remote_login import REWIND_FUNCTIONS
+from watchdog.resources.postgresql.rules.cloning import CREATE_EXPORT, EXPORT_GRANTS
 
 pytestmark = pytest.mark.root
 CONFIGURATION = """
@@ -91,9 +90,12 @@ def default_cluster(servers):
 
 def replication_role(servers):
     """A role with a password, and with the privileges that `prepare` grants."""
-    grants = (*configuration_export.GRANTS, f"execute on function {', '.join(REWIND_FUNCTIONS)}")
+    grants = (
+        *EXPORT_GRANTS,
+        f"execute on function {', '.join(REWIND_FUNCTIONS)}",
+    )
     statements = ["create role repl login replication password 'se:cret'"]
-    statements += [*configuration_export.CREATE, *(f"grant {one} to repl" for one in grants)]
+    statements += [*CREATE_EXPORT, *(f"grant {one} to repl" for one in grants)]
     servers.ask("a", ";".join(statements))
     hba = servers.data("a") / "pg_hba.conf"
     hba.write_text(f"host all,replication repl 127.0.0.0/8 md5\n{hba.read_text()}")
@@ -151,7 +153,7 @@ def test_a_default_cluster_becomes_a_standby_with_tablespaces_that_a_rejoin_copi
     assert servers.work("rejoin", "b", "a", prelude=in_the_swap) == "killed"
     assert servers.work("start", "b", "a") == ""
     servers.wait("b", ROWS, "1 3")
-    assert list(volumes.links(data).values()) == [ours]
+    assert list(tablespace_links(data).values()) == [ours]
     assert not list(servers.folder.rglob(STAGE))
 
 
@@ -161,7 +163,7 @@ def test_a_tablespace_that_the_old_standby_shares_with_the_primary_is_left_alone
     theirs, ours = (servers.folder / name / "space" for name in "ab")
     make_directory(theirs)
     servers.ask("a", f"create tablespace space location '{theirs}'")
-    wait("the standby's link", lambda: volumes.links(servers.data("b")))
+    wait("the standby's link", lambda: tablespace_links(servers.data("b")))
     servers.stop("b")
     servers.ask("a", f"set default_tablespace = space; {TABLE}")
     before = {path: path.stat().st_ino for path in theirs.rglob("*")}
@@ -178,8 +180,8 @@ def test_a_rejoin_keeps_the_data_that_a_clone_has_replaced_with_an_unusable_copy
     control = (data / "global/pg_control").read_bytes()
     clone(servers, "--yes", prelude=CRASH.format("clone.install", "True"), code=-9)
     unusable = (
-        "from watchdog.resources.postgresql.admin import diagnosis\n"
-        "diagnosis.divergence = lambda *_: diagnosis.RebuildCause('its WAL is gone', None)\n"
+        "from watchdog.resources.postgresql.admin import local_wal\n"
+        "local_wal.divergence = lambda *_: local_wal.RebuildCause('its WAL is gone', None)\n"
     )
     crash = CRASH.format("clone.install", "True")
     assert servers.work("rejoin", "b", "a", prelude=unusable + crash) == "killed"
@@ -214,7 +216,7 @@ def test_commits_that_the_primary_lacks_are_given_up_only_explicitly(servers):
     servers.start("b")
     clone(servers, "--yes", "--accept-loss", name="a")
     assert servers.ask("a", ROWS) == "1 3"
-    assert diverged_wal.saved(servers.data("a"))
+    assert files.saved_diverged_wal(servers.data("a"))
 
 
 def test_an_empty_mount_point_is_cloned_after_an_interrupt_and_by_one_command_at_a_time(servers):

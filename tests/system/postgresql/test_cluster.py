@@ -16,7 +16,7 @@ from harness.databases import Databases
 from harness.deadlines import until
 from harness.safety import expect_rows, expect_safe, guarded
 from watchdog.cli.demo.lab import VIP
-from watchdog.resources.postgresql import postmaster, start_lock
+from watchdog.resources.postgresql import markers, postmaster
 
 pytestmark = pytest.mark.root
 TABLE = '[postgresql]\ndata = "{home}/pg"\nfailover = "%s"\n'
@@ -111,7 +111,7 @@ def test_a_standby_takes_over_from_a_killed_primary(synchronous: str) -> None:
             "the resignation", lambda: "event=resigns" in cluster.log(first)[known:], 30
         )
         data = databases.data(first)
-        is_marked = start_lock.is_locked(data) or (data / "standby.signal").exists()
+        is_marked = markers.is_start_locked(data) or (data / "standby.signal").exists()
         expect_safe(is_marked, "a failover began while the old primary could start as a primary")
         wait_for_insert(cluster, databases, 100)
         holder = databases.name_at(VIP)
@@ -172,7 +172,7 @@ def test_a_witness_keeps_an_old_primary_out() -> None:
         wait_for_insert(cluster, databases, 2)
         assert databases.name_at(VIP) == second
         lose(cluster, databases, second)
-        start_lock.unlock(databases.data(first))
+        markers.unlock_starts(databases.data(first))
         databases.fleet.start(first)
         cluster.start(first)
         cluster.pause(5)

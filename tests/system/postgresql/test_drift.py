@@ -15,8 +15,8 @@ from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.servers import Servers, wait
 from tests.system.postgresql.test_cluster import site
 from tests.system.versions import major_version
-from watchdog.resources.postgresql.rules import inventory
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules import drift
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.tasks.drift_probe import DriftProbe
 from watchdog.status import postgresql
 
@@ -48,7 +48,7 @@ class ComparedPair:
 
     @property
     def inventory(self):
-        return inventory.decode(self.states["a"].published[inventory.KEY])
+        return drift.decode_inventory(self.states["a"].published[drift.INVENTORY_KEY])
 
     def write(self, *statements, database="postgres"):
         target = f"host={self.servers.folder}/a port={self.servers.port} dbname={database}"
@@ -163,7 +163,7 @@ def test_a_missing_locale_and_another_collation_version_are_faults(pair):
     if major_version() >= 15:
         pair.write("update pg_database set datcollversion = '1' where datname = 'shop'")
         older = pair.inventory._replace(locales={LOCALE: "1"})
-        pair.states["a"].publish(inventory.KEY, inventory.encode(older)[0])
+        pair.states["a"].publish(drift.INVENTORY_KEY, drift.encode_inventory(older)[0])
         assert pair.probe("b") == ["b collation_differs"]
 
 
@@ -177,7 +177,7 @@ def test_another_library_version_is_a_fault_once_an_index_depends_on_it(pair, pr
     pair.write(create, "create database words template template0")
     pair.expect()
     older = pair.inventory._replace(providers={"i": "1", "c": "1"})
-    pair.states["a"].publish(inventory.KEY, inventory.encode(older)[0])
+    pair.states["a"].publish(drift.INVENTORY_KEY, drift.encode_inventory(older)[0])
     pair.write(create, database="words")
     assert not pair.probe("b")
     pair.write(f"create table words (word text collate {provider} unique)", database="words")

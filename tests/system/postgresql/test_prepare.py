@@ -13,7 +13,7 @@ from harness.postgresql import Instance, make_directory, postgresql, psql, run_a
 from tests.system.operator_actions import configure, members_only
 from tests.system.versions import major_version
 from watchdog.cli.demo.lab import LabError
-from watchdog.resources.postgresql import postmaster, prepared_file, start_lock
+from watchdog.resources.postgresql import markers, postmaster
 from watchdog.resources.postgresql.rules import synchronous
 
 pytestmark = pytest.mark.root
@@ -236,9 +236,9 @@ def test_bad_input_is_refused_and_a_failed_restart_is_undone(site):
     assert site.ask("show listen_addresses") == "localhost"
 
     site.alpha.stop()
-    start_lock.lock(site.alpha.data)
+    markers.lock_starts(site.alpha.data)
     assert "may have replaced" in site.prepare(code=1)
-    start_lock.unlock_as_standby(site.alpha.data)
+    markers.unlock_as_standby(site.alpha.data)
     assert "is a standby" in site.prepare(code=1)
     (site.alpha.data / "standby.signal").unlink()
     assert "start the server" in site.prepare()
@@ -316,7 +316,7 @@ def test_only_the_prepared_database_becomes_the_primary_whatever_starts_first(si
         file.write_text(file.read_text().replace("[postgresql]", table))
     assert "names alpha as the first primary" in site.prepare(name="beta", code=1)
     # As if beta had been prepared before the option was corrected.
-    default.configure(prepared_file.content(default.data, "beta"), prepared_file.FILE)
+    default.configure(markers.prepared_mark(default.data, "beta"), markers.PREPARED_FILE)
     for name in ("beta", "gamma", "alpha"):
         cluster.start(name)
 
@@ -332,10 +332,10 @@ def test_only_the_prepared_database_becomes_the_primary_whatever_starts_first(si
     cluster.start("alpha")
     wait_for("`quorumdog postgresql clone` on beta")
     assert "coordinator alpha" in site.run("status", "beta", code=1)
-    assert not start_lock.is_locked(default.data)
+    assert not markers.is_start_locked(default.data)
     assert before == (default.postmaster_pid(), (default.data / "postgresql.auto.conf").read_text())
     assert "alpha has the primary" in site.prepare(name="beta", code=1)
-    (default.data / prepared_file.FILE).unlink()
+    (default.data / markers.PREPARED_FILE).unlink()
     site.run("postgresql clone --yes", "beta")
     site.run("wait --healthy --timeout 60", "gamma")
 
@@ -344,7 +344,7 @@ def test_only_the_prepared_database_becomes_the_primary_whatever_starts_first(si
     site.prepare("--reset-password --yes")
     site.prepare("--standby --yes", "beta")
     site.run("wait --healthy --timeout 60")
-    (default.data / prepared_file.FILE).unlink()  # as by pg_upgrade, or a restore
+    (default.data / markers.PREPARED_FILE).unlink()  # as by pg_upgrade, or a restore
     site.run("switchover beta --wait")
     assert "mark this database" in site.prepare(name="beta")
     assert "nothing to change" in site.prepare(name="beta")

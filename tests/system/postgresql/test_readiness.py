@@ -19,12 +19,12 @@ from tests.system.postgresql.test_cluster import site
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import files, postmaster
-from watchdog.resources.postgresql.admin.owner import owner_of
-from watchdog.resources.postgresql.client.session import PgSession
+from watchdog.resources.postgresql.admin.commands import owner_of
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.requirements import rejoin_problems
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
-from watchdog.resources.postgresql.tasks import sampler
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+from watchdog.resources.postgresql.session import PgSession
+from watchdog.resources.postgresql.tasks import replication_stats
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
 from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
@@ -213,7 +213,7 @@ def test_a_hung_postmaster_is_a_problem(pair: SurveyedPair) -> None:
     server = postmaster.find(pair.servers.data("b"))
     assert server is not None
     with pytest.MonkeyPatch.context() as patch, frozen(server.pid):
-        patch.setattr(sampler, "TIMEOUT_S", 0.3)
+        patch.setattr(replication_stats, "TIMEOUT_S", 0.3)
         wait("the problem", lambda: "b server_unresponsive" in pair.poll())
 
 

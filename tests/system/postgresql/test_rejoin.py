@@ -11,12 +11,12 @@ from tests.system.postgresql.servers import KILLED, wait
 from tests.system.postgresql.test_admin import ROWS, diverged
 from tests.system.versions import major_version
 from watchdog.cli.demo.lab import LabError
-from watchdog.resources.postgresql import diverged_wal, files, postmaster
+from watchdog.resources.postgresql import files, postmaster
 
 pytestmark = pytest.mark.root
 CRASH = """
 import os
-from watchdog.resources.postgresql.admin import clone, durable, node_files, rejoin, source, standby
+from watchdog.resources.postgresql.admin import clone, durable, lifecycle, rejoin, source
 right = {0}
 def crash(*args, **options):
     result = right(*args, **options)
@@ -29,13 +29,13 @@ def crash(*args, **options):
 BEFORE_REWIND = (
     ("durable.rename", "'diverged-wal' in str(args[1])"),
     ("durable.copy", "'node-files' in str(args[1])"),
-    ("node_files.save", "True"),
+    ("clone.save_node_files", "True"),
     ("rejoin.DataRebuild._recover", "True"),
-    ("standby.block_starts", "True"),
+    ("lifecycle.block_starts", "True"),
 )
 AFTER_REWIND = (
     ("source.SourceServer.transfer", "'--dry-run' not in args"),
-    ("node_files._put_back", "True"),
+    ("clone._put_back", "True"),
     ("source.SourceServer.transfer", "'pg_basebackup' in args"),
     ("durable.rename", "str(args[1]).endswith('old/global')"),
     ("durable.rename", "str(args[0]).endswith('new/base')"),
@@ -79,8 +79,8 @@ def test_an_interrupted_rejoin_keeps_the_nodes_files_and_its_diverged_wal(how, s
     assert (data / "server.crt").is_symlink()
     assert (data / "pg_wal").is_symlink()
     assert not (data / "only-b.conf").exists()
-    (kept,) = diverged_wal.saved(data)
-    assert str(kept) in "".join(diverged_wal.notices(data))
+    (kept,) = files.saved_diverged_wal(data)
+    assert str(kept) in "".join(files.saved_wal_notices(data))
     (command,) = (line for line in (kept / "README").read_text().splitlines() if "--rmgr" in line)
     assert b"COMMIT" in subprocess.run(command.split(), capture_output=True, check=False).stdout
 
@@ -205,11 +205,11 @@ def test_wal_that_the_old_primary_had_not_archived_is_archived_or_kept(is_repair
         (data.parent / "archive" / min(shared)).chmod(0o644)
     assert servers.work("start", "a", "b", "rewind") == ""
     assert not files.unarchived_wal(data), "the new primary archives its own files"
-    place = data.parent / "archive" if is_repaired else diverged_wal.unarchived(data)
+    place = data.parent / "archive" if is_repaired else files.unarchived_wal_directory(data)
     found = {file.name for file in place.iterdir()}
     assert shared <= found
     assert lost not in found
-    assert ("has a gap" in "".join(diverged_wal.notices(data))) != is_repaired
+    assert ("has a gap" in "".join(files.saved_wal_notices(data))) != is_repaired
 
 
 def test_a_rewind_waits_for_the_directory_of_a_new_tablespace(make_servers):

@@ -15,12 +15,11 @@ from harness.postgresql import postgresql
 from harness.safety import expect_safe
 from tests.system.postgresql.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
 from tests.system.postgresql.servers import Servers
-from watchdog.resources.postgresql import alter_system, shutdown
-from watchdog.resources.postgresql.client import host_lookup, upstream
-from watchdog.resources.postgresql.rules import archive, conninfo, slots, topology
+from watchdog.resources.postgresql import controller, session
+from watchdog.resources.postgresql.recovery import ArchiveProbe
+from watchdog.resources.postgresql.rules import conninfo, streaming, wal
 from watchdog.resources.postgresql.rules.server import position_of
-from watchdog.resources.postgresql.tasks import slot_maintainer
-from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
+from watchdog.resources.postgresql.tasks import route_finder, settings_reconciler
 
 pytestmark = pytest.mark.root
 SETTINGS = """
@@ -39,7 +38,7 @@ SLOTS = "SELECT slot_name, active FROM pg_replication_slots ORDER BY 1"
 @pytest.fixture
 def pair(make_servers, monkeypatch: pytest.MonkeyPatch) -> ReplicatingPair:
     """`b` streams from `a`. The user `repl` needs a password, and no host name resolves."""
-    monkeypatch.setattr(host_lookup, "resolve", lambda host: [host] * topology.is_address(host))
+    monkeypatch.setattr(route_finder, "resolve", lambda host: [host] * conninfo.is_address(host))
     monkeypatch.setattr(socket, "gethostbyaddr", lambda address: (address, [], [address]))
     servers = make_servers(SETTINGS)
     servers.ask("a", f"CREATE USER repl REPLICATION PASSWORD {conninfo.literal(PASSWORD)}")
@@ -174,7 +173,7 @@ def test_a_running_server_gets_what_it_lacks(pair) -> None:
 def test_a_probe_that_ends_after_a_disconnect_does_not_reconnect(pair, monkeypatch) -> None:
     pair.restart("b", cluster_name="15/main")  # so the probe wants to change primary_conninfo
     pair.restart_keepers(rejoin="off")  # one login, so one disconnect
-    standby, query = pair.keepers["b"], upstream.query
+    standby, query = pair.keepers["b"], route_finder.query_peer
 
     async def overtaken(*arguments):
         answer = await query(*arguments)
@@ -182,7 +181,7 @@ def test_a_probe_that_ends_after_a_disconnect_does_not_reconnect(pair, monkeypat
         return answer
 
     with monkeypatch.context() as patch:
-        patch.setattr(upstream, "query", overtaken)
+        patch.setattr(route_finder, "query_peer", overtaken)
         standby.state.primary, standby.state.peers = "a", {"a": {}}
         asyncio.run(standby.probe.probe())
     pair.restart_keepers()
@@ -258,7 +257,7 @@ def test_a_changed_password_file_stays_in_use_after_a_rejoin(pair, rejoin, role)
 
 
 def test_a_change_that_the_server_does_not_load_fails(pair, monkeypatch) -> None:
-    monkeypatch.setattr(alter_system, "RELOAD_S", 0.2)
+    monkeypatch.setattr(session, "RELOAD_S", 0.2)
     with (pair.servers.data("b") / "postgresql.conf").open("a") as file:
         file.write("no_such_setting = 1\n")
     with pytest.raises(ValueError, match="pg_file_settings"):
@@ -291,7 +290,7 @@ def test_a_slot_name_that_a_base_backup_has_copied_from_the_primary_is_replaced(
 
 @pytest.mark.postgresql_short
 def test_a_slow_archive_is_a_problem_until_it_responds(pair, monkeypatch) -> None:
-    monkeypatch.setattr(archive, "SLOW_S", 1.0)
+    monkeypatch.setattr(wal, "ARCHIVE_SLOW_S", 1.0)
     slow, keeper = pair.servers.folder / "slow", pair.keepers["a"]
     pair.restart("a", restore_command=f"test -e '{slow}' && sleep 1.1; cp /absent/%f %p")
     probe = ArchiveProbe(str(pair.servers.data("a")), "postgres", keeper.replication, log=None)
@@ -315,7 +314,7 @@ def test_a_stalled_logical_client_does_not_hold_up_a_shutdown(pair) -> None:
             servers.wait("a", SLOTS, "cdc|t")
             client.send_signal(signal.SIGSTOP)
             servers.ask("a", "CREATE TABLE unconfirmed AS SELECT 1")
-            stop = shutdown.shut_down(servers.data("a"), "postgres", 0, len, lambda: True)
+            stop = controller.shut_down(servers.data("a"), "postgres", 0, len, lambda: True)
             end = asyncio.run(asyncio.wait_for(stop, 20)).end
         finally:
             client.kill()
@@ -323,7 +322,7 @@ def test_a_stalled_logical_client_does_not_hold_up_a_shutdown(pair) -> None:
 
 
 def test_only_the_slot_of_an_absent_member_is_released(pair, monkeypatch) -> None:
-    monkeypatch.setattr(slots, "ABANDONED_S", 0.1)
+    monkeypatch.setattr(streaming, "ABANDONED_S", 0.1)
     servers = pair.servers
     servers.ask("a", "SELECT pg_create_physical_replication_slot('barman', true)")
     use_slot(pair)
@@ -339,7 +338,7 @@ def test_only_the_slot_of_an_absent_member_is_released(pair, monkeypatch) -> Non
 
 
 def test_a_standby_streams_without_a_slot_that_cannot_be_created(pair, monkeypatch) -> None:
-    monkeypatch.setattr(slot_maintainer, "SUSPEND_S", 0.1)
+    monkeypatch.setattr(settings_reconciler, "SUSPEND_S", 0.1)
     servers = pair.servers
     use_slot(pair, max_replication_slots="1")
     servers.ask("b", "SELECT pg_create_physical_replication_slot('barman')")

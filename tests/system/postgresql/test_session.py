@@ -12,7 +12,7 @@ import pytest
 from harness.postgresql import postgresql
 from tests.system.postgresql.servers import PATIENCE_S, Servers
 from watchdog.resources.postgresql import postmaster
-from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 
 pytestmark = pytest.mark.root
 LOGGING = "log_statement = 'all'\nlog_min_duration_statement = 0\ndebug_print_parse = on"

@@ -13,7 +13,7 @@ from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.servers import Servers
 from tests.system.postgresql.test_cluster import site, wait_for_insert
 from watchdog.cli.demo.lab import VIP, LabError
-from watchdog.resources.postgresql import postmaster, start_lock
+from watchdog.resources.postgresql import markers, postmaster
 
 pytestmark = pytest.mark.root
 IN_RECOVERY = "select pg_is_in_recovery()"
@@ -25,7 +25,7 @@ def servers(tmp_path):
     made = Servers(tmp_path)
     try:
         assert made.work("adopt", "a") == ""
-        start_lock.lock(made.data("a"))
+        markers.lock_starts(made.data("a"))
         yield made
     finally:
         made.end()
@@ -78,9 +78,9 @@ def test_a_primary_that_was_killed_with_its_daemon_cannot_be_started(is_paused):
         if is_paused:
             assert quorumdog(cluster, first, "pause", "--for", "10m").returncode == 0
             instance.stop()
-            until("the permission", lambda: not start_lock.is_locked(instance.data))
+            until("the permission", lambda: not markers.is_start_locked(instance.data))
             databases.fleet.start(first)
-            until("the lock", lambda: start_lock.is_locked(instance.data))
+            until("the lock", lambda: markers.is_start_locked(instance.data))
         wait_for_insert(cluster, databases, 1)
         standby = databases.address(second)
         until("replication", lambda: databases.ask(standby, "select max(n) from rows") == "1")

@@ -5,7 +5,7 @@ import pytest
 from harness.safety import expect_rows
 from tests.system.postgresql.test_cluster import insert, rows, site, wait_for_insert
 from watchdog.resources.postgresql import files, postmaster
-from watchdog.resources.postgresql.rules.control import SHUT_DOWN
+from watchdog.resources.postgresql.rules.wal import SHUT_DOWN
 
 pytestmark = pytest.mark.root
 

@@ -12,11 +12,10 @@ import pytest
 from harness.processes import put_script
 from tests.system.services.test_worker import DAEMON, LATE_STOP, START, STOP, Bench, bench
 from watchdog.guardian.resources import service_groups
-from watchdog.resources.agents import manual, running
-from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall
-from watchdog.resources.agents.results import CallExit
-from watchdog.resources.services.escapes import cgroup_of, is_alive
+from watchdog.resources.agents import agent_files, running
+from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, CallExit
 from watchdog.resources.services.rules.state import AgentJob
+from watchdog.resources.services.tracker import cgroup_of, is_alive
 from watchdog.timing import clock
 
 __all__ = ["bench"]
@@ -173,7 +172,7 @@ def test_a_stray_probe_ignores_a_broken_monitor_and_a_service_under_test(bench: 
     bench.agent(start=DAEMON, absent=1)
     assert bench.run(STRAY_PROBE) == ["stopped"]
     (bench.directory / "up").touch()
-    with manual.under_test("app"):
+    with agent_files.under_test("app"):
         assert bench.run(STRAY_PROBE) == ["stopped"]
     assert bench.run(STRAY_PROBE) == ["running"]
 

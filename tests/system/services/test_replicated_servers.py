@@ -14,8 +14,7 @@ import pytest
 from harness.deadlines import until
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.services.installation import local_only
-from watchdog.resources.services.replication.mariadb import MariadbServer
-from watchdog.resources.services.replication.redis import RedisServer
+from watchdog.resources.services.replication_watch import MariadbServer, RedisServer
 
 WAIT_S = 60
 SMALL = "--no-defaults --user=root --innodb-log-file-size=8M --innodb-buffer-pool-size=16M"

@@ -15,8 +15,8 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import running
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
-from watchdog.resources.services.escapes import cgroup_of
 from watchdog.resources.services.rules.state import AgentJob
+from watchdog.resources.services.tracker import cgroup_of
 from watchdog.resources.services.units import UnitDropIns
 from watchdog.resources.services.worker import ServiceWorker
 from watchdog.timing import clock

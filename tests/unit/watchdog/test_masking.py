@@ -5,7 +5,7 @@ import pytest
 from lifecheck.probes import messages, styles
 from watchdog.masking import mask
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents.results import CallExit, result_of
+from watchdog.resources.agents.calls import CallExit, result_of
 
 
 @pytest.mark.parametrize(

@@ -27,11 +27,10 @@ from watchdog.cli.postgresql.shared import (
     server_node,
 )
 from watchdog.resources.postgresql import postmaster
-from watchdog.resources.postgresql.admin import clone, new_standby, state
-from watchdog.resources.postgresql.admin.commands import ExitStatusError
+from watchdog.resources.postgresql.admin import clone, installation, new_standby
+from watchdog.resources.postgresql.admin.commands import AdminError, ExitStatusError
 from watchdog.resources.postgresql.admin.new_standby import CloneRequest, NewStandby
-from watchdog.resources.postgresql.admin.owner import AdminError
-from watchdog.resources.postgresql.admin_requests import REPORT
+from watchdog.resources.postgresql.registration import REPORT
 from watchdog.resources.postgresql.rules import conninfo, synchronous
 
 INTERRUPTED_CODE: Final = 130
@@ -177,7 +176,7 @@ def _request(server: ServerNode, login: dict[str, str]) -> CloneRequest:
     return CloneRequest(
         node=own.name,
         data=server.data,
-        state_file=Path(own.data_dir, state.FILE),
+        state_file=Path(own.data_dir, installation.ADOPTION_FILE),
         addresses=[address, *filter(None, [hosts.get(own.name)])],
         vips=[vip.address for vip in server.plan.vips],
         sources=sources,
@@ -270,7 +269,7 @@ class _Run:
         return True
 
     def _clone(self, job: NewStandby) -> None:
-        state.write_report(self._report, RUNNING)
+        installation.write_report(self._report, RUNNING)
         self._was_running = job.local.is_running
         self._outcome = "no data was discarded; run the command again"
         try:
@@ -292,7 +291,7 @@ class _Run:
         except (AdminError, OSError, ValueError) as error:
             self.exit(REFUSED_CODE, str(error))
         finally:
-            state.write_report(self._report, "")
+            installation.write_report(self._report, "")
 
     def _finish(self, job: NewStandby) -> None:
         name, source = self._server.name, job.source_node
@@ -312,7 +311,7 @@ class _Run:
         is_due = now_s >= self._line_due_s or (done == total and not self._is_copied)
         if is_due:
             self._line_due_s, self._is_copied = now_s + LINE_EVERY_S, done == total
-            state.write_report(self._report, f"{RUNNING}: {text}")
+            installation.write_report(self._report, f"{RUNNING}: {text}")
         if sys.stdout.isatty():
             self._is_line_open = True
             with suppress(OSError):

@@ -15,15 +15,20 @@ from watchdog.cli.common.local import DaemonSocket, find, printable
 from watchdog.cli.maintenance.options import user
 from watchdog.cli.postgresql import shared
 from watchdog.cli.postgresql.shared import ServerNode
-from watchdog.resources.postgresql import binaries, postmaster, prepared_file, start_lock
-from watchdog.resources.postgresql.admin import adoption, durable, installation, primary, standby
-from watchdog.resources.postgresql.admin.installation import Installation
-from watchdog.resources.postgresql.admin.owner import AdminError, as_root, owner_of
+from watchdog.resources.postgresql import markers, postmaster
+from watchdog.resources.postgresql.admin import (
+    adoption,
+    durable,
+    installation,
+    lifecycle,
+    preparing,
+)
+from watchdog.resources.postgresql.admin.commands import AdminError, as_root, owner_of
+from watchdog.resources.postgresql.admin.installation import Installation, LastStart
 from watchdog.resources.postgresql.admin.preparing import Preparer, copy_warnings, require_space
-from watchdog.resources.postgresql.admin.state import LastStart
-from watchdog.resources.postgresql.client import host_lookup
-from watchdog.resources.postgresql.rules import access, preparation, requirements
+from watchdog.resources.postgresql.rules import preparation, requirements
 from watchdog.resources.postgresql.rules.preparation import Preparation, Request, ServerFacts
+from watchdog.resources.postgresql.tasks import route_finder
 
 SYNCHRONOUS_HELP: Final = "Make commits wait for N standbys, once that many stream; 0 turns it off."
 REPEAT: Final = "once that is corrected, repeat this command: it does only the remaining steps"
@@ -105,7 +110,7 @@ def _request(local: ServerNode, choices: Choices) -> Request:
         )
     vips, hosts = [vip.address for vip in local.plan.vips], {}
     for name, host in (table.hosts or {}).items():
-        hosts[name] = [one for one in host_lookup.resolve(host) if one not in vips]
+        hosts[name] = [one for one in route_finder.resolve(host) if one not in vips]
         if name in local.servers and not hosts[name]:
             raise AdminError(
                 f"{host} does not resolve, or is a VIP\ncorrect hosts.{name} in [postgresql]"
@@ -114,7 +119,7 @@ def _request(local: ServerNode, choices: Choices) -> Request:
         node=local.name,
         user=table.replication_user,
         password_file=table.password_file or "",
-        members=access.member_addresses(local.servers, node.members, hosts),
+        members=preparation.member_addresses(local.servers, node.members, hosts),
         listens_at=[hosts.get(local.name, [local.servers[local.name]])[0], *vips],
         wal_keep_mib=table.wal_keep_mib,
         has_fallback=table.synchronous_fallback,
@@ -127,7 +132,7 @@ def _request(local: ServerNode, choices: Choices) -> Request:
 def _require_standby(data: Path, choices: Choices) -> None:
     if choices.synchronous is not None or choices.initdb or choices.reset_password:
         raise click.UsageError("--synchronous, --initdb and --reset-password are for the primary")
-    if not (data / standby.SIGNAL).exists() or postmaster.find(data) is None:
+    if not (data / lifecycle.SIGNAL).exists() or postmaster.find(data) is None:
         raise AdminError(
             f"no standby runs in {data}\nstart it, or create one with `quorumdog postgresql clone`;"
             " on the primary, omit --standby"
@@ -137,7 +142,7 @@ def _require_standby(data: Path, choices: Choices) -> None:
 def _require_first_primary(local: ServerNode) -> None:
     """Refuse to prepare a second database. The cluster's own one may have moved to this node."""
     first = local.postgresql.first_primary
-    if first in (None, local.name) or prepared_file.read(local.data, first):
+    if first in (None, local.name) or markers.read_prepared_mark(local.data, first):
         return
     if not shared.keeper_record(local).member_in:
         raise AdminError(
@@ -161,14 +166,14 @@ def _create(local: ServerNode, password: str, choices: Choices) -> None:
             "\nto create an empty database, add --initdb"
         )
     require_space(next(filter(Path.exists, (data, *data.parents))), INITDB_SIZE)
-    new = primary.planned(data)
+    new = preparing.planned_installation(data)
     Preparer(new, local.postgresql.replication_user, password).require_no_other_primary(local.peers)
-    argv = primary.initdb_command(new)
+    argv = preparing.initdb_command(new)
     _propose_first(
         [f"create an empty database in {data}:", f"    {shlex.join(argv)}", "start its server"],
         choices,
     )
-    primary.create(new)
+    preparing.create_primary(new)
 
 
 def _installation(local: ServerNode, *, is_standby: bool) -> Installation:
@@ -176,19 +181,21 @@ def _installation(local: ServerNode, *, is_standby: bool) -> Installation:
     for problem in requirements.version_problems(postmaster.major_version(data)):
         raise AdminError(f"{problem.cause}\n{problem.remedy}")
     require_space(data)  # otherwise even a login may fail, without naming the cause
-    if pids := primary.patroni_pids(data):
+    if pids := preparing.patroni_pids(data):
         raise AdminError(
             f"Patroni (process {pids[0]}) still manages this server, and would undo the changes\n"
             "run `patronictl pause --wait`, then stop and disable Patroni on all nodes"
         )
     if not is_standby:
-        primary.require_primary(data)
-    for problem in requirements.program_problems(binaries.installed(data), local.postgresql.rejoin):
+        preparing.require_primary(data)
+    for problem in requirements.program_problems(
+        postmaster.installed_programs(data), local.postgresql.rejoin
+    ):
         raise AdminError(f"{problem.cause}\n{problem.remedy}")
     server = postmaster.find(data)
     environment = adoption.environment_of(server.pid) if server else {}
     instance = installation.find(data, owner_of(data), LastStart([], environment))
-    if not primary.has_version(
+    if not preparing.has_version(
         instance.program("postgres"), instance.version, instance.popen_args()
     ):
         raise AdminError(
@@ -217,7 +224,7 @@ class PrepareRun:
         self._request = request
         self._choices = choices
         self._leads = local.status is not None and local.status["coordinator"] == local.name
-        self._unit = primary.unit_of(instance)
+        self._unit = preparing.unit_of(instance)
         self._through = f" through {self._unit}" if self._unit else ""
 
     def execute(self, *, is_new: bool) -> None:
@@ -228,7 +235,7 @@ class PrepareRun:
         if postmaster.find(local.data) is None:
             if not is_new:
                 _propose_first([f"start the server{self._through}"], self._choices)
-            primary.start(self._instance, self._unit)
+            preparing.start_primary(self._instance, self._unit)
         facts = server.facts()
         steps = preparation.plan(request, facts)
         restarts = bool(steps.restart_for) and not (self._choices.no_restart or request.is_standby)
@@ -236,9 +243,9 @@ class PrepareRun:
         self._check_command_line(steps, restarts=restarts)
         if restarts:
             lines += self._describe_restart(steps)
-        mark = local.data / prepared_file.FILE
+        mark = local.data / markers.PREPARED_FILE
         origins = local.postgresql.first_primary, local.name
-        is_marked = any(prepared_file.read(local.data, node) for node in origins)
+        is_marked = any(markers.read_prepared_mark(local.data, node) for node in origins)
         needs_mark = not (is_marked or request.is_standby)
         if needs_mark:
             lines.append("mark this database as the cluster's; no other can become the primary")
@@ -253,7 +260,7 @@ class PrepareRun:
                 if restarts:
                     self._restart(steps, facts)
                 if needs_mark:  # last, because a running daemon takes over from here
-                    durable.write(mark, prepared_file.content(local.data, local.name))
+                    durable.write(mark, markers.prepared_mark(local.data, local.name))
         outcome = "done" if lines else "nothing to change"
         if steps.restart_for and not restarts:
             remedy = "repeat this command without --no-restart"
@@ -271,7 +278,7 @@ class PrepareRun:
     def _check_command_line(self, steps: Preparation, *, restarts: bool) -> None:
         """Only a restart without a unit can drop an option, such as those that Patroni passes."""
         for name in steps.settings if self._unit or not restarts else ():
-            if primary.without_options(self._instance, [name]) != self._instance:
+            if preparing.without_options(self._instance, [name]) != self._instance:
                 remedy = "restart the server without that option"
                 if self._unit:
                     remedy = f"remove that option from {self._unit}, and restart it"
@@ -282,7 +289,7 @@ class PrepareRun:
                 )
 
     def _describe_restart(self, steps: Preparation) -> Iterator[str]:
-        if start_lock.is_locked(self._local.data) and not self._leads:
+        if markers.is_start_locked(self._local.data) and not self._leads:
             raise AdminError(
                 "the server needs a restart, which quorumdog allows only on the coordinator\n"
                 "wait until `quorumdog status` shows this node as such, or add --no-restart"
@@ -299,19 +306,19 @@ class PrepareRun:
         """Restart the server. If the new settings do not work, return to the old ones."""
         instance, unit = self._instance, self._unit
         _print("restarting the server")
-        self._server.ask("CHECKPOINT", primary.LIMIT_S)  # shortens the shutdown
+        self._server.ask("CHECKPOINT", preparing.SERVER_LIMIT_S)  # shortens the shutdown
         previous = self._server.pending_settings()
         previous |= {name: facts.running[name] for name in steps.restart_for}
         with _uninterrupted(), self._paused():
-            primary.stop(instance, unit)
-            primary.require_primary(instance.data)
+            preparing.stop_primary(instance, unit)
+            preparing.require_primary(instance.data)
             try:
-                primary.start(primary.without_options(instance, steps.settings), unit)
+                preparing.start_primary(preparing.without_options(instance, steps.settings), unit)
                 self._require_listening()
             except AdminError as error:
-                primary.stop(instance, unit)
-                standby.change(instance, previous)
-                primary.start(instance, unit)
+                preparing.stop_primary(instance, unit)
+                lifecycle.change_settings(instance, previous)
+                preparing.start_primary(instance, unit)
                 raise AdminError(
                     f"{error}\nit runs with its previous settings again, which are now in "
                     f"postgresql.auto.conf: {', '.join(previous)}"
@@ -334,7 +341,9 @@ class PrepareRun:
         if work is None or any(one["kind"] == "pause" for one in work):
             yield
             return
-        self._command("pause", for_ms=int(primary.LIMIT_S * 1000), reason="postgresql prepare")
+        self._command(
+            "pause", for_ms=int(preparing.SERVER_LIMIT_S * 1000), reason="postgresql prepare"
+        )
         try:
             time.sleep(KEEPER_S)
             yield
@@ -344,11 +353,11 @@ class PrepareRun:
 
     def _wait_for_keeper(self) -> None:
         """A pause that ends before the keeper has seen the new server would cause a failover."""
-        data, end = self._local.data, time.monotonic() + primary.UNLOCK_S
+        data, end = self._local.data, time.monotonic() + preparing.UNLOCK_S
         while self._local.postgresql.takes_over and time.monotonic() < end:
-            if start_lock.is_locked(data) or postmaster.find(data) is None:
+            if markers.is_start_locked(data) or postmaster.find(data) is None:
                 break
-            time.sleep(primary.POLL_S)
+            time.sleep(preparing.POLL_S)
         time.sleep(KEEPER_S)
 
     def _command(self, verb: str, **fields: object) -> None:

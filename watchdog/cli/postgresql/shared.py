@@ -20,10 +20,10 @@ from watchdog.config.load import LoadedConfig
 from watchdog.config.plan import resolve
 from watchdog.guardian.programs.helpers import KEEPER_STATE
 from watchdog.plan.model import Plan, PostgresqlPlan, parse_plan
-from watchdog.resources.postgresql.admin.owner import AdminError
-from watchdog.resources.postgresql.client.session import PG_ERRORS
-from watchdog.resources.postgresql.rules.record import KeeperRecord
-from watchdog.resources.postgresql.state_file import KeeperStateFile
+from watchdog.resources.postgresql.admin.commands import AdminError
+from watchdog.resources.postgresql.keeper import KeeperStateFile
+from watchdog.resources.postgresql.rules.server import KeeperRecord
+from watchdog.resources.postgresql.session import PG_ERRORS
 from watchdog.status.parse import normalize
 from watchdog.status.reply import StatusReply
 

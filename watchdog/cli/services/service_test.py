@@ -20,10 +20,9 @@ from watchdog.config.local.addresses import find_node, machine_addresses
 from watchdog.config.services.local import agent_problems, service_plan
 from watchdog.guardian.storage import locks
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents import manual
-from watchdog.resources.agents.agent import Agent
+from watchdog.resources.agents import agent_files
+from watchdog.resources.agents.agent import Agent, AgentTrial, TrialStep
 from watchdog.resources.agents.calls import AgentContext
-from watchdog.resources.agents.trial import AgentTrial, TrialStep
 from watchdog.status import services
 from watchdog.status.parse import normalize
 from watchdog.timing.duration import format_ms
@@ -62,7 +61,7 @@ def try_agent(
     with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as directory:
         context = AgentContext(here or next(iter(addresses)), addresses, directory)
         trial = AgentTrial(Agent(service, context), _print)
-        with manual.under_test(name):
+        with agent_files.under_test(name):
             asyncio.run(trial.run())
     if trial.violations:
         click.echo(f"{trial.violations} of the steps violated the conventions")

@@ -16,7 +16,7 @@ from watchdog.cli.setup.privileges import as_root
 from watchdog.config.derived import timing_of
 from watchdog.config.postgresql import configured_settings
 from watchdog.config.schema import Config
-from watchdog.resources.postgresql import binaries, postmaster
+from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.rules import requirements, settings, stats
 from watchdog.system import procfs
 from watchdog.timing.instant import MS
@@ -94,7 +94,7 @@ def _running() -> Iterator[Path]:
 def _inspect(data: Path) -> LocalServer:
     if not (data / "PG_VERSION").exists():
         return LocalServer(data)
-    version = binaries.major_version(data)
+    version = postmaster.require_major_version(data)
     values, running = configured_settings(data, version), postmaster.find(data)
     size = re.fullmatch(r"(\d+(?:\.\d+)?)\s*(\w*)", values.get("shared_buffers", ""))
     memory = int(float(size[1]) * UNITS.get(size[2], 0) * OVERHEAD) if size else 0

@@ -16,7 +16,7 @@ from watchdog.config.services.local import fence_part, fence_problems
 from watchdog.plan.codec import decode
 from watchdog.plan.services import FencePlan
 from watchdog.resources.agents.calls import AgentContext
-from watchdog.resources.agents.fence_proof import agent_name
+from watchdog.resources.agents.fence_checks import agent_name
 from watchdog.resources.agents.fencing import FenceAgent, is_password
 
 TABLE_HINT: Final = (

@@ -26,11 +26,11 @@ from watchdog.masking import is_secret
 from watchdog.plan.codec import encode
 from watchdog.plan.model import NodePlan
 from watchdog.plan.services import MonitorPlan, ServicePlan
-from watchdog.resources.agents import calls, metadata, pid_files, results, running, unit_timeouts
+from watchdog.resources.agents import agent_files, calls, metadata, running
 from watchdog.resources.agents.agent import SYSTEMD, Agent, unit_of
 from watchdog.resources.agents.fencing import FENCE_AGENTS, STORAGE_AGENTS
 from watchdog.resources.agents.metadata import AgentMetadata
-from watchdog.resources.agents.unit_family import ShownUnit, UnitFamily
+from watchdog.resources.agents.systemd import ShownUnit, UnitFamily, unit_properties
 from watchdog.resources.services.rules.unit_order import UnitOrder
 from watchdog.system import executables
 
@@ -160,7 +160,7 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
         meta = _describe(name, service.agent)
         if plan.kind == "ocf" and isinstance(meta, AgentMetadata):
             servers = [one for one in config.nodes if not _is_witness(config, one)]
-            source = pid_files.text_of(plan.target)
+            source = agent_files.text_of(plan.target)
             yield from pacemaker_warnings(plan, source, servers, can_promote=_can_promote(meta))
 
 
@@ -215,8 +215,12 @@ def _is_usable(level: int, service: ServiceConfig, meta: AgentMetadata) -> bool:
 def _pid_file(service: ServiceConfig, meta: AgentMetadata) -> str:
     if service.agent.kind == "ocf":
         defaults = {key: parameter.default for key, parameter in meta.parameters.items()}
-        return pid_files.of_ocf(service.agent.text, defaults | service.params)
-    return pid_files.of_init_script(service.agent.target) if service.agent.kind == "lsb" else ""
+        return agent_files.ocf_pid_file(service.agent.text, defaults | service.params)
+    return (
+        agent_files.init_script_pid_file(service.agent.target)
+        if service.agent.kind == "lsb"
+        else ""
+    )
 
 
 def _describe(name: str, agent: AgentName) -> AgentMetadata | OptionProblem:
@@ -236,11 +240,11 @@ def _describe(name: str, agent: AgentName) -> AgentMetadata | OptionProblem:
     except ValueError as error:
         what = f"the meta-data of {agent.text} cannot be read: {error}"
         hint = f"see what `OCF_ROOT={calls.OCF_ROOT} {agent.target} meta-data` prints"
-        return OptionProblem(path, what, results.describe_exit(ended, ()), hint)
+        return OptionProblem(path, what, calls.describe_exit(ended, ()), hint)
 
 
 @functools.lru_cache(maxsize=64)
-def _ask(name: str, file: str, _changed_ns: int) -> results.CallExit:
+def _ask(name: str, file: str, _changed_ns: int) -> calls.CallExit:
     """Run an OCF agent's `meta-data` action; cache the result until the file's ctime changes."""
     return asyncio.run(running.run(calls.meta_data_call(name, file)))
 
@@ -364,13 +368,13 @@ def _unit_family(unit: str) -> UnitFamily:
 def _unit_limits_ms(unit: str) -> dict[str, int]:
     """Return the longest limits for `start` and `stop` among the unit and its parts."""
     family = _unit_family(unit)
-    limits = [unit_timeouts.limits_ms(one.output) for one in (family.main, *family.parts)]
+    limits = [metadata.unit_limits_ms(one.output) for one in (family.main, *family.parts)]
     return {action: max(one[action] for one in limits) for action in limits[0]}
 
 
 def _unit_properties(unit: str) -> dict[str, str]:
     call = calls.systemctl("show", unit, calls.META_DATA_MS)
-    return results.unit_properties(asyncio.run(running.run(call)).output)
+    return unit_properties(asyncio.run(running.run(call)).output)
 
 
 def _unit_problems(name: str, unit: str) -> Iterator[OptionProblem]:

@@ -2,15 +2,35 @@
 
 Parameters are passed unchanged in the environment. No shell parses them, and they never appear in
 arguments, which every user can see. OCF agents also get the variables that Pacemaker sets.
+
+Interprets the exit code and the output of an agent action. No I/O.
+
+A service is `stopped` only if its agent reports that. After a timeout, a signal or an unknown exit
+code it is `failed`, which means that it may still be running. Secrets are masked in all texts.
+
+Interprets the `status` output of scripts that follow Heartbeat's convention. No I/O.
+
+Such a script always exits with 0, and prints "OK" or "running" only if the service runs. Other
+scripts exit with 0 and print nothing if the service runs. Exit code 0 without those words is
+therefore ambiguous. It means "stopped" only if the script is known to print the words, and has
+never reported "stopped" through its exit code. In case of doubt, the service counts as running.
 """
 
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
+from lifecheck.probes import messages, styles
+from watchdog.masking import mask, secrets_in
 from watchdog.plan.services import MonitorPlan, ServicePlan
-from watchdog.resources.agents import clones, unit_status, unit_timeouts
+from watchdog.resources.agents import clones, metadata, systemd
 from watchdog.resources.agents.clones import CloneEvent
+from watchdog.resources.agents.systemd import (
+    UNIT_STATES,
+    UnitStatus,
+    unit_properties,
+)
 
 Action = Literal["start", "stop", "monitor", "promote", "demote", "notify"]
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -25,7 +45,7 @@ FEATURE_SET: Final = "3.16.2"
 META_DATA_MS: Final = 20_000
 JOURNAL_MS: Final = 2_000
 UNIT_PROPERTIES: Final = (
-    f"{unit_status.PROPERTIES},{unit_timeouts.PROPERTIES},"
+    f"{systemd.STATUS_PROPERTIES},{metadata.TIMEOUT_PROPERTIES},"
     "Id,LoadState,ActiveState,SubState,MainPID,ControlGroup,Slice,UnitFileState,TriggeredBy,"
     "Type,Requires,Requisite,BindsTo,Wants,Upholds,"
     "WantedBy,RequiredBy,BoundBy,ConsistsOf,PropagatesStopTo"
@@ -137,3 +157,140 @@ def _tools(context: AgentContext) -> dict[str, str]:
         "PATH": f"{context.directory}/tools:{PATH}",
         "QUORUMDOG_ATTRIBUTES": f"{context.directory}/attributes",
     }
+
+
+State = Literal["running", "promoted", "stopped", "failed"]
+OCF_STATES: Final[dict[int, State]] = {
+    0: "running",
+    7: "stopped",
+    8: "promoted",
+    190: "running",
+    191: "promoted",
+}
+LSB_STATES: Final[dict[int, State]] = {0: "running", 1: "stopped", 2: "stopped", 3: "stopped"}
+GOALS: Final[dict[str, State]] = {"stop": "stopped", "promote": "promoted"}
+NO_OP_CODES: Final = {("start", 8), ("stop", 7), ("demote", 7), ("promote", 8)}
+"""Exit codes with which OCF agents report that the action had nothing to do."""
+HARD_CODES: Final = range(2, 7)
+"""OCF and LSB hard errors: bad arguments; not implemented, permitted, installed or configured."""
+_REASONS: Final = (re.compile(r"ocf-exit-reason:(.+)"), re.compile(r"ERROR: (.+)"))
+
+
+class CallExit(NamedTuple):
+    code: int
+    """The exit code, or the negated number of the fatal signal."""
+    output: str
+    took_ms: int
+    error: str = ""
+    """Why there is no exit code: the command could not be started, or it timed out."""
+
+
+class AgentResult(NamedTuple):
+    ok: bool
+    state: State
+    text: str
+    took_ms: int = 0
+    is_hard: bool = False
+    """Another attempt on this node would fail in the same way."""
+    advice: str = ""
+    """A hint on how to fix the agent's exit codes; set only in the first result that shows the
+    error."""
+
+
+def result_of(service: ServicePlan, action: Action, exited: CallExit) -> AgentResult:
+    """Interpret an agent's exit code or, when a systemd unit is monitored, its ActiveState."""
+    code, is_ocf = exited.code, service.kind == "ocf"
+    meaning = styles.CODES["ocf"][code].meaning if is_ocf and 0 < code < 10 else ""
+    text = describe_exit(exited, secrets_of(service), meaning)
+    state: State = "failed"
+    if exited.error:
+        return AgentResult(False, state, text, exited.took_ms)
+    if action != "monitor":
+        if code == 0:
+            state = GOALS.get(action, "running")
+        elif is_ocf and (action, code) in NO_OP_CODES:
+            state = OCF_STATES[code]
+        is_hard = service.kind != "program" and code in HARD_CODES
+        return AgentResult(state != "failed", state, text, exited.took_ms, is_hard)
+    if service.kind != "systemd":
+        state = (OCF_STATES if is_ocf else LSB_STATES).get(code, state)
+    elif code == 0:
+        properties = unit_properties(exited.output)
+        state = UNIT_STATES.get(properties.get("ActiveState", ""), state)
+        now = f"is {properties.get('ActiveState')} ({properties.get('SubState')})"
+        failure = "" if state == "running" else UnitStatus.parse(exited.output).failure
+        text = messages.clean(f"{service.target} {failure or now}")
+    is_hard = is_ocf and code in HARD_CODES
+    return AgentResult(state in {"running", "promoted"}, state, text, exited.took_ms, is_hard)
+
+
+def secrets_of(service: ServicePlan) -> list[str]:
+    """Return the texts that must be masked in a service's output."""
+    return [*(service.params[name] for name in service.secrets), *secrets_in(service.params)]
+
+
+def describe_exit(exited: CallExit, secrets: Iterable[str], meaning: str = "") -> str:
+    """Return one line with the call's exit status and the most informative line of its output."""
+    output = mask(exited.output, secrets)
+    reasons = next(filter(None, (pattern.findall(output) for pattern in _REASONS)), None)
+    detail = reasons[-1] if reasons else messages.last_line(output)
+    end = exited.error or styles.interpret("exit", exited.code, "").detail
+    end = f"{end} ({meaning})" if meaning else end
+    return messages.clean(f"{end}: {detail}" if detail else end)
+
+
+STATUS_TEXT_MAX: Final = 4096
+LSB_STOPPED: Final = 3
+_DENIAL: Final = re.compile(r"(\bnot|n't|\bno longer)\W+(\w+ )?(running|ok)\b", re.IGNORECASE)
+_runs: Final = re.compile(r"(?i:\brunning)|\bOK\b").search
+_is_down: Final = re.compile(r"\b(stopped|down|dead|inactive)\b", re.IGNORECASE).search
+_only_runs: Final = re.compile(r"(?!(?i:no))(\S+ )?(is )?((?i:running)|OK)\.?").fullmatch
+_STATUS_CODE: Final = re.compile(
+    r"""\bstatus["']?(?:\|\w+)*\).{0,2000}?;;|status\w* ?\(\).{0,2000}?[\s;]\}""", re.DOTALL
+)
+"""The branch `status)` of a shell script, or a function with that word in its name."""
+_PRINTED: Final = re.compile(r"\b(?:echo|printf) [^;|\n]*")
+EXIT_WITH_3: Final = (
+    "`status` exits with 0 although its text shows that the service does not run. The text is "
+    'used. Make the script exit with 3 in this case, or set status = "text"'
+)
+EXIT_WITH_0: Final = (
+    "`status` prints that the service runs, but its exit code is not 0. The exit code is used. "
+    'Make the script exit with 0 in this case, or set status = "text"'
+)
+
+
+class StatusText:
+    """Learns how one script reports its status, from its source and its past output."""
+
+    def __init__(self, mode: str, script: str) -> None:
+        self._mode = mode
+        printed = _PRINTED.findall("\n".join(_STATUS_CODE.findall(script)))
+        self._prints_running = any(_runs(_DENIAL.sub("", line)) for line in printed)
+        self._has_exit_codes = False
+        self._has_advised = False
+
+    def read(self, exited: CallExit, result: AgentResult) -> AgentResult:
+        """Correct `result`, which is based on the exit code, using the script's output."""
+        text = exited.output[:STATUS_TEXT_MAX]
+        is_from_systemd = " Loaded: " in text  # systemctl quotes old journal lines
+        if self._mode == "exit" or exited.error or not 0 <= exited.code < 126 or is_from_systemd:
+            return result
+        runs = bool(_runs(_DENIAL.sub("", text)))
+        if self._mode == "text":
+            return result._replace(ok=runs, state="running" if runs else "stopped")
+        if exited.code != 0:
+            self._has_exit_codes |= result.state == "stopped"
+            if not _only_runs(text.strip()):
+                return result
+            is_stopped = exited.code == LSB_STOPPED
+            return self._mismatch(result, "stopped" if is_stopped else "failed", EXIT_WITH_0)
+        self._prints_running |= runs
+        is_hinted = not self._has_exit_codes and (self._prints_running or _is_down(text))
+        if not runs and (is_hinted or _DENIAL.search(text)):
+            return self._mismatch(result, "stopped", EXIT_WITH_3)
+        return result
+
+    def _mismatch(self, result: AgentResult, state: State, advice: str) -> AgentResult:
+        advice, self._has_advised = "" if self._has_advised else advice, True
+        return result._replace(ok=False, state=state, advice=advice)

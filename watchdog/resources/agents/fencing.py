@@ -16,11 +16,16 @@ from typing import Final, Literal
 
 from watchdog.masking import is_secret, secrets_in
 from watchdog.plan.services import FencePlan
-from watchdog.resources.agents import fence_metadata, fence_proof, fence_targets, running
-from watchdog.resources.agents.calls import ENVIRONMENT, META_DATA_MS, AgentCall, AgentContext
-from watchdog.resources.agents.fence_metadata import FenceMetadata
-from watchdog.resources.agents.fence_targets import FenceTarget
-from watchdog.resources.agents.results import AgentResult, describe_exit
+from watchdog.resources.agents import fence_checks, running
+from watchdog.resources.agents.calls import (
+    ENVIRONMENT,
+    META_DATA_MS,
+    AgentCall,
+    AgentContext,
+    AgentResult,
+    describe_exit,
+)
+from watchdog.resources.agents.fence_checks import FenceMetadata, FenceTarget
 
 FENCE_AGENTS: Final = ("/usr/sbin/fence_", "/sbin/fence_")
 STORAGE_AGENTS: Final = ("fence_scsi", "fence_mpath")
@@ -61,12 +66,12 @@ class FenceAgent:
 
     @property
     def is_off_if_unknown(self) -> bool:
-        return fence_proof.agent_name(self.plan.argv) in fence_proof.OFF_IF_UNKNOWN
+        return fence_checks.agent_name(self.plan.argv) in fence_checks.OFF_IF_UNKNOWN
 
     @property
     def power_error(self) -> str:
         """Why a fenced node may keep running with its VIPs; "" if that is not known."""
-        name = fence_proof.agent_name(self.plan.argv)
+        name = fence_checks.agent_name(self.plan.argv)
         if self.needs_unfencing or name in STORAGE_AGENTS:
             return f'{name} does not power a node off, which two_node = "fence" requires'
         return ""
@@ -79,16 +84,16 @@ class FenceAgent:
         if self._is_described:
             return ""
         content = await asyncio.to_thread(_content_of, file)
-        is_standard = fence_metadata.is_standard_agent(content)
+        is_standard = fence_checks.is_standard_agent(content)
         if not (is_packaged or is_standard):
             return ""
-        self._uses_library = fence_metadata.uses_library(content)
+        self._uses_library = fence_checks.uses_library(content)
         self._library_fences = self._uses_library and b"fence_action(" in content
         call = AgentCall((file, "-o", "metadata"), ENVIRONMENT, META_DATA_MS, b"action=metadata\n")
         exited = await running.run(call)
-        if meta := fence_metadata.read(exited.output):
-            self.meta = fence_metadata.with_node_name(meta, content)
-            self.targets = fence_targets.resolve(plan, self.meta, self._context.addresses)
+        if meta := fence_checks.read_metadata(exited.output):
+            self.meta = fence_checks.with_node_name(meta, content)
+            self.targets = fence_checks.resolve_targets(plan, self.meta, self._context.addresses)
             self._is_described = True
         elif content and not is_standard:
             self._is_described = True  # only its path is that of a packaged agent
@@ -107,21 +112,21 @@ class FenceAgent:
             "" if result.ok else f"the fence agent rejects its parameters for {node}: {result.text}"
         )
 
-    def flaw_of(self, node: str) -> fence_proof.FenceFlaw | None:
+    def flaw_of(self, node: str) -> fence_checks.FenceFlaw | None:
         """Return why the agent could report success although `node` is not fenced."""
         argv, tables = self.plan.argv, self.plan.params.values()
-        if flaw := fence_proof.agent_flaw(argv, self.meta):
+        if flaw := fence_checks.agent_flaw(argv, self.meta):
             return flaw
         if self.meta is None or not self.targets:
-            flaws = (fence_proof.apparent_flaw(argv, params) for params in tables or [{}])
+            flaws = (fence_checks.apparent_flaw(argv, params) for params in tables or [{}])
             return next(filter(None, flaws), None)
         if node not in self.targets:
             return None
-        return fence_proof.parameter_flaw(self._action(node), self.targets[node].params, self.meta)
+        return fence_checks.parameter_flaw(self._action(node), self.targets[node].params, self.meta)
 
     def _action(self, node: str) -> str:
         assert self.meta is not None
-        return fence_proof.action_of(self.plan.argv, self.targets[node].params, self.meta)
+        return fence_checks.action_of(self.plan.argv, self.targets[node].params, self.meta)
 
     def error_of(self, node: str) -> str:
         """Return why the agent or its parameters for `node` are unsafe to fence with, or ""."""
@@ -204,7 +209,7 @@ async def fence(
     if not _is_plain(target) or (address and not _is_plain(address)):
         return AgentResult(False, "failed", "its name or its address is invalid")
     own = params or plan.params.get(target, plan.params.get("", {}))
-    argv = fence_targets.arguments_for(plan, target, address)
+    argv = fence_checks.arguments_for(plan, target, address)
     lines = {"action": "off", "nodename": target, **own}
     return await _run(plan, argv, lines, target, context, uses_library=uses_library)
 
@@ -228,14 +233,14 @@ async def _run(
     exited = await running.run(AgentCall(argv, env, plan.timeout_ms, lines.encode()))
     action, code = params["action"], None if exited.error else exited.code
     text = describe_exit(exited._replace(output=_reason(exited.output)), _secrets(argv, params))
-    if action == "status" and fence_proof.reports_off(
+    if action == "status" and fence_checks.reports_off(
         code, exited.output, uses_library=uses_library
     ):
         return AgentResult(True, "stopped", text, exited.took_ms)
     if code != 0:
         return AgentResult(False, "failed", text, exited.took_ms)
-    is_off = action.lower() in fence_targets.FENCING_ACTIONS
-    if is_off and uses_library and not fence_proof.is_confirmed_by_library(exited.output):
+    is_off = action.lower() in fence_checks.FENCING_ACTIONS
+    if is_off and uses_library and not fence_checks.is_confirmed_by_library(exited.output):
         text = f"the agent did not confirm that {target} is off: {text}"
         return AgentResult(False, "failed", text, exited.took_ms)
     return AgentResult(True, "stopped" if is_off else "running", text, exited.took_ms)

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Stands in for the tools of Pacemaker that OCF agents call; the name of the link says for which.
 # It exchanges files with the service runner; tool_files.py describes them. The limits for names
-# and values are those of services/rules/attributes.py.
+# and values are those of services/rules/ocf_exchange.py.
 set -euf
 export LC_ALL=C
 

@@ -10,29 +10,28 @@ from watchdog.child.resource_api import KEEPER
 from watchdog.child.startup import die_with_the_guardian
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
-from watchdog.resources.postgresql import prepared_file
-from watchdog.resources.postgresql.admin_requests import AdminRequests
+from watchdog.resources.postgresql import markers
 from watchdog.resources.postgresql.controller import ServerController
-from watchdog.resources.postgresql.diverged_wal import DivergedWalLog
-from watchdog.resources.postgresql.keeper import BackgroundTask, Keeper
+from watchdog.resources.postgresql.files import DivergedWalLog
+from watchdog.resources.postgresql.keeper import BackgroundTask, Keeper, KeeperStateFile
 from watchdog.resources.postgresql.monitor import ServerMonitor
-from watchdog.resources.postgresql.registration import PostmasterRegistration
+from watchdog.resources.postgresql.recovery import ArchiveProbe
+from watchdog.resources.postgresql.registration import AdminRequests, PostmasterRegistration
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules.record import describe_record
-from watchdog.resources.postgresql.rules.server import SetupState
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState, ServerMembers
+from watchdog.resources.postgresql.rules.server import SetupState, describe_record
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
-from watchdog.resources.postgresql.state_file import KeeperStateFile
-from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ServerMembers
 from watchdog.resources.postgresql.tasks.disk_probe import DiskProbe
 from watchdog.resources.postgresql.tasks.drift_probe import DriftProbe
 from watchdog.resources.postgresql.tasks.login_probe import LoginProbe
-from watchdog.resources.postgresql.tasks.member_admission import MemberAdmission
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
 from watchdog.resources.postgresql.tasks.route_finder import RouteFinder
-from watchdog.resources.postgresql.tasks.settings_reconciler import SettingsReconciler
+from watchdog.resources.postgresql.tasks.settings_reconciler import (
+    MemberAdmission,
+    SettingsReconciler,
+)
 from watchdog.resources.process import ManagerContext, argument_parser, run_manager
 from watchdog.timing.instant import MS
 
@@ -112,7 +111,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         # Later the primary record decides, so a restore or an upgrade may lose the file.
         if validator.was_member:
             return SetupState.PREPARED
-        return prepared_file.setup_of(path, node.name, first_primary)
+        return markers.setup_of(path, node.name, first_primary)
 
     inspect = setup_of if node.postgresql.password_file else None
     monitor = ServerMonitor(data, user, registration, inspect) if data else None

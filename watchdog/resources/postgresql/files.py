@@ -1,17 +1,22 @@
-"""Inspects a data directory: its control file, with `pg_controldata`, and its layout."""
+"""Inspects a data directory: its control file, with `pg_controldata`, and its layout.
+
+Locates and reports the diverged or unarchived WAL that was saved from a former primary.
+"""
 
 import os
 import pwd
 import re
 import shutil
 import subprocess
+from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.resources.postgresql import binaries
-from watchdog.resources.postgresql.rules import control, timelines
-from watchdog.resources.postgresql.rules.control import ControlData
+from watchdog.log.writer import LogWriter
+from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.rules import wal
+from watchdog.resources.postgresql.rules.wal import ControlData
 
 BACKUP_LABEL: Final = "backup_label"
 CONTROL_SIZE: Final = 8192
@@ -60,13 +65,13 @@ def control_of(data: Path) -> ControlData:
 
 
 def _content(data: Path) -> bytes:
-    with (data / control.FILE).open("rb") as file:
+    with (data / wal.CONTROL_FILE).open("rb") as file:
         return file.read(CONTROL_SIZE)
 
 
 @lru_cache(maxsize=1)
 def _cached(data: Path, _key: bytes) -> ControlData:
-    return control.read(run_controldata(data))
+    return wal.parse_control_data(run_controldata(data))
 
 
 def run_controldata(data: Path) -> str:
@@ -75,8 +80,10 @@ def run_controldata(data: Path) -> str:
     The data's owner controls which binary this is, so it never runs as root.
     """
     uid = os.geteuid() or data.stat().st_uid
-    version = binaries.major_version(data)
-    program = binaries.directory(version, *binaries.last_start(data, uid)[:1]) / "pg_controldata"
+    version = postmaster.require_major_version(data)
+    program = (
+        postmaster.bin_directory(version, *postmaster.last_start(data, uid)[:1]) / "pg_controldata"
+    )
     try:
         done = subprocess.run(
             [program, "-D", data.absolute()],
@@ -124,9 +131,73 @@ def timeline_at(data: Path, position: int, segment_size: int, lowest: int) -> in
     segment = (position - 1) // segment_size
     for history in sorted(directory.glob("*.history"), reverse=True):
         timeline = int(history.stem, 16) if _history_name.fullmatch(history.stem) else 0
-        name = timelines.segment_name(timeline, segment, segment_size)
+        name = wal.segment_name(timeline, segment, segment_size)
         if timeline > lowest and (directory / name).exists():
-            spans = timelines.lineage(timeline, history.read_bytes().decode(errors="replace"))
+            spans = wal.parse_lineage(timeline, history.read_bytes().decode(errors="replace"))
             if spans[-1].begin <= position:
                 return timeline
     return lowest
+
+
+NODE_FILES: Final = "node-files"
+"""A directory in the workspace that exists only during a rewind."""
+README: Final = "README"
+"""Written last, so it marks a complete set of saved segments."""
+
+
+def workspace(data: Path) -> Path:
+    """Return quorumdog's directory next to the data directory, which `pg_rewind` does not touch."""
+    real = data.resolve()
+    return real.with_name(f"{real.name}.quorumdog")
+
+
+def diverged_wal_directory(data: Path) -> Path:
+    """Return the directory for saved WAL, which has one subdirectory per divergence."""
+    return workspace(data) / "diverged-wal"
+
+
+def saved_diverged_wal(data: Path) -> list[Path]:
+    """Return the directories with a complete set of diverged WAL, oldest first."""
+    try:
+        readmes = sorted(
+            diverged_wal_directory(data).glob(f"*/{README}"), key=lambda x: x.stat().st_mtime
+        )
+    except OSError:
+        return []
+    return [readme.parent for readme in readmes]
+
+
+def unarchived_wal_directory(data: Path) -> Path:
+    """Return the directory for the WAL files that a former primary could not archive."""
+    return workspace(data) / "unarchived-wal"
+
+
+def saved_wal_notices(data: Path) -> Iterator[str]:
+    """Yield the warnings about saved WAL that `status` shows."""
+    if found := saved_diverged_wal(data):
+        yield (
+            f"WAL that the primary never received is kept in {found[-1]}; "
+            "inspect it with pg_waldump, then delete the directory"
+        )
+    if os.path.isdir(unarchived_wal_directory(data)):  # noqa: PTH112 Path.is_dir raises without permission
+        yield (
+            "the WAL archive has a gap: this server could not archive the files in "
+            f"{unarchived_wal_directory(data)}; archive them (the archive may have a partial "
+            "copy of the first) or take a new base backup, then delete the directory"
+        )
+
+
+class DivergedWalLog:
+    """Logs one warning for each directory of saved diverged WAL, even if it existed at start-up."""
+
+    def __init__(self, data: Path, log: LogWriter) -> None:
+        self._data = data
+        self._log = log
+        self._known: list[Path] = []
+
+    def update(self) -> None:
+        found = saved_diverged_wal(self._data)
+        for path in found:
+            if path not in self._known:
+                self._log.warning("diverged_wal_saved", path=str(path))
+        self._known = found

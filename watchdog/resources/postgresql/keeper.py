@@ -2,34 +2,68 @@
 
 `PrimaryValidator` makes the decisions; this module does the I/O and the waiting. The record of
 which node is the primary is always on disk before it is announced to the peers.
+
+The PostgreSQL manager's state file. Writes alternate between two copies to survive a crash.
+
+The privileged guardian process opens the file, because the manager cannot access `data_dir`.
 """
 
 import asyncio
 import contextlib
 import itertools
+import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from watchdog.child.resource_api import ClusterView, NodeChannel, ResourceReport
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
-from watchdog.resources.postgresql.client.session import PG_ERRORS
-from watchdog.resources.postgresql.rules import actions, summary
+from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
-from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState, ServerMembers
+from watchdog.resources.postgresql.rules.pair import TakeoverTimes
 from watchdog.resources.postgresql.rules.readiness import UNPREPARED
-from watchdog.resources.postgresql.rules.record import KeeperRecord, describe_record
-from watchdog.resources.postgresql.rules.server import ServerState
-from watchdog.resources.postgresql.rules.validator import PrimaryValidator
-from watchdog.resources.postgresql.state_file import KeeperStateFile
-from watchdog.resources.postgresql.tasks.cluster_state import (
-    ClusterState,
-    ReadinessProblem,
-    ServerMembers,
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
+from watchdog.resources.postgresql.rules.server import (
+    KeeperRecord,
+    PrimaryRecord,
+    Provenance,
+    ServerState,
+    describe_record,
 )
+from watchdog.resources.postgresql.rules.synchronous import policy_of
+from watchdog.resources.postgresql.rules.validator import PrimaryValidator
+from watchdog.resources.postgresql.session import PG_ERRORS
 from watchdog.status import postgresql
+from watchdog.system.slot_file import SlotFile
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
+
+
+class KeeperStateFile:
+    def __init__(self, descriptor: int, cluster_id: bytes, node: str) -> None:
+        self._file = SlotFile(descriptor, cluster_id, node)
+
+    def load(self) -> tuple[KeeperRecord, str]:
+        """Return the stored state, and a description of any damage to the file. Raises OSError."""
+        payload, error = self._file.read()
+        return _decode_state(payload), error
+
+    def save(self, stored: KeeperRecord) -> None:
+        """Write the state durably. Raises OSError."""
+        self._file.write(json.dumps(stored._asdict(), ensure_ascii=False).encode())
+
+
+def _decode_state(payload: bytes | None) -> KeeperRecord:
+    if payload is None:
+        return KeeperRecord()
+    values: dict[str, Any] = json.loads(payload)
+    known = {key: values[key] for key in KeeperRecord._fields if key in values}  # may be missing
+    known["policy"] = policy_of(values.get("policy"))
+    known["line"] = PrimaryRecord(*values["line"]) if values["line"] else None
+    known["provenance"] = Provenance(*values.get("provenance", ())[: len(Provenance._fields)])
+    return KeeperRecord(**known)
+
 
 POLL_INTERVAL_S: Final = 1.0
 """The interval between polls. A server exit is noticed immediately."""
@@ -228,13 +262,13 @@ class Keeper:
         for count in itertools.count():
             stats = await stats_source.poll(clock.now_ms())
             if self._has_polled:
-                fact = summary.paced(self._summary(stats), fact, count)
+                fact = actions.with_paced_lags(self._summary(stats), fact, count)
             node.send_status({**stats, postgresql.FACT_KEY: fact})
             await asyncio.sleep(POLL_INTERVAL_S)
 
     def _summary(self, stats: Mapping[str, Any]) -> postgresql.ServerFact:
         validator, action = self._validator, self._action
-        return summary.summarize(
+        return actions.summarize(
             validator.last_poll._replace(disk=self._state.disk),
             stats,
             action,

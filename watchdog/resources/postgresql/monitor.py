@@ -12,13 +12,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from watchdog.resources.postgresql import files, postmaster, restore_files, standby_signal
-from watchdog.resources.postgresql.client.protocol import PgProtocolError
-from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql import files, markers, postmaster
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
-from watchdog.resources.postgresql.rules import control, names_override, topology
-from watchdog.resources.postgresql.rules.durability import AWAITS_REPLAY, COMMITS_WAIT, CommitPolicy
+from watchdog.resources.postgresql.rules import conninfo, wal
+from watchdog.resources.postgresql.rules.protocol import PgProtocolError
 from watchdog.resources.postgresql.rules.server import (
     INHERITED,
     ReplayState,
@@ -27,6 +25,13 @@ from watchdog.resources.postgresql.rules.server import (
     SetupState,
     position_of,
 )
+from watchdog.resources.postgresql.rules.settings import SAVED_STANDBY_NAMES, split_override
+from watchdog.resources.postgresql.rules.synchronous import (
+    AWAITS_REPLAY,
+    COMMITS_WAIT,
+    CommitPolicy,
+)
+from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 from watchdog.status.postgresql import NOT_PREPARED
 
 POLL_TIMEOUT_S: Final = 5.0
@@ -42,7 +47,7 @@ QUERY: Final = f"""
 SELECT json_build_object(
   'system', (SELECT system_identifier FROM pg_control_system()),
   'names', current_setting('synchronous_standby_names'),
-  'saved_names', current_setting('{names_override.SAVED}', true),
+  'saved_names', current_setting('{SAVED_STANDBY_NAMES}', true),
   'cluster_name', current_setting('cluster_name'),
   'waits', {COMMITS_WAIT},
   'awaits_replay', {AWAITS_REPLAY},
@@ -114,7 +119,7 @@ class ServerMonitor:
                 server = await self._poll_or_explain()
                 if server.setup is SetupState.UNPREPARED:
                     return server
-                read = partial(restore_files.origin_of, server=server)
+                read = partial(markers.origin_of, server=server)
                 return server._replace(origin=await in_thread(read, self._data))
         except TimeoutError:
             self.close()
@@ -179,7 +184,7 @@ class ServerMonitor:
             return self._session
         self._login_due, self._refusal = now + LOGIN_EVERY_S, ""
         if self._session is None:
-            is_standby = (self._data / standby_signal.FILE).exists()
+            is_standby = (self._data / markers.STANDBY_SIGNAL).exists()
             if self._registration is not None and not is_standby:
                 # A primary must be killed when the lease expires, even one that refuses logins.
                 await self._registration.register(running.pid, is_primary=True)
@@ -218,7 +223,7 @@ async def query_state(session: PgSession, data: Path) -> ServerState:
 
 
 def _server(facts: dict[str, Any], data: Path) -> ServerState:
-    names, override = names_override.split(facts["names"], facts.get("saved_names") or "")
+    names, override = split_override(facts["names"], facts.get("saved_names") or "")
     settings = {
         "primary_conninfo": facts["conninfo"],
         "cluster_name": facts.get("cluster_name", ""),
@@ -226,7 +231,7 @@ def _server(facts: dict[str, Any], data: Path) -> ServerState:
     }
     name = ""  # "" means that the node name is used
     with contextlib.suppress(ValueError):
-        name = topology.application_name(settings, name)
+        name = conninfo.application_name(settings, name)
     server = ServerState(
         ServerRole.PRIMARY,
         system=facts["system"] % (1 << 64),  # SQL shows it as a signed number
@@ -258,7 +263,7 @@ def _absent(data: Path) -> ServerState:
     server = ServerState(ServerRole.ABSENT, "it does not run")
     with contextlib.suppress(OSError, ValueError):
         found = files.control_of(data)
-        if found.state == control.SHUT_DOWN:
+        if found.state == wal.SHUT_DOWN:
             position = found.system, found.timeline, found.end
             return ServerState(ServerRole.ABSENT, server.why, *position, is_shut_down=True)
     return server

@@ -5,10 +5,15 @@ registers it, and the poll fails if the guardian does not reply.
 
 A running primary is locked even during a pause. Its operator may restart it then, so the lock is
 lifted when the server begins to stop, provided that the guardian still has the lease.
+
+Asks the privileged guardian process to start, rewind or re-clone the local server.
+
+The guardian runs `watchdog.resources.postgresql.admin`, which reports its progress in a file.
 """
 
 import asyncio
 import os
+import stat
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
@@ -16,12 +21,65 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.child.guardian_client import GuardianClient
-from watchdog.child.packets import PromotionWanted, ServerFound, VipsWanted
-from watchdog.resources.postgresql import postmaster, standby_signal, start_lock
-from watchdog.resources.postgresql.admin_requests import AdminRequests
-from watchdog.resources.postgresql.rules.restore import UNFINISHED
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
+from watchdog.child.packets import PromotionWanted, ServerFound, ServerWanted, VipsWanted
+from watchdog.resources.postgresql import markers, postmaster
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.recovery_policy import UNFINISHED
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.system import procfs
+
+REPORT: Final = "server.report"
+"""The file in the run directory to which an admin job writes its progress or error."""
+REPORT_SIZE_MAX: Final = 4096
+
+
+class AdminRequests:
+    """Asks the privileged guardian process to run root-only jobs on the server, one at a time."""
+
+    def __init__(
+        self,
+        guard: GuardianClient,
+        run_dir: str,
+        guardian_name: Callable[[str], str] = str,
+        after_each: Callable[[], None] = lambda: None,
+    ) -> None:
+        """`guardian_name` returns the name or address by which the guardian knows a node."""
+        self._after_each = after_each
+        self._guardian_name = guardian_name
+        self._guard = guard
+        self._report = Path(run_dir) / REPORT
+        self._lock = asyncio.Lock()
+
+    async def run(self, work: str, node: str = "") -> None:
+        """Run the admin job `work` and wait for it. Raises OSError with the reason if it fails."""
+        async with self._lock:
+            why = await self._guard.ask(ServerWanted(0, work, self._guardian_name(node)))
+            self._after_each()
+            if why:
+                raise OSError(self.progress or why)
+
+    @property
+    def progress(self) -> str:
+        """The current job's progress, or why the last job failed; "" after a success.
+
+        The text is read from a file in a directory that another user owns. Symlinks and hard links
+        are refused, because that user could use one to expose this process's files.
+        """
+        try:
+            with open(self._report, "rb", opener=_without_following) as file:
+                status = os.fstat(file.fileno())
+                # Without root, all of quorumdog runs as the owner of the directory.
+                is_trusted = status.st_uid == 0 or self._report.parent.stat().st_uid == os.geteuid()
+                if not (is_trusted and stat.S_ISREG(status.st_mode) and status.st_nlink <= 1):
+                    return ""
+                return file.read(REPORT_SIZE_MAX).decode(errors="replace")
+        except OSError:
+            return ""
+
+
+def _without_following(path: str, flags: int) -> int:
+    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
+
 
 PROC: Final = Path("/proc")
 CGROUP: Final = "0::"
@@ -78,7 +136,7 @@ class PostmasterRegistration:
                 if running is None or running.is_stopping:
                     await self.on_stopping()
                 elif self._is_unlocked_for_restart:
-                    is_standby = (self._data / standby_signal.FILE).exists()
+                    is_standby = (self._data / markers.STANDBY_SIGNAL).exists()
                     await self.register(running.pid, is_primary=not is_standby)
             await asyncio.sleep(PAUSED_POLL_S)
 
@@ -192,7 +250,7 @@ class StartLock:
         if (
             last is None
             or pid != self._locked_pid
-            or (last.done() and not start_lock.is_locked(self._data))
+            or (last.done() and not markers.is_start_locked(self._data))
         ):
             last = self._locking = self._thread.submit(self._lock, pid)
             self._locked_pid = pid
@@ -213,15 +271,15 @@ class StartLock:
         self._state.set_problems(SOURCE, ())
         if self._locked_pid != 0:
             self._locked_pid = 0
-            change = start_lock.unlock_as_standby if as_standby else start_lock.unlock
+            change = markers.unlock_as_standby if as_standby else markers.unlock_starts
             self._thread.submit(self._unlock, change)
 
     def _lock(self, pid: int) -> None:
         opened = os.open(f"/proc/{pid}/cwd", os.O_PATH | os.O_DIRECTORY)
         self._close()
         self._directory = opened
-        if not start_lock.is_locked(self._writable_path()):
-            start_lock.lock(self._writable_path())
+        if not markers.is_start_locked(self._writable_path()):
+            markers.lock_starts(self._writable_path())
 
     def _unlock(self, change: Callable[[Path], None]) -> None:
         try:

@@ -11,21 +11,19 @@ from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from typing import Final
 
-from watchdog.resources.postgresql import alter_system
-from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.postmaster import Postmaster
-from watchdog.resources.postgresql.rules import (
-    conninfo,
-    local_state,
-    names_override,
-    routes,
-    slots,
-    topology,
-)
-from watchdog.resources.postgresql.rules.local_state import LocalState, MemberInfo
-from watchdog.resources.postgresql.rules.replay import NO_DELAY
+from watchdog.resources.postgresql.rules import conninfo, settings, streaming
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.failover import NO_DELAY
 from watchdog.resources.postgresql.rules.server import INHERITED
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
+from watchdog.resources.postgresql.session import (
+    PgRefusedError,
+    PgSession,
+    alter_system,
+    rewrite_auto_conf,
+    stored_values,
+)
 
 APPLY_DELAY: Final = "recovery_min_apply_delay"
 SUSPENDED: Final = "0us"
@@ -66,7 +64,7 @@ class Replication:
         address = self.servers[node]
         others = [other for other in self.servers.values() if other != address]
         async with self.locked(session) as local:
-            wanted = routes.following(local, address, others, self.peers.get(node))
+            wanted = streaming.following(local, address, others, self.peers.get(node))
             await self.change(session, local, wanted)
             self._frozen_start, self._followed = None, node
             return wanted != local
@@ -75,9 +73,9 @@ class Replication:
         """Point `primary_conninfo` at an unreachable host. The caller stops the WAL receiver."""
         async with self.locked(session) as local:
             self._frozen_start = local.started_at
-            nowhere = topology.ServerRoute(conninfo.STOPPED, "", str(server.port))
-            wanted = routes.pointed(local, nowhere)
-            stored = await alter_system.stored_values(session)
+            nowhere = conninfo.ServerRoute(conninfo.STOPPED, "", str(server.port))
+            wanted = streaming.pointed_at(local, nowhere)
+            stored = await stored_values(session)
             if stored.get("primary_conninfo") != local.conninfo:  # a reload would change it
                 local = local.after({"primary_conninfo": ""})  # noqa: PLW2901
             await self.change(session, local, wanted)
@@ -93,19 +91,21 @@ class Replication:
                         await session.ask(CREATE_SLOT.format(conninfo.literal(name), "true"))
                         created[node] = name
                 up = {node for node, info in self.peers.items() if info.is_up} - {self._followed}
-                configured = slots.names_in(local.settings[slots.AWAITED])
+                configured = streaming.slot_names_in(local.settings[streaming.AWAITED_SLOTS])
                 listed = {*local.stored.awaited_slots, *configured}
                 awaited = tuple(sorted(listed & {*created.values()}))
                 free = tuple(created.values())
                 self.publish(self.info._replace(free_slots=free, awaited_slots=awaited))
                 wanted = local.storing(local.stored._replace(awaited_slots=awaited))
                 available = [name for node, name in created.items() if node in up]
-                await self.change(session, local, slots.awaiting(wanted, (), available))
+                await self.change(
+                    session, local, streaming.with_awaited_slots(wanted, (), available)
+                )
 
     async def configure(self, session: PgSession, values: Mapping[str, str | None]) -> None:
         """Change settings durably and reload them. None removes an earlier change."""
         async with self.locked(session):
-            await alter_system.apply(session, values)
+            await alter_system(session, values)
 
     async def set_apply_delay(self, session: PgSession, value: str) -> None:
         """Suspend `recovery_min_apply_delay` if `value` is "0"; otherwise restore `value`.
@@ -114,20 +114,22 @@ class Replication:
         """
         if value == NO_DELAY:
             await self.configure(session, {APPLY_DELAY: SUSPENDED})
-        elif (await alter_system.stored_values(session)).get(APPLY_DELAY) == SUSPENDED:
+        elif (await stored_values(session)).get(APPLY_DELAY) == SUSPENDED:
             await self.configure(session, {APPLY_DELAY: None if value == INHERITED else value})
 
     async def override_standbys(self, session: PgSession, names: str | None) -> None:
         """Replace `synchronous_standby_names`; None restores the configured value."""
         async with self.locked(session) as local:
-            running = local.settings[names_override.NAMES]
-            edit = partial(names_override.edited, running=running, override=names)
-            await alter_system.rewrite(session, edit, always_reloads=True)
+            running = local.settings[settings.STANDBY_NAMES]
+            edit = partial(settings.with_override, running=running, override=names)
+            await rewrite_auto_conf(session, edit, always_reloads=True)
 
     # --- for the background tasks
 
     async def read(self, session: PgSession) -> LocalState:
-        return local_state.parse(self.node, await session.ask(local_state.QUERY))
+        return streaming.parse_local_state(
+            self.node, await session.ask(streaming.LOCAL_STATE_QUERY)
+        )
 
     @contextlib.asynccontextmanager
     async def locked(self, session: PgSession) -> AsyncIterator[LocalState]:
@@ -145,14 +147,14 @@ class Replication:
 
     async def change(self, session: PgSession, local: LocalState, wanted: LocalState) -> None:
         """Write the settings in which `wanted` differs from `local`. Call within `locked`."""
-        names = sorted(wanted.settings, key=lambda name: name != topology.SETTING)
+        names = sorted(wanted.settings, key=lambda name: name != conninfo.TOPOLOGY_SETTING)
         changed = [name for name in names if wanted.settings[name] != local.settings[name]]
         if changed:
-            await alter_system.apply(session, {name: wanted.settings[name] for name in changed})
+            await alter_system(session, {name: wanted.settings[name] for name in changed})
 
     def upstream(self, local: LocalState) -> str | None:
         """Return the node to stream from; None without a primary, or if streaming must stay off."""
-        is_disconnected = topology.route_of(local.conninfo).host == conninfo.STOPPED
+        is_disconnected = conninfo.route_of(local.conninfo).host == conninfo.STOPPED
         if not local.is_standby or is_disconnected or local.started_at == self._frozen_start:
             return None
         primary = self.state.primary
@@ -164,11 +166,12 @@ class Replication:
         return {
             node: info
             for node in self.servers
-            if node != self.node
-            and (info := local_state.member_info(self.state.peers.get(node, {})))
+            if node != self.node and (info := streaming.member_info(self.state.peers.get(node, {})))
         }
 
     def publish(self, info: MemberInfo) -> None:
         self.info = info
         values = info._replace(options=dict(info.options))._asdict()
-        self.state.publish(local_state.KEY, {key: value for key, value in values.items() if value})
+        self.state.publish(
+            streaming.MEMBER_INFO_KEY, {key: value for key, value in values.items() if value}
+        )

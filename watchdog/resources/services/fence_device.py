@@ -11,10 +11,8 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.model import NodePlan
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.fencing import FenceAgent
-from watchdog.resources.services.rules.fence_polls import FencePolls
-from watchdog.resources.services.rules.fencing import Fencing
+from watchdog.resources.services.rules.fencing import FencePolls, Fencing, PeerFencing
 from watchdog.resources.services.rules.payload import ElectionState
-from watchdog.resources.services.rules.peer_fence import PeerFencing
 from watchdog.timing import clock
 
 UNUSABLE: Final = "FENCE_UNUSABLE"

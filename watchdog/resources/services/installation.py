@@ -1,23 +1,220 @@
 """Periodically checks that this node could start its services, and run the fence agent.
 
 A standby does neither until it takes over, so a missing program or disk would go unnoticed.
+
+Derives from a unit or from an agent's parameters what a service needs in order to start.
+
+A standby legitimately lacks what an earlier step of a takeover provides, such as the files on a
+shared disk. So a need is dropped if it lies below a directory that an earlier service mounts. After
+a step with unknown effects, such as a hook, only the needs that no such step meets are kept.
 """
 
 import asyncio
+import grp
 import itertools
-from collections.abc import Callable, Sequence
+import os
+import pwd
+import re
+import shutil
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import Final
+from pathlib import Path
+from typing import Final, Literal, NamedTuple
 
 from watchdog.plan.model import Plan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import calls, running
-from watchdog.resources.agents.results import CallExit, unit_properties
-from watchdog.resources.services import needs
-from watchdog.resources.services.needs import Need, Provided
-from watchdog.resources.services.replication.redis import RedisServer
-from watchdog.system import tcp_sockets
+from watchdog.resources.agents.calls import PATH, CallExit
+from watchdog.resources.agents.systemd import unit_properties
+from watchdog.resources.services.replication_watch import RedisServer
+from watchdog.system import executables, tcp_sockets
+
+Kind = Literal["program", "file", "directory", "device", "user", "group", "unit"]
+
+OTHER_ROOT: Final = (
+    "RootDirectory", "RootImage", "BindPaths", "BindReadOnlyPaths", "MountImages",
+    "ExtensionImages", "ExtensionDirectories", "ExecSearchPath",
+)  # fmt: skip
+"""With one of these, a unit finds other files than this process does."""
+CREATED: Final = ("StateDirectory", "CacheDirectory", "LogsDirectory", "ConfigurationDirectory")
+REQUIRED: Final = ("Requires", "Requisite", "BindsTo")
+UNIT_PROPERTIES: Final = (
+    *OTHER_ROOT, *CREATED, *REQUIRED, "Wants", "LoadState", "Type", "ExecStartPre", "ExecStart",
+    "EnvironmentFiles", "WorkingDirectory", "User", "Group", "DynamicUser", "What", "Where",
+)  # fmt: skip
+PARAMETERS: Final[dict[Kind, tuple[str, ...]]] = {
+    "program": ("binary", "binfile", "bin", "client_binary", "pgctl", "psql", "squid_exe"),
+    "file": ("config", "configfile", "conffile", "squid_conf", "drbdconf"),
+    "directory": ("pgdata", "workdir"),
+    "device": ("device", "encrypted_dev"),
+    "user": ("user", "pgdba", "tomcat_user"),
+    "group": ("group",),
+}
+"""The parameters of the standard agents that name something on this machine."""
+PROVIDERS: Final = ("heartbeat", "linbit")
+OTHER_MEANINGS: Final = ("dhcpd", "VirtualDomain")
+"""These agents use a chroot, or can do without the file that they are given."""
+PROGRAMS: Final = {
+    "nginx": ("nginx",),
+    "apache": ("apache2", "httpd", "httpd2", "apache", "/opt/IBMHTTPServer/bin/httpd"),
+    "LVM-activate": ("lvm",),
+    "crypt": ("cryptsetup",),
+    "docker": ("docker",),
+    "podman": ("podman",),
+    "exportfs": ("exportfs",),
+    "ZFS": ("zpool",),
+}
+"""An agent needs one of these programs, or the one in its parameter `httpd`."""
+PATH_PROVIDERS: Final = {"Filesystem": "directory", "symlink": "link"}
+DEVICE_PROVIDERS: Final = ("LVM", "LVM-activate", "drbd", "crypt", "iscsi", "mdraid", "Raid1")
+PROVIDE_NOTHING: Final = (
+    "Dummy", "IPaddr", "IPaddr2", "IPsrcaddr", "MailTo", "Route", "portblock", "apache", "nginx",
+    "mariadb", "mysql", "pgsql", "redis",
+)  # fmt: skip
+_command: Final = re.compile(
+    r"^ExecStart(?:Pre)?=\{ path=(.+?) ; argv\[\]=(.*) ; ignore_errors=(yes|no)", re.MULTILINE
+)
+_environment: Final = re.compile(r"^EnvironmentFiles=([^*?[\n]+) \(ignore_errors=no", re.MULTILINE)
+_script: Final = re.compile(
+    r"\S*/(?:python[\d.]*|(?:ba|da)?sh|perl|ruby|node|java -jar) (/[^\s$]+\.\w+)(?: |$)"
+)
+_tag: Final = re.compile(r"(?:-([UL])\s*|--(u|l)(?:uid|abel)[= ]|(U)UID=|(L)ABEL=)(\S+)")
+
+
+class Provided(NamedTuple):
+    """What the earlier steps of a takeover may create."""
+
+    paths: tuple[str, ...] = ()
+    devices: bool = False
+    anything: bool = False
+
+    def with_path(self, path: str) -> "Provided":
+        return self._replace(paths=(*self.paths, path))
+
+
+class Need(NamedTuple):
+    kind: Kind
+    name: str
+    provided: Provided = Provided()
+    alternatives: tuple[str, ...] = ()
+
+
+def needs_of_agent(service: ServicePlan, provided: Provided) -> tuple[list[Need], Provided]:
+    """Return the needs of a service that is not a unit, and what is provided once it runs."""
+    path, params = Path(service.target), service.params
+    if service.kind != "ocf" or path.parent.name not in PROVIDERS:
+        return [], provided._replace(anything=True)
+    needs = [
+        Need(kind, _device(params[key]) if kind == "device" else params[key], provided)
+        for kind, keys in PARAMETERS.items()
+        for key in keys
+        if params.get(key) and key not in service.secrets and path.name not in OTHER_MEANINGS
+    ]
+    if path.name in PROGRAMS:
+        first, *others = filter(None, (params.get("httpd"), *PROGRAMS[path.name]))
+        needs.append(Need("program", first, provided, tuple(others)))
+    # A value with spaces is a command line or a list.
+    needs = [need for need in needs if " " not in need.name]
+    if created := params.get(PATH_PROVIDERS.get(path.name, "")):
+        return needs, provided.with_path(created)
+    if path.name in DEVICE_PROVIDERS:
+        return needs, provided._replace(devices=True)
+    return needs, provided if path.name in PROVIDE_NOTHING else provided._replace(anything=True)
+
+
+def needs_of_unit(shown: str, provided: Provided) -> tuple[list[Need], Provided]:
+    """The same for a unit, of which `systemctl show` has printed UNIT_PROPERTIES."""
+    unit = unit_properties(shown)
+    required = [name for key in REQUIRED for name in _names(unit.get(key, ""))]
+    needs = [Need("unit", x) for x in required if x.endswith(".service")]
+    for name in (*required, *_names(unit.get("Wants", ""))):
+        if name.endswith(".service"):
+            provided = provided._replace(anything=True)
+        elif name.endswith(".mount") and not os.path.ismount(where := _mount_point(name)):
+            provided = provided.with_path(where)
+    if where := unit.get("Where", ""):
+        needs.append(Need("device", _device(unit.get("What", "")), provided))
+        return needs, provided.with_path(where)
+    if not any(map(unit.get, OTHER_ROOT)):
+        needs += _of_process(shown, provided)
+    is_daemon = unit.get("Type", "oneshot") != "oneshot" and "ExecStartPre" not in unit
+    return needs, provided if is_daemon else provided._replace(anything=True)
+
+
+def _of_process(shown: str, provided: Provided) -> Iterator[Need]:
+    unit = unit_properties(shown)
+    if unit.get("DynamicUser") != "yes":
+        yield from (Need("user", x) for x in unit.get("User", "").split())
+        yield from (Need("group", x) for x in unit.get("Group", "").split())
+    if not any(map(unit.get, CREATED)):  # an optional directory is shown with a prefix
+        yield Need("directory", unit.get("WorkingDirectory", ""), provided)
+    yield from (Need("file", path, provided) for path in _environment.findall(shown))
+    for program, arguments, is_optional in _command.findall(shown):
+        if is_optional == "no":
+            yield Need("program", program, provided)
+            if script := _script.match(arguments):
+                yield Need("file", script[1], provided)
+        provided = provided._replace(anything=True)
+
+
+def _names(value: str) -> list[str]:
+    """Split a list of units. Newer versions of systemd quote a name that has an escape."""
+    return [name.strip('"').replace("\\\\", "\\") for name in value.split()]
+
+
+def _mount_point(unit: str) -> str:
+    path = "/" + unit.removesuffix(".mount").strip("-").replace("-", "/")
+    return re.sub(r"\\x([0-9a-f]{2})", lambda found: chr(int(found[1], 16)), path)
+
+
+def _device(value: str) -> str:
+    """Return a path, or a tag for findfs(8); "" for a network file system or anything else."""
+    if found := _tag.fullmatch(value):
+        letter, name = filter(None, found.groups())
+        return f"{'UUID' if letter in 'Uu' else 'LABEL'}={name}"
+    return value if value.startswith("/") and not value.startswith("//") else ""
+
+
+def defect_of(need: Need) -> str:
+    """Return what is wrong, such as "does not exist"; "" if nothing is known to be. May block."""
+    if need.kind in ("user", "group"):
+        with suppress(KeyError):
+            if need.name.isdigit() or (pwd.getpwnam if need.kind == "user" else grp.getgrnam)(
+                need.name
+            ):
+                return ""
+        return "does not exist"
+    if need.kind == "program":
+        if any(shutil.which(name, path=PATH) for name in need.alternatives):
+            return ""
+        if "/" not in need.name:
+            return "" if shutil.which(need.name, path=PATH) else "is not installed"
+    with suppress(OSError):
+        if need.name.startswith("/") and not _may_appear(need):
+            if not Path(need.name).exists():
+                return "does not exist"
+            return program_defect(need.name) if need.kind == "program" else ""
+    return ""
+
+
+def program_defect(path: str) -> str:
+    if not os.access(path, os.F_OK):
+        return "does not exist"
+    if not os.access(path, os.X_OK):
+        return "is not executable"
+    flaw = executables.flaw(path, through_shell=True)
+    return flaw.what if flaw and flaw.is_fatal else ""
+
+
+def _may_appear(need: Need) -> bool:
+    path, provided = Path(os.path.realpath(need.name)), need.provided
+    if any(path.is_relative_to(os.path.realpath(x)) for x in ("/run", *provided.paths)):
+        return True
+    if need.kind == "program":  # a directory with other files is no mount point
+        return provided.anything and not any(path.parent.glob("[!.]*"))
+    return provided.anything or (need.kind == "device" and provided.devices)
+
 
 ALARM: Final = "AGENT_UNUSABLE"
 PERIOD_S: Final = 5.0
@@ -76,7 +273,7 @@ class InstallationCheck:
         if node.fence and not node.is_witness:
             files.append(("the fence agent", node.fence.argv[0]))
         for title, path in files:
-            if defect := needs.program_defect(path):
+            if defect := program_defect(path):
                 return f"{title}, {path}, {defect}"
         return ""
 
@@ -89,10 +286,10 @@ class InstallationCheck:
             if self.plan.hooks.escalation and not service.before_vip:
                 provided = provided._replace(anything=True)
             if service.name in shown:
-                own, provided = needs.of_unit(shown[service.name], provided)
+                own, provided = needs_of_unit(shown[service.name], provided)
             else:
-                own, provided = needs.of_agent(service, provided)
-            found += [(service.name, need, needs.defect(need)) for need in own]
+                own, provided = needs_of_agent(service, provided)
+            found += [(service.name, need, defect_of(need)) for need in own]
         return found
 
     async def _ask_about(self, need: Need) -> str:
@@ -107,7 +304,7 @@ class InstallationCheck:
         return ""
 
     async def _show(self, unit: str) -> str:
-        option = f"--property={','.join(needs.UNIT_PROPERTIES)}"
+        option = f"--property={','.join(UNIT_PROPERTIES)}"
         return (await self._ask("systemctl", "show", option, "--", unit)).output
 
     async def _ask(self, *argv: str) -> CallExit:

@@ -14,20 +14,19 @@ from typing import Final
 
 from ipc.requests import NOTE_MAX
 from watchdog.log.writer import LogWriter
+from watchdog.resources.agents.agent_files import ToolFiles
 from watchdog.resources.agents.clones import OPERATIONS, ROLES
-from watchdog.resources.agents.tool_files import ToolFiles
-from watchdog.resources.services.replication.watch import ReplicationWatch
+from watchdog.resources.services.replication_watch import ReplicationWatch
 from watchdog.resources.services.rules.agent_view import AgentView
-from watchdog.resources.services.rules.attributes import (
+from watchdog.resources.services.rules.ocf_exchange import (
     Attributes,
     AttributeStore,
+    Notifier,
     decode_attributes,
 )
-from watchdog.resources.services.rules.notifications import Notifier
 from watchdog.resources.services.rules.payload import ServicesPayload, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.positions import ReplicationSample
-from watchdog.resources.services.rules.state import AgentJob, ServiceState
+from watchdog.resources.services.rules.state import AgentJob, ReplicationSample, ServiceState
 from watchdog.resources.services.worker import Outcome, ServiceWorker
 from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.timing import clock

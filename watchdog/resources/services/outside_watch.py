@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.log.writer import LogWriter
-from watchdog.resources.agents import pid_files
+from watchdog.resources.agents import agent_files
 from watchdog.resources.agents.agent import Agent
-from watchdog.resources.agents.unit_status import UnitStatus
+from watchdog.resources.agents.systemd import UnitStatus
 from watchdog.resources.services.rules.outside_restart import (
     OutsideEvidence,
     OutsideStep,
@@ -77,7 +77,7 @@ class OutsideWatch:
         plan = self._agent.service
         if self._agent.unit:
             unit = await self._agent.show_unit()
-            pid = unit.pid or pid_files.pid_in(plan.pid_file)
+            pid = unit.pid or agent_files.pid_in(plan.pid_file)
             return evidence_of(unit._replace(pid=pid), self._confirmed)
         if not plan.pid_file and plan.where != "everywhere":
             return OutsideEvidence.NONE  # the new instance could not be put under the lease

@@ -1,29 +1,46 @@
-"""The resource manager for services and fencing: runs the agent actions that are due."""
+"""The resource manager for services and fencing: runs the agent actions that are due.
+
+Stores the definitions of the services that may be running, for the next service runner.
+
+That process must stop a removed or changed service as it was started, although it receives only the
+new configuration. The file is below /run, because no service survives a reboot.
+
+Keeps the data ranks of the promotable services across restarts of the runner and the daemon.
+
+The state file survives a reboot, but is written in the background, so it never calls an instance
+live. A file below /run has the complete ranks, and is written before the next agent action begins.
+
+Connects the restarts outside quorumdog with the planner, the health checks and the log.
+"""
 
 import asyncio
 import contextlib
+import json
+import os
 import zlib
 from collections.abc import Callable, Coroutine, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from watchdog.child.packets import VipsWanted
 from watchdog.child.resource_api import NO_VIEW, ClusterView, NodeChannel, ResourceReport
 from watchdog.guardian.resources.service_groups import ServiceGroups
+from watchdog.log.writer import LogWriter
+from watchdog.plan.codec import decode, encode, fields_of
 from watchdog.plan.model import Plan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import AgentContext
-from watchdog.resources.agents.unit_family import UnitLinks
+from watchdog.resources.agents.systemd import UnitLinks
 from watchdog.resources.process import ManagerContext
-from watchdog.resources.services.administration import AdministrationTracker
-from watchdog.resources.services.definitions import DefinitionFile
 from watchdog.resources.services.fence_device import FenceDevice
 from watchdog.resources.services.installation import InstallationCheck
 from watchdog.resources.services.ocf_environment import OcfEnvironment
-from watchdog.resources.services.rank_file import RankFile, durable
 from watchdog.resources.services.rules import commands, payload, reloading, summary
-from watchdog.resources.services.rules.legacy_orders import orders_of
-from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
+from watchdog.resources.services.rules.operator_commands import orders_of
+from watchdog.resources.services.rules.outside_restart import OutsideEvidence
+from watchdog.resources.services.rules.payload import DataRank, ElectionState, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
 from watchdog.resources.services.rules.unit_order import UnitOrder
@@ -33,6 +50,131 @@ from watchdog.resources.services.worker import ServiceWorker
 from watchdog.system.slot_file import SlotFile
 from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.timing import clock
+
+
+class DefinitionFile:
+    """The definitions in use by the daemon with `data_dir`. Only root can read their parameters."""
+
+    def __init__(self, directory: str, data_dir: str) -> None:
+        self._path = Path(directory, "definitions.json")
+        self._data_dir = data_dir
+
+    def read(self) -> list[ServicePlan]:
+        """Return the stored definitions in start order; [] if there is no usable file."""
+        try:
+            stored = json.loads(self._path.read_text())
+            rows = stored["services"] if stored["data_dir"] == self._data_dir else []
+            plans = [decode(ServicePlan, row, stored["options"]) for row in rows]
+        except (OSError, ValueError, LookupError, TypeError):
+            return []
+        names = {plan.name for plan in plans}
+        return [replace(x, after=tuple(name for name in x.after if name in names)) for x in plans]
+
+    def write(self, plans: Iterable[ServicePlan]) -> None:
+        """Replace the stored definitions atomically. Raises OSError."""
+        if not (listed := list(plans)):
+            self._path.unlink(missing_ok=True)
+            return
+        options = {
+            f"service.{plan.name}.{field.option.key}": getattr(plan, field.name)
+            for plan in listed
+            for field in fields_of(ServicePlan)
+            if field.option and field.is_in_options
+        }
+        stored = {"data_dir": self._data_dir, "services": [*map(encode, listed)]}
+        self._path.parent.mkdir(exist_ok=True)
+        new = self._path.with_suffix(".new")
+        with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
+            json.dump(stored | {"options": options}, file)
+        new.replace(self._path)
+
+
+def ranks_after_reboot(ranks: Mapping[str, DataRank]) -> dict[str, DataRank]:
+    """Return `ranks` as they are after a reboot."""
+    return {
+        name: rank._replace(is_live=False, is_syncing=False, is_forced=False)
+        for name, rank in ranks.items()
+    }
+
+
+class RankFile:
+    def __init__(self, directory: str) -> None:
+        self._path = Path(directory, "ranks")
+        self._written: Mapping[str, DataRank] = {}
+
+    def restore(self, stored: ServicesPayload) -> ServicesPayload:
+        """Return the state file's contents, with the ranks of this boot in place of its own."""
+        found = None
+        with contextlib.suppress(OSError, ValueError):
+            found = payload.read(self._path.read_text())
+        ranks = found.ranks if found else {}
+        return stored._replace(ranks={x: ranks.get(x, rank) for x, rank in stored.ranks.items()})
+
+    def write(self, ranks: Mapping[str, DataRank]) -> None:
+        """Write `ranks` if they have changed. After a failure the file is invalid, not outdated."""
+        if ranks != self._written:
+            with contextlib.suppress(OSError):
+                self._path.parent.mkdir(parents=True, exist_ok=True)
+                self._path.write_text(ServicesPayload(ranks=ranks).text)
+                self._written = ranks
+
+
+JOURNAL_DELAY_S: Final = 0.5
+"""Reading the journal must not delay the restart, and journald needs time to store the lines."""
+
+
+class AdministrationTracker:
+    """Keeps the planner informed of what administrators and packages do to the services."""
+
+    def __init__(
+        self, planner: ServicePlanner, workers: Mapping[str, ServiceWorker], log: LogWriter
+    ) -> None:
+        self._planner = planner
+        self._workers = workers
+        self._log = log
+
+    def step(self) -> None:
+        running = self._running()
+        for name, service in self._planner.services.items():
+            watch = self._workers[name].outside
+            watch.is_paused = self._planner.election.is_paused
+            needs = set(service.plan.after)
+            for other in reversed(self._planner.services.values()):
+                needs.update(other.plan.after if other.plan.name in needs else ())
+            watch.dependencies = [self._workers[x].outside for x in needs if x in running]
+            service.outside = watch.waiting if name in running else ""
+            service.wants_start = watch.wants_start and name in running
+            if service.wants_start:
+                watch.start_blocker = self._planner.in_place_blocker(service)
+
+    async def is_restarting(self, within_ms: int) -> bool:
+        """Return True if a service is being restarted outside quorumdog, or was `within_ms` ago."""
+        watches = {name: self._workers[name].outside for name in self._running()}
+        if any(watch.is_recent(within_ms) for watch in watches.values()):
+            return True
+        found = await asyncio.gather(*(watch.evidence() for watch in watches.values()))
+        names = [name for name, x in zip(watches, found, strict=True) if x != OutsideEvidence.NONE]
+        for name, service in self._running().items():
+            if name in names and not watches[name].waiting:
+                service.suspect("")
+        return bool(names) or any(watch.is_recent(within_ms) for watch in watches.values())
+
+    async def add_log_line(self, service: ServiceState, worker: ServiceWorker) -> None:
+        """Add a log line of a unit that has just died to the reason of its failure."""
+        status, worker.failed_unit = worker.failed_unit, None
+        why = service.why
+        if status is None:
+            return
+        await asyncio.sleep(JOURNAL_DELAY_S)
+        if line := await worker.agent.log_line(status):
+            self._log.warning("service_output", service=service.plan.name, text=line)
+            if service.why == why:
+                service.why = f"{why}: {line}"
+
+    def _running(self) -> dict[str, ServiceState]:
+        services = self._planner.services.items()
+        return {name: x for name, x in services if x.can_adopt and x.is_up and not x.is_changing}
+
 
 TICK_S: Final = 0.25
 SAVE_RETRY_S: Final = 5.0
@@ -350,7 +492,7 @@ class ServiceRunner:
                 orders=orders_of(planner.commands.known.values()),
                 holders=dict(planner.fencing.holders),
                 failed=planner.failed,
-                ranks=durable(planner.promotion.ranks),
+                ranks=ranks_after_reboot(planner.promotion.ranks),
             )
             if wanted.failed and len(zlib.compress(wanted.text.encode())) > RECORD_SIZE_MAX:
                 wanted = wanted._replace(failed={})  # losing these costs only another attempt

@@ -20,10 +20,10 @@ from typing import Final
 from watchdog.guardian.programs.children import ENVIRONMENT
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents import manual
+from watchdog.resources.agents import agent_files
 from watchdog.resources.agents.calls import NO_LOGIN_SESSION, AgentCall
-from watchdog.resources.agents.results import unit_properties
 from watchdog.resources.agents.running import run
+from watchdog.resources.agents.systemd import unit_properties
 
 UNIT_DIRECTORY: Final = Path("/run/systemd/system")
 PERSISTENT_DIRECTORY: Final = Path("/etc/systemd/system")
@@ -186,10 +186,12 @@ class UnitDropIns:
     def _guard(self, check: str, services: list[ServicePlan]) -> str:
         if services[0].where != "coordinator":  # it starts on every node
             return ""
-        text = GUARD.format(manual=manual.path_of(services[0].name))
+        text = GUARD.format(manual=agent_files.manual_start_file(services[0].name))
         for service in services:
             pattern = self._groups.start_pattern(service.name)
-            text += PERMIT.format(check=check, pattern=pattern, manual=manual.path_of(service.name))
+            text += PERMIT.format(
+                check=check, pattern=pattern, manual=agent_files.manual_start_file(service.name)
+            )
         return text
 
     def _write(self, unit: str, text: str, *, is_persistent: bool) -> None:

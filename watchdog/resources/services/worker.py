@@ -13,12 +13,11 @@ from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.service_groups import ServiceGroups, is_populated
 from watchdog.log.writer import LogWriter
 from watchdog.plan.services import MonitorPlan, ServicePlan
-from watchdog.resources.agents import manual, running
+from watchdog.resources.agents import agent_files, running
 from watchdog.resources.agents.agent import Agent
-from watchdog.resources.agents.calls import AgentCall, AgentContext
+from watchdog.resources.agents.calls import AgentCall, AgentContext, AgentResult, CallExit
 from watchdog.resources.agents.clones import CloneEvent
-from watchdog.resources.agents.results import AgentResult, CallExit
-from watchdog.resources.agents.unit_status import UnitStatus
+from watchdog.resources.agents.systemd import UnitStatus
 from watchdog.resources.services.outside_watch import OutsideWatch
 from watchdog.resources.services.rules.outside_restart import OutsideEvidence, OutsideStep
 from watchdog.resources.services.rules.state import AgentJob, State
@@ -277,7 +276,7 @@ class ServiceWorker:
         return bool(self.agent.unit_status.state and self.agent.family.leftover)
 
     def _is_under_test(self) -> bool:
-        return any(map(manual.is_under_test, (self._plan.name, *self.partners)))
+        return any(map(agent_files.is_under_test, (self._plan.name, *self.partners)))
 
     async def _demote(self, job: AgentJob, pid: int) -> Outcome:
         """Demote the service, and give up if it dies: the agent may wait for it until the timeout.

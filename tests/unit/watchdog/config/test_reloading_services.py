@@ -10,7 +10,7 @@ from watchdog.config.reloading import obstacles
 from watchdog.guardian.rules.policy import STOP_NS, needs_restart, policy_of
 from watchdog.plan.codec import decode
 from watchdog.plan.model import Plan
-from watchdog.resources.services.definitions import DefinitionFile
+from watchdog.resources.services.runner import DefinitionFile
 from watchdog.shell.settings import reconfigured
 from watchdog.timing.instant import MS
 

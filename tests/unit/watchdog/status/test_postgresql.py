@@ -5,7 +5,7 @@ import json
 import pytest
 
 from watchdog.resources.postgresql.rules import payload
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.status.postgresql import NodeProblem, encode, in_note, replace_in_note
 
 PROBLEM = NodeProblem("b", "server_down", "it is down", "start it")

@@ -14,11 +14,14 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql import postmaster
-from watchdog.resources.postgresql.admin import adoption, archiving, rejoin, standby, starting
-from watchdog.resources.postgresql.admin.following import StandbyStarter
-from watchdog.resources.postgresql.admin.installation import Installation
-from watchdog.resources.postgresql.admin.owner import AdminError
-from watchdog.resources.postgresql.admin.state import AdoptionFile, write_report
+from watchdog.resources.postgresql.admin import adoption, lifecycle, local_wal, rejoin
+from watchdog.resources.postgresql.admin.commands import AdminError
+from watchdog.resources.postgresql.admin.installation import (
+    AdoptionFile,
+    Installation,
+    write_report,
+)
+from watchdog.resources.postgresql.admin.rejoin import StandbyStarter
 
 HEALTHY_S: Final = 30.0
 """How long a server may take to start streaming, after an operator has replaced half-rewound
@@ -50,7 +53,7 @@ class AdminJob:
             match options.work:
                 case "adopt":
                     adoption.adopt(instance, state, options.node)
-                    archiving.while_streaming(instance, self.write_report)
+                    local_wal.archive_while_streaming(instance, self.write_report)
                 case "start":
                     starter.start()
                 case "rejoin":
@@ -87,22 +90,22 @@ class AdminJob:
         """Start restored data as a primary. Crash recovery reads no WAL from the archive."""
         self.write_report("the declared primary is being started")
         if postmaster.find(instance.data) is None:
-            standby.mark(instance.data)  # this lifts the lock on starts
-            (instance.data / standby.SIGNAL).unlink()
+            lifecycle.mark_standby(instance.data)  # this lifts the lock on starts
+            (instance.data / lifecycle.SIGNAL).unlink()
             try:
-                starting.start(instance, self._state.changes.unit, {})
+                lifecycle.start(instance, self._state.changes.unit, {})
             finally:
-                standby.mark(instance.data)
+                lifecycle.mark_standby(instance.data)
 
     def _resume(self, instance: Installation) -> None:
         """Restart a cleanly stopped primary as a primary; used only by version 0.2.0."""
         self.write_report("starts the server again")
         if postmaster.find(instance.data) is None:
-            standby.unmark(instance.data)
+            lifecycle.unmark_standby(instance.data)
             try:
-                starting.start(instance, self._state.changes.unit, {})
+                lifecycle.start(instance, self._state.changes.unit, {})
             finally:
-                standby.mark(instance.data)
+                lifecycle.mark_standby(instance.data)
 
 
 def main() -> int:

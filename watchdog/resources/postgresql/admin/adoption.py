@@ -11,18 +11,22 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import binaries, files, postmaster, restore_files, start_lock
-from watchdog.resources.postgresql.admin import (
-    durable,
-    installation,
-    rejoin,
-    standby,
-    units,
+from watchdog.resources.postgresql import files, markers, postmaster
+from watchdog.resources.postgresql.admin import durable, installation, lifecycle, rejoin
+from watchdog.resources.postgresql.admin.commands import (
+    AdminError,
+    DataOwner,
+    as_root,
+    owner_of,
+    run,
 )
-from watchdog.resources.postgresql.admin.commands import run
-from watchdog.resources.postgresql.admin.installation import DEBIAN, Installation
-from watchdog.resources.postgresql.admin.owner import AdminError, DataOwner, as_root, owner_of
-from watchdog.resources.postgresql.admin.state import FILE, AdoptionFile, LastStart
+from watchdog.resources.postgresql.admin.installation import (
+    ADOPTION_FILE,
+    DEBIAN,
+    AdoptionFile,
+    Installation,
+    LastStart,
+)
 
 START: Final = "start.conf"
 _auto: Final = re.compile(r"^([ \t]*)auto\b", re.MULTILINE)
@@ -68,7 +72,7 @@ def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
     if directory == str(data) and uid != str(owner.uid):
         raise AdminError(
             f"the owner of {data} has changed from uid {uid} to {owner.uid}; if that is intended, "
-            f'remove "owner" from {FILE} in data_dir'
+            f'remove "owner" from {ADOPTION_FILE} in data_dir'
         )
     if directory not in ("", str(data)):
         state.remember_start(LastStart([], {}))
@@ -84,19 +88,19 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     """
     found = postmaster.find(instance.data)
     if found is None:
-        if state.changes.data and not restore_files.is_being_restored(instance.data):
-            standby.mark(instance.data)
-        if state.changes.unit and units.SYSTEMD.exists():
-            units.forget_failure(state.changes.unit)
+        if state.changes.data and not markers.is_being_restored(instance.data):
+            lifecycle.mark_standby(instance.data)
+        if state.changes.unit and lifecycle.SYSTEMD.exists():
+            lifecycle.forget_failure(state.changes.unit)
         return
     label = files.backup_label_id(instance.data)
     is_own_label = label and postmaster.is_up(instance.data)  # a restored one is gone by then
     state.update(data=str(instance.data), node=node, backup_label=label if is_own_label else "")
-    standby.override(instance, {})
-    restore_files.remove_unused_signal(instance.data)
-    command = binaries.last_start(instance.data, instance.owner.uid)
+    lifecycle.override_settings(instance, {})
+    markers.remove_unused_signal(instance.data)
+    command = postmaster.last_start(instance.data, instance.owner.uid)
     state.remember_start(LastStart(command, environment_of(found.pid)))
-    if units.SYSTEMD.exists():
+    if lifecycle.SYSTEMD.exists():
         _take_unit(state, found.pid)
         _guard_boot(instance, state)
     file = DEBIAN / instance.version / instance.cluster / START
@@ -117,17 +121,17 @@ def environment_of(pid: int) -> dict[str, str]:
 
 def _take_unit(state: AdoptionFile, pid: int) -> None:
     """Record the systemd unit whose main process is the postmaster `pid`; disable its autostart."""
-    unit = units.containing(pid)
-    properties = units.state_of(unit) if unit else {}
+    unit = lifecycle.unit_containing(pid)
+    properties = lifecycle.unit_state(unit) if unit else {}
     if unit:
-        units.stop_after_quorumdog(unit)
+        lifecycle.stop_after_quorumdog(unit)
     is_starting = unit == state.changes.unit and properties.get("ActiveState") == "activating"
     is_main = properties.get("MainPID") == str(pid) or is_starting
-    if not is_main or unit.startswith(units.OWN_UNIT):  # started in a login, by cron or by us
+    if not is_main or unit.startswith(lifecycle.OWN_UNIT):  # started in a login, by cron or by us
         state.update(unit="")
         return
     state.update(unit=unit)
-    units.keep_down(unit, properties)
+    lifecycle.keep_down(unit, properties)
     if properties["UnitFileState"] == "enabled":
         state.update(disabled=unit)
         run("systemctl", "disable", unit)
@@ -135,10 +139,10 @@ def _take_unit(state: AdoptionFile, pid: int) -> None:
 
 def _guard_boot(instance: Installation, state: AdoptionFile) -> None:
     """Prevent systemd from starting the server as a primary at boot, even as a dependency."""
-    unit = state.changes.guarded or state.changes.unit or units.configured_for(instance)
+    unit = state.changes.guarded or state.changes.unit or lifecycle.configured_unit(instance)
     if unit:
         state.update(guarded=unit)
-        units.guard(unit, instance.data)
+        lifecycle.guard_unit(unit, instance.data)
 
 
 def undo(state: AdoptionFile) -> None:
@@ -152,14 +156,14 @@ def undo(state: AdoptionFile) -> None:
             if changes.start_conf:
                 _replace(Path(changes.start_conf), _manual, "auto")
             if changes.data:
-                standby.set_archive_suspended(Path(changes.data), is_suspended=False)
+                lifecycle.set_archive_suspended(Path(changes.data), is_suspended=False)
                 _remove_start_lock(Path(changes.data))
     if changes.disabled:
         run("systemctl", "enable", changes.disabled)
     if changes.guarded:
-        units.unguard(changes.guarded)
+        lifecycle.unguard_unit(changes.guarded)
     if changes.unit:
-        units.allow_restarts(changes.unit)
+        lifecycle.allow_restarts(changes.unit)
     if changes.half_done:  # a later adoption must still know of the unfinished pg_rewind
         state.update(start_conf="", disabled="", guarded="")
     else:
@@ -168,14 +172,14 @@ def undo(state: AdoptionFile) -> None:
 
 def _remove_start_lock(data: Path) -> None:
     """A primary that is down may have been replaced, so it becomes a standby."""
-    if start_lock.is_locked(data):
-        standby.mark(data)
-        start_lock.unlock(data)
+    if markers.is_start_locked(data):
+        lifecycle.mark_standby(data)
+        markers.unlock_starts(data)
 
 
 def _replace(file: Path, old: re.Pattern[str], new: str) -> None:
     text = durable.read(file)
     if old.search(text):
         durable.write(file, old.sub(rf"\g<1>{new}", text))
-        if units.SYSTEMD.exists():
+        if lifecycle.SYSTEMD.exists():
             run("systemctl", "daemon-reload")  # Debian's unit generator reads start.conf

@@ -5,6 +5,14 @@ each tablespace. Renames then swap the old entries for the new ones. The volumes
 they may be symlinks or mount points, and the node's keys and logs are never touched. A journal
 lists the renames, so that the next run can finish an interrupted swap without the primary. The old
 data stays in the staging directories until the server is consistent.
+
+The files in a data directory that belong to the node: configuration, keys, links and logs.
+
+`pg_rewind` replaces them with the primary's, so they are first backed up next to the data
+directory. The backup is created and removed by atomic renames. So if a backup exists, it is
+complete and must still be restored.
+
+Decides where a base backup puts the tablespaces, and checks the space on each file system.
 """
 
 import json
@@ -14,15 +22,227 @@ import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from fnmatch import fnmatch
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql.admin import durable, node_files, standby, volumes
+from watchdog.resources.postgresql import files
+from watchdog.resources.postgresql.admin import durable, lifecycle
+from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import Installation
-from watchdog.resources.postgresql.admin.owner import AdminError
 from watchdog.resources.postgresql.admin.source import SourceServer
-from watchdog.resources.postgresql.admin.volumes import Tablespace
-from watchdog.resources.postgresql.rules import timelines
+from watchdog.resources.postgresql.rules import wal
+
+SERVER_ENTRIES: Final = (
+    *("base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify"),
+    *("pg_replslot", "pg_serial", "pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans"),
+    *("pg_tblspc", "pg_twophase", "pg_wal", "pg_xact", "pgsql_tmp*", "PG_VERSION", "*.signal"),
+    *("backup_label*", "backup_manifest", "tablespace_map*", "postmaster.pid", "promote"),
+    *("lost+found", "core", "core.[0-9]*", ".s.PGSQL.*"),
+)
+"""Data directory entries that are never node-specific, and so are not backed up for `pg_rewind`."""
+CONFIGURATION_FILES: Final = ("*.conf", "*.crt", "*.key", "*.pem", "*.crl", "*.keytab", "*pgpass*")
+"""A directory that contains such a file is node-specific. Any other unknown directory may be an
+extension's data."""
+NODE_DIRECTORIES: Final = ("conf.d", "log", "pg_log")
+PATH_SETTINGS: Final = ("log_directory", "hba_file", "ssl_cert_file", "ssl_key_file")
+
+
+def node_file_names(instance: Installation) -> set[str]:
+    """Return the node-specific entries of the data directory: configuration, keys, links, logs."""
+    configured = set()
+    if instance.config.exists() and (instance.data / "base").exists():
+        configured = {_entry_of(instance, setting) for setting in PATH_SETTINGS}
+    return {
+        entry.name
+        for entry in instance.data.glob("*")
+        if is_node_file(entry) or (entry.name in configured and not _matches(entry, SERVER_ENTRIES))
+    }
+
+
+def is_node_file(entry: Path) -> bool:
+    """Return True if a data directory entry is specific to the node, going by its name and type."""
+    if _matches(entry, SERVER_ENTRIES):
+        return False
+    if entry.is_symlink() or not entry.is_dir() or entry.name in NODE_DIRECTORIES:
+        return True
+    return _has_configuration(entry)
+
+
+def _has_configuration(directory: Path) -> bool:
+    return any(_matches(file, CONFIGURATION_FILES) for file in directory.rglob("*"))
+
+
+def _matches(path: Path, patterns: tuple[str, ...]) -> bool:
+    return any(fnmatch(path.name, pattern) for pattern in patterns)
+
+
+def _entry_of(instance: Installation, setting: str) -> str:
+    path = os.path.relpath(instance.data / instance.setting(setting), instance.data)
+    return path.partition("/")[0]
+
+
+def node_files_backup(data: Path) -> Path:
+    """Return the directory in which configuration, keys and logs are saved during `pg_rewind`."""
+    return files.workspace(data) / files.NODE_FILES
+
+
+def save_node_files(instance: Installation) -> None:
+    """Back up the node's configuration, keys and logs, and make them safe to overwrite."""
+    instance.make_workspace()
+    backup = node_files_backup(instance.data)
+    own = [instance.data / name for name in sorted(node_file_names(instance))]
+    logs = instance.data / _entry_of(instance, "log_directory")
+    # Logs can be large, and pg_rewind needs none of them: they are moved rather than copied.
+    moved = logs if logs in own and not logs.is_mount() and not _has_configuration(logs) else None
+    unfinished = backup.with_suffix(".tmp")
+    durable.remove(unfinished)
+    unfinished.mkdir()
+    try:
+        for entry in own:
+            durable.copy(entry, unfinished / entry.name, may_link=entry == moved)
+        durable.sync(unfinished)
+        durable.rename(unfinished, backup)
+    finally:
+        durable.remove(unfinished)
+    for entry in own:
+        (durable.remove if entry == moved else _make_plain)(entry)
+
+
+def _make_plain(path: Path) -> None:
+    """Replace symlinks and read-only files with writable copies.
+
+    `pg_rewind` fails on a read-only file, and would overwrite a symlink's target. The files cannot
+    simply be removed, because `pg_rewind` may need them to log in to the primary.
+    """
+    if path.is_symlink():
+        target = path.resolve()
+        path.unlink()
+        if target.is_file() or (target.is_dir() and _has_configuration(target)):
+            durable.copy(target, path)
+    if path.is_dir():
+        for entry in list(path.iterdir()):
+            _make_plain(entry)
+    elif path.is_file() and not os.access(path, os.W_OK, effective_ids=True):
+        content = path.read_bytes()
+        path.unlink()
+        path.write_bytes(content)
+
+
+def restore_node_files(data: Path) -> None:
+    """Restore the configuration, keys and logs saved before `pg_rewind`; remove the primary's."""
+    backup = node_files_backup(data)
+    if not backup.exists():
+        return
+    for entry in list(data.iterdir()):
+        if is_node_file(entry) and not os.path.lexists(backup / entry.name):
+            durable.remove(entry)
+    for entry in backup.iterdir():
+        _put_back(entry, data / entry.name)
+    durable.sync(data)
+    discard_node_files(data)
+
+
+def _put_back(saved: Path, target: Path) -> None:
+    if target.is_symlink() or not target.is_mount():
+        durable.remove(target)
+        durable.copy(saved, target, may_link=True)
+        return
+    for entry in saved.iterdir():
+        _put_back(entry, target / entry.name)
+    durable.sync(target)
+
+
+def discard_node_files(data: Path) -> None:
+    backup = node_files_backup(data)
+    if backup.exists():
+        durable.rename(backup, backup.with_suffix(".tmp"))
+        durable.remove(backup.with_suffix(".tmp"))
+
+
+MIB: Final = 1 << 20
+SPARE: Final = 1.1
+"""A clone needs this multiple of the primary's data size, because the primary keeps writing."""
+RESERVE: Final = 48 * MIB
+"""Space for the first WAL segments, and for a server that runs during the copy."""
+
+
+class Tablespace(NamedTuple):
+    oid: str
+    origin: Path
+    """Its directory on the primary."""
+    directory: Path
+
+
+def tablespace_links(data: Path) -> dict[str, Path]:
+    """Return the tablespace directories of a data directory, by OID."""
+    return {x.name: x.parent / x.readlink() for x in data.glob("pg_tblspc/*") if x.is_symlink()}
+
+
+def tablespace_contents(directory: Path, instance: Installation) -> set[str]:
+    """Return the server's entries in a tablespace, which other major versions may share."""
+    return {entry.name for entry in directory.glob(f"PG_{instance.version}_*")}
+
+
+def nearest_existing(path: Path) -> Path:
+    """Return `path`, or the existing directory in which it would be created."""
+    return next(one for one in (path, *path.parents) if one.exists())
+
+
+def place_tablespaces(
+    instance: Installation, origins: Mapping[str, Path], places: Mapping[str, Path]
+) -> list[Tablespace]:
+    """Place the primary's tablespaces (`origins`) as it does, except for the OIDs in `places`.
+
+    Raises AdminError unless a clone can use those directories.
+    """
+    own = {path.resolve() for path in tablespace_links(instance.data).values()}
+    found = [Tablespace(oid, path, places.get(oid, path)) for oid, path in origins.items()]
+    for _, _, directory in found:
+        real, owner = directory.resolve(), instance.owner.name
+        if real.is_relative_to(instance.data.resolve()):
+            raise AdminError(
+                f"the tablespace {directory} is inside the data directory; place it elsewhere "
+                "with `quorumdog postgresql clone --tablespace-mapping`"
+            )
+        if sum(one.directory.resolve() == real for one in found) > 1:
+            raise AdminError(f"two tablespaces would share {directory}; give each its own")
+        if not os.access(nearest_existing(directory), os.W_OK, effective_ids=True):
+            raise AdminError(
+                f"{owner} cannot write to the tablespace {directory}; mount its volume, and run "
+                f"`install -d -m 700 -o {owner} {directory}`"
+            )
+        if real not in own and (taken := tablespace_contents(directory, instance)):
+            raise AdminError(
+                f"{directory / min(taken)} does not belong to the server in {instance.data}; move "
+                "it away if it is unused, or use `quorumdog postgresql clone --tablespace-mapping`"
+            )
+    return found
+
+
+def require_space(needs: Iterable[tuple[Path, int]]) -> int:
+    """Raise AdminError unless the directories can take that many bytes; return all free bytes."""
+    devices: dict[int, tuple[Path, int]] = {}
+    for directory, size in needs:
+        device = nearest_existing(directory).stat().st_dev
+        first, others = devices.get(device, (directory, 0))
+        devices[device] = first, others + size
+    total = 0
+    for directory, size in devices.values():
+        free = shutil.disk_usage(nearest_existing(directory)).free
+        require_free(directory, free, size)
+        total += free
+    return total
+
+
+def require_free(directory: Path, free: int, size: int) -> None:
+    needed = int(size * SPARE) + RESERVE
+    if free < needed:
+        raise AdminError(
+            f"no space for a copy: {directory} has {free // MIB} MiB free, and {needed // MIB} MiB "
+            "are needed besides any old data; free some space, or enlarge the volume"
+        )
+
 
 STAGE: Final = "pgsql_tmp.quorumdog"
 """Base backups of this server skip names with this prefix."""
@@ -36,7 +256,7 @@ WRITES: Final = f"{STAGE}/writes"
 TABLESPACES: Final = f"{STAGE}/tablespaces"
 """Lists the tablespace directories that may have a staging directory."""
 UNTOUCHED: Final = frozenset(
-    (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", standby.SIGNAL)
+    (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", lifecycle.SIGNAL)
 )
 INSTALLED: Final = f"{STAGE}/installed"
 """Exists while OLD has data that an operator's clone has replaced."""
@@ -63,7 +283,7 @@ class BaseBackup:
         self.tablespaces = list(tablespaces)
         self._shared: set[Path] = set()
         """The old tablespace directories that are also the primary's."""
-        for name in _entries(self._data) - node_files.names(instance):
+        for name in _entries(self._data) - node_file_names(instance):
             if (self._data / name).is_symlink() or (self._data / name).is_mount():
                 raise AdminError(
                     f"{self._data / name} is a link or a mount point, which a clone cannot "
@@ -74,7 +294,7 @@ class BaseBackup:
         """An estimate; 0 if the primary does not tell."""
         self._needs = [(self._data, sizes.get("", 0)), (self._data / "pg_wal", 0)]
         self._needs += [(one.directory, sizes.get(one.oid, 0)) for one in self.tablespaces]
-        self._free = volumes.require_space(self._needs)
+        self._free = require_space(self._needs)
 
     @contextmanager
     def staged(self, on_progress: CopyProgress, max_rate_kib: int = 0) -> Iterator[None]:
@@ -96,7 +316,7 @@ class BaseBackup:
     def _make_stage(self) -> None:
         data = self._data
         durable.make_directory(data / STAGE)
-        present = filter(Path.is_dir, volumes.links(data).values())
+        present = filter(Path.is_dir, tablespace_links(data).values())
         listed = {*_tablespaces(data), *present, *(one.directory for one in self.tablespaces)}
         durable.write(data / TABLESPACES, json.dumps(sorted({str(x.resolve()) for x in listed})))
         for volume in _volumes(data):
@@ -118,8 +338,8 @@ class BaseBackup:
         """
         marks = [
             directory.resolve() / name / f"quorumdog-{os.urandom(8).hex()}"
-            for directory in volumes.links(self._data).values()
-            for name in volumes.contents(directory, self._instance)
+            for directory in tablespace_links(self._data).values()
+            for name in tablespace_contents(directory, self._instance)
         ]
         try:
             for mark in marks:
@@ -147,10 +367,10 @@ class BaseBackup:
                 if overlaps and done_kib != total_kib and time.monotonic() > retained_at + RENEW_S:
                     self._source.retain_wal()
                     retained_at = time.monotonic()
-                volumes.require_free(self._data, self._free, int(total_kib) << 10)
+                require_free(self._data, self._free, int(total_kib) << 10)
                 on_progress(int(done_kib) << 10, int(total_kib) << 10)
             for directory, _ in self._needs:  # the amount of WAL is not known in advance
-                if shutil.disk_usage(directory).free < volumes.RESERVE // 2:
+                if shutil.disk_usage(directory).free < RESERVE // 2:
                     raise AdminError(f"no space is left for the copy in {directory}; free some")
 
         args = ["-D", str(self._data / NEW), f"--waldir={self._data / 'pg_wal' / NEW}"]
@@ -165,7 +385,7 @@ class BaseBackup:
             self._source.retain_wal()
 
     def _relink_tablespaces(self) -> None:
-        for oid, target in volumes.links(self._data / NEW).items():
+        for oid, target in tablespace_links(self._data / NEW).items():
             if target.match(NEW):
                 link = self._data / NEW / "pg_tblspc" / oid
                 link.unlink()
@@ -176,7 +396,7 @@ class BaseBackup:
         directory = self._data / "pg_wal" / NEW
         last = max(directory.glob("[0-9A-F]" * 24))
         size = last.stat().st_size
-        for number in range(timelines.segment_number(last.name, size), (end - 1) // size + 1):
+        for number in range(wal.segment_number(last.name, size), (end - 1) // size + 1):
             name = self._source.name_of(number, size)
             content = self._source.read_wal(min(end, (number + 1) * size), size)
             if content is None:
@@ -189,18 +409,18 @@ class BaseBackup:
         `writes` are files to install with it, or directories for None.
         """
         data = self._data
-        standby.block_starts(data)  # the entries must not change once they are listed
-        foreign = {entry.name for entry in (data / NEW).iterdir() if node_files.is_node_file(entry)}
-        skipped = node_files.names(self._instance) | foreign
+        lifecycle.block_starts(data)  # the entries must not change once they are listed
+        foreign = {entry.name for entry in (data / NEW).iterdir() if is_node_file(entry)}
+        skipped = node_file_names(self._instance) | foreign
         old = FAILED if _has_old_data(data) else OLD
-        linked = {path.resolve() for path in volumes.links(data).values()} - self._shared
+        linked = {path.resolve() for path in tablespace_links(data).values()} - self._shared
         renames = []
         for volume in _volumes(data):
             durable.make_directory(volume / old)
             if volume in (data, data / "pg_wal"):
                 own = _entries(volume) - skipped
             else:
-                own = volumes.contents(volume, self._instance) if volume in linked else set()
+                own = tablespace_contents(volume, self._instance) if volume in linked else set()
             new = _entries(volume / NEW) - skipped
             if taken := new & _entries(volume) - own:
                 raise AdminError(f"{volume / min(taken)} belongs to another server; move it away")

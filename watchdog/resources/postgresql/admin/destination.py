@@ -1,23 +1,41 @@
 """Inspects and creates the data directory for `quorumdog postgresql clone`.
 
 Unlike that of a rejoin, it may be missing or empty, or hold an unrelated database.
+
+Derives a new standby's configuration files from the primary's. `clone.install` writes them.
+
+The primary's files replace those of the same name, except for keys and certificates. Settings that
+belong to this node go into postgresql.auto.conf.
 """
 
 import os
 import pwd
 import re
 import shutil
+import time
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
-from watchdog.resources.postgresql import binaries, files, postmaster, prepared_file
-from watchdog.resources.postgresql.admin import commands, durable, installation, node_files, standby
-from watchdog.resources.postgresql.admin.installation import Installation
-from watchdog.resources.postgresql.admin.owner import AdminError, DataOwner, as_root, owner_of
-from watchdog.resources.postgresql.admin.state import AdoptionFile
-from watchdog.resources.postgresql.rules import control, timelines
-from watchdog.resources.postgresql.rules.cloning import LocalData
+from watchdog.resources.postgresql import files, markers, postmaster
+from watchdog.resources.postgresql.admin import clone, commands, durable, installation, lifecycle
+from watchdog.resources.postgresql.admin.commands import (
+    AdminError,
+    DataOwner,
+    ExitStatusError,
+    as_root,
+    owner_of,
+)
+from watchdog.resources.postgresql.admin.installation import (
+    CHANGED,
+    CONFIGURATION,
+    AdoptionFile,
+    Installation,
+)
+from watchdog.resources.postgresql.rules import conninfo, requirements, settings, wal
+from watchdog.resources.postgresql.rules.cloning import ExportedConfiguration, LocalData
 
 FIRST_USER_OID: Final = 16384
 _version: Final = re.compile(r"\(PostgreSQL\) (\d+)")
@@ -50,10 +68,10 @@ def inspect(data: Path) -> LocalData:
                 f"{path} is a link to the missing {path.readlink()}\nmount or create it"
             )
     if not any((data / name).exists() for name in ("base", "global")):
-        known = (*node_files.SERVER, *node_files.CONFIGURATION, *node_files.DIRECTORIES)
+        known = (*clone.SERVER_ENTRIES, *clone.CONFIGURATION_FILES, *clone.NODE_DIRECTORIES)
         for entry in sorted(data.glob("[!.]*")):
             if not any(
-                map(entry.match, (*known, "*.log", prepared_file.FILE, binaries.LAST_START))
+                map(entry.match, (*known, "*.log", markers.PREPARED_FILE, postmaster.LAST_START))
             ):
                 raise AdminError(
                     f"{data} is neither empty nor a data directory: it contains {entry.name}\n"
@@ -67,16 +85,16 @@ def inspect(data: Path) -> LocalData:
     )
     local = LocalData(
         exists=True,
-        was_primary=not (data / standby.SIGNAL).exists(),
+        was_primary=not (data / lifecycle.SIGNAL).exists(),
         is_running=postmaster.find(data) is not None,
-        is_prepared=(data / prepared_file.FILE).exists(),
+        is_prepared=(data / markers.PREPARED_FILE).exists(),
         has_tables=any(name.isdecimal() and int(name) >= FIRST_USER_OID for name in names),
     )
     with suppress(OSError, ValueError):
         found = files.control_of(data)
-        in_recovery = found.state in (control.SHUT_DOWN_IN_RECOVERY, control.IN_ARCHIVE_RECOVERY)
+        in_recovery = found.state in (wal.SHUT_DOWN_IN_RECOVERY, wal.IN_ARCHIVE_RECOVERY)
         was_primary = local.was_primary or not (in_recovery or (data / files.BACKUP_LABEL).exists())
-        timeline, _ = timelines.replayed(found)
+        timeline, _ = wal.replayed_up_to(found)
         return local._replace(system=found.system, timeline=timeline, was_primary=was_primary)
     return local
 
@@ -89,7 +107,7 @@ def find(data: Path, owner: DataOwner, state: AdoptionFile, version: str = "") -
     started = state.last_start()
     if (data / "PG_VERSION").exists():
         return installation.find(data, owner, started)
-    packaged = (Path("/").glob(f"{path.format('*')[1:]}/postgres") for path in binaries.PACKAGED)
+    packaged = (Path("/").glob(f"{path.format('*')[1:]}/postgres") for path in postmaster.PACKAGED)
     programs = [*started.command[:1], *(str(x) for found in packaged for x in sorted(found))]
     found: dict[str, Path] = {}
     for program in filter(None, [*programs, shutil.which("postgres")]):
@@ -148,3 +166,241 @@ def _create_as_root(data: Path, owner: DataOwner) -> None:
             os.fchown(directory, owner.uid, owner.gid)
         finally:
             os.close(directory)
+
+
+LOCATIONS: Final = {"hba_file": "pg_hba.conf", "ident_file": "pg_ident.conf"}
+LOCAL_FILES: Final = (
+    "start.conf",
+    "pg_ctl.conf",
+    "*.crt",
+    "*.key",
+    "*.pem",
+    "*.keytab",
+    "*pgpass*",
+)
+"""These are copied only if this node lacks them."""
+DEPTH_MAX: Final = 10
+FILE_SIZE_MAX: Final = 1 << 20
+Writes = dict[Path, str | None]
+"""The new content of each file; None for a directory."""
+NodeSettings = Callable[[Mapping[str, str]], Mapping[str, str | None]]
+"""Gets the inherited settings, and returns those that must differ."""
+
+
+def read_settings(instance: Installation, writes: Writes) -> dict[str, str]:
+    """Return what the files will set after `writes`, to which missing directories are added."""
+    return dict([*_entries(instance.config, writes), *_entries(instance.data / CHANGED, writes)])
+
+
+def _text(file: Path, writes: Writes) -> str:
+    return writes[file] or "" if file in writes else durable.read(file)
+
+
+def _entries(file: Path, writes: Writes, depth: int = 0) -> Iterator[tuple[str, str]]:
+    if depth > DEPTH_MAX:
+        raise AdminError(f"{file} includes itself; remove that line")
+    for line in _text(file, writes).splitlines():
+        for name, value in settings.read(line).items():
+            path = Path(os.path.normpath(file.parent / value))
+            if name == "include_dir":
+                if not path.is_dir():
+                    writes[path] = None
+                for one in sorted({*path.glob("*"), *(x for x in writes if x.parent == path)}):
+                    if one.match("[!.]*.conf"):
+                        yield from _entries(one, writes, depth + 1)
+            elif name == "include" and path not in writes and not path.exists():
+                raise AdminError(f"{file.name} includes {path}, which is missing here\ncopy it")
+            elif name in ("include", "include_if_exists"):
+                yield from _entries(path, writes, depth + 1)
+            else:
+                yield name, value
+
+
+class StandbyConfiguration:
+    """`export` is None if the primary does not give its configuration. Methods raise AdminError."""
+
+    def __init__(
+        self,
+        instance: Installation,
+        export: ExportedConfiguration | None,
+        node_settings: NodeSettings,
+        *,
+        is_kept: bool,
+    ) -> None:
+        self._instance = instance
+        self._export = export
+        self._node_settings = node_settings
+        self._is_kept = is_kept
+        self.is_complete = True
+        """False if the primary's postgresql.conf has turned out to be unavailable."""
+
+    def check(self) -> None:
+        """Check the configuration as far as it is known before the copy."""
+        if self._is_kept and not self._instance.config.exists():
+            raise AdminError(f"there is no {self._instance.config}\nomit --keep-configuration")
+        if self._is_kept:
+            values = read_settings(self._instance, {})
+        else:
+            inherited = self._export.settings if self._export else {}
+            values = {name: self._relocated(value) for name, value in inherited.items()}
+        changed = {**values, **self._node_settings(values)}
+        self._check({name: value for name, value in changed.items() if value is not None}, None)
+
+    def files(self, backup: Path) -> Writes:
+        """Return the files to install with the base backup in the directory `backup`."""
+        instance, auto = self._instance, self._instance.data / CHANGED
+        writes: Writes = {} if self._is_kept else self._inherited(backup)
+        if mark := durable.read(backup / markers.PREPARED_FILE):
+            writes[instance.data / markers.PREPARED_FILE] = mark
+        self.is_complete = self._is_kept or instance.config in writes
+        if not _text(instance.config, writes):
+            raise AdminError(
+                "the primary's configuration is outside its data directory, and cannot be read\n"
+                f"run `quorumdog postgresql prepare` there, or copy it to {instance.config.parent}"
+            )
+        values = read_settings(instance, writes)
+        if instance.config in writes:
+            writes[instance.config] = self._with_locations(_text(instance.config, writes), values)
+        changes = dict(self._node_settings(values))
+        login = changes["primary_conninfo"] or ""
+        changes["primary_conninfo"], passfile = conninfo.split_password(login, str(instance.data))
+        if passfile:
+            writes[instance.data / conninfo.PASSFILE] = passfile
+        writes[auto] = settings.changed(
+            settings.with_override(_text(auto, writes), "", None), changes
+        )
+        defaults = {name: None for name, value in changes.items() if value is None}
+        for file, text in writes.items():
+            if text and file.suffix == ".conf" and settings.read(text).keys() & defaults:
+                writes[file] = settings.changed(text, defaults)
+        self._check(read_settings(instance, writes), writes)
+        writes = {x: text for x, text in writes.items() if not _is_present(x, text)}
+        for path in writes:
+            parent = next(filter(Path.exists, path.parents))
+            if (
+                not os.access(parent, os.W_OK, effective_ids=True)
+                or path.is_dir()
+                or path.is_mount()
+            ):
+                raise AdminError(
+                    f"{instance.owner.name} cannot write {path}\n"
+                    "allow that, or configure this server yourself and add --keep-configuration"
+                )
+        return writes
+
+    def _inherited(self, backup: Path) -> Writes:
+        instance, export, home = self._instance, self._export, self._instance.config.parent
+        found = {}
+        is_inside = not (export and export.files) and (backup / CONFIGURATION).exists()
+        for entry in filter(clone.is_node_file, backup.iterdir()):
+            for file in filter(_is_configuration, (entry, *entry.rglob("*"))):
+                is_moved = is_inside and file.suffix == ".conf" and file.name != CHANGED
+                name = file.relative_to(backup)
+                found[(home if is_moved else instance.data) / name] = os.fsdecode(file.read_bytes())
+        if export:
+            found |= {home / name: text for name, text in export.files.items()}
+        if (main := home / (export.config if export else CONFIGURATION)) in found:
+            found[instance.config] = found.pop(main)
+        return {
+            path: self._relocated(text) if path.suffix == ".conf" else text
+            for path, text in found.items()
+            if not (path.exists() and (any(map(path.match, LOCAL_FILES)) or "-----BEGIN" in text))
+        }
+
+    def _relocated(self, text: str) -> str:
+        """Replace the primary's directories with this node's."""
+        if self._export is None:
+            return text
+        places = {self._export.home: str(self._instance.config.parent)}
+        places[self._export.data] = str(self._instance.data)
+        known = "|".join(map(re.escape, sorted(places, reverse=True)))
+        return re.sub(rf"(?<![\w/.-])({known})(?![\w.-])", lambda found: places[found[1]], text)
+
+    def _with_locations(self, text: str, values: Mapping[str, str]) -> str:
+        """Debian's tools need these in postgresql.conf, also if the primary has another layout."""
+        data, home = self._instance.data, self._instance.config.parent
+        wanted = {} if home == data else {x: str(home / file) for x, file in LOCATIONS.items()}
+        wanted = {name: path for name, path in wanted.items() if name not in values}
+        if values.get("data_directory", str(home)) != str(data):
+            wanted["data_directory"] = str(data)
+        return settings.changed(text, wanted) if wanted else text
+
+    def _check(self, values: Mapping[str, str], writes: Writes | None) -> None:
+        """Without `writes`, assume that the copy brings the files in the server's directories."""
+        instance = self._instance
+        needed = {name: values[name] for name in LOCATIONS if name in values}
+        for name, value in (needed | requirements.tls_files(values)).items():
+            path = instance.data / value
+            is_inside = any(map(path.is_relative_to, (instance.data, instance.config.parent)))
+            is_coming = is_inside if writes is None else path in writes
+            if not is_coming and not os.access(path, os.R_OK, effective_ids=True):
+                raise AdminError(
+                    f"{name} is {path}, which is missing here or unreadable for "
+                    f"{instance.owner.name}\ninstall this node's file there, or add -c {name}=PATH"
+                )
+        for marker in list(instance.programs.parent.glob("lib*/plpgsql.so"))[:1]:
+            for name, paths in requirements.preloaded_libraries(values, str(marker.parent)).items():
+                if not any(Path(path).exists() for path in paths):
+                    raise AdminError(
+                        f"{name} in shared_preload_libraries is not installed here\n"
+                        "install the same PostgreSQL packages as on the primary"
+                    )
+        self._provide_directories(values, {} if writes is None else writes)
+        self._validate(values)
+
+    def _provide_directories(self, values: Mapping[str, str], writes: Writes) -> None:
+        data, owner = self._instance.data, self._instance.owner.name
+        for name, value in requirements.writable_directories(values):
+            path = Path(os.path.normpath(data / value))
+            is_writable = path.is_relative_to(data)
+            with suppress(PermissionError):
+                is_writable |= os.access(clone.nearest_existing(path), os.W_OK, effective_ids=True)
+            if not is_writable:
+                raise AdminError(
+                    f"{name} has {path}, which is missing here or not writable for {owner}\n"
+                    f"run `install -d -o {owner} {path}`, or add -c {name}=PATH"
+                )
+            writes[path] = None
+
+    def _validate(self, values: Mapping[str, str]) -> None:
+        with TemporaryDirectory(prefix="quorumdog-") as scratch:
+            flat = settings.changed("", {**values, "data_directory": None})
+            Path(scratch, CONFIGURATION).write_text(flat, "utf-8", "surrogateescape")
+            Path(scratch, CHANGED).touch()
+            try:
+                self._instance.run("postgres", "-D", scratch, "-C", "port")
+            except ExitStatusError as error:
+                causes = re.findall(r"LOG: +(.*?)(?: in file .*)?$", error.output, re.MULTILINE)
+                raise AdminError(
+                    f"the server would not start here: {'; '.join(causes) or error}\n"
+                    "install what is missing, such as a locale, or add -c NAME=VALUE"
+                ) from None
+
+    def back_up(self, writes: Writes) -> Path | None:
+        """Save the files that `writes` replace; return where, if there are any."""
+        instance = self._instance
+        replaced = [path for path in writes if path.is_file()]
+        if not replaced:
+            return None
+        instance.make_workspace()
+        target = files.workspace(instance.data) / time.strftime("configuration-%Y%m%d-%H%M%S")
+        for path in replaced:
+            home = instance.data if path.is_relative_to(instance.data) else instance.config.parent
+            copy = target / path.relative_to(home)
+            durable.make_directory(copy.parent)
+            durable.write(copy, path.read_bytes())
+        return target
+
+
+def _is_configuration(file: Path) -> bool:
+    """Files that pg_hba.conf or an `include` refers to can have any name, so only logs are out."""
+    if any(map(file.match, clone.CONFIGURATION_FILES)):
+        return file.is_file()
+    logs = "log", "logfile", "*log/*", "*.log", "*.log.*", "*.csv", "current_logfiles", "*-tmp"
+    return file.is_file() and not any(map(file.match, logs)) and file.stat().st_size < FILE_SIZE_MAX
+
+
+def _is_present(path: Path, text: str | None) -> bool:
+    with suppress(IsADirectoryError):
+        return path.exists() and durable.read(path) == text
+    return text is None

@@ -1,22 +1,49 @@
-"""The WAL of this node: in `pg_wal`, and in the archive that its `restore_command` reads."""
+"""The WAL of this node: in `pg_wal`, and in the archive that its `restore_command` reads.
+
+Finds out why a server cannot follow the primary, from the WAL of both. It changes nothing.
+
+Saves diverged WAL before a rejoin discards it: it may be the only copy of some commits.
+
+Archives the WAL that a former primary had not archived yet.
+
+No other server archives that WAL: a standby marks what it has streamed as archived, and runs no
+archiver itself. A point-in-time recovery from an earlier base backup could not get past the gap.
+"""
 
 import re
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+import shutil
+import stat
+import time
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
+from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql import files
 from watchdog.resources.postgresql.admin import durable
-from watchdog.resources.postgresql.admin.commands import ExitStatusError
+from watchdog.resources.postgresql.admin.commands import (
+    AdminError,
+    ExitStatusError,
+    ProgressCallback,
+)
 from watchdog.resources.postgresql.admin.installation import Installation
-from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.files import BACKUP_LABEL
-from watchdog.resources.postgresql.rules import archive, timelines
+from watchdog.resources.postgresql.rules import wal
+from watchdog.resources.postgresql.rules.actions import RejoinStep
 from watchdog.resources.postgresql.rules.server import position_of, text_of
-from watchdog.resources.postgresql.rules.timelines import Lineage, history_name
+from watchdog.resources.postgresql.rules.wal import (
+    Lineage,
+    TimelineSpan,
+    expand_command,
+    history_name,
+    last_shared,
+    parse_lineage,
+    replayed_up_to,
+    segment_number,
+)
 
 SEGMENT_S: Final = 120.0
 OPEN_MAX: Final = 512
@@ -37,17 +64,17 @@ class LocalWal:
         self.size = self.control.segment_size
         self.segments = set(filter(_segment.fullmatch, (x.name for x in self.directory.iterdir())))
         on_disk = map(self.lineage_of, {int(name[:8], 16) for name in self.segments})
-        self.timeline = timelines.newest_reachable(self.control, on_disk)
+        self.timeline = wal.newest_reachable(self.control, on_disk)
         self.lineage = self.lineage_of(self.timeline)
 
     def lineage_of(self, timeline: int) -> Lineage:
         """Return the ancestry of `timeline` according to its history file in `pg_wal`."""
-        return timelines.lineage(timeline, durable.read(self.directory / history_name(timeline)))
+        return wal.parse_lineage(timeline, durable.read(self.directory / history_name(timeline)))
 
     def name_of(self, number: int) -> str:
         """Return the name of the file that replay reads for segment `number`."""
-        timeline = timelines.timeline_of_segment(self.lineage, number, self.size)
-        return timelines.segment_name(timeline, number, self.size)
+        timeline = wal.timeline_of_segment(self.lineage, number, self.size)
+        return wal.segment_name(timeline, number, self.size)
 
     def has_record_from(self, position: int) -> bool:
         """True if a valid record begins at or after `position`. A recycled segment has none."""
@@ -56,7 +83,7 @@ class LocalWal:
         if first not in self.segments:
             return False
         timeline = int(first[:8], 16)
-        while (name := timelines.segment_name(timeline, number + 1, self.size)) in self.segments:
+        while (name := wal.segment_name(timeline, number + 1, self.size)) in self.segments:
             last, number = name, number + 1
         where = "-p", str(self.directory), "-s", text_of(position), "-n", "1", first, last
         try:
@@ -100,7 +127,7 @@ class LocalWal:
 
     def latest_timeline(self) -> int | None:
         """Return what `recovery_target_timeline = latest` selects; None if the archive fails."""
-        timeline, _ = timelines.replayed(self.control)
+        timeline, _ = wal.replayed_up_to(self.control)
         try:
             while True:
                 name = history_name(timeline + 1)
@@ -117,18 +144,18 @@ class LocalWal:
     def has_responsive_archive(self, limit_s: float) -> bool:
         """Return False if `restore_command` exceeds `limit_s` or fails fatally."""
         try:
-            self.archived(archive.ABSENT_FILE, limit_s)
+            self.archived(wal.ABSENT_FILE, limit_s)
         except AdminError:
             return False
         return True
 
-    def archived(self, name: str, history_s: float = archive.HUNG_S) -> bytes | None:
+    def archived(self, name: str, history_s: float = wal.ARCHIVE_HUNG_S) -> bytes | None:
         """Fetch a file from the WAL archive; None if absent. Raises AdminError on a failure."""
         if not self.restore_command:
             return None
         with TemporaryDirectory(prefix="quorumdog-") as scratch:
             file = Path(scratch) / name
-            command = archive.expand_command(self.restore_command, {"f": name, "p": str(file)})
+            command = wal.expand_command(self.restore_command, {"f": name, "p": str(file)})
             limit_s = SEGMENT_S if _segment.fullmatch(name) else history_s
             try:
                 self._instance.run("/bin/sh", "-c", command, limit_s=limit_s)
@@ -137,3 +164,260 @@ class LocalWal:
                     return None
                 raise AdminError(f"restore_command failed for {name}: {error}") from None
             return file.read_bytes() if file.exists() else None
+
+
+class RebuildCause(NamedTuple):
+    """Why the data must be rewound or re-cloned."""
+
+    text: str
+    diverged_at: int | None = None
+    """The WAL position from which the local WAL may exist nowhere else; None if there is no such
+    WAL."""
+    is_rewindable: bool = False
+
+
+def divergence(wal: LocalWal, source: SourceServer) -> RebuildCause | None:
+    """Return why the local WAL has diverged from the primary's, by timeline history; or None.
+
+    WAL past the branch point counts even if it is not replayed yet: a standby that lacks the new
+    timeline's first segment continues to read the old timeline.
+    """
+    shared = last_shared(wal.lineage, source.lineage)
+    _, position = replayed_up_to(wal.control)
+    if shared.end is None:
+        if position <= source.position:
+            return None
+        return _same_number(shared.timeline, shared.begin or source.position)
+    is_ancestor = shared.timeline == wal.timeline
+    if is_ancestor and position <= shared.end and not wal.has_record_from(shared.end):
+        return None
+    if wal.timeline == source.timeline:
+        return _same_number(wal.timeline, shared.end)
+    text = f"its WAL diverged from the primary's at {text_of(shared.end)}"
+    return RebuildCause(text, shared.end, is_rewindable=True)
+
+
+def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> RebuildCause | None:
+    """Compare the last WAL that both servers should share, to detect a hidden divergence.
+
+    Two standbys that are promoted at the same position write identical timeline histories. Neither
+    PostgreSQL nor `pg_rewind` notices that they have diverged, so following would corrupt the data.
+    A server that may have been promoted therefore needs proof that its timeline is the primary's.
+    """
+    shared = last_shared(wal.lineage, source.lineage)
+    is_same = _is_same_wal(wal, source, shared)
+    needs_proof = was_promoted and shared.timeline == wal.timeline > 1
+    if is_same is False or (is_same is None and needs_proof):
+        return _same_number(shared.timeline, shared.begin)
+    return None
+
+
+def _is_same_wal(wal: LocalWal, source: SourceServer, shared: TimelineSpan) -> bool | None:
+    """Compare the last shared WAL segment; None if one of the servers no longer has it."""
+    limit = source.position if shared.end is None else shared.end
+    end = limit if wal.has_record_from(limit) else min(limit, replayed_up_to(wal.control)[1])
+    number = (end - 1) // wal.size
+    if end <= shared.begin or wal.name_of(number) not in wal.segments:
+        return None
+    theirs = source.read_wal(end, wal.size)
+    if theirs is None:
+        return None
+    ours = (wal.directory / wal.name_of(number)).read_bytes()
+    begin = max(0, shared.begin - number * wal.size)
+    return ours[begin : len(theirs)] == theirs[begin:]
+
+
+def _same_number(timeline: int, position: int) -> RebuildCause:
+    text = f"both servers have begun timeline {timeline} independently, which pg_rewind cannot undo"
+    return RebuildCause(text, position)
+
+
+def missing_wal(wal: LocalWal, source: SourceServer, position: int | None) -> RebuildCause | None:
+    """Return a reason to re-clone if the next WAL segment is gone from the primary and archive.
+
+    `position` is the standby's WAL position, or None if it cannot be queried.
+    """
+    number = wal.first_missing(position or wal.replay_start())
+    if position and number == position // wal.size + 1:
+        number -= 1  # the standby has only a part of that segment
+    if number >= source.position // wal.size:
+        return None
+    name = source.name_of(number, wal.size)
+    if source.read_wal(number * wal.size + 1, wal.size) or wal.archived(name):
+        return None
+    return RebuildCause(f"it needs WAL segment {name}, which the primary has removed")
+
+
+def require_matching_archive(wal: LocalWal, source: SourceServer) -> None:
+    """Raise AdminError if the timeline history file in the WAL archive differs from the primary's.
+
+    A standby prefers the archived file, so even a new clone would follow the wrong timeline.
+    """
+    name = history_name(source.timeline)
+    try:
+        archived = wal.archived(name) if source.timeline > 1 else None
+    except AdminError:
+        return
+    text = source.history if archived is None else archived.decode(errors="replace")
+    if parse_lineage(source.timeline, text) != source.lineage:
+        raise AdminError(
+            f"{name} in the WAL archive is not the primary's; remove the files of that timeline "
+            "from the archive"
+        )
+
+
+SAVED_SIZE_MAX: Final = 1 << 30
+"""The size limit of the WAL saved for one divergence, which also uses at most half of the free
+space."""
+SETS_MAX: Final = 3
+README_TEXT: Final = """\
+This server's WAL (timeline {timeline}) diverged from the primary's at or after {lsn}.
+The first {kept} of {total} segments are kept here. To list their commits:
+
+    {waldump} --rmgr=Transaction --path={path} --timeline={timeline} --start={start}
+
+quorumdog does not need these files, and keeps only the newest {sets} directories.
+"""
+
+
+def diverged_directory(instance: Installation, wal: LocalWal, position: int) -> Path:
+    """Return where to save WAL that diverged at `position`; the same directory on every retry."""
+    name = f"timeline-{wal.timeline}-from-{text_of(position).replace('/', '-')}"
+    return files.diverged_wal_directory(instance.data) / name
+
+
+def save_diverged_wal(instance: Installation, wal: LocalWal, position: int) -> None:
+    """Copy the diverged WAL from `position` on; only the oldest segments if space is short."""
+    present = {segment_number(name, wal.size) for name in wal.segments}
+    first = position // wal.size
+    numbers = sorted(n for n in present if n >= first and wal.name_of(n) in wal.segments)
+    total = len(numbers)
+    while total and not wal.has_record_from(numbers[total - 1] * wal.size):
+        total -= 1  # recycled for future use
+    if not total:
+        return
+    instance.make_workspace()
+    target = diverged_directory(instance, wal, position)
+    durable.make_directory(target)
+    older = [path for path in files.saved_diverged_wal(instance.data) if path != target]
+    for path in older[::-1][SETS_MAX - 1 :]:
+        durable.remove(path)
+    kept = min(total, capacity(target, wal.size))
+    if not kept:
+        raise AdminError(f"no space to keep the diverged WAL; free some in {target.parent}")
+    segments = [wal.directory / wal.name_of(number) for number in numbers[:kept]]
+    for file in (*segments, *wal.directory.glob("*.history")):
+        update_copy(file, target / file.name)
+    text = README_TEXT.format(
+        timeline=wal.timeline,
+        lsn=text_of(position),
+        kept=kept,
+        total=total,
+        waldump=instance.program("pg_waldump"),
+        path=target,
+        start=text_of(max(position, numbers[0] * wal.size, wal.lineage[-1].begin)),
+        sets=SETS_MAX,
+    )
+    durable.write(target / files.README, text)
+
+
+def capacity(directory: Path, segment_size: int) -> int:
+    """Return how many WAL segments may be saved in `directory`, including those already there."""
+    used = sum(file.stat().st_size for file in directory.iterdir())
+    return min(SAVED_SIZE_MAX, (shutil.disk_usage(directory).free + used) // 2) // segment_size
+
+
+def update_copy(file: Path, copy: Path) -> None:
+    """Copy `file` to `copy` atomically, unless `copy` exists with the same modification time."""
+    if not copy.exists() or copy.stat().st_mtime_ns != file.stat().st_mtime_ns:
+        unfinished = copy.with_name("unfinished")
+        durable.remove(unfinished)
+        durable.copy(file, unfinished)
+        durable.rename(unfinished, copy)
+
+
+BUDGET_S: Final = 20.0
+"""No further file is archived after this time, because commits may be waiting for this standby."""
+FILE_S: Final = 60.0
+"""The time limit for one file. It is generous because a killed command may leave a partial file."""
+IS_STREAMING: Final = "SELECT true FROM pg_stat_wal_receiver WHERE status = 'streaming'"
+
+
+def archive_before_start(
+    instance: Installation, source: SourceServer, fork: int | None, on_progress: ProgressCallback
+) -> None:
+    """Archive the pending WAL files that have not diverged from the primary's WAL.
+
+    `fork` is the position of the divergence, if there is one. Raises AdminError, OSError.
+    """
+    ready = files.unarchived_wal(instance.data)
+    if ready and instance.setting("archive_mode") != "off":
+        shared = _shared_files(LocalWal(instance), source, fork)
+        _archive(instance, ready & shared, on_progress)
+
+
+def archive_while_streaming(instance: Installation, on_progress: ProgressCallback) -> None:
+    """Archive the WAL files still pending on a standby that was started without a primary."""
+    ready = files.unarchived_wal(instance.data)
+    if ready and instance.setting("archive_mode") == "on" and instance.query(IS_STREAMING):
+        _archive(instance, ready, on_progress)
+
+
+def forget_inherited_ready_files(data: Path) -> None:
+    """Remove the `.ready` files that `pg_rewind` copied: the primary archives that WAL itself."""
+    for name in files.unarchived_wal(data):
+        (data / f"pg_wal/archive_status/{name}.ready").unlink()
+
+
+def _archive(instance: Installation, names: Collection[str], on_progress: ProgressCallback) -> None:
+    """Run `archive_command` on each WAL file, and save a copy of those that stay unarchived."""
+    status, kept = (
+        instance.data / "pg_wal/archive_status",
+        files.unarchived_wal_directory(instance.data),
+    )
+    pending = sorted(name for name in names if not (kept / name).exists())
+    command, end = instance.setting("archive_command"), time.monotonic() + BUDGET_S
+    umask = "027" if instance.data.stat().st_mode & stat.S_IRGRP else "077"  # as the server's
+    with suppress(AdminError):
+        while pending and command and time.monotonic() < end:
+            on_progress(RejoinStep.STOP.report(f"{len(pending)} WAL files are being archived"))
+            name = pending[0]
+            call = expand_command(command, {"f": name, "p": f"pg_wal/{name}"})
+            try:
+                instance.run("/bin/sh", "-c", f"umask {umask}; {call}", limit_s=FILE_S)
+            except ExitStatusError:
+                # A good command refuses to overwrite a file that was archived just before a crash.
+                archived = LocalWal(instance).archived(name)
+                if archived != (instance.data / "pg_wal" / name).read_bytes():
+                    raise
+            durable.rename(status / f"{name}.ready", status / f"{name}.done")
+            del pending[0]
+    if pending:
+        with suppress(AdminError, OSError):  # starting the standby matters more
+            _keep(instance, pending)
+
+
+def _shared_files(wal: LocalWal, source: SourceServer, diverged_at: int | None) -> set[str]:
+    """Return the WAL files shared with the primary.
+
+    Diverged WAL must stay out of the archive, because a recovery could replay it.
+    """
+    last = last_shared(wal.lineage, source.lineage).timeline
+    names = {history_name(span.timeline) for span in wal.lineage if span.timeline <= last}
+    for name in wal.segments:
+        number = segment_number(name, wal.size)
+        is_before_fork = diverged_at is None or number < diverged_at // wal.size
+        if is_before_fork and name == source.name_of(number, wal.size):
+            names.add(name)
+    return names
+
+
+def _keep(instance: Installation, names: Sequence[str]) -> None:
+    """Copy unarchived WAL files next to the data directory; only the oldest if space is short."""
+    wal = LocalWal(instance)
+    instance.make_workspace()
+    target = files.unarchived_wal_directory(instance.data)
+    durable.make_directory(target)
+    room = capacity(target, wal.size) - len(list(target.iterdir()))
+    for name in names[: max(0, room)]:
+        update_copy(wal.directory / name, target / name)

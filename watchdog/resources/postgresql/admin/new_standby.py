@@ -21,43 +21,32 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql import binaries, postmaster
+from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.admin import (
     adoption,
-    archiving,
     clone,
-    connection,
     destination,
-    diagnosis,
-    evidence,
     installation,
+    lifecycle,
+    local_wal,
     rejoin,
-    standby_configuration,
-    starting,
-    stopping,
-    units,
-    volumes,
+    source,
 )
 from watchdog.resources.postgresql.admin.clone import INSTALLED
-from watchdog.resources.postgresql.admin.commands import ExitStatusError
-from watchdog.resources.postgresql.admin.following import StandbyStarter
-from watchdog.resources.postgresql.admin.installation import DEBIAN, Installation
-from watchdog.resources.postgresql.admin.local_wal import LocalWal
-from watchdog.resources.postgresql.admin.owner import AdminError, DataOwner, ProgressCallback
-from watchdog.resources.postgresql.admin.source import NotPrimaryError, SourceServer
-from watchdog.resources.postgresql.admin.standby_configuration import StandbyConfiguration
-from watchdog.resources.postgresql.admin.state import AdoptionFile
-from watchdog.resources.postgresql.rules import (
-    cloning,
-    command_line,
-    configuration_export,
-    conninfo,
-    requirements,
-    topology,
+from watchdog.resources.postgresql.admin.commands import (
+    AdminError,
+    DataOwner,
+    ExitStatusError,
+    ProgressCallback,
 )
-from watchdog.resources.postgresql.rules.cloning import LocalData
-from watchdog.resources.postgresql.rules.configuration_export import ExportedConfiguration
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
+from watchdog.resources.postgresql.admin.destination import StandbyConfiguration
+from watchdog.resources.postgresql.admin.installation import DEBIAN, AdoptionFile, Installation
+from watchdog.resources.postgresql.admin.local_wal import LocalWal
+from watchdog.resources.postgresql.admin.rejoin import StandbyStarter
+from watchdog.resources.postgresql.admin.source import NotPrimaryError, SourceServer
+from watchdog.resources.postgresql.rules import cloning, conninfo, requirements, settings
+from watchdog.resources.postgresql.rules.cloning import ExportedConfiguration, LocalData
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
 
 LOCK_S: Final = 5.0
 ADMISSION_S: Final = 5.0
@@ -124,7 +113,7 @@ def locked(request: CloneRequest) -> Iterator["NewStandby"]:
 def _quoting_the_log(instance: Installation) -> Iterator[None]:
     """Add the server's own explanation to an AdminError, if it is in one of the usual files."""
     debian = Path(f"/var/log/postgresql/postgresql-{instance.version}-{instance.cluster}.log")
-    log = debian if instance.cluster else instance.data / starting.LOG
+    log = debian if instance.cluster else instance.data / lifecycle.LOG
     known = log.stat().st_size if log.exists() else 0
     try:
         yield
@@ -148,7 +137,7 @@ class NewStandby:
         self._request, self._state, self._data = request, state, request.data
         self.local = destination.inspect(self._data)
         self.instance = destination.find(self._data, owner, state)
-        self._configured = standby_configuration.read_settings(self.instance, {})
+        self._configured = destination.read_settings(self.instance, {})
         self._settings = self._connection_settings()
 
     # --- the source
@@ -157,17 +146,17 @@ class NewStandby:
         request = self._request
         values = {"primary_conninfo": "", "port": conninfo.DEFAULT_PORT} | self._configured
         if self.local.system and self.instance.config.exists():
-            values |= connection.read_settings(self.instance)
+            values |= source.connection_settings(self.instance)
         options = conninfo.read(values["primary_conninfo"])
         port = request.login.get("port") or options.get("port") or values["port"]
-        stored = topology.read(values.get(topology.SETTING, ""), request.node)
+        stored = conninfo.read_topology(values.get(conninfo.TOPOLOGY_SETTING, ""), request.node)
         routes = {} if "port" in request.login else dict(stored.routes)
         for name in request.hosts.keys() & request.sources.keys():
-            routes[request.sources[name]] = topology.ServerRoute(request.hosts[name], "", port)
+            routes[request.sources[name]] = conninfo.ServerRoute(request.hosts[name], "", port)
         return values | {
             "primary_conninfo": conninfo.write({**options, **request.login}),
             "port": port,
-            topology.SETTING: topology.write(stored._replace(routes=routes)),
+            conninfo.TOPOLOGY_SETTING: conninfo.write_topology(stored._replace(routes=routes)),
         }
 
     def connect(self) -> None:
@@ -200,7 +189,7 @@ class NewStandby:
                 f"{self.instance.version}\na standby needs the same major version: install "
                 f"{version}, and set `data` in [postgresql] to its directory or to an empty one"
             )
-        self._configured = standby_configuration.read_settings(self.instance, {})
+        self._configured = destination.read_settings(self.instance, {})
         self.source = self._same_source()
 
     def _probe(self) -> tuple[dict[str, SourceServer], list[str]]:
@@ -271,9 +260,9 @@ class NewStandby:
             wal = LocalWal(self.instance)  # first, so that a running standby does not seem ahead
         source = self._same_source()
         if wal is not None:
-            cause = diagnosis.divergence(wal, source)
+            cause = local_wal.divergence(wal, source)
             if cause is None and not local.is_running:
-                cause = diagnosis.hidden_fork(wal, source, was_promoted=False)
+                cause = local_wal.hidden_fork(wal, source, was_promoted=False)
         identity = PrimaryRecord(0, source.system, source.timeline, self.source_node)
         loss = cloning.loss(local, identity, request.record, request.node)
         if cause is None:
@@ -300,23 +289,23 @@ class NewStandby:
             self.instance, export, self._node_settings, is_kept=request.keeps_configuration
         )
         self._configuration.check()
-        places = volumes.links(self._data) if self.is_member else {}
+        places = clone.tablespace_links(self._data) if self.is_member else {}
         mapped = request.tablespaces
         origins = self.source.tablespaces()
         if origins and (unknown := mapped.keys() - origins.values()):
             raise AdminError(f"the primary has no tablespace in {min(unknown)}\nsee \\db in psql")
         origins = origins or {f"-{n}": path for n, path in enumerate(mapped)} or dict(places)
         places |= {oid: mapped[path] for oid, path in origins.items() if path in mapped}
-        tablespaces = volumes.tablespaces(self.instance, origins, places)
+        tablespaces = clone.place_tablespaces(self.instance, origins, places)
         self.backup = clone.BaseBackup(self.instance, self.source, tablespaces)
 
     def _export(self) -> ExportedConfiguration | None:
         method = ""
         with suppress(ExitStatusError):  # the user may be admitted only for replication
-            method = self.source.query(configuration_export.METHOD).strip()
+            method = self.source.query(cloning.EXPORT_METHOD).strip()
         if not method:
             return None
-        return configuration_export.parse(self.source.query(*configuration_export.READ[method]))
+        return cloning.parse_export(self.source.query(*cloning.READ_EXPORT[method]))
 
     def _require_locales(self) -> None:
         """A standby starts without the locale of a database, but refuses connections to it."""
@@ -368,7 +357,7 @@ class NewStandby:
             )
         else:
             found |= dict.fromkeys(requirements.RECOVERY_SETTINGS)
-        pointed = connection.standby_settings(self._settings, self._address, request.node)
+        pointed = source.standby_settings(self._settings, self._address, request.node)
         del pointed["primary_slot_name"]
         return {**found, **pointed, **request.settings}
 
@@ -397,9 +386,9 @@ class NewStandby:
                 writes |= {data / "PG_VERSION": f"{instance.version}\n", data / INSTALLED: ""}
                 if not os.path.lexists(data / "pg_stat_tmp"):  # the swap leaves it alone
                     writes[data / "pg_stat_tmp"] = None
-                if not binaries.last_start(data, instance.owner.uid):
+                if not postmaster.last_start(data, instance.owner.uid):
                     command = [instance.program("postgres"), *instance.location_args]
-                    writes[data / binaries.LAST_START] = command_line.join(command)
+                    writes[data / postmaster.LAST_START] = settings.join_command_line(command)
                 self.backup.commit(writes)
         finally:
             rejoin.finish_interrupted(data, self._state)
@@ -410,17 +399,17 @@ class NewStandby:
         self._require_no_new_loss()
         if postmaster.find(self._data):
             on_step("stopping the old server")
-        stopping.stop(self._data)
+        lifecycle.stop(self._data)
         fork = self._require_no_new_loss()
         if not self.is_member:
             return
         self.backup.add_wal(self._same_source().position)
         if not self._state.changes.half_done:
-            archiving.before_start(self.instance, self.source, fork, lambda _: None)
+            local_wal.archive_before_start(self.instance, self.source, fork, lambda _: None)
         if fork is not None:
             wal = LocalWal(self.instance)
-            evidence.save(self.instance, wal, fork)
-            if (kept := evidence.directory_for(self.instance, wal, fork)).exists():
+            local_wal.save_diverged_wal(self.instance, wal, fork)
+            if (kept := local_wal.diverged_directory(self.instance, wal, fork)).exists():
                 on_step(f"the diverged WAL is saved in {kept}")
 
     def _require_no_new_loss(self) -> int | None:
@@ -433,8 +422,8 @@ class NewStandby:
         """Start the copy, and wait until it streams. Return False if a replay delay defers that."""
         state = self._state
         instance = installation.find(self._data, self.instance.owner, state.last_start())
-        if units.SYSTEMD.exists() and not (state.changes.unit or instance.cluster):
-            state.update(unit=units.configured_for(instance))
+        if lifecycle.SYSTEMD.exists() and not (state.changes.unit or instance.cluster):
+            state.update(unit=lifecycle.configured_unit(instance))
         if slot := instance.setting("primary_slot_name"):
             with suppress(ExitStatusError):  # it exists
                 self.source.replication(f'CREATE_REPLICATION_SLOT "{slot}" PHYSICAL RESERVE_WAL')
@@ -446,7 +435,7 @@ class NewStandby:
             starter.launch(self.source.timeline)
         if not postmaster.is_up(self._data):
             on_step("it replays the WAL that was written during the copy")
-        while not starting.wait_until_up(instance, CHECK_S):
+        while not lifecycle.wait_until_up(instance, CHECK_S):
             self._same_source()
         last, since, checked = "", time.monotonic(), time.monotonic()
         while (found := instance.query(STATE)) not in ("streaming", "delayed"):
@@ -454,7 +443,7 @@ class NewStandby:
             if found != last:
                 last, since = found, now
             if now - checked > CHECK_S:
-                starting.wait_until_up(instance, 0)
+                lifecycle.wait_until_up(instance, 0)
                 self._same_source()
                 checked = now
             if now - since > STALL_S:
@@ -463,7 +452,7 @@ class NewStandby:
                     if found
                     else f"refuses the local login of {instance.owner.name}"
                 )
-                raise AdminError(f"the standby runs, but {what}; see {starting.log_of(instance)}")
+                raise AdminError(f"the standby runs, but {what}; see {lifecycle.log_of(instance)}")
             time.sleep(POLL_S)
         rejoin.remove_leftovers(self._data)
         self.source.release_wal()
@@ -471,4 +460,4 @@ class NewStandby:
 
     @property
     def application_name(self) -> str:
-        return topology.application_name(self._settings, self._request.node)
+        return conninfo.application_name(self._settings, self._request.node)

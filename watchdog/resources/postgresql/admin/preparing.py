@@ -2,36 +2,178 @@
 
 The server never gets the password in a statement, only its verifier, and in a session that neither
 logs nor tracks statements. Call everything as the data's owner. It raises AdminError and PG_ERRORS.
+
+Creates, starts and restarts a primary for `quorumdog postgresql prepare`, never for the daemon.
+
+Nothing here kills a server, or removes the start lock or `standby.signal`. All functions raise
+AdminError and OSError.
 """
 
 import asyncio
 import json
 import os
+import pwd
+import re
 import secrets
 import shutil
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+import signal
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
-from watchdog.resources.postgresql import alter_system, files, postmaster
-from watchdog.resources.postgresql.admin import durable
-from watchdog.resources.postgresql.admin.installation import Installation
-from watchdog.resources.postgresql.admin.owner import AdminError
-from watchdog.resources.postgresql.client import host_lookup
-from watchdog.resources.postgresql.client.remote_login import REWIND_FUNCTIONS, RemoteLogin
-from watchdog.resources.postgresql.client.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql import files, markers, postmaster
+from watchdog.resources.postgresql.admin import commands, destination, durable, lifecycle
+from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, as_root
+from watchdog.resources.postgresql.admin.installation import CONFIGURATION, DEBIAN, Installation
+from watchdog.resources.postgresql.remote_login import REWIND_FUNCTIONS, RemoteLogin
 from watchdog.resources.postgresql.rules import (
-    access,
-    configuration_export,
+    cloning,
     conninfo,
-    names_override,
     preparation,
     requirements,
+    settings,
 )
 from watchdog.resources.postgresql.rules.conninfo import literal
-from watchdog.resources.postgresql.rules.durability import COMMITS_WAIT
 from watchdog.resources.postgresql.rules.preparation import Preparation, Role, ServerFacts
+from watchdog.resources.postgresql.rules.synchronous import COMMITS_WAIT
+from watchdog.resources.postgresql.session import PgRefusedError, PgSession, alter_system
+from watchdog.resources.postgresql.tasks import route_finder
+
+USER: Final = "postgres"
+DEBIAN_DATA: Final = Path("/var/lib/postgresql")
+INITDB: Final = ("--data-checksums", "--auth-local=peer", "--auth-host=scram-sha-256")
+SERVER_LIMIT_S: Final = 1800.0
+"""For a shutdown checkpoint, a crash recovery or initdb."""
+UNLOCK_S: Final = 10.0
+POLL_S: Final = 0.02
+
+
+def planned_installation(data: Path) -> Installation:
+    """Describe a new server of the version that the path names, or else of the newest one."""
+    supported = [str(major) for major in range(requirements.NEWEST, requirements.OLDEST - 1, -1)]
+    named = [part for part in data.parts if re.fullmatch(r"\d\d", part)][-1:]
+    for version in (one for one in named or supported if one in supported):
+        with suppress(FileNotFoundError):
+            programs = postmaster.bin_directory(version)
+            if has_version(str(programs / "initdb"), version):
+                config = DEBIAN / version / data.name / CONFIGURATION
+                is_debian = data.parent == DEBIAN_DATA / version and DEBIAN.is_dir()
+                name = data.name if is_debian else ""
+                return Installation(data, _new_owner(data), version, programs, config, name, (), {})
+    raise AdminError(
+        f"{' '.join(['PostgreSQL', *named])} is not installed, or not supported\n"
+        f"install the server package of version {supported[-1]} to {supported[0]}"
+    )
+
+
+def has_version(program: str, major: str, popen_args: Mapping[str, Any] | None = None) -> bool:
+    return bool(re.search(rf"\) {major}\D", commands.run(program, "-V", popen_args=popen_args)))
+
+
+def _new_owner(data: Path) -> DataOwner:
+    uid = data.stat().st_uid if data.exists() else 0
+    try:
+        return DataOwner(uid or os.getuid() or pwd.getpwnam(USER).pw_uid)
+    except KeyError:
+        raise AdminError(f"there is no user {USER}\ncreate {data} for the server's user") from None
+
+
+def initdb_command(new: Installation) -> list[str]:
+    if new.cluster and not new.config.exists():
+        return ["pg_createcluster", "--encoding=UTF8", new.version, new.cluster, "--", *INITDB]
+    return [new.program("initdb"), "-D", str(new.data), "--encoding=UTF8", *INITDB]
+
+
+def create_primary(new: Installation) -> None:
+    """Run the `initdb_command`, in the operator's locale."""
+    data, owner, argv = new.data, new.owner, initdb_command(new)
+    if argv[0] == "pg_createcluster":
+        commands.run(*argv, popen_args={"cwd": "/", "umask": 0o022}, limit_s=SERVER_LIMIT_S)
+        return
+    with owner.privileges():
+        destination.create(data, owner)
+    locale = {key: value for key, value in os.environ.items() if key.startswith(("LANG", "LC_"))}
+    commands.run(*argv, popen_args=owner.popen_args(locale) | {"cwd": "/"}, limit_s=SERVER_LIMIT_S)
+
+
+def patroni_pids(data: Path) -> list[int]:
+    """Return the running Patroni processes, except those known to manage another directory."""
+
+    def manages(process: Path) -> bool:
+        argv = os.fsdecode((process / "cmdline").read_bytes()).rstrip("\0").split("\0")
+        program = argv[1:] if "python" in Path(argv[0]).name else argv
+        if Path(next((arg for arg in program if arg[:1] != "-"), "")).stem != "patroni":
+            return False
+        file = process / "cwd" / argv[-1]
+        text = durable.read(file) if file.is_file() else ""
+        named = re.findall(r"""\bdata_dir["']?:\s*["']?([^\s"',}]+)""", text)
+        return not named or any((process / "cwd" / one).resolve() == real for one in named)
+
+    real = data.resolve()
+    if not (data / "patroni.dynamic.json").exists():
+        return []
+    with as_root():
+        return commands.processes(manages)
+
+
+def unit_of(instance: Installation) -> str:
+    """Return the systemd unit that runs the server, or is configured to start it; "" if none."""
+    if not lifecycle.SYSTEMD.exists():
+        return ""
+    server = postmaster.find(instance.data)
+    if server is None:
+        return lifecycle.configured_unit(instance)
+    unit = lifecycle.unit_containing(server.pid)
+    is_main = unit and lifecycle.unit_state(unit)["MainPID"] == str(server.pid)
+    return unit if is_main and not unit.startswith(lifecycle.OWN_UNIT) else ""
+
+
+def without_options(instance: Installation, names: Collection[str]) -> Installation:
+    """Drop these settings from the command line, where they override the configuration files."""
+    return instance._replace(options=settings.options_of(instance.options, names).others)
+
+
+def stop_primary(instance: Installation, unit: str) -> None:
+    """Shut the server down cleanly. Then give the keeper time to lift the start lock."""
+    if unit:
+        commands.run("systemctl", "stop", unit, limit_s=SERVER_LIMIT_S)
+    elif server := postmaster.find(instance.data):
+        os.kill(server.pid, signal.SIGINT)
+    end = time.monotonic() + SERVER_LIMIT_S
+    while postmaster.find(instance.data):
+        if time.monotonic() > end:
+            raise AdminError("the server is still shutting down\nsee its log")
+        time.sleep(POLL_S)
+    end = time.monotonic() + UNLOCK_S
+    while markers.is_start_locked(instance.data) and time.monotonic() < end:
+        time.sleep(POLL_S)
+
+
+def require_primary(data: Path) -> None:
+    """Raise AdminError unless the server is a primary, or may be started as one."""
+    if (data / lifecycle.SIGNAL).exists():
+        raise AdminError(
+            f"the server in {data} is a standby\nrun this on the primary's node; "
+            "`quorumdog postgresql clone` sets up a standby,\n"
+            "and `quorumdog postgresql prepare --standby` keeps one that already streams"
+        )
+    if (data / "recovery.signal").exists():
+        raise AdminError(f"a backup is being restored in {data}\nfinish the recovery first")
+    if markers.is_start_locked(data) and postmaster.find(data) is None:
+        raise AdminError(
+            f"{data} has a stopped primary, which another server may have replaced\n"
+            "let quorumdog start it, and run this on the node that becomes the coordinator"
+        )
+
+
+def start_primary(instance: Installation, unit: str) -> None:
+    require_primary(instance.data)
+    lifecycle.launch_unchanged(instance, unit)
+    if not lifecycle.wait_until_up(instance, SERVER_LIMIT_S):
+        raise AdminError("the server is still in crash recovery\nwait until it accepts connections")
+
 
 LIMIT_S: Final = 30.0
 PEER_S: Final = 2
@@ -45,7 +187,8 @@ SESSION: Final = "SET track_activities = off; SET synchronous_commit = local"
 FACTS: Final = f"""
 SELECT (SELECT json_object_agg(name, setting) FROM pg_settings
         WHERE name = ANY ('{{{",".join(preparation.SHOWN)}}}')),
-       current_setting('{names_override.SAVED}', true), {access.INVALID_RULE}, {COMMITS_WAIT},
+       current_setting('{settings.SAVED_STANDBY_NAMES}', true), {preparation.INVALID_RULE},
+       {COMMITS_WAIT},
        (SELECT json_agg(DISTINCT concat(address, '/' || netmask)) FROM pg_hba_file_rules
         WHERE auth_method = 'trust' AND address !~ '^(127[.]|::1$|localhost$|samehost$)')
 """  # noqa: S608 constants only
@@ -77,7 +220,7 @@ class Preparer:
     def facts(self) -> ServerFacts:
         """Describe the server. Fail if it could not store or load a change."""
         values, saved, invalid, waits, trusted = self.ask(FACTS)
-        running = json.loads(values or "") | {names_override.SAVED: saved or ""}
+        running = json.loads(values or "") | {settings.SAVED_STANDBY_NAMES: saved or ""}
         if invalid:
             raise AdminError(f"{running['hba_file']} is invalid: {invalid}\ncorrect it first")
         try:
@@ -99,19 +242,19 @@ class Preparer:
             has_export=role is not None and self._has_export(),
             has_passfile=durable.read(self._passfile) == conninfo.passfile_with(self._password)
             and not self._passfile.stat().st_mode & 0o077,
-            host_addresses={host: host_lookup.resolve(host) for host in hosts},
+            host_addresses={host: route_finder.resolve(host) for host in hosts},
             trusted=json.loads(trusted or "[]"),
             commits_wait=waits == "t",
         )
 
     def _role(self) -> Role | None:
-        row = self.ask(ROLE.format(access.policy_query(self._user), literal(self._user)))
+        row = self.ask(ROLE.format(preparation.policy_query(self._user), literal(self._user)))
         if not row:
             return None
         policy, verifier, is_superuser, *lacks = row
         return Role(
-            access.policy_of(json.loads(policy or "")),
-            access.is_password_of(verifier or "", self._user, self._password),
+            preparation.role_policy_of(json.loads(policy or "")),
+            preparation.is_password_of(verifier or "", self._user, self._password),
             is_superuser == "t",
             tuple(filter(None, lacks)),
         )
@@ -124,8 +267,8 @@ class Preparer:
         return ["{} ON {} {}".format(*grant) for grant, has in granted if has != "t"]
 
     def _has_export(self) -> bool:
-        as_role = f"SET ROLE {access.identifier(self._user)}; {configuration_export.METHOD}"
-        is_current = self.ask(configuration_export.IS_CURRENT) == ("t",)
+        as_role = f"SET ROLE {preparation.identifier(self._user)}; {cloning.EXPORT_METHOD}"
+        is_current = self.ask(cloning.IS_EXPORT_CURRENT) == ("t",)
         return is_current and self.ask(as_role) == ("function",)
 
     def pending_settings(self) -> dict[str, str]:
@@ -176,12 +319,12 @@ class Preparer:
 
     def apply(self, steps: Preparation, facts: ServerFacts) -> None:
         """Make the changes that precede the restart, and reload the configuration."""
-        statements, role = list(steps.statements), access.identifier(self._user)
+        statements, role = list(steps.statements), preparation.identifier(self._user)
         if steps.creates_export:
-            statements += configuration_export.CREATE
-            statements += [f"GRANT {grant} TO {role}" for grant in configuration_export.GRANTS]
+            statements += cloning.CREATE_EXPORT
+            statements += [f"GRANT {grant} TO {role}" for grant in cloning.EXPORT_GRANTS]
         if steps.sets_password:
-            verifier = access.scram_verifier(self._password, secrets.token_bytes(SALT_SIZE))
+            verifier = preparation.scram_verifier(self._password, secrets.token_bytes(SALT_SIZE))
             statements.append(f"ALTER ROLE {role} PASSWORD '{verifier}'")
         file = Path(facts.running["hba_file"]).resolve()
 
@@ -191,8 +334,8 @@ class Preparer:
             if steps.writes_passfile:
                 durable.write(self._passfile, conninfo.passfile_with(self._password), 0o600)
             if steps.rules:
-                durable.write(file, access.with_block(_read(file), steps.rules))
-            await alter_system.apply(session, steps.settings)
+                durable.write(file, preparation.with_block(_read(file), steps.rules))
+            await alter_system(session, steps.settings)
 
         self._in_session(change)
 

@@ -1,4 +1,7 @@
-"""Queries the primary that this node must follow, using the login in `primary_conninfo`."""
+"""Queries the primary that this node must follow, using the login in `primary_conninfo`.
+
+Derives the connection to the primary from the settings of a server that may be down.
+"""
 
 import os
 import re
@@ -10,13 +13,66 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from watchdog.resources.postgresql.admin import commands, connection
-from watchdog.resources.postgresql.admin.commands import ExitStatusError
+from watchdog.resources.postgresql.admin import commands
+from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, ExitStatusError
 from watchdog.resources.postgresql.admin.installation import Installation
-from watchdog.resources.postgresql.admin.owner import AdminError
-from watchdog.resources.postgresql.client.remote_login import MAY_REWIND
-from watchdog.resources.postgresql.rules import timelines
+from watchdog.resources.postgresql.remote_login import MAY_REWIND, RemoteLogin
+from watchdog.resources.postgresql.rules import conninfo, wal
 from watchdog.resources.postgresql.rules.server import position_of, text_of
+
+REQUIRED: Final = (
+    "primary_conninfo",
+    "primary_slot_name",
+    "port",
+    "cluster_name",
+    "synchronous_standby_names",
+)
+OPTIONAL: Final = (conninfo.TOPOLOGY_SETTING, "sync_replication_slots")
+
+
+def connection_settings(instance: Installation) -> dict[str, str]:
+    """Return the server's replication settings. Raises AdminError."""
+    values = {name: instance.setting(name) for name in REQUIRED}
+    for name in OPTIONAL:
+        with suppress(AdminError):
+            values[name] = instance.setting(name)
+    options = conninfo.read(values["primary_conninfo"])
+    if options.get("passfile", "").endswith(f"/{conninfo.PASSFILE}"):
+        # The setting may have been copied from a server with another data directory.
+        options["passfile"] = str(instance.data / conninfo.PASSFILE)
+        values["primary_conninfo"] = conninfo.write(options)
+    return values
+
+
+def login_to(
+    settings: Mapping[str, str], address: str, owner: DataOwner, major: int = 0
+) -> RemoteLogin:
+    """Return the client login with which `owner` reaches the server at `address`.
+
+    It is derived from `primary_conninfo` in `settings`. Raises OSError, ValueError.
+    """
+    options = conninfo.routed(settings["primary_conninfo"], _route(settings, address))
+    with owner.privileges():
+        return RemoteLogin(options, major=major)
+
+
+def standby_settings(settings: Mapping[str, str], address: str, node: str) -> dict[str, str]:
+    """Return the settings that make `node` stream from `address`, or from nowhere if that is ""."""
+    route = _route(settings, address or conninfo.STOPPED)
+    stored = conninfo.read_topology(settings.get(conninfo.TOPOLOGY_SETTING, ""), node)
+    return {
+        "primary_conninfo": conninfo.primary_conninfo(settings, route, node),
+        "primary_slot_name": settings.get("primary_slot_name", ""),
+        conninfo.TOPOLOGY_SETTING: conninfo.write_topology(
+            stored.with_origin(settings["primary_conninfo"])
+        ),
+    }
+
+
+def _route(settings: Mapping[str, str], address: str) -> conninfo.ServerRoute:
+    stored = conninfo.read_topology(settings.get(conninfo.TOPOLOGY_SETTING, ""))
+    return stored.route_to(address, settings["port"], settings["primary_conninfo"])
+
 
 CONNECT_S: Final = 3
 QUERY_S: Final = 15.0
@@ -73,14 +129,14 @@ class SourceServer:
         """
         self._instance = instance
         self._sessions = ExitStack()
-        self.login = connection.login(settings, address, instance.owner)
+        self.login = login_to(settings, address, instance.owner)
         # Version 13 has no in_hot_standby, but a standby's transactions are always read-only.
         answer = self.replication(
             "SHOW transaction_read_only", "SHOW server_version_num", "IDENTIFY_SYSTEM"
         )
         read_only, version, identity = answer.splitlines()
         self.major = int(version) // 10000
-        self.login = connection.login(settings, address, instance.owner, self.major)
+        self.login = login_to(settings, address, instance.owner, self.major)
         there, timeline, position, _ = identity.split("|")
         self.system = int(there)
         if system not in (0, self.system):
@@ -92,7 +148,7 @@ class SourceServer:
             raise NotPrimaryError(f"the server at {address} is not a primary")
         self.timeline, self.position = int(timeline), position_of(position)
         self.history = self.history_of(self.timeline) if self.timeline > 1 else ""
-        self.lineage = timelines.lineage(self.timeline, self.history)
+        self.lineage = wal.parse_lineage(self.timeline, self.history)
 
     def history_of(self, timeline: int) -> str:
         """Return the contents of a history file. Raises AdminError."""
@@ -101,8 +157,8 @@ class SourceServer:
 
     def name_of(self, number: int, size: int) -> str:
         """Return the name of the primary's file for segment `number`."""
-        timeline = timelines.timeline_of_segment(self.lineage, number, size)
-        return timelines.segment_name(timeline, number, size)
+        timeline = wal.timeline_of_segment(self.lineage, number, size)
+        return wal.segment_name(timeline, number, size)
 
     def read_wal(self, end: int, size: int) -> bytes | None:
         """Fetch the primary's WAL from the start of a segment up to the position `end`.
@@ -116,7 +172,7 @@ class SourceServer:
         with TemporaryDirectory(prefix="quorumdog-") as scratch:
             # pg_receivewal continues after the newest file that it finds, but never after segment
             # 0.
-            previous = Path(scratch) / timelines.segment_name(int(name[:8], 16), number - 1, size)
+            previous = Path(scratch) / wal.segment_name(int(name[:8], 16), number - 1, size)
             if number == 1:
                 previous = Path(scratch) / f"{name}.partial"
             previous.touch()

@@ -13,12 +13,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.resources.postgresql import files, postmaster
-from watchdog.resources.postgresql.admin import adoption, connection, standby, state
-from watchdog.resources.postgresql.admin.following import StandbyStarter
-from watchdog.resources.postgresql.admin.installation import Installation
-from watchdog.resources.postgresql.admin.owner import AdminError
+from watchdog.resources.postgresql.admin import adoption, installation, lifecycle, source
+from watchdog.resources.postgresql.admin.commands import AdminError
+from watchdog.resources.postgresql.admin.installation import AdoptionFile, Installation
+from watchdog.resources.postgresql.admin.rejoin import StandbyStarter
 from watchdog.resources.postgresql.admin.source import SourceServer
-from watchdog.resources.postgresql.admin.state import AdoptionFile
 
 CONFIGURATIONS: Final = Path("/etc/quorumdog")
 DATA_DIR: Final = "/var/lib/quorumdog"
@@ -35,7 +34,7 @@ def release(path: Path, addresses: list[str]) -> None:
         return
     data = Path(file.changes.data)
     with adoption.opened(data, file) as instance:
-        standby.mark(data)
+        lifecycle.mark_standby(data)
         try:
             if postmaster.find(data) is None:
                 node = file.changes.node or os.uname().nodename
@@ -44,7 +43,7 @@ def release(path: Path, addresses: list[str]) -> None:
         finally:
             adoption.undo(file)
         _print(f"PostgreSQL in {data} is no longer managed, and starts at boot if it did before.")
-        if (data / standby.SIGNAL).exists():
+        if (data / lifecycle.SIGNAL).exists():
             _print(
                 "It runs as a standby; check its primary_conninfo. If no primary is left, run "
                 "`SELECT pg_promote()` on the server that was the primary last."
@@ -52,7 +51,7 @@ def release(path: Path, addresses: list[str]) -> None:
 
 
 def _find_primary(instance: Installation, addresses: list[str]) -> str:
-    settings, system = connection.read_settings(instance), files.control_of(instance.data).system
+    settings, system = source.connection_settings(instance), files.control_of(instance.data).system
     for address in addresses:
         with suppress(AdminError):
             SourceServer(instance, settings, address, system)
@@ -87,8 +86,8 @@ def main() -> None:
     os.umask(0o077)
     for data_dir, addresses in _clusters().items():
         try:
-            if (data_dir / state.FILE).exists():
-                release(data_dir / state.FILE, addresses)
+            if (data_dir / installation.ADOPTION_FILE).exists():
+                release(data_dir / installation.ADOPTION_FILE, addresses)
         except (AdminError, OSError, ValueError) as error:
             _print(f"PostgreSQL needs attention: {error}.")
             _print("Check its start.conf or unit and its standby.signal, and start it manually.")

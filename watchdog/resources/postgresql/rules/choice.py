@@ -10,9 +10,8 @@ from enum import Flag
 from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql.rules import synchronous
-from watchdog.resources.postgresql.rules.durability import CommitPolicy
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
-from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, SynchronousStandbys
 
 TORN_RECORD_MAX: Final = 16 << 20
 """A crashed primary discards an incomplete last record that its standbys may have received. If it

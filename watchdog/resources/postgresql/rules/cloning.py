@@ -2,13 +2,20 @@
 
 A confirmation suffices for data that the primary has too, and for a database without tables.
 Anything that may exist nowhere else is a *loss*, which the operator must accept explicitly.
+
+The SQL with which a new standby reads the primary's configuration.
+
+A base backup omits files outside the data directory, and `pg_read_server_files` would expose every
+file of the server's user. So `prepare` creates a function without arguments that returns only the
+configuration. A superuser runs the same code without it.
 """
 
+import json
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql.rules import requirements, topology
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
+from watchdog.resources.postgresql.rules import conninfo, requirements
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
 
 OF_THE_MACHINE: Final = (
     "cluster_name",
@@ -17,7 +24,7 @@ OF_THE_MACHINE: Final = (
     "unix_socket_directories",
 )
 """Settings for which a local value takes precedence over the primary's."""
-OF_THE_STANDBY: Final = ("primary_slot_name", "recovery_min_apply_delay", topology.SETTING)
+OF_THE_STANDBY: Final = ("primary_slot_name", "recovery_min_apply_delay", conninfo.TOPOLOGY_SETTING)
 """Settings that are never inherited. The primary may have them from its time as a standby."""
 WILDCARDS: Final = frozenset(("*", "0.0.0.0", "::"))  # noqa: S104 only compared
 LOOPBACK: Final = frozenset(("localhost", "127.0.0.1", "::1"))
@@ -122,3 +129,90 @@ def login_advice(error: str, node: str, source: str, port: str, password: str) -
             f"{source} does not answer on port {port}\nstart it, or open that port in the firewall"
         )
     return f"cannot log in to {source}: {reason}\n{prepare}, or correct the login with --login"
+
+
+EXPORT_FUNCTION: Final = "quorumdog.configuration()"
+_CODE: Final = """
+DECLARE
+  main text := current_setting('config_file');
+  home text := regexp_replace(main, '[^/]*$', '');
+  data text := current_setting('data_directory');
+  paths text[] := ARRAY[main, current_setting('hba_file'), current_setting('ident_file')]
+    || ARRAY(SELECT DISTINCT sourcefile FROM pg_file_settings WHERE starts_with(sourcefile, home));
+  path text;
+  files jsonb := '{}';
+  result jsonb;
+BEGIN
+  IF home ~ '^/etc/postgresql/[^/]+/[^/]+/$' THEN
+    paths := ARRAY[rtrim(home, '/')];
+  END IF;
+  FOR i IN 1..1000 LOOP
+    path := paths[i];
+    CONTINUE WHEN path IS NULL OR NOT starts_with(path || '/', home)
+      OR starts_with(path, data || '/');
+    BEGIN
+      IF NOT (pg_stat_file(path)).isdir THEN
+        files := files || jsonb_build_object(path, encode(pg_read_binary_file(path), 'hex'));
+      ELSIF NOT coalesce((pg_stat_file(path || '/PG_VERSION', true)).size > 0, false) THEN
+        paths := paths || ARRAY(
+          SELECT path || '/' || entry FROM pg_ls_dir(path) entry WHERE entry !~ '^[.]|~$');
+      END IF;
+    EXCEPTION WHEN insufficient_privilege OR undefined_file THEN
+      NULL;  -- the server cannot use that file either
+    END;
+  END LOOP;
+  result := jsonb_build_object('config', main, 'data', data, 'files', files, 'settings',
+    (SELECT json_object_agg(lower(name), setting ORDER BY seqno) FROM pg_file_settings
+     WHERE name IS NOT NULL));
+"""
+_BODY: Final = f"{_CODE}  RETURN result;\nEND"
+_FOUND: Final = """
+FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_roles o ON o.oid = proowner
+WHERE nspname = 'quorumdog' AND proname = 'configuration' AND o.rolsuper
+"""
+IS_EXPORT_CURRENT: Final = f"SELECT EXISTS (SELECT {_FOUND} AND prosrc = $code${_BODY}$code$)"
+CREATE_EXPORT: Final = (
+    "CREATE SCHEMA IF NOT EXISTS quorumdog",
+    (
+        f"CREATE OR REPLACE FUNCTION {EXPORT_FUNCTION} RETURNS jsonb LANGUAGE plpgsql "
+        f"SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $code${_BODY}$code$"
+    ),
+    f"REVOKE ALL ON FUNCTION {EXPORT_FUNCTION} FROM PUBLIC",
+)
+EXPORT_GRANTS: Final = ("USAGE ON SCHEMA quorumdog", f"EXECUTE ON FUNCTION {EXPORT_FUNCTION}")
+EXPORT_METHOD: Final = f"""
+SELECT CASE WHEN current_setting('is_superuser') = 'on' THEN 'superuser'
+  WHEN EXISTS (SELECT {_FOUND} AND has_function_privilege(p.oid, 'execute')
+               AND has_schema_privilege(n.oid, 'usage')) THEN 'function' END
+"""
+READ_EXPORT: Final = {
+    "function": (f"SELECT {EXPORT_FUNCTION}",),
+    "superuser": (
+        f"DO $code${_CODE} PERFORM set_config('quorumdog.export', result::text, false); END$code$",
+        "SHOW quorumdog.export",
+    ),
+}
+"""The statements for each result of METHOD."""
+
+
+class ExportedConfiguration(NamedTuple):
+    home: str
+    config: str
+    """The name of the main configuration file, which is in the directory `home`."""
+    data: str
+    settings: Mapping[str, str]
+    """What all its configuration files set."""
+    files: Mapping[str, str]
+    """The files that a base backup omits, relative to `home`."""
+
+
+def parse_export(text: str) -> ExportedConfiguration:
+    """Raises ValueError."""
+    found = json.loads(text)
+    home, _, config = found["config"].rpartition("/")
+    files = {}
+    for path, content in found["files"].items():
+        name = path.removeprefix(f"{home}/")
+        if not {"", ".."} & {*name.split("/")}:
+            files[name] = bytes.fromhex(content).decode(errors="surrogateescape")
+    return ExportedConfiguration(home, config, found["data"], found["settings"] or {}, files)

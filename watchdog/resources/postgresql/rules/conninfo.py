@@ -1,11 +1,22 @@
 """Parses and formats `primary_conninfo`, the connection string of a standby.
 
 A connection URI is accepted too, and is written back in key=value form.
+
+The replication topology that each server stores: routes to its peers, and their slots.
+
+It is stored as JSON in a custom setting of the server, so it survives a restart of all nodes and
+can be read while the server is down. Every database user can read it, so it holds no secret.
 """
 
+import ipaddress
+import json
 import re
-from typing import Final
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Final, NamedTuple
 from urllib.parse import unquote
+
+from watchdog.resources.postgresql.rules import synchronous
 
 STOPPED: Final = "/run/quorumdog/no-primary"
 """A host that nothing can connect to: a socket directory that does not exist. An empty
@@ -104,3 +115,142 @@ def password_source(text: str) -> str:
 def literal(text: str) -> str:
     escaped = text.replace("\\", "\\\\").replace("'", "''")
     return f"E'{escaped}'"
+
+
+TOPOLOGY_SETTING: Final = "quorumdog.replication"
+
+
+class ServerRoute(NamedTuple):
+    """How libpq reaches a server: it connects to `hostaddr`, and authenticates `host`."""
+
+    host: str = ""
+    hostaddr: str = ""
+    port: str = ""
+
+
+class Topology(NamedTuple):
+    """The connection targets and slot names of the peers, stored in `quorumdog.replication`."""
+
+    node: str = ""
+    origin: ServerRoute = ServerRoute()
+    """The target of the operator's `primary_conninfo`, from which the other routes are derived."""
+    routes: Mapping[str, ServerRoute] = MappingProxyType({})
+    """How to reach each member, keyed by its address in `[nodes]`, which is all that an admin job
+    gets."""
+    application_name: str = ""
+    """The name of this standby if `primary_conninfo` has none."""
+    slots: Mapping[str, str] = MappingProxyType({})
+    """The physical slot of each other member that uses one, by node."""
+    awaited_slots: tuple[str, ...] = ()
+    """The slots to add to `synchronized_standby_slots` when this server is the primary."""
+    retired_slots: tuple[str, ...] = ()
+    """Slots on this server that a member no longer uses."""
+    suspended_slot: str = ""
+    """`primary_slot_name`, while this standby must stream without it."""
+    is_limit_checked: bool = False
+    """`max_slot_wal_keep_size` is known to be set by the operator, not by version 0.2.0."""
+
+    def route_to(self, address: str, port: str, present: str) -> ServerRoute:
+        """Return the stored route to `address`, or derive one from `present`, a conninfo string."""
+        if address == STOPPED:
+            return ServerRoute(address, "", port)
+        names = filter(is_host_name, (route_of(present).host, self.origin.host))
+        return self.routes.get(address) or ServerRoute(next(names, address), address, port)
+
+    def with_origin(self, present: str) -> "Topology":
+        """Return a copy whose `origin`, if unset, is the target of the operator's conninfo."""
+        route = route_of(present)
+        is_ours = route.host in ("", STOPPED)
+        return self if self.origin.host or is_ours else self._replace(origin=route)
+
+
+def read_topology(text: str, node: str = "") -> Topology:
+    """Parse the setting `quorumdog.replication`; ignore it if a node other than `node` wrote it."""
+    try:
+        found = json.loads(text)
+        stored = Topology(
+            found["node"],
+            ServerRoute(*found["origin"]),
+            {address: ServerRoute(*route) for address, route in found["routes"].items()},
+            found["application_name"],
+            dict(found["slots"]),
+            tuple(found["awaited_slots"]),
+            tuple(found["retired_slots"]),
+            found["suspended_slot"],
+            found["is_limit_checked"],
+        )
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return Topology(node)
+    return stored if node in ("", stored.node) else Topology(node, is_limit_checked=True)
+
+
+def write_topology(topology: Topology) -> str:
+    return json.dumps(topology._asdict(), default=dict, sort_keys=True)
+
+
+def is_address(host: str) -> bool:
+    """Return True for a numeric IPv4 or IPv6 address."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def is_host_name(host: str) -> bool:
+    """Return True for a host name; False for an address, a socket directory or a host list."""
+    return bool(host) and host[0] not in "/@" and "," not in host and not is_address(host)
+
+
+def route_of(text: str) -> ServerRoute:
+    """Return the target of a connection string. `hostaddr` is empty if it needs a DNS lookup."""
+    options = read(text)
+    host = options.get("host") or options.get("hostaddr", "")
+    address = options.get("hostaddr") or (host if is_address(host) else "")
+    return ServerRoute(host, address, options.get("port") or DEFAULT_PORT)
+
+
+def routed(text: str, route: ServerRoute) -> dict[str, str]:
+    """Return the options of a connection string, with `route` as their only target."""
+    options = read(text)
+    target = {"host": route.host, "port": route.port}
+    # Even an empty hostaddr overrides that of a service file.
+    if route.hostaddr not in ("", route.host) or "service" in options:
+        target["hostaddr"] = route.hostaddr
+    replaced = ("host", "hostaddr", "port", "target_session_attrs")
+    return target | {key: value for key, value in options.items() if key not in replaced}
+
+
+def primary_conninfo(settings: Mapping[str, str], route: ServerRoute, node: str) -> str:
+    """Return the `primary_conninfo` with which a server with `settings` streams over `route`."""
+    options = routed(settings["primary_conninfo"], route)
+    options["application_name"] = application_name(settings, node)
+    if settings.get("sync_replication_slots") == "on" and needs_dbname(options):
+        options["dbname"] = "postgres"
+    return write(options)
+
+
+def needs_dbname(options: Mapping[str, str]) -> bool:
+    """Return True if the slot synchronization worker would find no database to log in to."""
+    return options.get("dbname", "") in ("", "replication")
+
+
+def effective_name(settings: Mapping[str, str]) -> str:
+    """Return the name under which the standby appears in `pg_stat_replication` now."""
+    own = read(settings["primary_conninfo"]).get("application_name")
+    return own or settings.get("cluster_name") or UNNAMED
+
+
+def application_name(settings: Mapping[str, str], node: str, primary_names: str = "") -> str:
+    """Return the standby's `application_name`: the configured one, or else the node's name.
+
+    PostgreSQL itself falls back to `cluster_name`, which is the same (`15/main`) on all Debian
+    hosts. That name is kept only if the local or the primary's `synchronous_standby_names` lists
+    it. `primary_names` is the primary's value.
+    """
+    name = effective_name(settings)
+    lists = settings.get("synchronous_standby_names", ""), primary_names
+    listed = {one.lower() for text in lists for one in synchronous.read(text).names}
+    is_own = read(settings["primary_conninfo"]).get("application_name")
+    is_stored = name == read_topology(settings.get(TOPOLOGY_SETTING, ""), node).application_name
+    return name if is_own or is_stored or name.lower() in listed else node

@@ -20,8 +20,7 @@ from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import Action, ShutDown
 from watchdog.resources.postgresql.rules.choice import Drawback, rank_of
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalPosition
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
-from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole, ServerState
 
 FOLLOW_MS: Final = 5_000
 """How long a standby may take to answer with a position: before the shutdown, and after it."""

@@ -1,15 +1,147 @@
 """Plans `quorumdog postgresql prepare`: what a running primary lacks in order to fail over.
 
 The plan has only the differences, so a repeated or interrupted run needs no record of its own.
+
+The replication role, and the block of pg_hba.conf that admits the members as that role.
+
+`quorumdog postgresql prepare` stores its choices as settings of the role. They reach every server
+through the WAL, so all keepers derive the same block, also after a failover.
+
+The first matching rule decides. So a new block is put at the top of the file, where no `reject` or
+included file can precede it. It matches only this role, and changes no other login.
 """
 
+import base64
+import hashlib
+import hmac
 import ipaddress
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
-from watchdog.resources.postgresql.rules import access, conninfo, names_override, synchronous
-from watchdog.resources.postgresql.rules.access import RolePolicy, identifier
-from watchdog.resources.postgresql.rules.configuration_export import FUNCTION
+from watchdog.plan.model import MemberPlan
+from watchdog.resources.postgresql.rules import conninfo, settings, synchronous
+from watchdog.resources.postgresql.rules.cloning import EXPORT_FUNCTION
+from watchdog.resources.postgresql.rules.conninfo import literal
+
+BLOCK_BEGIN: Final = "# BEGIN quorumdog"
+BLOCK_END: Final = "# END quorumdog"
+SCOPE: Final = "quorumdog.access"
+EXCLUSIVE: Final = "members"
+"""The role was created for the members, so its logins from elsewhere are rejected."""
+SHARED: Final = "shared"
+"""The role existed before, and other clients such as a backup server may depend on it."""
+STANDBYS: Final = "quorumdog.synchronous_standbys"
+ITERATIONS: Final = 4096
+ROLE: Final = """(
+  SELECT json_build_object('is_md5', rolpassword LIKE 'md5%', 'settings', setconfig)
+  FROM pg_authid LEFT JOIN pg_db_role_setting ON setrole = oid AND setdatabase = 0
+  WHERE rolname = {})"""
+INVALID_RULE: Final = """(
+  SELECT concat(to_json(r) ->> 'file_name' || ', ', 'line ', line_number, ': ' || error)
+  FROM pg_hba_file_rules r WHERE type IS NULL LIMIT 1)"""
+"""SQL: an error for which the server ignores the file at a reload, and would not start."""
+_block: Final = re.compile(rf"^{BLOCK_BEGIN}\b.*?^{BLOCK_END}\b[^\n]*\n?", re.MULTILINE | re.DOTALL)
+_marker: Final = re.compile(rf"^({BLOCK_BEGIN}|{BLOCK_END})\b", re.MULTILINE)
+_rule: Final = re.compile(r"^host.* ([\da-f.:]+)/\d+ .*# (\S+)\s*$", re.MULTILINE)
+_scram: Final = re.compile(r"SCRAM-SHA-256\$(\d+):([^$]+)\$.*")
+
+Addresses = Mapping[str, Collection[str]]
+"""The addresses from which each member connects."""
+
+
+class RolePolicy(NamedTuple):
+    scope: str = ""
+    """EXCLUSIVE or SHARED; with any other value, pg_hba.conf is left alone."""
+    standbys: int = 0
+    """The requested number of synchronous standbys."""
+    is_md5: bool = False
+
+
+def policy_query(user: str) -> str:
+    """Return an SQL expression whose value `policy_of` reads."""
+    return ROLE.format(literal(user))
+
+
+def role_policy_of(role: Mapping[str, Any] | None) -> RolePolicy:
+    """Raises ValueError."""
+    if role is None:
+        return RolePolicy()
+    values = dict(item.split("=", 1) for item in role["settings"] or ())
+    return RolePolicy(values.get(SCOPE, ""), int(values.get(STANDBYS, 0)), bool(role["is_md5"]))
+
+
+def identifier(name: str) -> str:
+    """Quote a name for SQL or pg_hba.conf."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def scram_verifier(password: str, salt: bytes, iterations: int = ITERATIONS) -> str:
+    """Return what PostgreSQL stores for an ASCII password (RFC 5803)."""
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, iterations)
+    stored_key = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
+    parts = salt, stored_key, hmac.digest(salted, b"Server Key", "sha256")
+    encoded = (base64.b64encode(part).decode() for part in parts)
+    return "SCRAM-SHA-256${}:{}${}:{}".format(iterations, *encoded)
+
+
+def is_password_of(verifier: str, user: str, password: str) -> bool:
+    if found := _scram.fullmatch(verifier):
+        return verifier == scram_verifier(password, base64.b64decode(found[2]), int(found[1]))
+    digest = hashlib.md5((password + user).encode(), usedforsecurity=False)
+    return verifier == f"md5{digest.hexdigest()}"
+
+
+def member_addresses(
+    servers: Mapping[str, str], configured: Iterable[MemberPlan], hosts: Addresses
+) -> dict[str, list[str]]:
+    """Return each server's address, that of its second link, and those of its entry in `hosts`."""
+    second = {(member.name, member.address): member.second_address for member in configured}
+    found = {}
+    for node, address in sorted(servers.items()):
+        own = [address, second.get((node, address), ""), *sorted(hosts.get(node, ()))]
+        if address.startswith("127."):
+            own.append("127.0.0.1")  # the source of all connections within this network
+        plain = (str(ipaddress.ip_address(one.partition("%")[0])) for one in own if one)
+        found[node] = list(dict.fromkeys(plain))
+    return found
+
+
+def hba_rules(user: str, policy: RolePolicy, members: Addresses, *, has_tls: bool) -> list[str]:
+    """Return the lines of the block. `pg_rewind` needs the database `postgres`."""
+    kind, role = "hostssl" if has_tls else "host", identifier(user)
+    method = "md5" if policy.is_md5 else "scram-sha-256"
+    lines = [
+        f"{kind} replication,postgres {role} {ipaddress.ip_network(address)} {method}  # {node}"
+        for node, addresses in members.items()
+        for address in addresses
+    ]
+    if policy.scope == EXCLUSIVE:
+        lines.append(f"host replication,all {role} all reject")
+    return lines
+
+
+def with_block(text: str, lines: Iterable[str]) -> str:
+    """Return pg_hba.conf with this block, and all other bytes unchanged. Raises ValueError."""
+    if _marker.findall(text) not in ([], [BLOCK_BEGIN, BLOCK_END]):
+        raise ValueError(
+            f"pg_hba.conf must have `{BLOCK_BEGIN}` and `{BLOCK_END}` once each, or not at all"
+        )
+    newline = "\r\n" if "\r\n" in text else "\n"
+    block = newline.join(
+        [f"{BLOCK_BEGIN}: changes within this block are overwritten", *lines, BLOCK_END, ""]
+    )
+    start, end = found.span() if (found := _block.search(text)) else (0, 0)
+    return text[:start] + block + text[end:]
+
+
+def admitted(text: str) -> dict[str, list[str]]:
+    """Return the members and addresses in the block of pg_hba.conf."""
+    found: dict[str, list[str]] = {}
+    for address, node in _rule.findall("".join(_block.findall(text))):
+        found.setdefault(node, []).append(address)
+    return found
+
 
 NEED_RESTART: Final = (
     "listen_addresses",
@@ -29,7 +161,7 @@ SHOWN: Final = (
     "primary_conninfo",
     "ssl",
     "wal_segment_size",
-    names_override.NAMES,
+    settings.STANDBY_NAMES,
 )
 DEFAULT_SENDERS: Final = 10
 WILDCARDS: Final = {4: "0.0.0.0", 6: "::"}  # noqa: S104 only compared
@@ -41,7 +173,7 @@ class Request(NamedTuple):
     node: str
     user: str
     password_file: str
-    members: access.Addresses
+    members: Addresses
     listens_at: Collection[str]
     """This node's addresses for replication, and the VIPs."""
     wal_keep_mib: int
@@ -69,7 +201,7 @@ class ServerFacts(NamedTuple):
     role: Role | None
     missing_grants: Sequence[str]
     has_passfile: bool
-    host_addresses: access.Addresses
+    host_addresses: Addresses
     """The addresses of the host names in `listen_addresses`."""
     trusted: Sequence[str] = ()
     """The remote addresses that pg_hba.conf admits without a password."""
@@ -96,13 +228,13 @@ def plan(request: Request, facts: ServerFacts) -> Preparation:
     _check_role(request, facts.role)
     role = facts.role or Role(RolePolicy(), has_password=False)
     policy = RolePolicy(
-        role.policy.scope or (access.SHARED if facts.role else access.EXCLUSIVE),
+        role.policy.scope or (SHARED if facts.role else EXCLUSIVE),
         role.policy.standbys if request.synchronous is None else request.synchronous,
         role.policy.is_md5 and role.has_password,
     )
     has_tls = facts.running["ssl"] == "on"
-    rules = access.rules(request.user, policy, request.members, has_tls=has_tls)
-    is_managed = policy.scope in (access.EXCLUSIVE, access.SHARED)
+    rules = hba_rules(request.user, policy, request.members, has_tls=has_tls)
+    is_managed = policy.scope in (EXCLUSIVE, SHARED)
     settings = _lacking(request, facts, facts.configured)
     unloaded = _lacking(request, facts, facts.running)
     return Preparation(
@@ -110,7 +242,7 @@ def plan(request: Request, facts: ServerFacts) -> Preparation:
         creates_export=not facts.has_export,
         sets_password=not role.has_password,
         writes_passfile=not facts.has_passfile,
-        rules=rules if is_managed and access.with_block(facts.hba, rules) != facts.hba else [],
+        rules=rules if is_managed and with_block(facts.hba, rules) != facts.hba else [],
         settings=settings | _login(request, facts) | _standby_names(request, facts),
         restart_for=[name for name in NEED_RESTART if name in unloaded],
     )
@@ -160,9 +292,9 @@ def _statements(name: str, facts: ServerFacts, policy: RolePolicy) -> Iterator[s
     for privilege in facts.missing_grants:
         yield f"GRANT {privilege} TO {name}"
     if policy.scope != before.scope:
-        yield f"ALTER ROLE {name} SET {access.SCOPE} = '{policy.scope}'"
+        yield f"ALTER ROLE {name} SET {SCOPE} = '{policy.scope}'"
     if policy.standbys != before.standbys:
-        yield f"ALTER ROLE {name} SET {access.STANDBYS} = {policy.standbys}"
+        yield f"ALTER ROLE {name} SET {STANDBYS} = {policy.standbys}"
 
 
 def listed_hosts(listen_addresses: str) -> list[str]:
@@ -211,10 +343,10 @@ def _login(request: Request, facts: ServerFacts) -> dict[str, str]:
 
 
 def _standby_names(request: Request, facts: ServerFacts) -> dict[str, str]:
-    saved = facts.running.get(names_override.SAVED, "")
-    names, _ = names_override.split(facts.running[names_override.NAMES], saved)
+    saved = facts.running.get(settings.SAVED_STANDBY_NAMES, "")
+    names, _ = settings.split_override(facts.running[settings.STANDBY_NAMES], saved)
     if request.synchronous == 0 and names:
-        return {names_override.NAMES: ""} | ({names_override.SAVED: ""} if saved else {})
+        return {settings.STANDBY_NAMES: ""} | ({settings.SAVED_STANDBY_NAMES: ""} if saved else {})
     if request.synchronous and names and not synchronous.is_managed(names):
         raise ValueError(
             f"synchronous_standby_names is already set to '{names}'\n"
@@ -229,13 +361,13 @@ def describe(steps: Preparation, request: Request, facts: ServerFacts) -> Iterat
         yield "set up the role for replication and pg_rewind:"
         yield from (f"    {statement}" for statement in steps.statements)
     if steps.creates_export:
-        yield f"create the function {FUNCTION}, with which `clone` reads the configuration"
+        yield f"create the function {EXPORT_FUNCTION}, with which `clone` reads the configuration"
     if steps.sets_password:
         yield f"give {request.user} the password in {request.password_file}"
     if steps.writes_passfile:
         yield f"store the password in {conninfo.PASSFILE} in the data directory"
     if steps.rules:
-        place = "in" if access.BEGIN in facts.hba else "ahead of all rules in"
+        place = "in" if BLOCK_BEGIN in facts.hba else "ahead of all rules in"
         yield f"admit the members {place} {facts.running['hba_file']}:"
         yield from (f"    {rule}" for rule in steps.rules)
     if steps.settings:
@@ -243,7 +375,7 @@ def describe(steps: Preparation, request: Request, facts: ServerFacts) -> Iterat
     for name, value in steps.settings.items():
         if name == "primary_conninfo":
             yield f"    {name}: log in as {request.user} when this server is a standby"
-        elif name != names_override.SAVED:
+        elif name != settings.SAVED_STANDBY_NAMES:
             yield f"    {name} = '{value}'  (now '{facts.running[name]}')"
 
 
@@ -255,7 +387,7 @@ def warnings(steps: Preparation, request: Request, facts: ServerFacts) -> Iterat
         )
     if not request.wal_keep_mib and facts.configured["wal_keep_size"] == "0":
         yield "no WAL is kept for pg_rewind, so a rejoin may need a full copy; set wal_keep_mib"
-    names = facts.running[names_override.NAMES]
+    names = facts.running[settings.STANDBY_NAMES]
     if names and request.synchronous is None and not synchronous.is_managed(names):
         yield f"synchronous_standby_names stays '{names}'; update it when the members change"
     if request.synchronous and not facts.commits_wait:

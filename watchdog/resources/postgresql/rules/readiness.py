@@ -3,16 +3,140 @@
 Each node checks its own server. The primary's node also checks `synchronous_standby_names`, and
 looks for standbys that are disconnected or far behind. Problem descriptions contain no changing
 numbers, because every change of a description is sent to all nodes and logged.
+
+Finds what keeps clients from using a server: now on the primary, after a promotion otherwise.
+
+Nothing is written to a database. The evidence is the server's settings, its listening sockets, and
+what its sessions wait for.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+import ipaddress
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.resources.postgresql.rules import clients, control, requirements, synchronous
+from watchdog.resources.postgresql.rules import conninfo, requirements, synchronous, wal
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import STALLED_MS
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
 from watchdog.status.postgresql import NOT_PREPARED, OUTAGES, ConfirmingMembers
+
+LISTENER_KEY: Final = "listener"
+ADDRESSES_MAX: Final = 32
+SESSIONS: Final = """(
+  SELECT json_build_object(
+    'free', current_setting('max_connections')::int - count(*)
+            - current_setting('superuser_reserved_connections')::int
+            - coalesce(current_setting('reserved_connections', true), '0')::int,
+    'awaits_standby', min(backend_xid::text) FILTER (WHERE wait_event = 'SyncRep'),
+    'awaits_disk', bool_or(lower(wait_event) IN ('walwrite', 'walsync')))
+  FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend')"""
+"""SQL: the connections left for ordinary roles, and what commits are waiting for."""
+READ_ONLY_KEY: Final = "read_only"
+READ_ONLY: Final = """(
+  WITH overrides AS (
+    SELECT setdatabase, setrole, split_part(item, '=', 2)::bool AS is_on
+    FROM pg_db_role_setting, unnest(setconfig) AS item
+    WHERE item LIKE 'default_transaction_read_only=%')
+  SELECT CASE
+    WHEN EXISTS (SELECT FROM overrides WHERE NOT is_on) THEN ''
+    WHEN (SELECT bool_and(oid IN (SELECT setdatabase FROM overrides WHERE setrole = 0))
+          FROM pg_database WHERE datallowconn AND NOT datistemplate
+          GROUP BY datname = 'postgres' ORDER BY datname = 'postgres' LIMIT 1) THEN 'databases'
+    WHEN current_setting('default_transaction_read_only') = 'off' THEN ''
+    ELSE (SELECT source FROM pg_settings WHERE name = 'default_transaction_read_only') END)"""
+"""SQL: what makes sessions read-only by default. If any role or database is exempt, that is taken
+as intended. The database postgres counts only if there is no other one."""
+READ_ONLY_REMEDIES: Final = {
+    "configuration file": "set it to off there with ALTER SYSTEM, and reload the server",
+    "command line": "remove that option from the server's command line, and restart it",
+    "global": "reset it with ALTER ROLE ALL, in a READ WRITE transaction",
+    "databases": "reset it with ALTER DATABASE, in a READ WRITE transaction",
+}
+REPLICATED_SOURCES: Final = ("global", "databases")
+NO_CONNECTIONS: Final = ReadinessProblem(
+    "connections_exhausted",
+    "it refuses new clients, because all of max_connections are in use",
+    "end idle sessions (see pg_stat_activity), or raise max_connections; no failover follows",
+)
+COMMITS_STALLED: Final = ReadinessProblem(
+    "commits_stalled",
+    "it completes no commit, because writes to the WAL hang",
+    "check the storage of pg_wal, and the server's processes",
+)
+
+
+class Listener(NamedTuple):
+    """The TCP sockets of a server. They cannot change while it runs."""
+
+    port: int
+    addresses: tuple[str, ...]
+
+    def accepts_at(self, address: str) -> bool:
+        wanted = ipaddress.ip_address(address)
+        bound = map(ipaddress.ip_address, self.addresses)
+        return any(x == wanted or (x.is_unspecified and x.version == wanted.version) for x in bound)
+
+    @property
+    def is_local(self) -> bool:
+        return all(ipaddress.ip_address(one).is_loopback for one in self.addresses)
+
+
+def listener_of(published: Mapping[str, object]) -> Listener | None:
+    match published.get(LISTENER_KEY):
+        case [int(port), [*addresses], *_]:
+            return Listener(port, tuple(filter(conninfo.is_address, map(str, addresses))))
+    return None
+
+
+def listener_problems(
+    own: Listener, primary: Listener, vips: Collection[str]
+) -> Iterator[ReadinessProblem]:
+    """Yield why a standby would not answer where the primary does.
+
+    A VIP at which the primary does not listen belongs to a pooler or to another service.
+    """
+    served = [vip for vip in vips if primary.accepts_at(vip)]
+    remedy = "set listen_addresses = '*' there, and restart that server"
+    if own.is_local and not primary.is_local:
+        yield ReadinessProblem(
+            "not_listening", "it accepts connections only from localhost", remedy
+        )
+    elif missing := [vip for vip in served if not own.accepts_at(vip)]:
+        cause = f"it would not accept connections at the VIP {missing[0]}"
+        yield ReadinessProblem("not_listening", cause, remedy)
+    if served and own.port != primary.port:
+        yield ReadinessProblem(
+            "port_differs",
+            f"it listens on port {own.port}, but clients use the primary's port {primary.port}",
+            f"set port = {primary.port} there, and restart that server",
+        )
+
+
+def read_only_problems(source: str, *, is_primary: bool) -> Iterator[ReadinessProblem]:
+    """`source` is the result of READ_ONLY."""
+    if source in READ_ONLY_REMEDIES and (is_primary or source not in REPLICATED_SOURCES):
+        effect = "it rejects writes" if is_primary else "it would reject writes after a promotion"
+        cause = f"{effect}, because default_transaction_read_only is on"
+        yield ReadinessProblem("read_only", cause, READ_ONLY_REMEDIES[source])
+
+
+def lacks_standbys(facts: Mapping[str, Any]) -> bool:
+    """Return True if too few synchronous standbys are connected for any commit to return."""
+    rows = (row for row in facts["standbys"] if row["state"] == "streaming")
+    present = sum(row["sync"] != "async" for row in rows) + len(facts["outsiders"])
+    waits = facts["synchronous_commit"] not in ("local", "off")
+    return waits and present < synchronous.read(facts["synchronous"]).need
+
+
+def commits_wait(names: str, *, ends_by_itself: bool) -> ReadinessProblem:
+    cause = "it completes no commit, because it waits for a synchronous standby"
+    remedy = "wait: the primary continues alone as soon as its standby can no longer take over"
+    if not ends_by_itself:
+        cause += f" (synchronous_standby_names = '{names}')"
+        remedy = "bring that standby back, or correct the setting there; no failover follows"
+    return ReadinessProblem("commits_wait", cause, remedy)
+
 
 LIMITS_KEY: Final = "limits"
 NEXT_LIMITS_KEY: Final = "next_limits"
@@ -31,7 +155,7 @@ UNAVAILABLE: Final = "unavailable"
 
 _NAMES: Final = (
     *requirements.SETTINGS,
-    *control.LIMITS,
+    *wal.LIMITS,
     "recovery_min_apply_delay",
     "primary_conninfo",
     "restore_command",
@@ -41,7 +165,7 @@ _NAMES: Final = (
 _WANTED: Final = f"lower(name) = ANY ('{{{','.join(_NAMES)}}}')"
 RUNNING_SETTINGS: Final = f"""
 SELECT jsonb_object_agg(name, setting)
-       || jsonb_build_object('{clients.READ_ONLY_KEY}', {clients.READ_ONLY}),
+       || jsonb_build_object('{READ_ONLY_KEY}', {READ_ONLY}),
        current_setting('is_superuser')
 FROM pg_settings WHERE {_WANTED}
 """  # noqa: S608 constants only
@@ -195,14 +319,14 @@ def login_refused(sqlstate: str, reason: str) -> ReadinessProblem:
 
 def limits_of(settings: Mapping[str, str]) -> list[int | None]:
     """Return `max_connections` and the other limits in which a standby must match its primary."""
-    return [requirements.number(settings.get(name, "")) for name in control.LIMITS]
+    return [requirements.number(settings.get(name, "")) for name in wal.LIMITS]
 
 
 def _shortfall(settings: Mapping[str, str], published: object) -> str:
     theirs = published if isinstance(published, list) else []
     return ", ".join(
         f"{name} ({own} < {other})"
-        for name, own, other in zip(control.LIMITS, limits_of(settings), theirs, strict=False)
+        for name, own, other in zip(wal.LIMITS, limits_of(settings), theirs, strict=False)
         if own is not None and isinstance(other, int) and own < other
     )
 
@@ -241,8 +365,8 @@ class ReadinessRules:
         if primary is None or not settings.is_superuser:  # only a superuser sees replication
             return
         if role == "standby" or (role and primary == node):
-            source = settings.running.get(clients.READ_ONLY_KEY, "")
-            for problem in clients.read_only_problems(source, is_primary=role == "primary"):
+            source = settings.running.get(READ_ONLY_KEY, "")
+            for problem in read_only_problems(source, is_primary=role == "primary"):
                 yield ObservedProblem(node, problem)
         if role == "standby":
             yield from self._standby(facts)
@@ -309,7 +433,7 @@ class ReadinessRules:
         # necessary.
         running = {k: v for k, v in settings.running.items() if k != "recovery_target_timeline"}
         if is_primary:  # a primary restarts before its recovery settings matter again
-            running = {name: value for name, value in running.items() if name in control.LIMITS}
+            running = {name: value for name, value in running.items() if name in wal.LIMITS}
         for values in (running, settings.in_files):
             yield from requirements.setting_problems(values, len(self._members))
         required = self._state.peers.get(self._state.primary or "", {}).get(LIMITS_KEY)
@@ -331,24 +455,24 @@ class ReadinessRules:
 
     def _listener(self, primary: str) -> Iterator[ObservedProblem]:
         state = self._state
-        own, theirs = map(clients.listener_of, (state.published, state.peers.get(primary, {})))
+        own, theirs = map(listener_of, (state.published, state.peers.get(primary, {})))
         if own and theirs:
-            for problem in clients.listener_problems(own, theirs, state.vips):
+            for problem in listener_problems(own, theirs, state.vips):
                 yield ObservedProblem(self._node, problem)
 
     def _commits(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
         """Yield why clients cannot commit. A wait counts only if the same one persists."""
         node, sessions = self._node, facts["sessions"]
         is_temporary = self._state.pair.falls_back or facts["names_overridden"]
-        waiting = clients.commits_wait(facts["synchronous"], ends_by_itself=is_temporary)
-        if clients.lacks_standbys(facts):
+        waiting = commits_wait(facts["synchronous"], ends_by_itself=is_temporary)
+        if lacks_standbys(facts):
             yield ObservedProblem(node, waiting, BRIEF_MS)
         elif transaction := sessions["awaits_standby"]:
             yield ObservedProblem(node, waiting, RECONNECT_MS, transaction)
         if sessions["awaits_disk"]:
-            yield ObservedProblem(node, clients.COMMITS_STALLED, STALLED_MS, facts["flush_lsn"])
+            yield ObservedProblem(node, COMMITS_STALLED, STALLED_MS, facts["flush_lsn"])
         if sessions["free"] <= 0:
-            yield ObservedProblem(node, clients.NO_CONNECTIONS, BRIEF_MS)
+            yield ObservedProblem(node, NO_CONNECTIONS, BRIEF_MS)
 
     def _senders(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
         """Yield the standbys' problems as seen from the primary.

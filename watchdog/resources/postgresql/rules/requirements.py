@@ -1,9 +1,7 @@
 """What a failover requires of a server's version and settings; also used by `quorumdog check`."""
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import Final
-
-from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
+from typing import Final, NamedTuple
 
 OLDEST: Final = 13
 """Since this version a standby can be pointed at another primary without a restart."""
@@ -47,6 +45,15 @@ PROGRAMS: Final = (
     "pg_waldump",
 )
 REJOIN_PROGRAMS: Final = {"copy": ("pg_rewind", "pg_basebackup"), "rewind": ("pg_rewind",)}
+
+
+class ReadinessProblem(NamedTuple):
+    """A condition that would prevent a failover or a rejoin."""
+
+    code: str
+    """A stable identifier, such as `replay_paused`."""
+    cause: str
+    remedy: str
 
 
 def version_problems(major: int) -> Iterator[ReadinessProblem]:

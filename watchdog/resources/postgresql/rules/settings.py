@@ -1,8 +1,24 @@
-"""Parses and edits PostgreSQL configuration files such as postgresql.conf."""
+"""Parses and edits PostgreSQL configuration files such as postgresql.conf.
 
+Replaces `synchronous_standby_names` temporarily, without losing the configured value.
+
+The override and the configured value are written to postgresql.auto.conf together, so a crash
+leaves both or neither. A value that an operator sets meanwhile becomes the configured one.
+
+The command line of a postmaster, as `postmaster.opts` records it.
+
+The settings of quorumdog's own database sessions.
+
+They are sent in the start-up message, so they override the defaults of the server, the database and
+the role before the first statement, and survive a reload. `synchronous_commit` is left out on
+purpose: quorumdog reads its default to learn whether commits wait for a standby.
+"""
+
+import getopt
+import json
 import re
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final, NamedTuple
 
 _line: Final = re.compile(
     r"^[ \t]*([A-Za-z_][\w.]*)[ \t]*=?[ \t]*(?:'((?:[^'\\\n]|''|\\.)*)'|([^\s'#]+))", re.MULTILINE
@@ -36,3 +52,143 @@ def changed(text: str, values: Mapping[str, str | None]) -> str:
 def _quoted(value: str) -> str:
     escaped = value.replace("\\", "\\\\").replace("'", "''")
     return f"'{escaped}'"
+
+
+STANDBY_NAMES: Final = "synchronous_standby_names"
+SAVED_STANDBY_NAMES: Final = "quorumdog.synchronous_standby_names"
+
+
+class _Saved(NamedTuple):
+    override: str
+    configured: str
+    is_inherited: bool
+    """The configured value is in another file than postgresql.auto.conf."""
+
+
+def _read_saved(text: str) -> _Saved | None:
+    try:
+        found = json.loads(text)
+    except ValueError:
+        return None
+    match found:
+        case [str(override), str(configured), bool(is_inherited)]:
+            return _Saved(override, configured, is_inherited)
+    return None
+
+
+def split_override(names: str, saved_text: str) -> tuple[str, str | None]:
+    """From the running values of NAMES and SAVED, return the configured value and the override."""
+    saved = _read_saved(saved_text)
+    if saved is None:
+        return names, None
+    return saved.configured if names == saved.override else names, names
+
+
+def with_override(auto_conf: str, running: str, override: str | None) -> str:
+    """Return postgresql.auto.conf with `override`, or for None with the configured value again."""
+    values = read(auto_conf)
+    saved, written = _read_saved(values.get(SAVED_STANDBY_NAMES, "")), values.get(STANDBY_NAMES)
+    if saved is not None and written == saved.override:
+        configured, is_inherited = saved.configured, saved.is_inherited
+    else:
+        configured, is_inherited = running if written is None else written, written is None
+    if override is not None:
+        note = json.dumps(_Saved(override, configured, is_inherited))
+        return changed(auto_conf, {SAVED_STANDBY_NAMES: note, STANDBY_NAMES: override})
+    if SAVED_STANDBY_NAMES not in values:
+        return auto_conf
+    return changed(
+        auto_conf, {SAVED_STANDBY_NAMES: None, STANDBY_NAMES: None if is_inherited else configured}
+    )
+
+
+POSTMASTER_FLAGS: Final = "B:bc:D:d:EeFf:h:ijk:lN:nOo:Pp:r:S:sTt:W:"
+
+
+class StartOptions(NamedTuple):
+    directory: str
+    config_file: str
+    others: tuple[str, ...]
+
+
+def split_command_line(text: str) -> list[str]:
+    """Return the executable and its arguments from the contents of `postmaster.opts`."""
+    executable, _, rest = text.rstrip("\n").partition(' "')
+    if not executable:
+        return []
+    return [executable, *(rest.removesuffix('"').split('" "') if rest else ())]
+
+
+def join_command_line(args: Sequence[str]) -> str:
+    return " ".join([args[0], *(f'"{arg}"' for arg in args[1:])]) + "\n"
+
+
+def options_of(arguments: Sequence[str], without: Collection[str] = ()) -> StartOptions:
+    """Parse postmaster arguments. If an option is repeated, only its last value is kept."""
+    short = [f"-c{arg[2:]}" if arg.startswith("--") else arg for arg in arguments]
+    try:
+        pairs, _ = getopt.getopt(short, POSTMASTER_FLAGS)
+    except getopt.GetoptError as error:
+        raise ValueError(f"postmaster.opts: {error}; start the server once manually") from None
+    last: dict[str, tuple[str, ...]] = {}
+    for flag, value in pairs:
+        key = value.partition("=")[0].replace("-", "_").lower() if flag == "-c" else flag
+        last.pop(key, None)
+        last[key] = (flag, value) if f"{flag[1]}:" in POSTMASTER_FLAGS else (flag,)
+    for name in (*without, *(("-h",) if "listen_addresses" in without else ())):
+        last.pop(name, None)
+    directory = last.pop("-D", ("",))[-1]
+    config_file = last.pop("config_file", ("",))[-1].partition("=")[2]
+    others = tuple(arg for option in last.values() for arg in option)
+    return StartOptions(directory, config_file, others)
+
+
+FOR_ANY_ROLE: Final = {
+    "search_path": "pg_catalog,pg_temp",
+    "role": "none",
+    "default_transaction_isolation": "read committed",  # a standby refuses serializable
+    "default_transaction_read_only": "off",
+    "statement_timeout": "0",
+    "lock_timeout": "0",
+    "idle_in_transaction_session_timeout": "0",
+    # No conversion: paths and passwords must keep the bytes that the configuration files have.
+    "client_encoding": "SQL_ASCII",
+    "standard_conforming_strings": "on",
+    "DateStyle": "ISO",
+    "IntervalStyle": "postgres",
+    "bytea_output": "hex",
+    "client_min_messages": "error",
+    "exit_on_error": "off",
+    "jit": "off",
+    "max_parallel_workers_per_gather": "0",
+    "debug_print_parse": "off",
+    "debug_print_rewritten": "off",
+    "debug_print_plan": "off",
+}
+FOR_SUPERUSER: Final = {
+    # A statement may contain the replication password.
+    "log_statement": "none",
+    "log_duration": "off",
+    "log_min_duration_statement": "-1",
+    "log_min_duration_sample": "-1",
+    "log_transaction_sample_rate": "0",
+    "log_min_error_statement": "panic",
+    # The server accepts these even if the extension is not loaded.
+    "pg_stat_statements.track": "none",
+    "auto_explain.log_min_duration": "-1",
+    "pgaudit.log": "none",
+}
+
+
+def for_session(major: int, *, is_superuser: bool, writes: bool = True) -> dict[str, str]:
+    """Return the session settings that version `major` supports; others would fail the login."""
+    found = FOR_ANY_ROLE | (FOR_SUPERUSER if is_superuser and major >= 13 else {})
+    if not writes:  # such a session shows the default that clients get
+        del found["default_transaction_read_only"]
+    if major >= 14:
+        found["idle_session_timeout"] = "0"
+    if major >= 17:
+        found["transaction_timeout"] = "0"
+        if is_superuser:
+            found["event_triggers"] = "off"  # a login trigger could fail or block
+    return found

@@ -8,11 +8,10 @@ enough to ensure that.
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.resources.postgresql.rules import clients, names_override, synchronous, topology
-from watchdog.resources.postgresql.rules.durability import COMMITS_WAIT
+from watchdog.resources.postgresql.rules import conninfo, readiness, settings, synchronous
 from watchdog.resources.postgresql.rules.readiness import STALL_MS
 from watchdog.resources.postgresql.rules.server import position_of
-from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
+from watchdog.resources.postgresql.rules.synchronous import ANY_NAME, COMMITS_WAIT
 
 QUERY: Final = f"""
 SELECT json_build_object(
@@ -21,8 +20,8 @@ SELECT json_build_object(
   'synchronous_commit', current_setting('synchronous_commit'),
   'commits_wait', {COMMITS_WAIT},
   'flush_lsn', CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() END,
-  'sessions', CASE WHEN NOT pg_is_in_recovery() THEN {clients.SESSIONS} END,
-  'names_overridden', coalesce(current_setting('{names_override.SAVED}', true), '') <> '',
+  'sessions', CASE WHEN NOT pg_is_in_recovery() THEN {readiness.SESSIONS} END,
+  'names_overridden', coalesce(current_setting('{settings.SAVED_STANDBY_NAMES}', true), '') <> '',
   'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
   'behind_bytes', (SELECT greatest(0, latest_end_lsn - flushed_lsn)
                    FROM pg_stat_wal_receiver WHERE status = 'streaming'),
@@ -181,8 +180,8 @@ def standby_name(settings: Mapping[str, str], node: str, *, is_standby: bool) ->
     """Return the server's `application_name` as a standby; None if it cannot be read."""
     try:
         if is_standby:
-            return topology.effective_name(settings)[:NAME_SIZE_MAX]
-        return topology.application_name(settings, node)[:NAME_SIZE_MAX]
+            return conninfo.effective_name(settings)[:NAME_SIZE_MAX]
+        return conninfo.application_name(settings, node)[:NAME_SIZE_MAX]
     except (KeyError, ValueError):
         return None
 

@@ -14,29 +14,31 @@ from watchdog.child.resource_api import NO_VIEW, ClusterView, HandoverProgress, 
 from watchdog.resources.postgresql.rules import payload as payload_format
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Promote, Rejoin
 from watchdog.resources.postgresql.rules.choice import Drawback
-from watchdog.resources.postgresql.rules.durability import CommitPolicy, policy_of
-from watchdog.resources.postgresql.rules.pair_note import PairState
-from watchdog.resources.postgresql.rules.pair_proof import TakeoverTimes, loss_text
+from watchdog.resources.postgresql.rules.cluster_state import PairState
+from watchdog.resources.postgresql.rules.pair import PeerRecord, TakeoverTimes, loss_text
 from watchdog.resources.postgresql.rules.payload import (
     DetachedState,
     KeeperPayload,
+    KeeperView,
     WalPosition,
     WalProgress,
 )
-from watchdog.resources.postgresql.rules.peer_record import PeerRecord
-from watchdog.resources.postgresql.rules.record import (
+from watchdog.resources.postgresql.rules.recovery_policy import RestoreHold, is_rival
+from watchdog.resources.postgresql.rules.server import (
+    HUNG_MS,
     KeeperRecord,
     PrimaryRecord,
+    ServerRole,
+    ServerState,
+    SetupState,
     conflict,
+    is_fork,
     is_same,
     newest,
     record_of,
 )
-from watchdog.resources.postgresql.rules.recovery_policy import is_fork, is_rival
-from watchdog.resources.postgresql.rules.restore import RestoreHold
-from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState, SetupState
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, policy_of
 from watchdog.resources.postgresql.rules.takeover import Takeover
-from watchdog.resources.postgresql.rules.view import KeeperView
 from watchdog.status.reasons import Reason, ReasonCode
 
 FORK_POLLS: Final = 3

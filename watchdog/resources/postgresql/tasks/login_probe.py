@@ -12,17 +12,17 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import alter_system, postmaster
-from watchdog.resources.postgresql.client import upstream
-from watchdog.resources.postgresql.client.remote_login import MAY_REWIND, RemoteLogin
-from watchdog.resources.postgresql.client.session import PG_ERRORS, PgSession
+from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.remote_login import MAY_REWIND, RemoteLogin
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules import conninfo, logins, routes, synchronous, topology
-from watchdog.resources.postgresql.rules.local_state import LocalState, MemberInfo
-from watchdog.resources.postgresql.rules.topology import ServerRoute
-from watchdog.resources.postgresql.tasks.cluster_state import ReadinessProblem
+from watchdog.resources.postgresql.rules import conninfo, streaming, synchronous
+from watchdog.resources.postgresql.rules.conninfo import ServerRoute
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
+from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
+from watchdog.resources.postgresql.session import PG_ERRORS, PgSession, alter_system, stored_values
+from watchdog.resources.postgresql.tasks import route_finder
 from watchdog.resources.postgresql.tasks.route_finder import CONNECT_S, RouteFinder, VerifiedRoute
 
 POLL_S: Final = 0.25
@@ -141,13 +141,13 @@ class LoginProbe:
             if is_primary and await self._drop_outdated_password(server, local, node):
                 return
             if info or is_primary:  # an older keeper does not publish whether its server runs
-                found(*logins.login_problem(local, node, str(error), is_primary=is_primary))
+                found(*streaming.login_problem(local, node, str(error), is_primary=is_primary))
             return
         try:
             await self._use(server, local, node, verified, direct)
             await self._move_password(server, local)
         except PG_ERRORS as error:
-            effect = logins.NOT_COPIED if is_primary else f"the route to {node} is not stored"
+            effect = streaming.NOT_COPIED if is_primary else f"the route to {node} is not stored"
             found("settings_not_stored", f"{effect}: {error}", "see the server log")
         if self._rejoin != "off" and (failure := await _try_rewind(server, local, verified.route)):
             found(REWIND, f"pg_rewind from {node} would fail: {failure[0]}", failure[1])
@@ -199,11 +199,11 @@ class LoginProbe:
         """Return False, and store nothing, in a pause or if the setting has changed meanwhile."""
         async with self._session(server) as session, self._replication.locked(session) as local:
             # The file differs if the operator has made a change and not reloaded it yet.
-            stored = (await alter_system.stored_values(session)).get("primary_conninfo")
+            stored = (await stored_values(session)).get("primary_conninfo")
             is_current = local.conninfo == probed.conninfo and stored in (None, local.conninfo)
             if self._replication.state.is_paused or not is_current:
                 return False
-            await alter_system.apply(session, {"primary_conninfo": wanted})
+            await alter_system(session, {"primary_conninfo": wanted})
             return True
 
     def _wanted(
@@ -214,7 +214,7 @@ class LoginProbe:
         info = replication.peers.get(node, MemberInfo())
         if is_upstream:
             names = verified.synchronous_names
-            name = topology.application_name(local.settings, local.node, names)
+            name = conninfo.application_name(local.settings, local.node, names)
             turned = synchronous.turned(names, info.application_name or node, name)
             local = local.storing(local.stored._replace(application_name=name))
             local = local.after({"synchronous_standby_names": turned})
@@ -224,14 +224,14 @@ class LoginProbe:
         local = local.storing(local.stored._replace(routes=known))
         if not is_upstream:
             return local
-        target = topology.route_of(local.conninfo) if route == direct else route
-        return routes.pointed(local, target)
+        target = conninfo.route_of(local.conninfo) if route == direct else route
+        return streaming.pointed_at(local, target)
 
     def _report(self, findings: Mapping[tuple[str, str], ReadinessProblem]) -> None:
         self._failures = Counter({key: self._failures[key] + 1 for key in findings})
         state = self._replication.state
         keys = (key for key in sorted(findings) if self._failures[key] >= FAILURES_MIN)
-        lasting, state.peer_problems = logins.attributed(
+        lasting, state.peer_problems = streaming.attribute_login_problems(
             [(key[1], findings[key]) for key in keys], state.peers
         )
         mild = [problem for problem in lasting if problem.code == REWIND and self._rejoin == "copy"]
@@ -244,12 +244,12 @@ async def _try_rewind(
     server: Postmaster, local: LocalState, route: ServerRoute
 ) -> tuple[str, str] | None:
     """Return a cause and a remedy if `pg_rewind` could not read from the server at `route`."""
-    login = RemoteLogin(topology.routed(local.conninfo, route), CONNECT_S)
+    login = RemoteLogin(conninfo.routed(local.conninfo, route), CONNECT_S)
     try:
-        if await upstream.query(server, login, login.database, MAY_REWIND) == "t":
+        if await route_finder.query_peer(server, login, login.database, MAY_REWIND) == "t":
             return None
     except OSError as error:
-        if logins.is_overloaded(str(error)):
+        if streaming.is_overloaded(str(error)):
             return None
         remedy = f"let {login.user} log in to the database postgres (pg_hba.conf, password file)"
         return str(error), remedy

@@ -1,21 +1,203 @@
-"""Collects what `status` shows of the local server, and publishes its problems."""
+"""Collects what `status` shows of the local server, and publishes its problems.
+
+Samples the local server for `status`, on a separate connection so as not to delay a failover.
+
+An open connection does not prove that a new login would work, so the sampler reconnects regularly
+and after every reload. The settings are read only on reconnecting, which keeps other polls cheap.
+"""
 
 import asyncio
 import contextlib
-from collections.abc import Mapping
+import json
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
-from watchdog.resources.postgresql import binaries, diverged_wal, files, postmaster
-from watchdog.resources.postgresql.rules import clients, readiness, requirements, stats
-from watchdog.resources.postgresql.rules.readiness import ObservedProblem
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.monitor import in_thread
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.rules import readiness, requirements, stats, synchronous
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.conninfo import literal
+from watchdog.resources.postgresql.rules.protocol import PgProtocolError
+from watchdog.resources.postgresql.rules.readiness import ObservedProblem, ServerSettings
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
-from watchdog.resources.postgresql.tasks.sampler import ServerSampler
+from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 from watchdog.status import postgresql
 from watchdog.status.postgresql import NodeProblem
+
+TIMEOUT_S: Final = 5.0
+LOGIN_EVERY_MS: Final = 10_000
+SHUTDOWN_OR_STARTUP: Final = "57P0"
+"""The SQLSTATE prefix of a server that is starting or shutting down."""
+FILE_ERRORS: Final = """
+SELECT (SELECT concat_ws(': ', name, error) FROM pg_file_settings f
+        WHERE error NOT LIKE '%without restarting%'
+          AND lower(coalesce(name, '')) NOT IN (
+            'default_tablespace', 'default_table_access_method', 'default_text_search_config')
+          AND NOT coalesce((SELECT pending_restart FROM pg_settings s
+                            WHERE lower(s.name) = lower(f.name)), name LIKE '%.%', false)
+        LIMIT 1),
+       (SELECT format('line %s: %s', line_number, error) FROM pg_hba_file_rules
+        WHERE error NOT LIKE '%cannot match%' LIMIT 1),
+       (SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR')
+"""
+"""A valid value that needs a restart has the same error as an invalid one. An earlier read of
+pg_file_settings in the session has set `pending_restart` for it. The three excluded settings name
+objects that need not exist in this database. An unknown setting of an extension and a rule that
+cannot match are only warnings."""
+IS_READABLE: Final = "SELECT pg_read_binary_file({}, 0, 0, true) IS NOT NULL"
+
+
+class ServerSampler:
+    """Queries the local server for statistics. The public attributes describe the last sample."""
+
+    def __init__(self, data: Path, user: str) -> None:
+        self._data = data
+        self._user = user
+        self._session: PgSession | None = None
+        self._login_due_ms = 0
+        self.loaded_at: str | None = None
+        self.server: Postmaster | None = None
+        self.failure: ReadinessProblem | None = None
+        self.settings = ServerSettings()
+        """The last settings read. They are kept while the server is down, as they may be the
+        cause."""
+
+    async def sample(self, now_ms: int) -> dict[str, Any]:
+        """Return the server's replication statistics; {} if the server does not answer."""
+        self.failure = await self._find()
+        found: dict[str, Any] = {}
+        if self.server is None or self.failure is not None:
+            self.close()
+            return found
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                loaded_at = self.loaded_at
+                with contextlib.suppress(ConnectionError, PgRefusedError):  # it may have restarted
+                    found = await self._query()
+                if not found or self.loaded_at != loaded_at or now_ms >= self._login_due_ms:
+                    self._login_due_ms = now_ms
+                    await self._log_in(self.server)
+                    found = await self._query()
+                    self._login_due_ms = now_ms + LOGIN_EVERY_MS
+        except PgRefusedError as refused:
+            self.failure = readiness.login_refused(refused.code, str(refused))
+            if refused.code.startswith(SHUTDOWN_OR_STARTUP):
+                self.failure = readiness.NOT_ACCEPTING
+        except (OSError, PgProtocolError, ValueError):
+            self.failure = readiness.UNRESPONSIVE
+        return found
+
+    async def _find(self) -> ReadinessProblem | None:
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                self.server = await in_thread(postmaster.find, self._data)
+        except TimeoutError:
+            return readiness.UNRESPONSIVE
+        except OSError as error:
+            self.server = None
+            cause = f"cannot read {self._data}: {error.strerror}"
+            remedy = "mount it and restart quorumdog, or run `quorumdog postgresql clone` there"
+            return ReadinessProblem("data_unreadable", cause, remedy)
+        if self.server is None:
+            return readiness.DOWN
+        if self.server.is_warm_standby:
+            self.settings = ServerSettings({"hot_standby": "off"})
+        # A smart shutdown waits until all clients have left.
+        if self.server.is_stopping or self.server.is_warm_standby:
+            return readiness.NOT_ACCEPTING
+        return None
+
+    async def _query(self) -> dict[str, Any]:
+        if self._session is None:
+            return {}
+        with contextlib.ExitStack() as undo:
+            undo.callback(self.close)
+            text, self.loaded_at = await self._session.ask(stats.QUERY)
+            undo.pop_all()
+        found: dict[str, Any] = json.loads(text or "")
+        synchronous.read(found["synchronous"])  # raises ValueError here rather than in the rules
+        return found
+
+    async def _log_in(self, server: Postmaster) -> None:
+        """Open a new session and reread the settings; keep the old session if that fails."""
+        session = await PgSession.log_in(server, self._user, writes=False)
+        with contextlib.ExitStack() as undo:
+            undo.callback(session.close)
+            running, superuser = await session.ask(readiness.RUNNING_SETTINGS)
+            found = ServerSettings(json.loads(running or "{}"), is_superuser=superuser == "on")
+            if found.is_superuser:
+                (text,) = await session.ask(readiness.FILE_SETTINGS)
+                in_files = json.loads(text or "{}")
+                problems = await _restart_problems(session, self._data, found.running, in_files)
+                found = found._replace(in_files=in_files, start_problems=problems)
+            self.settings = found
+            undo.pop_all()
+        self.close()
+        self._session = session
+
+    def close(self) -> None:
+        if self._session is not None:
+            self._session.close()
+            self._session = None
+
+
+async def _restart_problems(
+    session: PgSession, data: Path, running: Mapping[str, str], in_files: Mapping[str, str]
+) -> tuple[ReadinessProblem, ...]:
+    """Return what would prevent a restart of the server, which a former primary needs to rejoin.
+
+    The files are read through a superuser session, because this process's sandbox may hide them.
+    """
+    setting, rule, libraries = await session.ask(FILE_ERRORS)
+    found = []
+    if setting:
+        remedy = "fix what `SELECT * FROM pg_file_settings WHERE error IS NOT NULL` shows"
+        found.append(_invalid(f"a configuration file has an error ({setting})", remedy))
+    if rule:
+        found.append(_invalid(f"pg_hba.conf has an error ({rule})", "fix that line"))
+    for name, paths in requirements.preloaded_libraries(in_files, libraries or "").items():
+        if not any([await _is_readable(session, path) for path in paths]):
+            cause = f"{name} in shared_preload_libraries is not installed"
+            found.append(_invalid(cause, "install it, or remove it from the setting"))
+    found += [one async for one in _tls_problems(session, data, {**running, **in_files})]
+    return tuple(found)
+
+
+async def _tls_problems(
+    session: PgSession, data: Path, settings: Mapping[str, str]
+) -> AsyncIterator[ReadinessProblem]:
+    for name, path in requirements.tls_files(settings).items():
+        if not await _is_readable(session, path):
+            remedy = "restore the file, and let the owner of the data directory read it"
+            yield _invalid(f"{name} {path} cannot be read", remedy)
+        elif name == requirements.TLS_KEY and _is_exposed(data / path):
+            remedy = "set its mode to 0600, or to 0640 if it belongs to root"
+            yield _invalid(f"{name} {path} has group or world access", remedy)
+
+
+async def _is_readable(session: PgSession, path: str) -> bool:
+    try:
+        return await session.ask(IS_READABLE.format(literal(path))) == ("t",)
+    except PgRefusedError:
+        return False
+
+
+def _is_exposed(key: Path) -> bool:
+    with contextlib.suppress(OSError):
+        status = key.stat()
+        return bool(status.st_mode & (0o037 if status.st_uid == 0 else 0o077))
+    return False
+
+
+def _invalid(cause: str, remedy: str) -> ReadinessProblem:
+    cause = f"the server could not restart: {cause}"
+    return ReadinessProblem("configuration_invalid", cause, remedy)
+
 
 INSPECT_EVERY_MS: Final = 10_000
 INSPECT_S: Final = 5.0
@@ -84,7 +266,7 @@ class ReplicationStats:
         return facts | {"advice": self._advice(facts), postgresql.KEY: problems}
 
     def _inspect(self, now_ms: int) -> None:
-        self._notices = list(diverged_wal.notices(self._data))
+        self._notices = list(files.saved_wal_notices(self._data))
         if now_ms >= self._inspect_due_ms:
             self._inspect_due_ms = now_ms + INSPECT_EVERY_MS
             self._inspect_installation()
@@ -95,7 +277,7 @@ class ReplicationStats:
         if self._plan.takes_over and server is not None:
             self._memory = postmaster.memory_of(server.pid)
             with contextlib.suppress(OSError, ValueError):
-                installed = binaries.installed(self._data)
+                installed = postmaster.installed_programs(self._data)
                 found += requirements.program_problems(installed, self._plan.rejoin)
                 control = files.control_of(self._data)
                 self._can_rewind = control.can_rewind
@@ -118,9 +300,9 @@ class ReplicationStats:
             with contextlib.suppress(OSError):
                 listener = [
                     server.port,
-                    postmaster.bound_addresses(server)[: clients.ADDRESSES_MAX],
+                    postmaster.bound_addresses(server)[: readiness.ADDRESSES_MAX],
                 ]
-            self._state.publish(clients.LISTENER_KEY, listener)
+            self._state.publish(readiness.LISTENER_KEY, listener)
 
     def _publish_settings(self, *, is_standby: bool) -> None:
         running, in_files, *_ = self._sampler.settings

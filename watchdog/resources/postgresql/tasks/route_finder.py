@@ -1,20 +1,158 @@
-"""Finds a host name, address and port at which a replication login to another member works."""
+"""Finds a host name, address and port at which a replication login to another member works.
+
+Finds addresses and host names. These functions block: call them in a thread.
+
+Queries another member with `psql`, which supports every authentication method of a standby.
+"""
 
 import asyncio
+import contextlib
+import ipaddress
 import os
 import pwd
-from collections.abc import Collection, Mapping
+import re
+import socket
+from collections.abc import Collection, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql.client import host_lookup, upstream
-from watchdog.resources.postgresql.client.remote_login import RemoteLogin
+from watchdog.guardian.network.addresses import AddressSocket
 from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.remote_login import RemoteLogin
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules import conninfo, routes, topology
-from watchdog.resources.postgresql.rules.local_state import LocalState, MemberInfo
-from watchdog.resources.postgresql.rules.topology import ServerRoute
+from watchdog.resources.postgresql.rules import conninfo, streaming
+from watchdog.resources.postgresql.rules.conninfo import ServerRoute
+from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
+from watchdog.system.child_process import ChildProcess, popen
+
+WILDCARDS: Final = ("*", "0.0.0.0", "::")  # noqa: S104 compared, never listened at
+PUBLISHED_MAX: Final = 16
+LOOKUPS_MAX: Final = 32
+
+
+def resolve(host: str) -> list[str]:
+    """Return the addresses of a host, in the order in which libpq tries them."""
+    if not conninfo.is_host_name(host) and not conninfo.is_address(host):
+        return []
+    try:
+        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except (OSError, ValueError):
+        return []
+    return [str(entry[4][0]) for entry in found]
+
+
+def names_for(address: str, known: Iterable[str], passfile: Path) -> dict[str, list[str]]:
+    """Return candidate host names for `address`, each with the addresses that it resolves to.
+
+    They come from `known`, reverse DNS and `passfile`. A name that is only in `passfile` must
+    resolve to `address`; otherwise the password of another server would be sent.
+    """
+    names, listed = list(known), []
+    with contextlib.suppress(OSError):
+        name, aliases, _ = socket.gethostbyaddr(address)
+        names += [name, *aliases]
+    with contextlib.suppress(OSError, ValueError):
+        lines = passfile.read_text(encoding="utf-8").splitlines()
+        listed = [line.split(":")[0] for line in lines if line.count(":") >= 4 and line[0] != "#"]
+    usable = [name for name in listed + names if conninfo.is_host_name(name) and "*" not in name]
+    found = {name: resolve(name) for name in list(dict.fromkeys(usable))[-LOOKUPS_MAX:]}
+    return {name: at for name, at in found.items() if name in names or address in at}
+
+
+def own_addresses(listen_addresses: str, address: str, vips: Collection[str]) -> tuple[str, ...]:
+    """Return the addresses on which the server listens, except `address`, localhost and `vips`.
+
+    Raises OSError.
+    """
+    hosts = [host.strip(' "') for host in listen_addresses.split(",")]
+    if any(host in WILDCARDS for host in hosts):
+        found = _other_networks(address)
+    else:
+        found = [one for host in hosts for one in resolve(host)]
+    excluded = address, "127.0.0.1", "::1", *vips
+    return tuple(one for one in found if one not in excluded)[:PUBLISHED_MAX]
+
+
+def _other_networks(address: str) -> list[str]:
+    """Return this machine's addresses that are outside the subnet of its node address `address`.
+
+    Other addresses in that subnet are left out because they may be VIPs that move between machines.
+    """
+    with contextlib.closing(AddressSocket()) as kernel:
+        held = [ipaddress.ip_interface((one.packed, one.prefix)) for one in kernel.addresses()]
+    own = [one.network for one in held if str(one.ip) == address]
+    return [
+        str(one.ip)
+        for one in held
+        if not (one.is_link_local or one.is_loopback or any(one.ip in network for network in own))
+    ]
+
+
+def own_names(certificate: Path) -> tuple[str, ...]:
+    """Return the host names in the server's certificate, and the machine's host name."""
+    names: list[str] = []
+    with contextlib.suppress(OSError, ValueError):
+        contents = certificate.read_bytes()
+        from cryptography import x509  # noqa: PLC0415 megabytes that only TLS users need
+
+        found = x509.load_pem_x509_certificate(contents)
+        with contextlib.suppress(x509.ExtensionNotFound, x509.DuplicateExtension):
+            alternative = found.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+            names = alternative.value.get_values_for_type(x509.DNSName)
+        common = found.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+        names = names or [str(name.value) for name in common]
+    machine = socket.gethostname()
+    names = [name.replace("*", machine.split(".")[0]) for name in names[: PUBLISHED_MAX - 1]]
+    return tuple(dict.fromkeys([*names, machine]))
+
+
+PATH: Final = "/usr/local/bin:/usr/bin:/bin"
+OUTPUT_MAX: Final = 300
+RESULT_MAX: Final = 1 << 20
+LIMIT_S: Final = 10.0
+_preamble: Final = re.compile(r"psql: error: |connection to server at .*? failed: ")
+
+
+async def query_peer(server: Postmaster, login: RemoteLogin, target: str, statement: str) -> str:
+    """Run `statement` on another node with `psql`, and return its output.
+
+    `target` is a connection string of `login`. `server` is the local postmaster, whose `psql` and
+    credentials are used. Raises OSError.
+    """
+    environment = {"PATH": PATH, "LC_ALL": "C", **_libpq_environment(server), **login.environment}
+    argv = [str(_psql_of(server)), "-XAtqw", "-c", statement, "-d", target]
+    cwd = f"/proc/{server.pid}/cwd"  # paths in primary_conninfo may be relative
+    with os.fdopen(os.memfd_create("stderr"), "rb") as errors:
+        start = partial(popen, argv, env=environment, cwd=cwd, stderr=errors)
+        child = ChildProcess(start, RESULT_MAX)
+        try:
+            async with asyncio.timeout(LIMIT_S):
+                code = await child.wait()
+        except TimeoutError:
+            raise TimeoutError(f"no answer within {LIMIT_S:g} s") from None
+        finally:
+            child.release()
+        text = " ".join(os.pread(errors.fileno(), RESULT_MAX, 0).decode(errors="replace").split())
+    if code:
+        raise OSError(_preamble.sub("", text)[:OUTPUT_MAX])
+    return child.output().strip()
+
+
+def _libpq_environment(server: Postmaster) -> dict[str, str]:
+    """Return the variables with which the server's own WAL receiver finds its credentials."""
+    try:
+        entries = os.fsdecode(Path(f"/proc/{server.pid}/environ").read_bytes()).split("\0")
+    except OSError:
+        return {}
+    prefixes = "HOME=", "PGPASS", "PGSSL", "PGSERVICEFILE=", "PGSYSCONFDIR=", "PGUSER=", "KRB5"
+    return dict(entry.partition("=")[::2] for entry in entries if entry.startswith(prefixes))
+
+
+def _psql_of(server: Postmaster) -> Path:
+    return Path(f"/proc/{server.pid}/exe").readlink().with_name("psql")
+
 
 CONNECT_S: Final = 3
 NAMES: Final = "SHOW synchronous_standby_names"
@@ -38,7 +176,7 @@ class RouteFinder:
         self._threads = ThreadPoolExecutor(2)
 
     async def _resolve(self, host: str) -> list[str]:
-        return await asyncio.wrap_future(self._threads.submit(host_lookup.resolve, host))
+        return await asyncio.wrap_future(self._threads.submit(resolve, host))
 
     async def announce(self, data: Path, local: LocalState) -> None:
         """Publish the addresses and names of the local server."""
@@ -46,8 +184,8 @@ class RouteFinder:
         address = replication.servers.get(local.node, "")
 
         def look_up() -> tuple[tuple[str, ...], tuple[str, ...]]:
-            addresses = host_lookup.own_addresses(settings["listen_addresses"], address, self._vips)
-            return addresses, host_lookup.own_names(data / settings["ssl_cert_file"])
+            addresses = own_addresses(settings["listen_addresses"], address, self._vips)
+            return addresses, own_names(data / settings["ssl_cert_file"])
 
         addresses, names = await asyncio.wrap_future(self._threads.submit(look_up))
         info = replication.info._replace(addresses=addresses, names=names)
@@ -55,7 +193,7 @@ class RouteFinder:
 
     async def direct_route(self, local: LocalState, node: str) -> ServerRoute | None:
         """Return the resolved target of `primary_conninfo` if it points only to `node`."""
-        present = topology.route_of(local.conninfo)
+        present = conninfo.route_of(local.conninfo)
         addresses = await self._resolve(present.hostaddr or present.host)
         servers, info = self._replication.servers, self._replication.peers.get(node, MemberInfo())
         own = {servers.get(node), *info.addresses, *await self._resolve(self._hosts.get(node, ""))}
@@ -81,9 +219,9 @@ class RouteFinder:
         failures: list[OSError] = []
 
         async def log_in(route: ServerRoute) -> VerifiedRoute | None:
-            login = RemoteLogin(topology.routed(local.conninfo, route), CONNECT_S)
+            login = RemoteLogin(conninfo.routed(local.conninfo, route), CONNECT_S)
             try:
-                names = await upstream.query(server, login, login.replication, NAMES)
+                names = await query_peer(server, login, login.replication, NAMES)
             except OSError as error:
                 failures.append(OSError(f"{route.host}: {error}"))
                 return None
@@ -92,16 +230,16 @@ class RouteFinder:
         for hostaddr in await self._addresses(local, node, info, stored):
             known = self._hosts.get(node) or (stored.host if stored.hostaddr == hostaddr else "")
             origins = local.stored.origin.host.split(",")
-            if not known and not any(map(topology.is_host_name, origins)):
+            if not known and not any(map(conninfo.is_host_name, origins)):
                 known = hostaddr
             if known and (found := await log_in(ServerRoute(known, hostaddr, port))):
                 return found
-            if known and not routes.depends_on_host(str(failures[-1])):
+            if known and not streaming.depends_on_host(str(failures[-1])):
                 continue
             for host in await self._host_names(local, node, info, hostaddr):
                 if host != known and (found := await log_in(ServerRoute(host, hostaddr, port))):
                     return found
-                if not routes.depends_on_host(str(failures[-1])):
+                if not streaming.depends_on_host(str(failures[-1])):
                     break
         raise failures[0] if failures else OSError("its host does not resolve, or is a VIP")
 
@@ -123,19 +261,19 @@ class RouteFinder:
             network = ""
         # Skip addresses that this machine has too, such as Docker's 172.17.0.1.
         others = [one for one in info.addresses if one not in self._replication.info.addresses]
-        return routes.addresses_to_try(servers[node], others, network, stored.hostaddr)
+        return streaming.addresses_to_try(servers[node], others, network, stored.hostaddr)
 
     async def _host_names(
         self, local: LocalState, node: str, info: MemberInfo, address: str
     ) -> list[str]:
-        if topology.is_host_name(self._hosts.get(node, "")):
+        if conninfo.is_host_name(self._hosts.get(node, "")):
             return []
         origin = local.stored.origin.host
         default = Path(pwd.getpwuid(os.geteuid()).pw_dir, ".pgpass")
         passfile = Path(conninfo.read(local.conninfo).get("passfile") or default)
         known = [*origin.split(","), *info.names, node]
-        lookup = self._threads.submit(host_lookup.names_for, address, known, passfile)
+        lookup = self._threads.submit(names_for, address, known, passfile)
         names = await asyncio.wrap_future(lookup)
-        hosts = routes.hosts_to_try(address, origin, names)
+        hosts = streaming.hosts_to_try(address, origin, names)
         # A password file or a certificate may have only the address of the VIP.
         return [*hosts, origin] if origin in self._vips else hosts

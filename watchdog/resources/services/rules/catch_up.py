@@ -18,8 +18,12 @@ from typing import Final, Literal
 
 from watchdog.plan.services import CATCH_UP_AT_STOP_MS, CATCH_UP_MS
 from watchdog.resources.services.rules.payload import ElectionState, RunnerPeer
-from watchdog.resources.services.rules.positions import Position, ReplicationSample, missing
-from watchdog.resources.services.rules.state import ServiceState
+from watchdog.resources.services.rules.state import (
+    Position,
+    ReplicationSample,
+    ServiceState,
+    missing,
+)
 
 Phase = Literal["serving", "blocked", "demoted"]
 OVERDUE_BLOCK_MS: Final = 500

@@ -8,7 +8,7 @@ from enum import Enum, auto
 from typing import Final
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents.unit_status import UnitStatus
+from watchdog.resources.agents.systemd import UnitStatus
 from watchdog.timing.duration import format_ms
 
 UPGRADE_MS: Final = 15 * 60_000

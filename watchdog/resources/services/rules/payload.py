@@ -8,9 +8,13 @@ from typing import Any, Final, NamedTuple
 from watchdog.child.resource_api import ClusterView, PeerFence
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.quorum import Weights
-from watchdog.resources.services.rules.attributes import AttributeValue, decode_attributes
-from watchdog.resources.services.rules.notifications import NotifyRow, decode_notify_rows
-from watchdog.resources.services.rules.positions import ReplicationSample
+from watchdog.resources.services.rules.ocf_exchange import (
+    AttributeValue,
+    NotifyRow,
+    decode_attributes,
+    decode_notify_rows,
+)
+from watchdog.resources.services.rules.state import ReplicationSample
 
 WHY_SIZE_MAX: Final = 160
 ROW_ITEMS_MIN: Final = 7

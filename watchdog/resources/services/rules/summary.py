@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from watchdog.child.resource_api import ClusterView, HandoverProgress, ResourceReport
-from watchdog.resources.services.rules.legacy_orders import orders_of
+from watchdog.resources.services.rules.operator_commands import orders_of
 from watchdog.resources.services.rules.payload import (
     WHY_SIZE_MAX,
     DataRank,
@@ -13,8 +13,7 @@ from watchdog.resources.services.rules.payload import (
     cut,
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.positions import ReplicationSample
-from watchdog.resources.services.rules.state import ServiceState
+from watchdog.resources.services.rules.state import ReplicationSample, ServiceState
 from watchdog.status.failover import RESET_REMEDY
 
 STRAY_MS: Final = 60_000

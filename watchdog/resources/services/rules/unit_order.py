@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents.unit_family import UnitLinks
+from watchdog.resources.agents.systemd import UnitLinks
 
 
 class UnitOrder:

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.integration.watchdog.cli.services.test_service import run
-from tests.integration.watchdog.resources.agents import test_trial
+from tests.integration.watchdog.resources.agents import test_agent
 from tests.integration.watchdog.resources.agents.test_agent import script
 from tests.unit.watchdog.config.samples import written
 from tests.unit.watchdog.config.services.test_rules import in_cluster
@@ -29,7 +29,7 @@ def test_service_test_never_makes_a_service_run_on_two_nodes(
     body, line, options, code, said, tmp_path
 ) -> None:
     """A second mount of a shared disk destroys it."""
-    table = f'[service.app]\nagent = "{script(tmp_path, test_trial.GOOD)}"\n{line}'
+    table = f'[service.app]\nagent = "{script(tmp_path, test_agent.GOOD)}"\n{line}'
     file = written(tmp_path, in_cluster(f'fence = "/f"\ndata_dir = "{tmp_path}"') + table)
     found = run(tmp_path, [body], "test", "app", "--config", file, *options)
     assert (found.exit_code, said in found.output) == (code, True), found.output

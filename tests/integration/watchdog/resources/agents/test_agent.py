@@ -1,13 +1,16 @@
-"""`Agent`, tested with shell scripts as resource agents."""
+"""`Agent`, tested with shell scripts as resource agents.
+
+The trial, with scripts that have the usual mistakes.
+"""
 
 import asyncio
 
 import pytest
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents.agent import Agent
+from watchdog.resources.agents.agent import Agent, AgentTrial
 from watchdog.resources.agents.calls import AgentContext
-from watchdog.resources.agents.unit_family import UnitFamily
+from watchdog.resources.agents.systemd import UnitFamily
 
 
 def script(directory, text) -> str:
@@ -84,3 +87,35 @@ def test_a_unit_that_appeared_during_a_start_is_monitored_only_if_the_start_name
     wrapper.family = UnitFamily.parse("w.service", shown)
     wrapper.monitor_also(["one.service", "cron.service", "two.service"])
     assert wrapper.family.related == ["one.service", "two.service"]
+
+
+GOOD = "case $1 in start) touch on ;; stop) rm -f on ;; status) [ -e on ] || exit 3 ;; esac"
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "titles"),
+    [
+        ("", "", []),
+        ("rm -f", "rm", ["stop again"]),
+        ("touch on", "[ ! -e on ] && touch on", ["start again"]),
+        ("touch on", "touch on; exit 1", ["start"]),
+        ("touch on", ":", ["status", "status"]),
+        ("|| exit 3", "&& echo running; exit 0", ["status"]),
+    ],
+)
+def test_the_step_that_violates_a_convention_is_reported(right, wrong, titles, tmp_path) -> None:
+    """The service is stopped at the end in each case."""
+    steps = []
+    agent = agent_of(tmp_path, GOOD.replace(right, wrong), "program")
+    asyncio.run(AgentTrial(agent, steps.append).run())
+    assert [step.title for step in steps if step.violation] == titles
+    assert not (tmp_path / "on").exists()
+
+
+def test_a_service_that_runs_is_left_alone(tmp_path) -> None:
+    """It may have clients."""
+    (tmp_path / "on").touch()
+    steps = []
+    asyncio.run(AgentTrial(agent_of(tmp_path, GOOD, "program"), steps.append).run())
+    assert [step.title for step in steps] == ["status"]
+    assert (tmp_path / "on").exists()

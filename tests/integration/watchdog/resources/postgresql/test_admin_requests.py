@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from watchdog.child.packets import ServerWanted
-from watchdog.resources.postgresql.admin_requests import REPORT, AdminRequests
+from watchdog.resources.postgresql.registration import REPORT, AdminRequests
 
 
 class FakeGuard:

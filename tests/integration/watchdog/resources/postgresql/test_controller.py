@@ -114,7 +114,7 @@ def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
 
 def test_a_declared_primary_is_stopped_if_its_start_outlasts_the_lease(tmp_path, monkeypatch):
     recorder = Recorder()
-    monkeypatch.setattr(controller.shutdown, "stop_immediately", recorder.stop)
+    monkeypatch.setattr(controller, "stop_immediately", recorder.stop)
     asyncio.run(make_controller(tmp_path).execute(StartPrimary(9), wanted))
     assert not recorder.calls
     with pytest.raises(InterruptedError):

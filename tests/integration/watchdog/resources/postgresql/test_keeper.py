@@ -10,14 +10,17 @@ from typing import Any
 import pytest
 
 from watchdog.log.writer import LogWriter
-from watchdog.resources.postgresql.keeper import Keeper
+from watchdog.resources.postgresql.keeper import Keeper, KeeperStateFile
 from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartStandby
 from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperPayload, WalPosition, write
-from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
-from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import (
+    KeeperRecord,
+    PrimaryRecord,
+    ServerRole,
+    ServerState,
+)
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
-from watchdog.resources.postgresql.state_file import KeeperStateFile
 from watchdog.resources.process import ManagerLink
 
 PRIMARY = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)

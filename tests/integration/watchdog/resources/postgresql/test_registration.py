@@ -10,7 +10,7 @@ from tests.integration.watchdog.child.test_guardian_client import FakeGuardian, 
 from watchdog.child.guardian_client import GuardianClient
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration, has_own_cgroup
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 
 
 class FakeServer:

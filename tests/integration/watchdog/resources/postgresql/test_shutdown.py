@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play
-from tests.unit.watchdog.resources.postgresql.rules.test_control import pg_control
+from tests.unit.watchdog.resources.postgresql.rules.test_wal import pg_control
 from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
-from watchdog.resources.postgresql import shutdown
-from watchdog.resources.postgresql.shutdown import shut_down
+from watchdog.resources.postgresql import controller
+from watchdog.resources.postgresql.controller import shut_down
 
 pytestmark = pytest.mark.usefixtures("fake_controldata")
 
@@ -59,7 +59,7 @@ def test_a_stop_that_hangs_is_a_failure_with_its_time(
     """It is stopped in immediate mode first, so that it cannot complete later."""
     (tmp_path / "global").mkdir()
     (tmp_path / "global/pg_control").write_bytes(pg_control(state=6))
-    monkeypatch.setattr(shutdown, "STOP_S", 0.0)
+    monkeypatch.setattr(controller, "STOP_S", 0.0)
 
     async def story(server: FakeServer) -> None:
         def kill(_, number):

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
-from watchdog.resources.postgresql.state_file import KeeperStateFile
+from watchdog.resources.postgresql.keeper import KeeperStateFile
+from watchdog.resources.postgresql.rules.server import KeeperRecord, PrimaryRecord
 from watchdog.system import slot_format
 
 CLUSTER = b"c" * 32

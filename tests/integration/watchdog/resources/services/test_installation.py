@@ -8,7 +8,7 @@ import pytest
 from tests.unit.watchdog.shell.samples import plan
 from watchdog.plan.model import HookPlan
 from watchdog.plan.services import FencePlan, ServicePlan
-from watchdog.resources.agents.results import CallExit
+from watchdog.resources.agents.calls import CallExit
 from watchdog.resources.services import installation
 from watchdog.resources.services.installation import InstallationCheck
 

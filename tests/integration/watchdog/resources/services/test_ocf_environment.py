@@ -200,7 +200,7 @@ def test_long_reasons_are_shortened_before_the_attributes_are_dropped(tmp_path) 
 def test_a_failed_post_demote_is_repeated_and_holds_up_the_promotion(
     is_forced, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("watchdog.resources.services.rules.notifications.RETRY_MS", 0)
+    monkeypatch.setattr("watchdog.resources.services.rules.ocf_exchange.RETRY_MS", 0)
     log = tmp_path / "log"
     log.touch()
     (tmp_path / "fail").touch()

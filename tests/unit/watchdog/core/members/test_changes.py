@@ -33,7 +33,7 @@ from watchdog.core.members.membership import Membership, members_digest, votes_o
 from watchdog.core.messages import Hello, StateRequest
 from watchdog.core.settings import LEFT_OUT_STEP, LENT_MAX_MS
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, header, write
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.status.reasons import ReasonCode
 
 ALONE = (("a", 1), ("b", 0), ("c", 0))

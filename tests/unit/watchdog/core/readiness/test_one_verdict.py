@@ -17,7 +17,7 @@ from watchdog.plan.model import HookPlan, PostgresqlPlan, VipPlan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.postgresql.rules import payload
 from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawback
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.resources.services.rules.payload import DataRank, ServiceRow, ServicesPayload
 from watchdog.shell.views.health import validated
 from watchdog.shell.views.readiness import preferences, recovered, role_fact

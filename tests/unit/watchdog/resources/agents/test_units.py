@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from watchdog.resources.agents.unit_status import UnitStatus, useful_line
-from watchdog.resources.agents.unit_timeouts import HOUR_MS, UNLIMITED_MS, limits_ms
+from watchdog.resources.agents.metadata import HOUR_MS, UNLIMITED_MS, unit_limits_ms
+from watchdog.resources.agents.systemd import UnitStatus, useful_line
 
 PRE = (
     "ExecStartPre={ path=/usr/sbin/nginx ; argv[]=/usr/sbin/nginx -t ; ignore_errors=no ; "
@@ -62,4 +62,4 @@ def test_the_useful_line_is_the_last_error_of_that_invocation() -> None:
 )
 def test_the_limits_exceed_what_systemd_allows(span, more, start_ms, stop_ms) -> None:
     shown = f"TimeoutStartUSec={span}\nTimeoutStopUSec={span}\n{more}"
-    assert limits_ms(shown) == {"start": start_ms, "stop": stop_ms}
+    assert unit_limits_ms(shown) == {"start": start_ms, "stop": stop_ms}

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from watchdog.resources.postgresql import monitor, postmaster, standby_signal
-from watchdog.resources.postgresql.client.protocol import PgErrorResponse
-from watchdog.resources.postgresql.client.session import PgRefusedError
+from watchdog.resources.postgresql import markers, monitor, postmaster
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.rules.protocol import PgErrorResponse
 from watchdog.resources.postgresql.rules.server import ServerRole
+from watchdog.resources.postgresql.session import PgRefusedError
 
 
 class Told:
@@ -35,7 +35,7 @@ def test_a_primary_is_bound_to_the_lease_even_if_it_rejects_the_keeper(
         raise PgRefusedError(PgErrorResponse("53300", "too many clients"))
 
     if is_standby:
-        (tmp_path / standby_signal.FILE).touch()
+        (tmp_path / markers.STANDBY_SIGNAL).touch()
     monkeypatch.setattr(postmaster, "find", lambda _: Postmaster(42, 5432, "", "127.0.0.1"))
     monkeypatch.setattr(monitor.PgSession, "log_in", refuse)
     told = Told()

@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import PAIR, Cluster, running, service
-from watchdog.resources.agents.unit_status import UnitStatus
+from watchdog.resources.agents.systemd import UnitStatus
 from watchdog.resources.services import outside_watch
-from watchdog.resources.services.administration import AdministrationTracker
 from watchdog.resources.services.rules.outside_restart import OutsideEvidence, OutsideStep
+from watchdog.resources.services.runner import AdministrationTracker
 
 LOG = SimpleNamespace(info=lambda *_, **__: None)
 STOPPED = UnitStatus("inactive", is_stop_requested=True)

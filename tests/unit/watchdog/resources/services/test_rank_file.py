@@ -2,11 +2,11 @@
 
 import pytest
 
-from watchdog.resources.services.rank_file import RankFile, durable
 from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
+from watchdog.resources.services.runner import RankFile, ranks_after_reboot
 
 RANKS = {"db": DataRank(7, 7, is_live=True, is_source=True)}
-STORED = ServicesPayload(ranks=durable(RANKS))
+STORED = ServicesPayload(ranks=ranks_after_reboot(RANKS))
 
 
 def test_an_instance_is_still_live_after_a_restart_of_the_runner(tmp_path):

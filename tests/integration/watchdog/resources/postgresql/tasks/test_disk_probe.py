@@ -6,9 +6,9 @@ from contextlib import chdir
 import pytest
 
 from tests.integration.scripted_postgresql import FakeServer
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.server import HUNG_MS
 from watchdog.resources.postgresql.tasks import disk_probe
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState
 from watchdog.resources.postgresql.tasks.disk_probe import FILE, TICK_MS, DiskProbe
 
 

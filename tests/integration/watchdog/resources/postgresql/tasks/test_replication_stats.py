@@ -9,8 +9,9 @@ from tests.unit.watchdog.resources.postgresql.rules.samples import sample
 from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
-from watchdog.resources.postgresql.tasks.cluster_state import ClusterState, ReadinessProblem
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
 
 FACTS = row_of(json.dumps(sample()), "2026-01-01") + READY

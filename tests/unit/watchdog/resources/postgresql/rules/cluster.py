@@ -29,8 +29,12 @@ from watchdog.resources.postgresql.rules.actions import (
     StopServer,
     TerminateQueries,
 )
-from watchdog.resources.postgresql.rules.record import KeeperRecord
-from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import (
+    KeeperRecord,
+    ReplayState,
+    ServerRole,
+    ServerState,
+)
 from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator

@@ -1,17 +1,73 @@
-"""The descriptions of actions in the log."""
+"""The descriptions of actions in the log.
+
+The PostgreSQL columns of `status`.
+"""
 
 import pytest
 
+from tests.unit.watchdog.resources.postgresql.rules.samples import sample, sender
+from watchdog.resources.postgresql.rules import actions, stats
 from watchdog.resources.postgresql.rules.actions import (
     Detach,
     Follow,
     Promote,
     Rejoin,
+    RejoinStep,
     RestartPrimary,
     ShutDown,
     StartStandby,
     describe_action,
+    summarize,
+    with_paced_lags,
 )
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.status.postgresql import node_status
+
+PRIMARY = ServerState(ServerRole.PRIMARY, timeline=3)
+STANDBY = ServerState(ServerRole.STANDBY, timeline=3, is_streaming=True)
+
+
+@pytest.mark.parametrize(
+    ("server", "seen", "role", "lag"),
+    [
+        (STANDBY, sample(sender("b", 7)), "asynchronous standby", 7),
+        (STANDBY, sample(sender("b", sync="quorum")), "synchronous standby", 0),
+        (
+            STANDBY,
+            sample(sender("b", sync="sync"), synchronous_commit="local"),
+            "asynchronous standby",
+            0,
+        ),
+        (STANDBY, sample(), "standby", None),
+        (STANDBY._replace(is_streaming=False), sample(), "disconnected standby", None),
+        (STANDBY._replace(apply_delay="1h"), sample(sender("b")), "delayed standby", 0),
+    ],
+)
+def test_the_primary_supplies_the_kind_and_the_lag_of_a_standby(server, seen, role, lag):
+    primary = summarize(PRIMARY, stats.facts(seen, {"b": "10.0.0.2"}, {}))
+    shown = node_status("b", summarize(server, {}), primary)
+    assert shown == {"role": role, "timeline": 3, "lag_bytes": lag}
+
+
+def test_a_rejoin_shows_its_step_but_not_the_error_of_an_earlier_attempt():
+    down, rejoin = ServerState(ServerRole.ABSENT), actions.Rejoin("a")
+    copying = summarize(down, {}, rejoin, RejoinStep.COPY.report("7%"))
+    assert (copying["role"], copying["detail"]) == ("rejoining (step 3 of 4)", "7%")
+    assert summarize(down, {}, rejoin, "no space")["role"] == "stopped"
+
+
+def test_a_new_lag_waits_for_its_turn_but_a_lost_standby_does_not():
+    alone = summarize(PRIMARY, {})
+    last, busy = alone | {"lags": {"b": 0}}, alone | {"lags": {"b": 9}}
+    assert [
+        with_paced_lags(busy, last, 4),
+        with_paced_lags(busy, last, 5),
+        with_paced_lags(alone, last, 4),
+    ] == [
+        last,
+        busy,
+        alone,
+    ]
 
 
 @pytest.mark.parametrize(

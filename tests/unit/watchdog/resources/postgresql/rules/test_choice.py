@@ -9,9 +9,8 @@ from watchdog.resources.postgresql.rules.choice import (
     LastPrimary,
     choose,
 )
-from watchdog.resources.postgresql.rules.durability import CommitPolicy
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
-from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, SynchronousStandbys
 
 A_WROTE = PrimaryRecord(9, 7, 2, "a")
 ASYNCHRONOUS = SynchronousStandbys()

@@ -1,4 +1,9 @@
-"""Which data a clone may replace, and which settings it does not inherit."""
+"""Which data a clone may replace, and which settings it does not inherit.
+
+What a new standby accepts as the primary's configuration.
+"""
+
+import json
 
 import pytest
 
@@ -9,8 +14,22 @@ from watchdog.resources.postgresql.rules.cloning import (
     login_advice,
     loss,
     node_settings,
+    parse_export,
 )
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
+
+
+def test_only_files_below_the_configuration_directory_are_accepted():
+    files = dict.fromkeys(("/etc/pg/conf.d/a.conf", "/etc/pg/../b.conf", "/etc/pg2/c.conf"), "23")
+    reply = {"config": "/etc/pg/main.conf", "data": "/data", "settings": None, "files": files}
+    assert parse_export(json.dumps(reply)) == (
+        "/etc/pg",
+        "main.conf",
+        "/data",
+        {},
+        {"conf.d/a.conf": "#"},
+    )
+
 
 SOURCE = PrimaryRecord(0, 7, 2, "a")
 STANDBY = LocalData(exists=True, system=7, timeline=2, has_tables=True)

@@ -3,13 +3,15 @@
 import pytest
 
 from watchdog.resources.postgresql.rules import conninfo
-from watchdog.resources.postgresql.rules.conninfo import literal, read, write
-from watchdog.resources.postgresql.rules.topology import (
+from watchdog.resources.postgresql.rules.conninfo import (
     ServerRoute,
     application_name,
     effective_name,
+    literal,
     primary_conninfo,
+    read,
     route_of,
+    write,
 )
 
 ROUTE = ServerRoute("10.0.0.2", "10.0.0.2", "5432")

@@ -6,10 +6,15 @@ import zlib
 
 import pytest
 
-from watchdog.resources.postgresql.rules import drift, inventory
-from watchdog.resources.postgresql.rules.drift import DatabaseLocale, DatabaseNeeds, Survey
-from watchdog.resources.postgresql.rules.hba import Clients, HbaRule
-from watchdog.resources.postgresql.rules.inventory import Inventory
+from watchdog.resources.postgresql.rules import drift
+from watchdog.resources.postgresql.rules.drift import (
+    Clients,
+    DatabaseLocale,
+    DatabaseNeeds,
+    HbaRule,
+    Inventory,
+    Survey,
+)
 
 CLIENTS = Clients(
     {"app": ["+app", "+shop", "/^a"], "shop": ["+shop"], "repl": ["+repl"]},
@@ -27,7 +32,7 @@ def server(rules="", ssl="on", **parts):
 
 
 def findings(primary, standby, **known):
-    received = inventory.decode(inventory.encode(primary)[0])
+    received = drift.decode_inventory(drift.encode_inventory(primary)[0])
     return drift.findings(Survey(standby, clients=CLIENTS, **known), received, "a")
 
 
@@ -139,12 +144,12 @@ def test_a_missing_library_is_a_fault_only_if_it_is_used_and_the_primary_has_it(
 @pytest.mark.parametrize("sent", [b"[]", b"[" * 9999, b'{"rules":[[1]],"settings":{"a":1}}', b""])
 def test_an_older_or_malformed_inventory_raises_nothing(sent):
     for text in (None, 1, "é", base64.b64encode(zlib.compress(sent)).decode()):
-        assert not drift.findings(Survey(server(APP)), inventory.decode(text), "a")
+        assert not drift.findings(Survey(server(APP)), drift.decode_inventory(text), "a")
 
 
 def test_too_many_rules_are_left_out_instead_of_overflowing_a_message():
     names = (hashlib.sha256(b"%d" % n).hexdigest() for n in range(1000))
     large = server(";".join(f"host {name} {name} all md5" for name in names))
-    text, omitted = inventory.encode(large)
-    assert (inventory.decode(text), omitted) == (large._replace(rules=None), ["rules"])
+    text, omitted = drift.encode_inventory(large)
+    assert (drift.decode_inventory(text), omitted) == (large._replace(rules=None), ["rules"])
     assert codes(server(APP), large) == "not_compared"

@@ -1,15 +1,90 @@
-"""The plan of `quorumdog postgresql prepare`, and the standby list that it requests."""
+"""The plan of `quorumdog postgresql prepare`, and the standby list that it requests.
+
+The members' block in pg_hba.conf, and the password of their role.
+"""
 
 import pytest
 
-from watchdog.resources.postgresql.rules import access, names_override, preparation, synchronous
-from watchdog.resources.postgresql.rules.access import RolePolicy
-from watchdog.resources.postgresql.rules.preparation import Request, Role, ServerFacts, plan
+from watchdog.plan.model import MemberPlan
+from watchdog.resources.postgresql.rules import preparation, settings, synchronous
+from watchdog.resources.postgresql.rules.preparation import (
+    Request,
+    Role,
+    RolePolicy,
+    ServerFacts,
+    plan,
+)
 from watchdog.resources.postgresql.rules.synchronous import StandbyList, managed
+
+ADMITTED = {"a": ["10.0.0.1", "fd00::1"], "b": ["10.0.0.2"]}
+RULES = preparation.hba_rules("repl", RolePolicy(preparation.EXCLUSIVE), ADMITTED, has_tls=False)
+
+
+def test_only_single_addresses_are_admitted_and_all_others_rejected():
+    assert RULES == [
+        'host replication,postgres "repl" 10.0.0.1/32 scram-sha-256  # a',
+        'host replication,postgres "repl" fd00::1/128 scram-sha-256  # a',
+        'host replication,postgres "repl" 10.0.0.2/32 scram-sha-256  # b',
+        'host replication,all "repl" all reject',
+    ]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "host all all all reject",
+        "include_dir hba.d\n",
+        "# \udce9\r\nlocal all all peer\r\n",
+        "local all \\\n all peer \\",
+    ],
+)
+def test_a_new_block_precedes_the_unchanged_file(text):
+    changed = preparation.with_block(text, RULES)
+    assert changed.startswith(preparation.BLOCK_BEGIN)
+    assert changed.endswith(f"\n{text}")
+    assert changed.count("\r\n") in (0, changed.count("\n"))
+    assert preparation.with_block(changed, RULES) == changed
+    assert preparation.admitted(changed) == ADMITTED
+
+
+def test_a_rule_above_the_block_stays_there():
+    own = "host replication repl 10.9.9.9/32 md5  # backup\n"
+    changed = preparation.with_block(own + preparation.with_block("", RULES), RULES[2:])
+    assert changed.startswith(own)
+    assert preparation.admitted(changed) == {"b": ["10.0.0.2"]}
+
+
+@pytest.mark.parametrize("rest", ["", preparation.with_block("", RULES)])
+def test_a_lost_end_marker_deletes_no_rule(rest):
+    with pytest.raises(ValueError, match="once each"):
+        preparation.with_block(f"{preparation.BLOCK_BEGIN}\nlocal all all peer\n{rest}", RULES)
+
+
+def test_second_links_and_hosts_count_but_not_the_second_link_of_a_replaced_machine():
+    configured = [
+        MemberPlan(name, f"10.0.0.{n}", 1, 1, 1, is_witness=False, second_address=f"FD00:0::{n}")
+        for n, name in enumerate("abc", 1)
+    ]
+    servers, hosts = {"a": "10.0.0.1", "b": "10.0.0.22"}, {"a": ["10.1.0.1"], "c": ["10.1.0.3"]}
+    assert preparation.member_addresses(servers, configured, hosts) == {
+        "a": ["10.0.0.1", "fd00::1", "10.1.0.1"],
+        "b": ["10.0.0.22"],
+    }
+
+
+@pytest.mark.parametrize(
+    "verifier",
+    ["md53175bce1d3201d16594cebf9d7eb3f9d", preparation.scram_verifier("postgres", b"salt", 7)],
+)
+def test_a_password_is_compared_with_either_kind_of_verifier(verifier):
+    assert preparation.is_password_of(verifier, "postgres", "postgres")
+    assert not preparation.is_password_of(verifier, "postgres", "other")
+
 
 MEMBERS = {"a": ["10.0.0.1"], "b": ["10.0.0.2"]}
 REQUEST = Request("a", "repl", "/secret", MEMBERS, ["10.0.0.1", "10.0.0.100"], 1024)
-POLICY = RolePolicy(access.EXCLUSIVE)
+POLICY = RolePolicy(preparation.EXCLUSIVE)
 SETTINGS = {
     "listen_addresses": "*",
     "wal_level": "logical",
@@ -30,7 +105,7 @@ SETTINGS = {
 
 def server(**values):
     """A prepared server, except for these settings."""
-    hba = access.with_block("", access.rules("repl", POLICY, MEMBERS, has_tls=False))
+    hba = preparation.with_block("", preparation.hba_rules("repl", POLICY, MEMBERS, has_tls=False))
     settings, role = SETTINGS | values, Role(POLICY, has_password=True)
     return ServerFacts(
         settings,
@@ -105,14 +180,14 @@ def test_synchronous_replication_is_only_requested_and_its_cost_explained():
     request = REQUEST._replace(synchronous=1)
     steps = plan(request, server())
     assert not steps.settings
-    assert steps.statements == [f'ALTER ROLE "repl" SET {access.STANDBYS} = 1']
+    assert steps.statements == [f'ALTER ROLE "repl" SET {preparation.STANDBYS} = 1']
     assert "all commits wait" in next(preparation.warnings(steps, request, server()))
 
 
 def test_an_operators_list_is_cleared_only_on_request():
     facts = server(synchronous_standby_names="b")
     assert not any(plan(REQUEST, facts))
-    assert plan(REQUEST._replace(synchronous=0), facts).settings == {names_override.NAMES: ""}
+    assert plan(REQUEST._replace(synchronous=0), facts).settings == {settings.STANDBY_NAMES: ""}
     with pytest.raises(ValueError, match="already set"):
         plan(REQUEST._replace(synchronous=1), facts)
 

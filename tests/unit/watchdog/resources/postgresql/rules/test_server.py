@@ -1,8 +1,66 @@
-"""Positions in the WAL."""
+"""Positions in the WAL.
+
+The primary record.
+"""
 
 import pytest
 
-from watchdog.resources.postgresql.rules.server import position_of, text_of
+from watchdog.resources.postgresql.rules.server import (
+    PrimaryRecord,
+    ServerRole,
+    ServerState,
+    conflict,
+    describe_record,
+    is_same,
+    newest,
+    position_of,
+    record_of,
+    text_of,
+)
+
+LINE = PrimaryRecord(9, 7, 3, "alpha")
+
+
+def test_only_a_primary_has_a_record() -> None:
+    """A standby writes nothing of its own."""
+    assert record_of(ServerState(ServerRole.PRIMARY, "", 7, 3), "a", 9) == PrimaryRecord(
+        9, 7, 3, "a"
+    )
+    assert record_of(ServerState(ServerRole.STANDBY, "", 7, 3), "a", 9) is None
+
+
+def test_the_record_of_the_last_election_is_the_newest() -> None:
+    """The same server claims its record again in each epoch."""
+    later = LINE._replace(epoch=10)
+    assert newest(None, later, LINE) == later
+    assert newest(None) is None
+    assert is_same(LINE, later)
+    assert not is_same(LINE, None)
+
+
+@pytest.mark.parametrize(
+    ("known", "why"),
+    [
+        (None, ""),
+        (LINE._replace(epoch=8), ""),
+        (PrimaryRecord(8, 7, 2, "beta"), ""),
+        (PrimaryRecord(8, 7, 4, "beta"), "an old primary"),
+        (PrimaryRecord(8, 7, 3, "beta"), "beta has written on the same timeline 3"),
+        (PrimaryRecord(8, 8, 3, "alpha"), "another database cluster"),
+    ],
+)
+def test_a_server_with_older_or_foreign_data_conflicts_with_the_record(
+    known: PrimaryRecord | None, why: str
+) -> None:
+    """`known` is the newest record that any keeper has stored."""
+    assert why in conflict(LINE, known)
+    assert bool(why) == bool(conflict(LINE, known))
+
+
+def test_a_record_has_a_description_for_the_log() -> None:
+    """They say who wrote last."""
+    assert describe_record(LINE) == "alpha, timeline 3, epoch 9"
+    assert describe_record(None) == ""
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,49 @@
-"""Reading and changing files such as postgresql.conf."""
+"""Reading and changing files such as postgresql.conf.
+
+The configured `synchronous_standby_names` survives every override.
+"""
 
 import pytest
 
 from watchdog.resources.postgresql.rules import settings
+from watchdog.resources.postgresql.rules.settings import (
+    SAVED_STANDBY_NAMES,
+    STANDBY_NAMES,
+    split_override,
+    with_override,
+)
+
+CONFIGURED = 'ANY 1 (a, "b\'s")'
+
+
+def running(auto_conf: str) -> tuple[str, str | None]:
+    values = settings.read(auto_conf)
+    return split_override(
+        values.get(STANDBY_NAMES, CONFIGURED), values.get(SAVED_STANDBY_NAMES, "")
+    )
+
+
+@pytest.mark.parametrize(
+    "values", [{}, {STANDBY_NAMES: CONFIGURED}], ids=["inherited", "auto.conf"]
+)
+def test_the_file_is_restored_after_repeated_overrides(values: dict[str, str]) -> None:
+    before = settings.changed("work_mem = '8MB'", values)
+    during = with_override(with_override(before, CONFIGURED, '"b"'), '"b"', "")
+    assert running(during) == (CONFIGURED, "")
+    assert with_override(during, "", None) == before == with_override(before, CONFIGURED, None)
+
+
+def test_a_value_that_an_operator_sets_during_an_override_is_kept() -> None:
+    changed = settings.changed(with_override("", CONFIGURED, ""), {STANDBY_NAMES: "c"})
+    assert running(changed) == ("c", "c")
+    assert running(with_override(changed, "c", "")) == ("c", "")
+    assert running(with_override(changed, "c", None)) == ("c", None)
+
+
+@pytest.mark.parametrize("saved", ["", "nonsense", "[1]"])
+def test_an_unreadable_saved_value_is_no_override(saved: str) -> None:
+    assert split_override("b", saved) == ("b", None)
+
 
 TEXT = """\
 # data_directory = 'no'

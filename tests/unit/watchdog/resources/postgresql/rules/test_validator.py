@@ -6,8 +6,13 @@ import pytest
 
 from watchdog.child.resource_api import ClusterView, PeerView, ResourceReport
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, read, write
-from watchdog.resources.postgresql.rules.record import KeeperRecord, PrimaryRecord
-from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import (
+    HUNG_MS,
+    KeeperRecord,
+    PrimaryRecord,
+    ServerRole,
+    ServerState,
+)
 from watchdog.resources.postgresql.rules.validator import (
     FORK_POLLS,
     PrimaryValidator,

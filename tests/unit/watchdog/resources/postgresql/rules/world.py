@@ -15,7 +15,7 @@ from watchdog.resources.postgresql.rules.choice import (
     LastPrimary,
     choose,
 )
-from watchdog.resources.postgresql.rules.record import PrimaryRecord
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 
 NAMES = ("a", "b", "c")

@@ -9,7 +9,6 @@ from tests.unit.watchdog.resources.services.rules.replication import Replication
 from watchdog.core.maintenance import Maintenance
 from watchdog.plan.services import ServicePlan
 from watchdog.quorum import Weights
-from watchdog.resources.services.rank_file import durable
 from watchdog.resources.services.rules import commands, payload, summary
 from watchdog.resources.services.rules.payload import (
     ElectionState,
@@ -18,6 +17,7 @@ from watchdog.resources.services.rules.payload import (
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState, State
+from watchdog.resources.services.runner import ranks_after_reboot
 
 NAMES = ("a", "b", "c")
 ADDRESSES = {"a": "::1", "b": "::2", "c": "::3"}
@@ -140,7 +140,7 @@ class Cluster:
         for one in self.services:
             self.crash(node, one.name)
         if stored := self.payloads[node]:
-            self.payloads[node] = stored._replace(rows={}, ranks=durable(stored.ranks))
+            self.payloads[node] = stored._replace(rows={}, ranks=ranks_after_reboot(stored.ranks))
         del self.nodes[node]
         self.restart(node)
         if self.election.coordinator == node:

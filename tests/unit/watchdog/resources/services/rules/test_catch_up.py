@@ -9,8 +9,8 @@ from watchdog.child.resource_api import ClusterView
 from watchdog.plan.services import CATCH_UP_AT_STOP_MS, CATCH_UP_MS
 from watchdog.resources.services.rules import summary
 from watchdog.resources.services.rules.catch_up import OVERDUE_BLOCK_MS
-from watchdog.resources.services.rules.positions import ReplicationSample
 from watchdog.resources.services.rules.promotion import SETTLE_MS
+from watchdog.resources.services.rules.state import ReplicationSample
 
 DB = service("db", kind="ocf", target="/mariadb", where="promoted", notify_timeout_ms=90_000)
 APP = service("app", after=("db",))

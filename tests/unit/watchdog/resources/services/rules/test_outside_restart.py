@@ -3,7 +3,7 @@
 import pytest
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents.unit_status import UnitStatus
+from watchdog.resources.agents.systemd import UnitStatus
 from watchdog.resources.services.rules.outside_restart import (
     UPGRADE_MS,
     OutsideEvidence,

@@ -8,8 +8,12 @@ import pytest
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, running, service
 from watchdog.child.resource_api import ClusterView
 from watchdog.resources.services.rules import summary
-from watchdog.resources.services.rules.data_rank import SAVED_AFTER_MS
-from watchdog.resources.services.rules.promotion import ABSENT_MS, SCORE_WAIT_MS, SETTLE_MS
+from watchdog.resources.services.rules.promotion import (
+    ABSENT_MS,
+    SAVED_AFTER_MS,
+    SCORE_WAIT_MS,
+    SETTLE_MS,
+)
 
 DB = service("db", where="promoted", notify_timeout_ms=90_000, restarts=100)
 

@@ -13,7 +13,7 @@ from tests.unit.watchdog.resources.services.rules.cluster import (
 )
 from watchdog.plan.services import MonitorPlan
 from watchdog.resources.services.rules.agent_view import AgentView
-from watchdog.resources.services.rules.attributes import AttributeStore
+from watchdog.resources.services.rules.ocf_exchange import AttributeStore
 from watchdog.resources.services.rules.reloading import ADOPTION_MS
 from watchdog.resources.services.rules.state import RETRY_MS
 

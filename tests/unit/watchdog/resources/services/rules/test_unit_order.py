@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import Cluster, service
-from watchdog.resources.agents.unit_family import UnitLinks
+from watchdog.resources.agents.systemd import UnitLinks
 from watchdog.resources.services.rules.unit_order import UnitOrder
 
 

@@ -1,0 +1,56 @@
+"""Asking the primary for a setting, with a `psql` of the test."""
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.remote_login import RemoteLogin
+from watchdog.resources.postgresql.rules import conninfo
+from watchdog.resources.postgresql.tasks import route_finder
+
+SERVER = Postmaster(os.getpid(), 5432, "", "")
+PLACE = "host=10.0.0.1 user=rep password='se cret' sslpassword=hush"
+
+
+def ask(directory: Path, script: str, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Ask with this program."""
+    program = directory / "psql"
+    program.write_text(f"#!/bin/sh\n{script}\n", encoding="utf-8")
+    program.chmod(0o755)
+    monkeypatch.setattr(route_finder, "_psql_of", lambda _: program)
+    login = RemoteLogin(conninfo.read(PLACE))
+    return asyncio.run(route_finder.query_peer(SERVER, login, login.replication, "SHOW port"))
+
+
+def test_the_password_is_in_the_environment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Other users see the command line."""
+    said = ask(tmp_path, 'echo "$PGPASSWORD $*"', monkeypatch)
+    assert said.startswith("se cret -XAtqw -c SHOW port -d ")
+    assert "host='10.0.0.1'" in said
+    assert "search_path=pg_catalog" in said
+    assert said.count("se cret") == 1
+
+
+def test_the_password_of_the_key_is_in_a_private_temporary_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = 'echo "$*"; stat -c "%a %n" $PGSERVICEFILE; cat $PGSERVICEFILE'
+    argv, file, *contents = ask(tmp_path, script, monkeypatch).splitlines()
+    assert "hush" not in argv
+    assert "service='quorumdog'" in argv
+    assert contents == ["[quorumdog]", "sslpassword=hush"]
+    assert file.startswith("600 ")
+    assert not Path(file[4:]).exists()
+
+
+def test_a_refusal_carries_the_message_of_the_primary(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Usually the password is wrong."""
+    with pytest.raises(OSError, match="no entry"):
+        ask(tmp_path, "echo no entry >&2; exit 2", monkeypatch)

@@ -1,0 +1,245 @@
+"""Creates `standby.signal` for a server that is down, so that no start makes it a primary.
+
+A running primary must not have this file: the crash of a backend would turn it into a standby.
+
+The start lock, which keeps a primary that has exited from being started as a primary.
+
+Every new postmaster rewrites `postmaster.opts` before it begins recovery, and exits if it cannot.
+So that file is made read-only while the server is a primary, and writable again once
+`standby.signal` is on disk. Nothing has to happen after a kill or a power loss.
+
+`standby.signal` itself cannot be created in advance: crash recovery would turn the running primary
+into a standby, and `pg_basebackup` would copy the file. Crash recovery does not touch
+`postmaster.opts`, and backup programs and `pg_rewind` omit it.
+
+The file with which `quorumdog postgresql prepare` marks the cluster's database.
+
+Packages create and start an empty database on every machine. Without the mark, whichever node
+started first would make its own one the primary. Copies of the database inherit the file.
+
+`prepare` cannot detect a mark on a machine that is down. So only a mark from the node that the
+configuration names as `first_primary` counts.
+
+Reads the traces of a restore in a data directory. `rules.provenance` interprets them.
+"""
+
+import os
+import re
+import stat
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.postmaster import LAST_START
+from watchdog.resources.postgresql.rules import wal
+from watchdog.resources.postgresql.rules.server import (
+    DataOrigin,
+    ServerRole,
+    ServerState,
+    SetupState,
+    WalExtent,
+    position_of,
+)
+from watchdog.resources.postgresql.rules.wal import (
+    CONTROL_FILE,
+    IN_PRODUCTION,
+    SHUT_DOWN,
+    history_name,
+    parse_lineage,
+    replayed_up_to,
+)
+
+STANDBY_SIGNAL: Final = "standby.signal"
+START_S: Final = 60.0
+"""How long to wait for the role of a server that was started while the file was created."""
+POLL_S: Final = 0.05
+
+
+def create_standby_signal(directory: int) -> bool:
+    """Create the file in an open data directory; False if it exists. Raises OSError."""
+    mode = os.fstat(directory).st_mode & 0o640  # a backup tool with group access must read it
+    try:
+        file = os.open(STANDBY_SIGNAL, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode, dir_fd=directory)
+    except FileExistsError:
+        return False
+    try:
+        os.fchmod(file, mode)
+    finally:
+        os.close(file)
+    return True
+
+
+def confirm_standby_signal(data: Path, directory: int) -> bool:
+    """Flush a new file. Remove it and return False if a concurrent start has missed it.
+
+    `pg_control` tells only once the server is up: after a crash it still says "in production".
+    Raises OSError, ValueError.
+    """
+    end = time.monotonic() + START_S
+    readable = os.open(".", os.O_RDONLY, dir_fd=directory)
+    try:
+        os.fsync(readable)
+    finally:
+        os.close(readable)
+    while postmaster.find(data) and not postmaster.is_up(data) and time.monotonic() < end:
+        time.sleep(POLL_S)
+    if not postmaster.is_up(data) or files.control_of(data).state != IN_PRODUCTION:
+        return True
+    with suppress(FileNotFoundError):  # it was promoted meanwhile
+        os.unlink(STANDBY_SIGNAL, dir_fd=directory)
+    return False
+
+
+def is_start_locked(data: Path) -> bool:
+    with suppress(OSError):
+        return not (data / LAST_START).stat().st_mode & stat.S_IWUSR
+    return False
+
+
+def lock_starts(data: Path) -> None:
+    """Make every start of a postmaster fail, also after a power loss. Raises OSError."""
+    file = os.open(data / LAST_START, os.O_RDONLY | os.O_CREAT, data.stat().st_mode & 0o440)
+    try:
+        os.fchmod(file, os.fstat(file).st_mode & ~0o222)
+        os.fsync(file)
+    finally:
+        os.close(file)
+
+
+def unlock_starts(data: Path) -> None:
+    """Allow starts in whatever role the data directory specifies. Raises OSError."""
+    if is_start_locked(data):
+        file = data / LAST_START
+        file.chmod(file.stat().st_mode | stat.S_IWUSR)
+
+
+def unlock_as_standby(data: Path) -> None:
+    """Replace the lock of a server that is down with `standby.signal`. Raises OSError."""
+    if not is_start_locked(data):
+        return
+    directory = os.open(data, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        create_standby_signal(directory)
+        os.fsync(directory)
+    finally:
+        os.close(directory)
+    unlock_starts(data)
+
+
+PREPARED_FILE: Final = "quorumdog.prepared"
+
+
+def prepared_mark(data: Path, node: str) -> str:
+    """Return the text that identifies the primary in `data`. Raises OSError, ValueError."""
+    return f"{node} {files.control_of(data).timeline}\n"
+
+
+def read_prepared_mark(data: Path, made_on: str | None) -> str:
+    """Return the mark if it is from the node `made_on` (None: any), else "". Raises OSError."""
+    try:
+        text = (data / PREPARED_FILE).read_text(encoding="latin-1")
+    except FileNotFoundError:
+        return ""
+    return text if made_on in (None, text.partition(" ")[0]) else ""
+
+
+def setup_of(data: Path, node: str, first_primary: str | None) -> SetupState:
+    """Raises OSError."""
+    if not (text := read_prepared_mark(data, first_primary)):
+        # A standby is promoted only if it has the data of a recorded primary.
+        is_standby = (data / STANDBY_SIGNAL).exists()
+        return SetupState.PREPARED if is_standby else SetupState.UNPREPARED
+    with suppress(OSError, ValueError):
+        was_primary = files.control_of(data).state in (wal.SHUT_DOWN, wal.IN_PRODUCTION)
+        if (
+            was_primary
+            and text == prepared_mark(data, node)
+            and not (data / files.BACKUP_LABEL).exists()
+        ):
+            return SetupState.FIRST_PRIMARY
+    return SetupState.PREPARED
+
+
+RECOVERY_SIGNAL: Final = "recovery.signal"
+_base_backup: Final = re.compile(
+    r"START WAL LOCATION: ([0-9A-F]{1,8}/[0-9A-F]{1,8}) .*\nBACKUP METHOD: streamed\n", re.DOTALL
+)
+"""`pg_rewind`, and an exclusive backup of a running primary, write labels with other methods."""
+
+
+def origin_of(data: Path, server: ServerState) -> DataOrigin:
+    """Return what the files add to the poll `server`; nothing if they cannot be read."""
+    with suppress(OSError):
+        wal, was_primary = WalExtent(), False
+        if server.role is ServerRole.ABSENT:
+            wal, was_primary = _stopped(data)
+        timeline = wal.timeline or server.timeline
+        history = _text(data / "pg_wal" / history_name(timeline))
+        spans = parse_lineage(timeline, history)[1:]
+        # PostgreSQL renames the label when recovery begins.
+        label = _backup_start(data / files.BACKUP_LABEL)
+        backup = label or _backup_start(data / f"{files.BACKUP_LABEL}.old")
+        has_signal = server.role is not ServerRole.PRIMARY and (data / RECOVERY_SIGNAL).exists()
+        needs_recovery = has_signal or (label > 0 and not server.is_known)
+        is_unmarked = (needs_recovery or was_primary) and not _is_standby(data)
+        return DataOrigin(
+            backup,
+            needs_recovery,
+            is_restoring=needs_recovery and is_unmarked,
+            starts_as_primary=was_primary and is_unmarked,
+            is_incomplete=server.role is ServerRole.ABSENT and not (data / CONTROL_FILE).exists(),
+            wal=wal._replace(branches=tuple((span.timeline, span.begin) for span in spans)),
+        )
+    return DataOrigin()
+
+
+def is_being_restored(data: Path) -> bool:
+    """Return True if `standby.signal` would change the outcome of a restore. Raises OSError.
+
+    Backup tools write `pg_control` last.
+    """
+    is_complete = (data / CONTROL_FILE).exists()
+    return not is_complete or origin_of(data, ServerState(ServerRole.STARTING)).is_restoring
+
+
+def remove_unused_signal(data: Path) -> None:
+    """Remove a `recovery.signal` that the running server ignores. Raises OSError, ValueError.
+
+    `standby.signal` takes precedence, and a promotion may leave the other file behind. That primary
+    would look like an unfinished restore whenever it is down.
+    """
+    file = data / RECOVERY_SIGNAL
+    if file.exists():
+        is_primary = postmaster.is_up(data) and files.control_of(data).state == IN_PRODUCTION
+        if is_primary or (data / STANDBY_SIGNAL).exists():
+            file.unlink(missing_ok=True)
+
+
+def _stopped(data: Path) -> tuple[WalExtent, bool]:
+    """Return the WAL of a server that is down, and whether it was last a primary."""
+    try:
+        found = files.control_of(data)
+    except (OSError, ValueError):
+        return WalExtent(), False
+    was_primary = found.state in (SHUT_DOWN, IN_PRODUCTION)
+    return WalExtent(found.system, *replayed_up_to(found)), was_primary
+
+
+def _is_standby(data: Path) -> bool:
+    """A rewind removes `standby.signal` for a while, and may begin or end during this check."""
+    rewind = files.workspace(data) / files.NODE_FILES
+    return rewind.exists() or (data / STANDBY_SIGNAL).exists() or rewind.exists()
+
+
+def _backup_start(label: Path) -> int:
+    found = _base_backup.match(_text(label))
+    return position_of(found[1]) if found else 0
+
+
+def _text(file: Path) -> str:
+    try:
+        return file.read_bytes().decode(errors="replace")
+    except OSError:
+        return ""

@@ -1,0 +1,104 @@
+"""What the PostgreSQL manager's background tasks know about the cluster, and share with peers.
+
+Only `disk` affects the choice of a primary. Published values travel in every heartbeat, so
+they must be small and change rarely. A keeper of version 0.2.0 publishes nothing.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from watchdog.plan.model import MemberPlan
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
+from watchdog.resources.postgresql.rules.server import DiskState
+
+
+class PairState(NamedTuple):
+    """What failover readiness needs to know about a two-node cluster."""
+
+    is_pair: bool = False
+    falls_back: bool = False
+    is_alone: bool = False
+    is_unbounded: bool = False
+    """The primary's promise is too short for a fence."""
+
+
+class ClusterState:
+    def __init__(self) -> None:
+        self.primary: str | None = None
+        """The node whose running primary a quorum has confirmed; None during a failover."""
+        self.is_paused = False
+        self.restart_epoch = 0
+        """The epoch in which an operator may restart the local primary as a primary; 0: none."""
+        self.on_restart_allowed: Callable[[], None] = lambda: None
+        self.is_held = False
+        """The data is restored, or not yet known not to be, and must be left as it is."""
+        self.is_unprepared = False
+        """The database is not the cluster's, or not yet known to be. Nothing may change it."""
+        self.restore_problem: ReadinessProblem | None = None
+        self.peer_problems: Mapping[str, ReadinessProblem] = {}
+        """The faults of other servers that only a login from here reveals, by node."""
+        self.vips: Sequence[str] = ()
+        self.configured: Sequence[MemberPlan] = ()
+        """The nodes in the configuration file, which alone has their second addresses."""
+        self.pair = PairState()
+        self.flushed = 0
+        """The last known WAL position of the local server."""
+        self.reached = 0
+        """The highest known WAL position of the last primary; 0 if it is unknown."""
+        self.loaded_at: str | None = None
+        """When the local server last read its configuration; None while it does not answer."""
+        self.restore_command = ""
+        self.archive_sync_ms = 0
+        """The duration of a sync that would delay a promotion as much as the archive does."""
+        self.disk = DiskState()
+        self.sync_s = 0.0
+        """The duration of a sync for which time limits must allow; 0 if no disk is slow."""
+        self.peers: Mapping[str, Mapping[str, object]] = {}
+        """The values that each reachable peer has published. They are not validated."""
+        self.published: dict[str, object] = {}
+        self.on_publish: Callable[[], None] = lambda: None
+        self._problems: dict[str, tuple[ReadinessProblem, ...]] = {}
+        self._advice: dict[str, tuple[str, ...]] = {}
+
+    def publish(self, key: str, value: object) -> None:
+        """Send a JSON value to the PostgreSQL managers of the other nodes."""
+        if self.published.get(key) != value:
+            self.published[key] = value
+            self.on_publish()
+
+    def set_problems(self, source: str, problems: Iterable[ReadinessProblem]) -> None:
+        """Replace the problems that one task has found on this node."""
+        self._problems[source] = tuple(problems)
+
+    @property
+    def problems(self) -> list[ReadinessProblem]:
+        return [problem for found in self._problems.values() for problem in found]
+
+    def set_advice(self, source: str, advice: Iterable[str]) -> None:
+        """Replace one task's warnings. `status` prints them on this node and still exits with 0."""
+        self._advice[source] = tuple(advice)
+
+    @property
+    def advice(self) -> list[str]:
+        return [text for found in self._advice.values() for text in found]
+
+
+class ServerMembers:
+    """The nodes with a PostgreSQL server: first as configured, later as the election reports."""
+
+    def __init__(self, members: Iterable[MemberPlan] = ()) -> None:
+        self._planned = {m.name: m.address for m in members if not m.is_witness}
+        self.addresses = dict(self._planned)
+        """Addresses by node name, in order of preference. The whole process shares this object."""
+
+    def use(self, servers: Iterable[tuple[str, str]]) -> None:
+        self.addresses.clear()
+        self.addresses.update(servers)
+
+    def for_guardian(self, node: str) -> str:
+        """Return the name of `node`, or its current address if that is not the configured one.
+
+        The guardian process looks names up in the configuration, so it would use the old address.
+        """
+        address = self.addresses.get(node)
+        return node if address is None or address == self._planned.get(node) else address

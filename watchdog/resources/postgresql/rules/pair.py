@@ -1,0 +1,426 @@
+"""The primary's side of a two-node cluster: its promise to the standby, and running without it.
+
+While the standby keeps up, the primary echoes each of its tokens with a promise: for so long, no
+commit is acknowledged that a failover may not lose. The primary goes beyond that only when it is
+*alone*, this is on its disk, and no promise can be used any more. The argument is in
+docs/internals/postgresql.md, "Two nodes".
+
+Decides whether the server of one node of a pair may be promoted on what its keeper knows.
+
+Two quorums of a pair need not intersect, so the stored record, policy and WAL position may all be
+outdated. The peer has accepted no writes since this node got the deciding vote. Each proof below
+covers the time before that (docs/internals/postgresql.md, "Two nodes").
+
+Keeps a running primary of a pair from leading until it knows the primary record of its peer.
+
+The peer may have been promoted alone. Without this rule, the old primary would claim a record with
+a higher epoch, which replaces that of the peer. `pair_proof` does the same for a standby.
+"""
+
+from typing import Final, NamedTuple
+
+from watchdog.child.resource_api import ClusterView
+from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules.actions import Action, OverrideStandbys
+from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperView, PairNote, Token
+from watchdog.resources.postgresql.rules.server import (
+    PrimaryRecord,
+    ServerRole,
+    ServerState,
+    is_same,
+)
+from watchdog.status.two_node import ISOLATED_HINT
+
+CLOCK_MARGIN: Final = 1.1
+"""The primary honours a promise for so much longer than the standby relies on it."""
+LAG_MS: Final = 5_000
+"""A standby that needs longer to confirm a WAL position, or to send a token, does not keep up."""
+GRACE_MS: Final = 900
+"""Two polls must find the primary without its standby, which is also the first sign of a crash."""
+SILENT_MS: Final = 3_000
+"""After this time without a token, the standby is assumed not to learn how far it lags."""
+UNHELD_MS: Final = 5_000
+"""The longest promise of a primary whose commits cannot be made to wait."""
+
+
+class _Mark(NamedTuple):
+    """A WAL position of the primary, which the standby has yet to confirm."""
+
+    position: int
+    since_ms: int
+    is_barrier: bool
+    """Every commit after it waits for the standby, if the configuration requires that."""
+
+
+class PairPrimary:
+    """Tracks the standby. `lag_max` is the WAL in bytes that a failover may lose, or None."""
+
+    def __init__(self, view: KeeperView, lag_max: int | None, *, may_fall_back: bool) -> None:
+        self._view = view
+        self._lag_max = lag_max
+        self._may_fall_back = may_fall_back
+        self._record: PrimaryRecord | None = None
+        self._is_initialized = False
+        self._is_alone = False
+        # the promise
+        self._promised: tuple[Token, int] | None = None
+        """The standby's last token that was echoed with a promise, and the length of that."""
+        self._promised_with: Token | None = None
+        """This node's last token that was sent with a promise; None: any token so far."""
+        self._expires_ms: int | None = 0
+        """When all promises have expired. None until the next poll tells the time."""
+        self._shorter_since_ms: int | None = None
+        # the standby
+        self._note = PairNote()
+        self._heard_ms = self._streamed = 0
+        self._mark: _Mark | None = None
+        self._is_lagging = self._has_barrier = False
+        self._absent_ms: int | None = None
+        """Since when the primary has run without a standby that keeps up."""
+        self._is_restored = True
+        """No backend can still be acting on an override of `synchronous_standby_names`."""
+
+    def update(self, view: KeeperView, seen: ServerState, token: Token) -> None:
+        """`seen` is the latest poll, even a failed one; `token` is the one that this node sends."""
+        is_polled, self._view = view.now_ms != self._view.now_ms, view
+        self._follow_record(view.stored.line)
+        if self._record is None:
+            return
+        if is_polled and self._expires_ms is None:
+            self._expires_ms = view.now_ms + int(view.stored.promise_ms * CLOCK_MARGIN)
+        if (note := view.peer_note) is not None:
+            self._heard_ms = self._heard_ms if note.token == self._note.token else view.now_ms
+            self._note, self._streamed = note, note.streamed or self._streamed
+        is_shorter = self._wanted_ms < view.stored.promise_ms
+        self._shorter_since_ms = (self._shorter_since_ms or view.now_ms) if is_shorter else None
+        is_running = seen.role is ServerRole.PRIMARY
+        self._watch_standby(seen, is_polled=is_polled)
+        if is_running and self._is_alone and view.stored.is_alone and self._has_caught_up:
+            self._is_alone = False
+        if self.promise_ms and note is not None and (note.token, self.promise_ms) != self._promised:
+            self._promised, self._expires_ms = (note.token, self.promise_ms), None
+        if self.promise_ms or (self._promised_with is None and token.incarnation and token.at_ms):
+            self._promised_with = token
+        if is_running and not (self._is_alone or view.stored.is_alone) and self._must_go_alone:
+            self._go_alone()
+        if self._is_released:
+            self._expires_ms = 0
+
+    def _follow_record(self, record: PrimaryRecord | None) -> None:
+        stored = self._view.stored
+        own = record if record is not None and record.node == self._view.node else None
+        if own is None:
+            self._is_alone, self._expires_ms = False, 0
+        elif not self._is_initialized:  # the previous process may have promised or overridden
+            self._is_alone, self._expires_ms = stored.is_alone, None
+            self._is_restored = not stored.is_alone
+        elif stored.is_alone and not is_same(own, self._record):
+            self._go_alone()
+        self._record, self._is_initialized = own, True
+
+    def _go_alone(self) -> None:
+        self._is_alone, self._promised = True, None
+        self._mark, self._has_barrier = None, False
+
+    def _watch_standby(self, seen: ServerState, *, is_polled: bool) -> None:
+        now_ms, mark = self._view.now_ms, self._mark
+        if seen.role is not ServerRole.PRIMARY:
+            self._mark, self._absent_ms, self._has_barrier = None, None, False
+            return
+        if mark is not None:
+            is_late = now_ms - mark.since_ms >= LAG_MS
+            is_reached = self._is_heard and self._note.streamed >= mark.position
+            self._is_lagging = is_late or (self._is_lagging and not is_reached)
+            if is_reached:
+                self._mark, self._has_barrier = None, mark.is_barrier
+        if self._mark is None and is_polled:
+            is_barrier = self._is_restored and seen.names_override is None
+            self._mark = _Mark(seen.position, now_ms, is_barrier)
+        self._absent_ms = None if self._keeps_up else self._absent_ms or now_ms
+
+    # --- the standby
+
+    @property
+    def _is_heard(self) -> bool:
+        """True if the standby's keeper runs, and has stored the same primary."""
+        view = self._view
+        return view.peer_note is not None and view.now_ms - self._heard_ms < LAG_MS
+
+    @property
+    def _keeps_up(self) -> bool:
+        return self._is_heard and self._note.streamed > 0 and not self._is_lagging
+
+    @property
+    def _has_caught_up(self) -> bool:
+        is_plain = self._is_restored and self._view.server.names_override is None
+        return is_plain and self._has_barrier and self._keeps_up
+
+    @property
+    def _is_expired(self) -> bool:
+        """True if the standby cannot use any promise: by the clock, or because it has exited."""
+        view, expires_ms = self._view, self._expires_ms
+        return view.cluster.peer_exited or (expires_ms is not None and view.now_ms >= expires_ms)
+
+    @property
+    def _must_go_alone(self) -> bool:
+        if not self._view.cluster.two_node:
+            return False
+        is_absent = self._view.now_ms - (self._absent_ms or self._view.now_ms) >= GRACE_MS
+        return self._is_expired or (self.falls_back and is_absent)
+
+    @property
+    def _is_released(self) -> bool:
+        """True if commits may go beyond the promise."""
+        note, last = self._view.peer_note, self._promised_with
+        is_told = note is not None and last is not None and note.echo.is_after(last)
+        return self._is_alone and self._view.stored.is_alone and (self._is_expired or is_told)
+
+    # --- outputs
+
+    @property
+    def is_alone(self) -> bool:
+        return self._record is not None and (self._is_alone or self._view.stored.is_alone)
+
+    def is_alone_under(self, record: PrimaryRecord | None) -> bool:
+        """Return what to store with `record`. Each new timeline begins without a standby."""
+        if record is None or record.node != self._view.node:
+            return False
+        is_new = not is_same(record, self._record)
+        return self._is_alone or (is_new and bool(self._view.cluster.two_node))
+
+    @property
+    def falls_back(self) -> bool:
+        """True if synchronous commits stop waiting for a standby that is gone."""
+        return self._may_fall_back and synchronous.read(self._view.server.policy.names).need > 0
+
+    @property
+    def is_promise_short(self) -> bool:
+        """True if only a short promise bounds the loss, because some commits cannot be held."""
+        return self._lag_max is not None and not self._view.policy.waits
+
+    @property
+    def _wanted_ms(self) -> int:
+        wanted_ms = self._note.wanted_ms or self._view.stored.promise_ms
+        return min(wanted_ms, UNHELD_MS) if self.is_promise_short else wanted_ms
+
+    @property
+    def promise_ms(self) -> int:
+        """The promise to send with the echo of the standby's token; 0 for none."""
+        view = self._view
+        if self._record is None or self.is_alone or not view.cluster.two_node:
+            return 0
+        return min(self._wanted_ms, view.stored.promise_ms)
+
+    @property
+    def longest_promise_ms(self) -> int:
+        """The longest promise that may be outstanding, which the next process must honour too."""
+        if self._record is None or self._is_released:
+            return 0
+        stored_ms, since_ms = self._view.stored.promise_ms, self._shorter_since_ms
+        is_over = since_ms is not None and self._view.now_ms - since_ms > 2 * stored_ms
+        return self._wanted_ms if is_over else max(self._wanted_ms, stored_ms)
+
+    def next_action(self) -> Action | None:
+        server, cluster = self._view.server, self._view.cluster
+        if not server.is_known:
+            return None
+        is_primary = server.role is ServerRole.PRIMARY
+        wanted = self._override() if is_primary and self._record and cluster.two_node else None
+        if wanted != server.names_override:
+            return OverrideStandbys(wanted)
+        is_unsure = wanted is None and is_primary and self._is_alone and not self._is_restored
+        is_due = is_unsure and self._keeps_up and not cluster.preparation
+        return OverrideStandbys(None, is_awaited=True) if is_due else None
+
+    def _override(self) -> str | None:
+        """Return the `synchronous_standby_names` to use instead of the configured value, if any."""
+        view = self._view
+        if self._is_released:
+            return "" if self.falls_back and not self._keeps_up else None
+        if self._lag_max is None or synchronous.read(view.server.policy.names).need:
+            return None
+        # Asynchronous commits wait as soon as the standby could underestimate its lag.
+        is_silent = view.peer_note is None or view.now_ms - self._heard_ms >= SILENT_MS
+        is_far = view.server.position - self._streamed > self._lag_max
+        is_too_late = self._is_expired and view.server.names_override is None
+        if is_too_late or not (is_silent and is_far):
+            return None
+        peer = view.cluster.pair_peer
+        name = dict(view.policy.aliases).get(peer, peer).replace('"', '""')
+        return f'"{name}"'
+
+    def begun(self, action: Action) -> None:
+        if isinstance(action, OverrideStandbys) and action.names == "":
+            self._is_restored = self._has_barrier = False
+            self._mark = None
+
+    def done(self, action: Action) -> None:
+        if isinstance(action, OverrideStandbys) and action.is_awaited:
+            self._is_restored = True
+
+
+SLACK_MS: Final = 5_000
+"""For the age of a token, and for the delays of both keepers."""
+POLL_MS: Final = 1_000
+ACCEPT_LOSS: Final = "`quorumdog takeover --accept-loss`"
+
+
+class TakeoverTimes(NamedTuple):
+    """How long this node needs to get the deciding vote from a silent peer."""
+
+    silence_ms: int = 0
+    """Until the peer's lease has certainly expired."""
+    fence_delay_ms: int = 0
+    fence_timeout_ms: int = 0
+
+    def promise_ms(self, mode: str) -> int:
+        """Return the promise that covers a takeover in `mode`."""
+        fence_ms = self.fence_delay_ms + self.fence_timeout_ms + SLACK_MS
+        return self.silence_ms + SLACK_MS + (fence_ms if mode == "fence" else 0)
+
+
+def takeover_remedy(cluster: ClusterView, peer: str) -> str:
+    """Return how this node replaces `peer`, although commits may be lost."""
+    if cluster.isolated:
+        return ISOLATED_HINT.format(peer=peer)
+    form = f"`quorumdog form --without {peer}`"
+    commands = ACCEPT_LOSS if cluster.vote_source else f"{form} and {ACCEPT_LOSS}"
+    return f"If {peer} is lost, run {commands} here"
+
+
+def loss_text(cluster: ClusterView, writer: str, amount: str) -> str:
+    """Return the reply to `quorumdog takeover`."""
+    text = f"what {writer} has written last may be lost: {amount}"
+    if cluster.two_node and not (cluster.vote_source or cluster.others):
+        text += f". This node also needs `quorumdog form --without {cluster.pair_peer}`"
+    return text
+
+
+class PairProof:
+    """`lag_max` is the WAL in bytes that a failover may lose; None for no limit."""
+
+    def __init__(self, view: KeeperView, lag_max: int | None) -> None:
+        self._view = view
+        self._lag_max = lag_max
+        self.times = TakeoverTimes()
+        self._promise: tuple[PrimaryRecord, PairNote] | None = None
+        """The peer's last promise, unless the peer has withdrawn it."""
+        self._latest_since_ms = 0
+        """Identifies the tenure of the deciding vote in which this node's record is the latest."""
+
+    def update(self, view: KeeperView) -> None:
+        self._view, cluster, record = view, view.cluster, view.stored.line
+        payload = view.payloads.get(cluster.pair_peer)
+        note = None if payload is None else payload.pair
+        if payload is not None and note is not None:
+            if note.is_alone:
+                self._promise = None
+            elif note.promise_ms and note.echo.incarnation:
+                self._promise = payload.line, note
+        if record is None or not cluster.vote_source:
+            return
+        is_claimed = record.node == view.node and record.epoch == cluster.epoch
+        is_compared = (
+            note is not None
+            and note.echo.incarnation == cluster.incarnation
+            and note.echo.at_ms >= cluster.vote_since_ms
+            and record == view.last_record
+        )
+        if is_claimed or is_compared:
+            self._latest_since_ms = cluster.vote_since_ms
+
+    @property
+    def is_peer_alone(self) -> bool:
+        """True if the last primary reports that it has run without its standby."""
+        record = self._view.last_record
+        payload = None if record is None else self._view.payloads.get(record.node)
+        return payload is not None and payload.pair is not None and payload.pair.is_alone
+
+    @property
+    def can_ask_peer(self) -> bool:
+        return self._view.cluster.pair_peer in self._view.payloads
+
+    def obstacle(self, record: PrimaryRecord) -> str:
+        """Return why the local server may lack commits, and the remedy; "" if it is complete.
+
+        Without the deciding vote, this predicts the result of a takeover that begins now.
+        """
+        view, cluster = self._view, self._view.cluster
+        peer = cluster.pair_peer or record.node
+        if self.is_peer_alone:
+            why = "it has accepted writes without this standby"
+            return f"waits for {record.node}: {why}. If its server is lost, run {ACCEPT_LOSS} here"
+        if not cluster.two_node:
+            return ""
+        if record.node == view.node:
+            if cluster.vote_source and self._latest_since_ms == cluster.vote_since_ms:
+                return ""
+            why = f"{peer} may have been promoted since this server was the primary"
+        elif self._is_promised(record):
+            return ""
+        elif not self._is_enough_for_operator(record):
+            why = "it may have accepted writes without this standby"
+        elif cluster.vote_source == "operator":
+            return ""
+        elif not cluster.vote_source:
+            form = f"if it is down, run `quorumdog form --without {peer}` here"
+            remedy = ISOLATED_HINT.format(peer=peer) if cluster.isolated else form
+            return f"waits for {peer}: {remedy}"
+        else:
+            why = "its settings may have changed since they last met"
+        return f"waits for {peer}: {why}. {takeover_remedy(cluster, peer)}"
+
+    def _note_for(self, record: PrimaryRecord) -> PairNote | None:
+        if self._promise is None or not is_same(record, self._promise[0]):
+            return None
+        return self._promise[1]
+
+    def _is_promised(self, record: PrimaryRecord) -> bool:
+        """Return True if the primary has stopped, or will have, before its promise expires."""
+        view, cluster, note = self._view, self._view.cluster, self._note_for(record)
+        if note is None or note.echo.incarnation != cluster.incarnation:
+            return False
+        stopped_ms = cluster.vote_since_ms
+        if not cluster.vote_source:
+            # A fence begins only if it can finish in time, and is then not interrupted.
+            is_ahead = cluster.two_node == "fence" and cluster.peer_fence.action != "off"
+            stopped_ms = view.now_ms + POLL_MS + (self.times.fence_timeout_ms if is_ahead else 0)
+        return stopped_ms < note.echo.at_ms + note.promise_ms
+
+    def _is_enough_for_operator(self, record: PrimaryRecord) -> bool:
+        """Return True if any loss is allowed.
+
+        A synchronous policy proves nothing once the promise has expired: commits hang without the
+        standby, so an operator may well have switched it off.
+        """
+        is_unlimited = self._lag_max is None and not self._view.policy.is_synchronous
+        return is_unlimited and self._note_for(record) is not None
+
+
+class PeerRecord:
+    def __init__(self, node: str) -> None:
+        self._node = node
+        self._cluster = ClusterView()
+        self._is_known = self._is_accepted = False
+
+    def update(self, cluster: ClusterView, stored: PrimaryRecord | None) -> None:
+        has_kept_vote = 0 < cluster.vote_since_ms == self._cluster.vote_since_ms
+        has_reported = any(peer.note.startswith(NO_RECORD) for peer in cluster.others)
+        is_claimed = bool(stored and stored.node == self._node and stored.epoch == cluster.epoch)
+        is_current = is_claimed or (has_reported and not cluster.was_away)
+        self._cluster, self._is_known = cluster, is_current or (self._is_known and has_kept_vote)
+        self._is_accepted &= not self._is_known
+
+    def accept_loss(self) -> None:
+        self._is_accepted = True
+
+    @property
+    def obstacle(self) -> str:
+        """Why the last primary that this node has stored may not be the latest; "" if it is."""
+        cluster, peer = self._cluster, self._cluster.pair_peer
+        if not cluster.two_node or self._is_known or self._is_accepted:
+            return ""
+        why = f"waits for {peer}: {peer} may have been promoted since this server last led"
+        if cluster.others:
+            return f"{why}, and its keeper has not reported yet"
+        return f"{why}. {takeover_remedy(cluster, peer)}"

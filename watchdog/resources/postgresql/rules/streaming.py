@@ -1,0 +1,417 @@
+"""The replication state of the local server, and the part of it that is sent to the peers.
+
+Decides which replication slots a server must have.
+
+A *member slot* is the `primary_slot_name` of a member. It exists only on the primary. Other slots
+are not quorumdog's, so they are reported but not dropped. The exception is a logical failover slot
+left on a former primary: PostgreSQL cannot synchronize that slot until the old copy is dropped.
+
+Derives how to connect to each node's server from the operator's one `primary_conninfo`.
+
+A route always ends at an address of that member, never at a VIP, a proxy or a host list: a standby
+must stream from the node that the cluster has chosen, and only from that one.
+
+Explains a failed replication login, and decides which of the two nodes has the fault.
+"""
+
+import ipaddress
+import json
+import re
+import zlib
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from types import MappingProxyType
+from typing import Any, Final, NamedTuple
+
+from watchdog.resources.postgresql.rules import conninfo
+from watchdog.resources.postgresql.rules.conninfo import ServerRoute, Topology
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
+from watchdog.status import postgresql
+
+MEMBER_INFO_KEY: Final = "replication"
+"""The key under which a node publishes its `MemberInfo` to its peers."""
+SETTINGS: Final = (
+    "primary_conninfo",
+    "primary_slot_name",
+    "cluster_name",
+    "port",
+    "listen_addresses",
+    "ssl_cert_file",
+    "log_connections",
+    "synchronous_standby_names",
+    "synchronized_standby_slots",
+    "sync_replication_slots",
+    conninfo.TOPOLOGY_SETTING,
+)
+LOCAL_STATE_QUERY: Final = f"""
+SELECT (SELECT json_object_agg(name, coalesce(current_setting(name, true), ''))
+        FROM unnest('{{{",".join(SETTINGS)}}}'::text[]) name),
+       pg_is_in_recovery(),
+       EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+       extract(epoch FROM pg_postmaster_start_time()), pg_backend_pid()
+"""  # noqa: S608 constants only
+SHARED_OPTIONS: Final = ("user", "sslmode", "channel_binding")
+SHARED_FILES: Final = ("passfile", "sslrootcert", "sslcert", "sslkey")
+"""A primary without `primary_conninfo` copies these options from a standby."""
+_slot_name: Final = re.compile(r"[a-z0-9_]{0,63}")
+
+
+class LocalState(NamedTuple):
+    """The local server's replication settings and role, as read in one query."""
+
+    node: str
+    settings: Mapping[str, str]
+    is_standby: bool = True
+    is_streaming: bool = False
+    started_at: str = ""
+    backend_pid: int = 0
+
+    @property
+    def conninfo(self) -> str:
+        return self.settings["primary_conninfo"]
+
+    @property
+    def stored(self) -> Topology:
+        """The peers' routes and slot names, from the server setting `quorumdog.replication`."""
+        return conninfo.read_topology(self.settings[conninfo.TOPOLOGY_SETTING], self.node)
+
+    @property
+    def slot(self) -> str:
+        """The name of this standby's replication slot on the primary, even if not in use now."""
+        return self.settings["primary_slot_name"] or self.stored.suspended_slot
+
+    def after(self, changes: Mapping[str, str]) -> "LocalState":
+        return self._replace(settings={**self.settings, **changes})
+
+    def storing(self, stored: Topology) -> "LocalState":
+        if stored == self.stored:
+            return self
+        return self.after({conninfo.TOPOLOGY_SETTING: conninfo.write_topology(stored)})
+
+
+def parse_local_state(node: str, row: tuple[str | None, ...]) -> LocalState:
+    """Parse the row with the server's replication settings and role. Raises ValueError."""
+    settings, standby, streaming, started_at, pid = (value or "" for value in row)
+    flags = standby == "t", streaming == "t"
+    return LocalState(node, json.loads(settings), *flags, started_at, int(pid))
+
+
+class MemberInfo(NamedTuple):
+    """What a node publishes about its server, so that its peers can replicate from or to it."""
+
+    is_up: bool = False
+    is_streaming: bool = False
+    port: str = ""
+    addresses: tuple[str, ...] = ()
+    names: tuple[str, ...] = ()
+    """Host names that the machine or its certificate has."""
+    origin: tuple[str, ...] = ()
+    options: Mapping[str, str] = MappingProxyType({})
+    application_name: str = ""
+    slot: str = ""
+    free_slots: tuple[str, ...] = ()
+    """The other nodes' replication slots that exist on this primary and are not in use."""
+    failover_slots: tuple[str, ...] = ()
+    awaited_slots: tuple[str, ...] = ()
+    """The primary's `synchronized_standby_slots`, including those that it has yet to add."""
+    logs_connections: bool = False
+
+    def describing(self, local: LocalState) -> "MemberInfo":
+        """Return a copy of these published details, updated from the local server's state."""
+        shared = {
+            key: value
+            for key, value in conninfo.read(local.conninfo).items()
+            if key in SHARED_OPTIONS + SHARED_FILES and not value.endswith(conninfo.PASSFILE)
+        }
+        return self._replace(
+            is_up=True,
+            is_streaming=local.is_streaming,
+            port=local.settings["port"],
+            origin=tuple(local.stored.origin),
+            options=shared,
+            application_name=conninfo.application_name(local.settings, local.node),
+            slot=local.slot,
+            logs_connections=local.settings.get("log_connections", "") not in ("", "off"),
+        )
+
+
+def member_info(published: Mapping[str, object]) -> MemberInfo | None:
+    """Parse a peer's published replication details; None if they are missing or invalid."""
+    found = published.get(MEMBER_INFO_KEY)
+    if not isinstance(found, dict):
+        return None
+    values: dict[str, Any] = {}
+    for key, default in MemberInfo()._asdict().items():
+        match default, found.get(key):
+            case tuple(), list() | tuple() as items:
+                values[key] = tuple(map(str, items))
+            case Mapping(), dict() as options:
+                allowed = options.keys() & {*SHARED_OPTIONS, *SHARED_FILES}
+                values[key] = {name: str(options[name]) for name in sorted(allowed)}
+            case (str(), str()) | (bool(), bool()):
+                values[key] = found[key]
+    info = MemberInfo(**values)
+    is_valid = _slot_name.fullmatch(info.slot) and all(map(conninfo.is_address, info.addresses))
+    return info if is_valid else None
+
+
+AWAITED_SLOTS: Final = "synchronized_standby_slots"
+ABANDONED_S: Final = 15.0
+"""A slot that is inactive for this long is not merely between two connections."""
+
+
+class ReplicationSlot(NamedTuple):
+    """A row of `pg_replication_slots`."""
+
+    name: str
+    is_physical: bool = True
+    is_active: bool = False
+    is_invalid: bool = False
+    holds_xmin: bool = False
+    retained_mib: int = 0
+    is_failover: bool = False
+    is_synced: bool = False
+    idle_s: float = 0.0
+
+
+def default_slot_name(node: str) -> str:
+    """Return the slot name for a node that has never been a standby."""
+    plain = re.sub(r"[^a-z0-9_]", "_", node)[:44]
+    suffix = "" if plain == node else f"_{zlib.crc32(node.encode()):08x}"
+    return f"quorumdog_{plain}{suffix}"
+
+
+def slot_names_in(setting: str) -> tuple[str, ...]:
+    return tuple(re.findall(r"\w+", setting.lower()))
+
+
+def with_peer_slots(
+    local: LocalState,
+    members: Collection[str],
+    peers: Mapping[str, MemberInfo],
+    existing: Collection[str],
+) -> LocalState:
+    """Return `local` updated with the slot names that the other members use.
+
+    If they use slots, a local primary also gets a `primary_slot_name`, for later use as a standby.
+    """
+    stored = local.stored
+    known = {**stored.slots, **{node: info.slot for node, info in peers.items() if info.is_up}}
+    used = {node: slot for node, slot in known.items() if slot and node in members}
+    retired = {*stored.retired_slots, *stored.slots.values()} - {*used.values()}
+    retired &= {*existing}
+    local = local.storing(stored._replace(slots=used, retired_slots=tuple(sorted(retired))))
+    default = default_slot_name(local.node)
+    if local.slot in (default_slot_name(node) for node in members if node != local.node):
+        # A base backup has copied this slot name from another node.
+        local = local.storing(local.stored._replace(suspended_slot=default))
+        local = local.after({"primary_slot_name": ""})
+    if local.is_standby or local.slot not in ("", default, *used.values()):
+        return local
+    local = local.storing(local.stored._replace(suspended_slot=""))
+    return local.after({"primary_slot_name": default if used else ""})
+
+
+def using_free_slot(local: LocalState, primary: MemberInfo | None) -> LocalState:
+    """Return `local` with `primary_slot_name` set only if that slot is free on the primary.
+
+    Otherwise the standby streams without a slot: waiting for one could block synchronous commits.
+    """
+    is_free = primary is not None and local.slot in primary.free_slots
+    used, suspended = (local.slot, "") if is_free else ("", local.slot)
+    stored = local.stored._replace(suspended_slot=suspended)
+    return local.storing(stored).after({"primary_slot_name": used})
+
+
+def is_member_slot(local: LocalState, slot: ReplicationSlot) -> bool:
+    """Return True if another member uses or has used `slot`."""
+    stored = local.stored
+    return slot.is_physical and slot.name in (*stored.slots.values(), *stored.retired_slots)
+
+
+def obsolete_on_primary(local: LocalState, slot: ReplicationSlot, limit_mib: int | None) -> bool:
+    """Return True if the primary must drop `slot`. A current member's slot is then recreated.
+
+    `limit_mib` is how much WAL an abandoned slot may retain; None for no limit.
+    """
+    if slot.is_active or not is_member_slot(local, slot):
+        return False
+    is_harmful = limit_mib is not None and (slot.holds_xmin or slot.retained_mib > limit_mib)
+    is_retired = slot.name in local.stored.retired_slots
+    return slot.is_invalid or (slot.idle_s >= ABANDONED_S and (is_harmful or is_retired))
+
+
+def obsolete_on_standby(local: LocalState, slot: ReplicationSlot, primary: MemberInfo) -> bool:
+    """Return True if this standby must drop `slot`, a leftover from its time as the primary."""
+    is_stale_copy = slot.is_failover and not slot.is_synced and slot.name in primary.failover_slots
+    return not slot.is_active and (is_member_slot(local, slot) or is_stale_copy)
+
+
+def inheriting_awaited(local: LocalState, primary: MemberInfo) -> LocalState:
+    """Return `local` with the `synchronized_standby_slots` to use once this standby is promoted.
+
+    The list is copied from the primary, with this standby's slot replaced by the primary's slot.
+    """
+    turned = {primary.slot if name == local.slot else name for name in primary.awaited_slots}
+    awaited = sorted(turned & {*local.stored.slots.values()})
+    return local.storing(local.stored._replace(awaited_slots=tuple(awaited)))
+
+
+def with_awaited_slots(
+    local: LocalState, kept: Iterable[str], available: Collection[str]
+) -> LocalState:
+    """Return `local` with `synchronized_standby_slots` set to `kept` plus inherited slots.
+
+    Inherited slots come from the former primary's list. Each is added only once it is in
+    `available`; otherwise logical decoding would wait for a node that is down.
+    """
+    pending = local.stored.awaited_slots
+    wanted = tuple(dict.fromkeys([*kept, *(name for name in pending if name in available)]))
+    rest = tuple(name for name in pending if name not in wanted)
+    local = local.storing(local.stored._replace(awaited_slots=rest))
+    if wanted == slot_names_in(local.settings[AWAITED_SLOTS]):
+        return local
+    return local.after({AWAITED_SLOTS: ",".join(wanted)})
+
+
+NAMES_MAX: Final = 12
+COMMON_BITS_MIN: Final = 8
+"""Addresses that share a shorter prefix are not on one network."""
+
+
+def addresses_to_try(address: str, others: Collection[str], network: str, stored: str) -> list[str]:
+    """Return the addresses at which to try a member, best first.
+
+    `address` is the member's address in `[nodes]`, and `others` are those that it has published.
+    `network` is any address in a separate replication network, and `stored` is the address that
+    last worked. Once the replication network has worked, there is no fallback to `address`.
+    """
+    if not network:
+        return [address, *(other for other in others if other == stored != address)]
+    best = max([address, *others], key=lambda other: _common_bits(other, network))
+    return [best] if best in (address, stored) else [best, address]
+
+
+def _common_bits(first: str, second: str) -> int:
+    one, other = ipaddress.ip_address(first), ipaddress.ip_address(second)
+    bits = one.max_prefixlen - (int(one) ^ int(other)).bit_length()
+    return bits if one.version == other.version and bits >= COMMON_BITS_MIN else 0
+
+
+def hosts_to_try(address: str, origin: str, names: Mapping[str, Collection[str]]) -> list[str]:
+    """Return the libpq `host` values to try for `address`, best first.
+
+    `names` maps host names to addresses. Names come first if the operator's `host` (`origin`) has
+    one. Names of other addresses come last: a shared certificate or password file may need them.
+    """
+    matching = [name for name, addresses in names.items() if address in addresses]
+    rest = [name for name in names if name not in matching]
+    uses_names = any(map(conninfo.is_host_name, origin.split(",")))
+    first = [*matching, address] if uses_names else [address, *matching]
+    return [*first, *rest][:NAMES_MAX]
+
+
+def depends_on_host(error: str) -> bool:
+    """True if a login that failed with this message of libpq may work under another host name."""
+    hints = "match host name", "no password supplied", "retrieved from file", "GSSAPI"
+    return any(hint in error for hint in hints)
+
+
+def pointed_at(local: LocalState, route: ServerRoute) -> LocalState:
+    """Return `local` with `primary_conninfo` pointing to `route`; unchanged if it already does."""
+    wanted = conninfo.primary_conninfo(local.settings, route, local.node)
+    present = conninfo.routed(local.conninfo, conninfo.route_of(local.conninfo))
+    present["application_name"] = conninfo.effective_name(local.settings)
+    if conninfo.read(wanted) == present:
+        return local
+    stored = local.stored.with_origin(local.conninfo)
+    return local.storing(stored).after({"primary_conninfo": wanted})
+
+
+def following(
+    local: LocalState, address: str, others: Iterable[str], primary: MemberInfo | None
+) -> LocalState:
+    """Return `local` configured to follow the member at `address`, and none of `others`.
+
+    If the server is streaming from a host that matches no member, that connection is kept until a
+    test login has verified a replacement.
+    """
+    stored, present = local.stored, conninfo.route_of(local.conninfo)
+    port = (primary and primary.port) or local.settings["port"]
+    route = stored.route_to(address, port, local.conninfo)
+    wrong = {conninfo.STOPPED}
+    for other in others:
+        wrong |= {other, *stored.routes.get(other, ())[:2]}
+    target = present.hostaddr or present.host
+    is_there = target in (route.hostaddr, address)
+    if local.is_streaming and (is_there or target not in wrong - {route.host}):
+        return local
+    return pointed_at(local if is_there else using_free_slot(local, primary), route)
+
+
+LOGIN_FAILED: Final = "replication_login_failed"
+"""A fault of the node that logs in."""
+REFUSED: Final = "replication_refused"
+UNREACHABLE: Final = "server_unreachable"
+"""These two are faults of the server that it logs in to."""
+NOT_COPIED: Final = "synchronous_standby_names is not copied"
+NETWORK_ERRORS: Final = ("Connection refused", "No route to host", "timeout expired", "timed out")
+REFUSALS: Final = {
+    "pg_hba.conf": "allow this replication login in pg_hba.conf on {node}, and reload that server",
+    "max_wal_senders": "raise max_wal_senders on {node}",
+    "server does not support SSL": "set ssl = on on {node}",
+    "certificate verify failed": "renew the certificate of {node}, or correct sslrootcert",
+    "match host name": "set hosts.{node} in [postgresql] to the name in the certificate of {node}",
+}
+"""The remedy for each of these phrases in an error of libpq."""
+
+
+def login_problem(
+    local: LocalState, node: str, error: str, *, is_primary: bool
+) -> ReadinessProblem:
+    """Describe the failed login to `node` as a problem of the server that has the fault."""
+    option = f"set hosts.{node} in [postgresql]"
+    if why := next((one for one in NETWORK_ERRORS if one in error), ""):
+        cause = f"it cannot be reached from {local.node} ({why.lower()})"
+        remedy = f"check the firewall and listen_addresses on {node}, or {option}"
+        return ReadinessProblem(UNREACHABLE, cause, remedy)
+    # After a wrong password, libpq tries again without TLS, for which there may be no rule.
+    for phrase, remedy in () if "password" in error else REFUSALS.items():
+        if phrase in error:
+            cause = f"it refuses replication to {local.node}: {error.rpartition('FATAL: ')[2]}"
+            return ReadinessProblem(REFUSED, cause, remedy.format(node=node))
+    remedy = f"check primary_conninfo and the routes on {local.node}, or {option}"
+    if "certificate" in error:
+        remedy = f"check the certificates in primary_conninfo on {local.node}"
+    elif "password" in error or "FATAL" in error:
+        source = conninfo.password_source(local.conninfo)
+        remedy = f"correct the user in primary_conninfo and the password in {source}, or {option}"
+    effect = NOT_COPIED if is_primary else f"it could not become a standby of {node}"
+    return ReadinessProblem(
+        LOGIN_FAILED, f"it cannot log in to {node}, so {effect}: {error}", remedy
+    )
+
+
+def attribute_login_problems(
+    found: Sequence[tuple[str, ReadinessProblem]], peers: Mapping[str, Mapping[str, object]]
+) -> tuple[list[ReadinessProblem], dict[str, ReadinessProblem]]:
+    """Split the problems of the logins to other nodes into the local ones and theirs.
+
+    If only this node fails to reach several servers, the fault is in its own network.
+    """
+    own = [one for _, one in found if one.code not in (REFUSED, UNREACHABLE)]
+    theirs = {node: one for node, one in found if one not in own}
+    silent = [node for node, one in theirs.items() if one.code == UNREACHABLE]
+    reports = (x for one in peers.values() for x in postgresql.decode(one.get(postgresql.KEY)))
+    is_confirmed = any(
+        x.node in silent and x.code in (UNREACHABLE, "not_listening") for x in reports
+    )
+    if len(silent) < 2 or is_confirmed:
+        return own, theirs
+    cause = f"it cannot reach the servers on {', '.join(silent)}"
+    own.append(ReadinessProblem(LOGIN_FAILED, cause, "allow these connections in the firewalls"))
+    return own, {node: one for node, one in theirs.items() if node not in silent}
+
+
+def is_overloaded(error: str) -> bool:
+    """Return True if a login found no free connection, which says nothing about its privileges."""
+    return "connection slots" in error or "too many clients" in error

@@ -1,1 +1,0 @@
-"""Talks to the replicated servers whose agents do not measure their lag."""

@@ -1,0 +1,525 @@
+"""Reads the GTIDs of MariaDB, blocks its writes for a handover, and has its relay log applied.
+
+The server is reached with the client program, the socket and the account that the agent uses.
+
+Reads the replication offset of Redis, and blocks its writes for a handover.
+
+The server is reached through the Unix socket, and with the password, that the agent uses.
+
+Samples the local instance of Redis or MariaDB, and does for it what its agent omits.
+
+Every job ends with a sample. So a node that has answered the coordinator's probe, or has finished a
+demotion, has also published the position that it had afterwards.
+"""
+
+import asyncio
+import contextlib
+import re
+from asyncio.subprocess import PIPE, STDOUT, Process
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from lifecheck.probes import messages
+from watchdog.log.writer import LogWriter
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents.calls import ENVIRONMENT
+from watchdog.resources.services.rules.payload import cut
+from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.promotion import PromotionChoice
+from watchdog.resources.services.rules.state import (
+    DIVERGED,
+    AgentJob,
+    LagMeter,
+    Position,
+    ReplicationSample,
+    ServiceState,
+    has_diverged,
+    merged,
+    missing,
+)
+from watchdog.resources.services.worker import Outcome
+from watchdog.timing import clock
+
+LOCK_WAIT_S: Final = 4
+RETRY_MS: Final = 5_000
+"""The interval at which an SQL thread that stops with an error is started again."""
+MARIADB_REPLY_SIZE_MAX: Final = 1 << 20
+END: Final = b"end_of_reply: 1\n"
+GTID: Final = re.compile(r"(\d{1,10}-\d{1,10})-(\d{1,20})")
+FIELD: Final = re.compile(r"^ *(\w+): (.*)$", re.MULTILINE)
+THREADS: Final = "FROM information_schema.processlist WHERE"
+APPLIERS: Final = "command IN ('Slave_SQL', 'Slave_worker')"
+CLIENTS: Final = "user NOT IN ('system user', 'event_scheduler') AND command <> 'Binlog Dump'"
+STATUS: Final = f"""SHOW SLAVE STATUS;
+SELECT @@gtid_binlog_pos AS written, CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied,
+  @@read_only IN ('0', 'OFF') AS is_writable;
+SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT 1"""
+KILL: Final = f"""BEGIN NOT ATOMIC
+  DECLARE CONTINUE HANDLER FOR 1094 BEGIN END;
+  FOR one IN (SELECT id {THREADS} id <> CONNECTION_ID() AND {{}}) DO KILL one.id; END FOR;
+END"""
+"""Error 1094 means that the thread has already exited."""
+
+
+class MariadbServer:
+    """The local server. All methods raise OSError, and the caller limits their time."""
+
+    def __init__(self, plan: ServicePlan) -> None:
+        self.acknowledged: dict[str, Position] = {}
+        """Always empty: a primary does not report the positions of its replicas."""
+        self._params = plan.params
+        self._client: Process | None = None
+        self._has_lock = False
+        self._retry_ms = 0
+
+    async def sample(self) -> ReplicationSample:
+        return sample_of(await self._status())
+
+    async def block_writes(self) -> None:
+        """Make all clients wait with their commits, as long as this process keeps its session.
+
+        Unlike `read_only`, the lock also holds up privileged accounts, and changes no role.
+        """
+        if not self._has_lock:
+            await self._query(
+                f"SET lock_wait_timeout = {LOCK_WAIT_S}; FLUSH LOCAL TABLES WITH READ LOCK"
+            )
+            self._has_lock = True
+
+    async def reject_writes(self) -> None:
+        """Make the server read-only, and disconnect the clients, so that blocked commits fail."""
+        await self._query(f"SET GLOBAL read_only = ON; {KILL.format(CLIENTS)}")
+
+    async def unblock_writes(self) -> None:
+        self.close()
+
+    async def apply_relay_log(self) -> None:
+        """Take a step towards ending the replication with everything applied; do not wait for it.
+
+        The agent ignores a stopped SQL thread, and does not wait for parallel workers.
+        """
+        status = await self._status()
+        if not sample_of(status).has_relay_log:
+            return
+        is_stopped = status["Slave_SQL_Running"] == "No"
+        if is_stopped and clock.now_ms() >= self._retry_ms:
+            self._retry_ms = clock.now_ms() + RETRY_MS
+            if status["Slave_IO_Running"] == "No":
+                # In GTID mode, the first thread to start deletes the relay log (MDEV-4698).
+                file = status["Relay_Log_File"].replace("'", "''")
+                place = f"RELAY_LOG_FILE = '{file}', RELAY_LOG_POS = {status['Relay_Log_Pos']}"
+                await self._query(f"CHANGE MASTER TO MASTER_USE_GTID = no, {place}")
+            await self._query("START SLAVE SQL_THREAD")
+        await self._query("STOP SLAVE IO_THREAD")
+        if not (await self.sample()).backlog:
+            await self._query("STOP SLAVE; RESET SLAVE ALL")
+
+    async def discard_relay_log(self) -> None:
+        """End the replication at once, even if it waits for a lock."""
+        await self._query(f"{KILL.format(APPLIERS)}; STOP SLAVE; RESET SLAVE ALL")
+
+    def close(self) -> None:
+        client, self._client, self._has_lock = self._client, None, False
+        if client is not None and client.stdin is not None:
+            client.stdin.close()
+            with contextlib.suppress(ProcessLookupError):
+                client.terminate()
+
+    async def _status(self) -> dict[str, str]:
+        if self._client is not None and not self._has_lock:
+            with contextlib.suppress(OSError):  # the agent kills all sessions before a demotion
+                return await self._query(STATUS)
+        return await self._query(STATUS)
+
+    async def _query(self, statements: str) -> dict[str, str]:
+        """Return the columns of all results. An error or a cancellation ends the session."""
+        client = self._client = self._client or await self._connect()
+        assert client.stdin is not None, "no input pipe"
+        assert client.stdout is not None, "no output pipe"
+        reply = b""
+        try:
+            client.stdin.write(f"{statements}; SELECT 1 AS end_of_reply//\n".encode())
+            reply = await client.stdout.readuntil(END)
+        except asyncio.IncompleteReadError as error:
+            line = error.partial.decode(errors="replace").strip().rpartition("\n")[2]
+            raise OSError(line.partition(": ")[2] or line or "its client has exited") from None
+        except asyncio.LimitOverrunError:
+            raise OSError("its reply is too long") from None
+        finally:
+            if not reply:
+                self.close()
+        return dict(FIELD.findall(reply.decode(errors="replace")))
+
+    async def _connect(self) -> Process:
+        params = self._params
+        return await asyncio.create_subprocess_exec(
+            *params.get("client_binary", "mysql").split()[:1],
+            *("--no-defaults", "--batch", "--vertical", "--unbuffered", "--skip-reconnect"),
+            "--delimiter=//",
+            "--init-command=SET sql_mode = '', autocommit = 1",
+            f"--socket={params.get('socket') or await asyncio.to_thread(_default_socket)}",
+            f"--user={params.get('replication_user', 'root')}",
+            env=ENVIRONMENT | {"MYSQL_PWD": params.get("replication_passwd", "")},
+            stdin=PIPE,
+            stdout=PIPE,
+            stderr=STDOUT,
+            limit=MARIADB_REPLY_SIZE_MAX,
+        )
+
+
+def _default_socket() -> str:
+    """Return the agent's default, which Debian has changed."""
+    debian = "/var/run/mysqld/mysqld.sock"
+    return debian if Path(debian).exists() else "/var/lib/mysql/mysql.sock"
+
+
+def sample_of(status: Mapping[str, str]) -> ReplicationSample:
+    """Interpret the columns that `STATUS` returns."""
+    is_replica = status.get("is_writable") == "0" and "Slave_SQL_Running" in status
+    relayed = status.get("Gtid_IO_Pos", "") if is_replica else ""
+    received = _position(f"{status.get('written')},{relayed}")
+    applied = _position(status.get("applied", ""))
+    if not is_replica:
+        return ReplicationSample(received, applied, is_known=True)
+    io, sql = status.get("Slave_IO_Running"), status["Slave_SQL_Running"]
+    why = status.get("obstacle", "")
+    if sql == "No":  # the text of an error would show the data of a row
+        code = status.get("Last_SQL_Errno", "0")
+        why = (
+            "its SQL thread is stopped"
+            if code == "0"
+            else f"its SQL thread fails with error {code}; see SHOW SLAVE STATUS"
+        )
+    elif io != "Yes" and not missing(received, applied):
+        why = "it is not connected to the primary"
+    has_relay_log = (io, sql) != ("No", "No") or missing(received, applied) > 0
+    return ReplicationSample(
+        received,
+        applied,
+        is_known=True,
+        why=why,
+        is_receiving=io != "No",
+        has_relay_log=has_relay_log,
+        is_stopped=sql == "No",
+    )
+
+
+def _position(gtids: str) -> Position:
+    found = ((stream, int(number)) for stream, number in GTID.findall(gtids))
+    return dict(sorted(found))  # the highest number of each stream comes last
+
+
+PAUSE_MS: Final = 3_000
+"""How long the writes stay blocked if this process does not renew the pause."""
+REDIS_REPLY_SIZE_MAX: Final = 65_536
+PASSWORD: Final = re.compile(rb"^[ \t]*requirepass[ \t]+(.*?)[ \t]*$", re.MULTILINE)
+REPLICA: Final = re.compile(
+    r"^slave\d+:ip=([^,]+),port=\d+,state=online,offset=(\d{1,19})", re.MULTILINE
+)
+OFFSET: Final = re.compile(r"^master_repl_offset:(\d{1,19})\r$", re.MULTILINE)
+READ_OFFSET: Final = re.compile(r"^slave_read_repl_offset:(\d{1,19})\r$", re.MULTILINE)
+BLOCKED: Final = re.compile(r" flags=\w*b")
+STREAM: Final = re.compile(r"^master_replid:([0-9a-f]{16})", re.MULTILINE)
+
+
+class RedisServer:
+    """The local server. All methods raise OSError, and the caller limits their time."""
+
+    def __init__(self, plan: ServicePlan) -> None:
+        self.acknowledged: dict[str, Position] = {}
+        """The position that each replica had acknowledged at the last sample, by address."""
+        self._params = plan.params
+        self._password = b""
+
+    async def sample(self) -> ReplicationSample:
+        info = await self._ask("INFO replication")
+        offset, stream = OFFSET.search(info), STREAM.search(info)
+        if not (offset and stream):
+            raise OSError("Redis reports no replication offset")
+        key = f"0-{stream[1]}"
+        self.acknowledged = {ip: {key: int(count)} for ip, count in REPLICA.findall(info)}
+        position = {key: int(offset[1])}
+        is_down = "\nmaster_link_status:down\r" in info
+        why = "its replication link is down" if is_down else ""
+        received, read = position, READ_OFFSET.search(info)
+        # Unless the link is blocked, the excess is a partial command, which may never be completed.
+        has_excess = read and int(read[1]) > int(offset[1])
+        if (
+            read
+            and has_excess
+            and BLOCKED.search(await self._ask("CLIENT LIST TYPE master", may_fail=True))
+        ):
+            received, why = {key: int(read[1])}, "it is paused by CLIENT PAUSE"
+        return ReplicationSample(
+            received, position, is_known=True, why=why, is_receiving=not is_down
+        )
+
+    async def block_writes(self) -> None:
+        """Make all clients wait with their writes. Repeat this within `PAUSE_MS`.
+
+        Redis before 6.2 rejects the command. A write then fails the handover after the demotion.
+        """
+        await self._ask(f"CLIENT PAUSE {PAUSE_MS} WRITE", may_fail=True)
+
+    async def reject_writes(self) -> None:
+        """Make the server read-only, so that the blocked writes fail.
+
+        That cannot be left to the agent, whose own pause of all clients would merge with ours.
+        """
+        await self._ask(f"SLAVEOF no-such-master {self._params.get('port', '6379')}")
+
+    async def unblock_writes(self) -> None:
+        await self._ask("CLIENT UNPAUSE", may_fail=True)
+
+    async def resume_replication(self) -> None:
+        """End anyone's pause of this replica, so that it applies what it has received.
+
+        The agent pauses all clients briefly. Redis would extend that to the end of a longer pause.
+        """
+        with suppress(OSError):  # an ACL may forbid it; the backlog is then awaited
+            await self.unblock_writes()
+
+    async def denies_clients_at(self, address: str) -> bool:
+        """Return whether protected mode turns away a client that connects to `address`.
+
+        The conditions for that differ between versions, so the setting alone proves nothing.
+        """
+        if "\r\nyes\r\n" not in await self._send("CONFIG GET protected-mode"):
+            return False
+        reader, writer = await asyncio.open_connection(address, self._params.get("port", "6379"))
+        try:
+            with suppress(OSError):  # the server may have closed the connection already
+                writer.write_eof()
+            return (await reader.read(REDIS_REPLY_SIZE_MAX)).startswith(b"-DENIED")
+        finally:
+            writer.close()
+
+    def close(self) -> None:
+        self._password = b""
+
+    async def _ask(self, command: str, *, may_fail: bool = False) -> str:
+        reply = await self._send(command)
+        if reply.startswith("-NOAUTH"):
+            self._password = await asyncio.to_thread(self._read_password)
+            reply = await self._send(command)
+        if not reply.startswith(("+", "$")) and not (may_fail and reply.startswith("-ERR")):
+            raise OSError(reply[1:].partition("\r")[0] or "Redis has closed the connection")
+        return reply
+
+    async def _send(self, command: str) -> str:
+        rundir, password = self._params.get("rundir", "/var/run/redis"), self._password
+        path = f"{rundir}/{self._params.get('socket_name', 'redis.sock')}"
+        login = (
+            b"*2\r\n$4\r\nAUTH\r\n$%d\r\n%b\r\n" % (len(password), password) if password else b""
+        )
+        reader, writer = await asyncio.open_unix_connection(path)
+        try:
+            writer.write(login + command.encode() + b"\r\nQUIT\r\n")
+            reply = b""
+            while len(reply) < REDIS_REPLY_SIZE_MAX and (
+                more := await reader.read(REDIS_REPLY_SIZE_MAX)
+            ):
+                reply += more
+            return (reply.partition(b"\n")[2] if login else reply).decode(errors="replace")
+        finally:
+            writer.close()
+
+    def _read_password(self) -> bytes:
+        default = "/etc/redis.conf" if Path("/etc/redis.conf").exists() else "/etc/redis/redis.conf"
+        found: list[bytes] = PASSWORD.findall(
+            Path(self._params.get("config", default)).read_bytes()
+        )
+        return found[-1] if found else b""
+
+
+PERIOD_MS: Final = 1_000
+URGENT_PERIOD_MS: Final = 50
+"""The period during a handover, and in the first `URGENT_MS` of a failover."""
+URGENT_MS: Final = 10_000
+TIMEOUT_S: Final = 10
+WHY_SIZE_MAX: Final = 100
+
+
+class ReplicationWatch:
+    """Keeps `service.replication` current. `wake` makes the runner take a step."""
+
+    def __init__(
+        self,
+        service: ServiceState,
+        planner: ServicePlanner,
+        log: LogWriter,
+        wake: Callable[[], None],
+    ) -> None:
+        self._service, self._planner, self._log, self._wake = service, planner, log, wake
+        is_redis = service.plan.target.endswith("/redis")
+        self._server = RedisServer(service.plan) if is_redis else MariadbServer(service.plan)
+        self._lock = asyncio.Lock()
+        self._due = asyncio.Event()
+        self._meter = LagMeter()
+        self._may_be_blocked = False
+        self._was_urgent = False
+        self._link_down: tuple[str, int] | None = None
+        """The node to which the Redis replica has no link, and since when."""
+
+    async def run(self) -> None:
+        try:
+            while True:
+                self._due.clear()
+                await self.poll()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(
+                        (URGENT_PERIOD_MS if self._was_urgent else PERIOD_MS) / 1000
+                    ):
+                        await self._due.wait()
+        finally:
+            self._server.close()
+
+    def step(self) -> None:
+        """Adapt the period to the planner's latest decision."""
+        planner, choice = self._planner, self._choice
+        is_urgent = planner.catch_up.is_active or any(
+            peer.payload and peer.payload.is_catching_up for peer in planner.election.peers
+        )
+        is_urgent |= bool(self._service.probe_request and choice and choice.age_ms < URGENT_MS)
+        if is_urgent != self._was_urgent:
+            self._was_urgent = is_urgent
+            self._due.set()
+
+    async def poll(self) -> None:
+        service = self._service
+        if not service.is_up:
+            self._may_be_blocked = service.is_blocked = False
+            service.replication, service.broken_ms = ReplicationSample(), None
+        elif not service.is_changing:
+            leader = self._followed
+            await self._sample()
+            self._check_link(leader if leader == self._followed else "")
+            if self._must_apply:
+                service.monitor_now()
+                self._wake()
+
+    async def execute(self, job: AgentJob, run: Callable[[], Awaitable[Outcome]]) -> Outcome:
+        """Run `job` through the agent (`run`), unless that would endanger the relay log."""
+        service = self._service
+        if job.verb == "monitor" and self._must_apply:
+            await self.apply_relay_log()
+            if service.replication.has_relay_log:
+                return "running", ""
+        if job.verb == "demote" and self._may_be_blocked:
+            await self._sample(self._server.reject_writes)
+        loss = await self._prepare_promotion() if job.verb == "promote" else ""
+        state, why = await run()
+        if state in ("running", "promoted") or (job.verb, state) == ("monitor", "failed"):
+            await self._sample()
+        if state == "promoted" and loss:
+            service.why = loss
+            self._log.error("service_writes_lost", service=service.plan.name, why=loss)
+        # A lost primary can fail the monitor. A restart would drop the backlog, and keep this
+        # replica out of the comparison of positions.
+        sample = service.replication
+        is_needed = sample.backlog or (sample.has_relay_log and sample.is_final)
+        if (job.verb, state) == ("monitor", "failed") and is_needed:
+            self._log.warning("service_not_following", service=service.plan.name, why=why)
+            return "running", ""
+        return state, why
+
+    async def apply_relay_log(self) -> bool:
+        """Stop receiving from a former primary. Return True if nothing is left to apply."""
+        if not isinstance(self._server, MariadbServer):
+            await self._sample(self._server.resume_replication)
+            return not self._service.replication.backlog
+        await self._sample(self._server.apply_relay_log)
+        return self._service.replication.is_known and not self._service.replication.has_relay_log
+
+    @property
+    def _choice(self) -> PromotionChoice | None:
+        return self._planner.promotion.choices.get(self._service.plan.name)
+
+    @property
+    def _must_apply(self) -> bool:
+        """True if the coordinator wants to promote an instance, and this one still replicates."""
+        service = self._service
+        is_wanted = bool(service.probe_request) and service.status == "running"
+        return is_wanted and service.replication.has_relay_log
+
+    @property
+    def _followed(self) -> str:
+        """The node that this replica has synchronized with; "" if there is none."""
+        service = self._service
+        is_notifying = service.job is not None and service.job.verb == "follow"
+        return service.followed if service.status == "running" and not is_notifying else ""
+
+    async def _prepare_promotion(self) -> str:
+        """Discard what an operator has given up. Return the known loss as text, or ""."""
+        sample, choice = self._service.replication, self._choice
+        if choice is None or not sample.is_known:
+            return ""
+        count = missing(merged(choice.source_position, sample.received), sample.applied)
+        if isinstance(self._server, MariadbServer) and choice.tracker.rank.is_forced:
+            await self._sample(self._server.discard_relay_log)
+        amount = self._service.plan.lag_text(count)
+        return f"the promotion lost at least {amount} that the old primary wrote" if count else ""
+
+    async def _sample(self, action: Callable[[], Awaitable[None]] | None = None) -> None:
+        """Run `action`, block or unblock the writes as the planner wants, and read the position."""
+        service, server = self._service, self._server
+        async with self._lock:
+            now, choice = clock.now_ms(), self._choice
+            source = choice.source_position if choice and choice.promoted else {}
+            is_final = not (choice and choice.promoted)
+            # Only `reject_writes` may end the block once the demotion has been decided.
+            blocks = (
+                service.must_block
+                and not action
+                and (self._may_be_blocked or service.status == "promoted")
+            )
+            try:
+                async with asyncio.timeout(TIMEOUT_S):
+                    await self._act(action, blocks=blocks)
+                    sample = self._meter.measure(await server.sample(), source, now)
+            except OSError as error:  # includes TimeoutError
+                sample = ReplicationSample(why=str(error) or f"no answer within {TIMEOUT_S} s")
+            is_redis = isinstance(server, RedisServer)
+            if sample.is_known and has_diverged(source, sample.applied, is_redis=is_redis):
+                sample = sample._replace(is_diverged=True, why=sample.why or DIVERGED)
+            why = sample.why and cut(messages.clean(sample.why), WHY_SIZE_MAX)
+            sample = sample._replace(is_final=is_final, why=why)
+            if sample != service.replication or self._was_urgent:
+                self._wake()
+            is_broken = not sample.is_known or (sample.is_stopped and sample.lag > 0)
+            is_broken |= sample.is_diverged and sample.is_receiving  # else it may be re-copying
+            service.broken_ms = (service.broken_ms or now) if is_broken else None
+            service.replication, service.sampled_ms = sample, now
+            service.is_blocked, service.acknowledged = (
+                blocks and sample.is_known,
+                server.acknowledged,
+            )
+
+    async def _act(self, action: Callable[[], Awaitable[None]] | None, *, blocks: bool) -> None:
+        was_blocked, self._may_be_blocked = self._may_be_blocked, blocks
+        if action:
+            await action()
+        if blocks:
+            await self._server.block_writes()
+        elif was_blocked:
+            await self._server.unblock_writes()
+
+    def _check_link(self, leader: str) -> None:
+        """Make a Redis replica follow again if its link stays down, which its monitor ignores.
+
+        One sample is not enough: the link also drops just before this node learns of a handover.
+        """
+        service, sample = self._service, self._service.replication
+        is_down = (
+            isinstance(self._server, RedisServer) and sample.is_known and not sample.is_receiving
+        )
+        if not (leader and is_down):
+            self._link_down = None
+        elif self._link_down is None or self._link_down[0] != leader:
+            self._link_down = leader, service.sampled_ms
+        elif service.sampled_ms - self._link_down[1] >= PERIOD_MS:
+            why = f"its replication link to {leader} is down"
+            self._log.warning("service_not_following", service=service.plan.name, why=why)
+            service.followed = ""
