@@ -122,7 +122,10 @@ class Switchover:
 
 @dataclass(frozen=True, slots=True)
 class Drill:
-    """Command: begin a drill of `nodes`, or of all standbys. With `id`: poll or cancel that one."""
+    """Command: test `nodes`, or all standbys, by switching over to each in turn.
+
+    With `id`, return the progress of that running drill instead, or cancel it.
+    """
 
     nodes: tuple[str, ...] = ()
     hold_ms: int = 0
@@ -134,7 +137,7 @@ class Drill:
     """The client runs its own test of the service whenever the report's `test` has a new number."""
     test: int = 0
     test_error: str = ""
-    """Why the test with that number has failed."""
+    """Why the client's test with the number `test` failed; empty if it passed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +187,10 @@ class ManagerDetails:
     completed: int = 0
     """The leadership period (epoch) for which fencing or promotion is complete; 0 if none."""
     record: str | None = None
-    """The prefix by which a peer's `note` shows that it stored the same state; None if unknown."""
+    """Identifies the sender's stored state; None if that is unknown.
+
+    A peer that has stored the same state begins its `note` with this string.
+    """
     sync_ms: int = 0
     """How long a sync takes on PostgreSQL's disks; 0 if they are not slow."""
 

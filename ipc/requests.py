@@ -95,10 +95,12 @@ class Access(Enum):
 
 @dataclass(frozen=True, slots=True)
 class CommandSpec:
+    """The declaration of one command: who may send it, its fields, and how it is parsed."""
+
     access: Access
     result: type[Verb]
     fields: tuple[str, ...]
-    """`parse` receives no other field. A dry run is refused unless `dry_run` is among them."""
+    """The fields that are passed to `parse`. Without `dry_run` here, a dry run is refused."""
     parse: Callable[[Mapping[str, object]], Verb]
 
 

@@ -17,7 +17,7 @@ OTHER_WORDS: Final = {
 }
 """Synonyms that clients may write by mistake for optional fields that change the outcome."""
 LONG: Final = 6
-"""A field name of at least this length is recognized despite two typos; a shorter one, one."""
+"""In field names of at least this length two typos are recognized; in shorter ones, one."""
 SHORT: Final = 4
 """For shorter field names, only a reversal or a doubled letter is a typo: `ts` is not `to`."""
 SHOWN_MAX: Final = 40

@@ -20,7 +20,10 @@ VARIETY_MIN: Final = 16
 SPELLED_VARIETY_MIN: Final = 20
 """Minimum number of distinct byte values in a hex or base64 key, where patterns are more likely."""
 SAME_CASE_MAX: Final = 0.55
-"""Above this share of same-case adjacent letters, text counts as words (0.6), not base64 (0.16)."""
+"""The share of adjacent letters of equal case above which a key is rejected as words.
+
+It is about 0.6 in words, and 0.16 in random base64.
+"""
 WORD_SHARE_MIN: Final = 0.9
 """A file with at least this fraction of printable ASCII counts as text. Random bytes have 0.38."""
 ROUNDS: Final = 50_000

@@ -67,6 +67,8 @@ class AlarmHistory:
 
 
 class Alarms:
+    """The active alarms of this node, the times at which they expire, and the cleared ones."""
+
     def __init__(self) -> None:
         self.now_ns = 0
         """BOOTTIME of the event that is being processed."""
@@ -115,6 +117,7 @@ class Alarms:
         return sorted(over, key=lambda known: known[1].last_ns, reverse=True)
 
     def over(self) -> list[str]:
+        """Return the names of the active alarms that have expired."""
         if not self._ends_ns:
             return []
         return [name for name, end_ns in self._ends_ns.items() if end_ns <= self.now_ns]

@@ -42,6 +42,8 @@ SPLIT_BRAIN = "SPLIT_BRAIN"
 
 
 class NodeComponents:
+    """The state of one node's election, shared by all event handlers. Call `assemble` first."""
+
     def __init__(
         self, settings: Settings, loaded: HardState | None, rng: random.Random, inc: bytes
     ) -> None:
@@ -54,7 +56,7 @@ class NodeComponents:
         self.self_test: tuple[tuple[str, str], ...] | None = None
         """The code and text of each problem that the last self-test found; None before any."""
         self.facts: tuple[tuple[str, bytes], ...] = ()
-        """What this node publishes about itself, sorted by topic."""
+        """Data for the peers' `status` output, as sorted (topic, value) pairs."""
         self.inherited = 0
         """The last epoch whose leader stopped its workloads cleanly for this node; 0 if none."""
         self.last_end: tuple[str, Reason] | None = None
@@ -225,12 +227,15 @@ class NodeComponents:
         self.verdicts.promise_ended(holder, now)
 
     def take_over(self, source: VoteSource, now: Instant) -> None:
-        """Take the deciding vote from a silent peer, and probe the VIPs before adding them."""
+        """Take the deciding vote from a silent peer, and probe the VIPs before adding them.
+
+        Only for a cluster of two, in which the node with the deciding vote is a quorum alone.
+        """
         self.deciding_vote.take_over(source, now)
         self.probe.holder_fell_silent(now)
 
     def yield_to_peer(self, peer: str, term: int, now: Instant) -> None:
-        """Resolve a split brain between two nodes that have both taken the deciding vote."""
+        """Resign because `peer`, the other node of a two-node cluster, also leads."""
         self.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {term}: this node resigns")
         self.deciding_vote.give_up(f"{peer} leads too")
         self.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
@@ -251,6 +256,8 @@ class NodeComponents:
 
 
 class Invariants:
+    """Asserts that the roles and the state of one node are consistent."""
+
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._term = parts.store.term

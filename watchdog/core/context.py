@@ -16,6 +16,8 @@ from watchdog.timing.intervals import Timing
 
 @dataclass(frozen=True, slots=True)
 class NodeContext:
+    """What every component needs: the settings, the voter's state, and the buffer for effects."""
+
     settings: Settings
     inc: bytes
     rng: random.Random
@@ -43,6 +45,7 @@ class NodeContext:
             return
         kind = type(message)
         if kind is Beacon or kind is Grant:
+            # This message shows that we are alive, so the next status message can be skipped.
             self.roster.peers[peer].sent_ns = now.boot_ns
         self.out.effects.append(Send(peer, message))
 

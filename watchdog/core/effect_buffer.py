@@ -66,6 +66,8 @@ def _format_value(value: object) -> str:
 
 
 class EffectBuffer:
+    """The effects of the event that is being processed, until `drain` hands them over."""
+
     def __init__(self) -> None:
         self.effects: list[Effect] = []
         self.all_alarms = Alarms()
@@ -113,5 +115,6 @@ class EffectBuffer:
             return ()
         self.effects = []
         if len(effects) > 1:
+            # The sort is stable, so the messages to a peer stay in order.
             effects.sort(key=lambda effect: GROUP[type(effect)])
         return tuple(effects)

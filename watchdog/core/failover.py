@@ -40,7 +40,7 @@ RULES: Final[tuple[Rule, ...]] = (
     network.problems,
     drill.problems,
 )
-"""Of a node's problems with the same impact, that of the earliest rule counts as the main cause."""
+"""The functions that find problems. Among equally grave ones, the first is the main cause."""
 PROBLEMS_MAX: Final = 64
 
 
@@ -50,7 +50,7 @@ PAUSE_WORK: Final = (
     FailoverCode.UNHEALTHY,
     FailoverCode.NO_PRIMARY,
 )
-"""The problems that mean `maintenance` during a pause, whatever their severity."""
+"""The problems that are expected while the cluster is paused, and then count as maintenance."""
 
 
 def assess(
@@ -167,7 +167,7 @@ def voting_quorum(core: CoreStatus) -> QuorumStatus:
 
 
 def _weights(core: CoreStatus, deciding: str | None) -> Weights:
-    """Return the votes, with the deciding vote of a pair on the node `deciding`."""
+    """Return the voting weights. In a two-node cluster, the node `deciding` wins a tie."""
     current, *coming = core["votes"]
     following = Weights(coming[0], tie_breaker=deciding) if coming else None
     return Weights(current, following, tie_breaker=deciding)
@@ -263,7 +263,10 @@ def _missing_standbys(
 
 
 def _are_linked(one: CoreNodeStatus, other: CoreNodeStatus) -> bool:
-    """Return True if two members reach each other; if neither reports it, if we reach both."""
+    """Return True if two members reach each other.
+
+    If neither reports whom it hears, they are assumed to do so if this node reaches both.
+    """
     reports = hears(one, other["name"]), hears(other, one["name"])
     return False not in reports and (True in reports or (one["reachable"] and other["reachable"]))
 

@@ -27,6 +27,8 @@ _ROUTINE_MESSAGES: Final = (Beacon, Grant, Hello)
 
 
 class IdlePeriod:
+    """Decides whether a step may skip the work that is not needed to renew the lease."""
+
     def __init__(
         self, parts: NodeComponents, members: MemberChanges, guardian: GuardianHandler
     ) -> None:
@@ -39,7 +41,7 @@ class IdlePeriod:
         self._leadership: Leadership | None = None
         self._unreachable: tuple[str, ...] = ()
         self.deadline_ns: int | None = None
-        """The next deadline that does not belong to the renewals, as of the start of the period."""
+        """The next timer that is not for lease renewal, cached when the idle period began."""
 
     @property
     def is_active(self) -> bool:
@@ -61,7 +63,7 @@ class IdlePeriod:
         return message is peer.hello or message == peer.hello
 
     def continues(self, now: Instant) -> bool:
-        """Return True if the period lasts, after a routine event has been handled."""
+        """Return True if the node is still idle. Call this after handling a routine event."""
         parts = self._parts
         return (
             now.boot_ns < self._until_ns
@@ -73,7 +75,7 @@ class IdlePeriod:
         )
 
     def is_confirmed(self, now: Instant, *, is_routine: bool) -> bool:
-        """End the period after a complete step. Return True if the next one may begin.
+        """Record a step that checked all components. Return True if an idle period may begin.
 
         One quiet step is not enough: it may have changed something that the next one acts on.
         """
@@ -88,7 +90,7 @@ class IdlePeriod:
         return was_quiet and self._was_quiet
 
     def start_at(self, now: Instant, deadline_ns: int | None) -> None:
-        """Start a period, unless a component has a deadline in it."""
+        """Start an idle period, unless the next timer, `deadline_ns`, would fire during it."""
         promise = self._parts.voter.promise
         assert promise is not None, "an idle node without a promise"
         self._tenure, self._leadership = promise.tenure, self._parts.leadership
@@ -108,7 +110,7 @@ class IdlePeriod:
         return is_following and not parts.guardian.awaits_reply
 
     def _watches_renewals(self, now: Instant) -> bool:
-        """Return True if something is in progress that each renewal, or time alone, may advance."""
+        """Return True while an operation, such as a handover, must be checked in every step."""
         parts, eligibility = self._parts, self._parts.eligibility
         return bool(
             parts.ctx.settings.two_node

@@ -69,7 +69,10 @@ class _Known:
     doubt_ns: int = 0
     """Until this BOOTTIME the age is unconfirmed: the entry neither expires nor is sent."""
     needed_ns: int = 0
-    """When a peer last sent the entry that this tombstone cancels, and so still needed it."""
+    """For a tombstone: when a peer last sent the cancelled entry.
+
+    Such tombstones are sent first, because version 0.2.0 reads only a limited number of entries.
+    """
 
     @property
     def end_ns(self) -> int:
@@ -79,6 +82,8 @@ class _Known:
 
 
 class Maintenance:
+    """This node's copy of the operator commands, merged with those that it receives."""
+
     def __init__(self, me: str, members: Collection[str] = ()) -> None:
         """Create an empty store for the node `me`. With no `members`, any node name is accepted."""
         self._me = me

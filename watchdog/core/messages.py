@@ -48,7 +48,7 @@ class Hello:
     """A node's status, sent to its peers every heartbeat interval and at once after a change."""
 
     inc: bytes
-    """The sender's current incarnation. Messages of any other are ignored from now on."""
+    """The random ID of the sender's process. Messages of its earlier processes are ignored."""
     cluster_id: bytes
     proto: int
     digest: bytes
@@ -97,7 +97,7 @@ class Hello:
     successor: str | None = None
     """The sender leads, and asks the voters to store a vote for this node in the next term."""
     stored_for: str | None = None
-    """The successor for which the sender has stored such a vote, or ""; None before 0.3.0."""
+    """The node for which the sender has stored a next-term vote, or ""; None before 0.3.0."""
     heir: bool = False
     """The sender will be eligible once the coordinator has stopped its workloads."""
     rotates: bool = False
@@ -125,7 +125,7 @@ class Hello:
     findings: tuple[tuple[str, str], ...] | None = None
     """The code and text of each failover problem of the sender; None before version 0.3.0."""
     unreachable: tuple[str, ...] = ()
-    """The members that the sender does not hear. Valid only if it reports its failover problems."""
+    """The members that the sender does not hear. Valid only if `findings` is not None."""
     stop_ms: int = 0
     """How long the sender's workloads may take to stop. If not 0, its voters ask before exiting."""
     stopping: bool = False
@@ -137,11 +137,11 @@ class Hello:
     two_node: str = ""
     """The `two_node` mode in the sender's configuration file; "" if none."""
     two_node_stored: bool = False
-    """The sender has stored that both nodes agree on that mode."""
+    """The sender has stored on disk that both nodes use the same `two_node` mode."""
     deciding: bool = False
-    """The sender has the deciding vote. For display only."""
+    """The sender is the node of a pair that may lead without the other. For display only."""
     standby_gap_ms: int = 0
-    """The longest pause in the sender's messages to another standby that has the same value."""
+    """The longer interval of this message between standbys; used only if both send the same."""
     facts: tuple[tuple[str, bytes], ...] = ()
     """Topics and values for `watchdog.status.facts`. Add display data here, not as a new field."""
 
@@ -180,7 +180,7 @@ class Vote:
     hard_ms: int
     digest: bytes
     transfer: Tenure | None = None
-    """The leadership that was handed to the sender, in case this request outruns that news."""
+    """The leader that has handed over to the sender; its Release may arrive after this request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,12 +205,12 @@ class Grant:
     round: int
     sent: Instant
     voter_inc: bytes
-    """The grant counts only if this is the voter's current incarnation."""
+    """The ID of the voter's process. A grant from a process that was replaced does not count."""
     is_vote: bool
     stored: bytes | None = None
     """The digest of the member list on the voter's disk; None if it is the configured list."""
     two_node: str = ""
-    """The `two_node` mode in effect on the voter, which passes on the deciding vote; "" if none."""
+    """The voter's `two_node` mode, or "". If it is set, the grant lets the receiver lead alone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -333,7 +333,7 @@ class WorkRequest:
 
     rid: int
     work: MaintenanceEntry
-    """The leader sets `stamp`, `author` and `age_ms`."""
+    """The command. The leader overwrites its `stamp`, `author` and `age_ms`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -371,7 +371,7 @@ class MembersRequest:
     rid: int
     base: MemberEntries
     entries: MemberEntries
-    """The leader sets `joining`."""
+    """The requested members. Their `joining` flags are ignored, because the leader sets them."""
     by: str
 
 

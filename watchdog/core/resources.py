@@ -31,6 +31,8 @@ PIECES_MAX: Final = 16
 
 
 class ResourceManagers:
+    """The latest reports of the PostgreSQL manager and the service runner on this node."""
+
     def __init__(self, ctx: NodeContext) -> None:
         self.followed: Beacon | None = None
         """The last heartbeat of a leader that this node has acknowledged."""

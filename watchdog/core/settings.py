@@ -41,6 +41,8 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
+    """Everything that the election needs from the configuration of the node `name`."""
+
     name: str
     cluster_id: bytes
     members: tuple[Member, ...]

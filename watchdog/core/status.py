@@ -71,7 +71,7 @@ class CoreStatus(ElectionStatus):
     hook_runs_ms: int | None
     last_end: tuple[str, Reason] | None
     takeover_waiting: str
-    """In a pair: what the takeover from a silent peer is waiting for; "" if none is needed."""
+    """Why this node of a pair has not yet replaced its silent peer; "" if it need not."""
     membership: MembershipStatus
     votes: list[dict[str, int]]
     """The weights of the voters by name; during a change, followed by those of the next voters."""
@@ -189,7 +189,10 @@ def cluster_view(
 
 
 def _need_for_records(parts: NodeComponents, now: Instant) -> int:
-    """Return the weight that must store a manager's record. A reachable peer of a pair counts."""
+    """Return the vote weight that must store a resource manager's record before it counts.
+
+    That is a quorum. A node that leads a pair alone also needs its peer while it can reach it.
+    """
     roster = parts.roster
     return roster.reachable_weight(now) if parts.deciding_vote.is_held else roster.weights.need
 

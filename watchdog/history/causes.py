@@ -49,7 +49,7 @@ LINES_MAX: Final = 20
 """The maximum number of failed elections, and of other events, that an explanation lists."""
 LATER_MAX: Final = 3
 SILENT_MIN_MS: Final = 1_000
-"""After a silent failure, a lower bound of the outage below this would mislead."""
+"""The shortest outage that is reported after a silent failure whose start is unknown."""
 EXIT_MS: Final = 60_000
 """How far the exit of a process may be from the failure of its check, as with a large core dump."""
 NOTICEABLE_MS: Final = 100
@@ -66,6 +66,8 @@ REPORT_DELAYS: Final = (ReasonCode.LEASE_LOST, ReasonCode.GUARDIAN_WENT_OFF)
 
 
 class Explanation(NamedTuple):
+    """Everything that `quorumdog why` reports about one change of coordinator."""
+
     move: Move
     cause: str
     """A description of what triggered the change of coordinator; "" if unknown."""
@@ -282,7 +284,10 @@ def _reply_text(reply: legacy.VoterReply) -> str:
 
 
 def _stopped_voters(context: _MoveContext) -> _Cause | None:
-    """Blame a lost quorum on voters whose daemon was stopped, if one was among the last heard."""
+    """Return stopped daemons as the cause of a lost quorum; None if they do not explain it.
+
+    A daemon that was stopped long before the other voters fell silent is not the cause.
+    """
     replies = legacy.voter_replies(_lease_report(context))
     ages = [reply.age_ms for reply in replies if reply.age_ms is not None]
     newest_ms = min(ages, default=0) + NOTICEABLE_MS
@@ -477,7 +482,7 @@ def _then(context: _MoveContext) -> tuple[str, ...]:
 
 
 def _deciding_vote_source(context: _MoveContext, won: HistoryEntry) -> str:
-    """Return how the winner got the deciding vote with which it was elected; "" if it had none."""
+    """Return why the winner could be elected without its peer in a two-node cluster, or ""."""
     changes = [e for e in context.winner.entries if e.event == "deciding_vote" and e.no < won.no]
     return changes[-1].text("why") if changes and changes[-1].text("held").lower() == "true" else ""
 
@@ -792,7 +797,7 @@ def _has_omitted_moves(history: NodeHistory, move: Move) -> bool:
 
 
 def _is_time_unknown(context: _MoveContext) -> bool:
-    """Return whether the failover's time is only that at which a starting node learned of it."""
+    """Return True if the real time of the failover is unknown: a node found it at its start."""
     move = context.move
     if not move.former or _winner_entries(context):
         return False

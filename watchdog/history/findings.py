@@ -16,7 +16,7 @@ COMMANDS: Final = {
     "end of drain": "drain --off",
     "end of pause": "resume",
 }
-"""What the operator typed, if the log has another name for it."""
+"""Maps the name of a command in the log to its command line, where the two differ."""
 
 
 def finding(entry: HistoryEntry) -> str:

@@ -46,6 +46,8 @@ class CurrentState(NamedTuple):
 
 
 class NodeHistory(NamedTuple):
+    """The log entries that one node has returned, or the reason why it returned none."""
+
     name: str
     entries: tuple[HistoryEntry, ...] = ()
     ahead_ms: int = 0
@@ -385,7 +387,10 @@ _MAY_HAVE_STALLED: Final = (
     ReasonCode.GUARDIAN_SILENT,
     ReasonCode.CLOCK_JUMPED,
 )
-"""A node that was frozen logs the removal when it wakes, long after the kernel blocked its VIPs."""
+"""The reasons for stepping down after which a late removal of the VIPs proves no split brain.
+
+A frozen node logs the removal when it wakes, long after the kernel has blocked its VIPs.
+"""
 
 
 class Overlap(NamedTuple):

@@ -24,6 +24,8 @@ FIELDS: Final = 6
 
 
 class HistoryEntry(NamedTuple):
+    """One stored log event."""
+
     no: int
     """The sequence number within the node's history."""
     at_ms: int

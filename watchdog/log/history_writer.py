@@ -303,6 +303,8 @@ def serve(plan: Plan, entries: socket.socket, requests: socket.socket, error_fd:
 
 
 class HistoryWriter:
+    """Appends the entries that arrive on one socket, and answers the queries on another."""
+
     def __init__(
         self,
         file: HistoryFile,

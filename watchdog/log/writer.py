@@ -21,6 +21,8 @@ STACK_SIZE: Final = 128 * 1024
 
 
 class LogWriter:
+    """The log of one process. Its methods only queue a line, and never wait for the output."""
+
     def __init__(
         self,
         node: str,

@@ -15,7 +15,7 @@ from watchdog.timing import clock
 BATCHES_MAX: Final = 150
 POLL_S: Final = 0.5
 UNCHANGED_GAP_MAX_S: Final = 8.0
-"""Limit of the pause after a scan that found nothing new, as if only health checks connect."""
+"""The longest pause between scans that find the same connections, as when only checks connect."""
 COST_FACTOR: Final = 100
 """The pause after a scan is at least this many times its duration."""
 REFRESH_S: Final = 60.0

@@ -17,6 +17,8 @@ Parameters = ParamSpec("Parameters")
 
 
 class Containment:
+    """Runs callbacks and tasks so that their exceptions are logged instead of raised."""
+
     def __init__(self, log: LogWriter) -> None:
         self._log = log
         self._errors = 0

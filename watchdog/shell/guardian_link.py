@@ -24,6 +24,8 @@ _RENEWALS: Final = (packets.Extend, packets.OpenRound, packets.ProbeGateway, *_S
 
 
 class GuardianLink:
+    """The node process's end of the socket to the guardian. No method blocks."""
+
     def __init__(
         self, connection: socket.socket, inbox: Inbox, *, probes_neighbours: bool = False
     ) -> None:

@@ -1,7 +1,8 @@
 """Compatibility with quorumdog 0.1.0 and 0.2.0, which identify reasons by their English text.
 
-Those versions send and store reasons without a code, so `reason` derives one from the text. No
-other module matches English text.
+Those versions send and store reasons without a code, so `reason` derives one from the text. The
+other functions extract details that only a text has. A few more texts are matched where they are
+displayed, such as `two_node.VIP_ANSWERS`: search for a message before rewording it.
 
 Those versions also match text in this version's peer messages, history pages and status replies.
 The public constants below list that text, and must not be reworded while a cluster may contain an

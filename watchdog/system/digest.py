@@ -1,4 +1,4 @@
-"""SHA-256 without OpenSSL, which `hashlib` would load into the privileged process: 1 MiB."""
+"""SHA-256 without `hashlib`, whose OpenSSL would add 1 MiB to the privileged process."""
 
 import importlib
 import sys

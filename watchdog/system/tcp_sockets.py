@@ -80,7 +80,10 @@ def listeners() -> Iterator[tuple[bytes, int]]:
 
 
 def listening_ports(files: Collection[str]) -> set[int]:
-    """Return the ports of the listeners among `files`, targets of /proc/PID/fd. Raises OSError."""
+    """Return the TCP ports on which a process listens. Raises OSError.
+
+    `files` are the targets of the links in its /proc/PID/fd, such as `socket:[1234]`.
+    """
     return {
         _ENDPOINTS.unpack_from(socket_id)[0]
         for family in (socket.AF_INET, socket.AF_INET6)

@@ -76,6 +76,7 @@ class LagAccumulator:
         self._stolen_ms += stolen_ms
 
     def explain(self, why: str, now: Instant) -> str:
+        """Return `why`, followed by the recent scheduling delays if there were any."""
         if not self._is_fresh(now):
             return why
         stolen = f", {self._stolen_ms} ms taken by its hypervisor" if self._stolen_ms else ""

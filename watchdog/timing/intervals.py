@@ -71,7 +71,10 @@ class Timing:
         return next(fits, 1)
 
     def reach_after(self, gap_ns: int) -> int:
-        """Return the shortest `reach` that I8 permits for a peer that sends every `gap_ns`."""
+        """Return the timeout for a peer that sends every `gap_ns`.
+
+        It allows for two more heartbeat intervals and a round trip (election.md, inequality I8).
+        """
         return gap_ns + 2 * self.beacon_ns + self.rtt_max_ns + MS
 
     @property

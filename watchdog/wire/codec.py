@@ -79,6 +79,8 @@ def pack_frame(payload: bytes) -> bytes:
 
 
 class FrameSplitter:
+    """Splits the byte stream from one peer into the payloads of its frames."""
+
     __slots__ = ("_buffer", "_failed", "_peer")
 
     def __init__(self, peer: str) -> None:

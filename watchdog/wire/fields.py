@@ -195,6 +195,7 @@ def read_instant(value: object) -> Instant:
 
 
 def maybe(kind: FieldKind) -> FieldKind:
+    """Return a field type that accepts nil as well as the values of `kind`."""
     read = kind.read
     return kind._replace(
         word=f"{kind.word}, nil", read=lambda value: None if value is None else read(value)
@@ -207,6 +208,7 @@ def added(kind: FieldKind) -> FieldKind:
 
 
 def many(kind: FieldKind) -> FieldKind:
+    """Return the field type for a bounded array of `kind`."""
     read = kind.read
 
     def read_many(value: object) -> tuple[object, ...]:
@@ -244,6 +246,7 @@ MEMBERSHIP: Final = FieldKind("membership", read_membership)
 
 
 def describe(value: object) -> str:
+    """Describe a rejected value for the log, without quoting text that a peer controls."""
     if isinstance(value, str | bytes | tuple | dict):
         return f"{type(value).__name__} of length {len(value)}"
     if isinstance(value, int | float | None):

@@ -126,7 +126,7 @@ _HEAD: Final = struct.Struct(f">BB{SESSION_TAG_SIZE}sQ")
 _ACKNOWLEDGED: Final = struct.Struct(">Q")
 _NONCE: Final = struct.Struct(">4xQ")
 _PROBE_NONCE: Final = struct.Struct(">B3xQ")
-"""PROBE_VERSION and the number. Its first byte keeps it apart from every `_NONCE`."""
+"""The nonce of a link probe. Its first byte keeps it distinct from that of any other datagram."""
 _RECEIVED: Final = struct.Struct(">QQ")
 PROBE_SIZE: Final = _HEAD.size + _RECEIVED.size + TAG_SIZE
 
@@ -151,7 +151,10 @@ class OpenedDatagram(NamedTuple):
 
 
 class LinkProbe(NamedTuple):
-    """Tests one of two links. `received` has the receiver's newest round on each link, or 0."""
+    """A datagram that tests one of the two network links to a peer.
+
+    `received` acknowledges the peer's own probes: the newest round seen on each link, or 0.
+    """
 
     round: int
     link: int
@@ -159,6 +162,8 @@ class LinkProbe(NamedTuple):
 
 
 class DatagramSession:
+    """The two keys, one for each direction, between this process and one process of a peer."""
+
     def __init__(
         self, authkey: bytes, cluster_id: bytes, ours: bytes, theirs: bytes, key_id: int = KEY_ID
     ) -> None:

@@ -32,6 +32,8 @@ class RecoveryState(Enum):
 
 
 class Bootstrap:
+    """Queries the peers after a start, and decides when this node may trust its state and vote."""
+
     def __init__(self, ctx: NodeContext, *, amnesiac: bool, now: Instant, wall_ms: int) -> None:
         self._ctx = ctx
         self._started = now
@@ -185,7 +187,11 @@ class Bootstrap:
     # --- answering queries
 
     def answer(self, peer: str, request: StateRequest, now: Instant) -> None:
-        """Send `peer` this node's election state, and the version of its own that we last saw."""
+        """Answer a peer's query with this node's election state.
+
+        The reply includes the newest record number that the peer's earlier processes reported. If
+        the peer has loaded an older record, its state file was restored from a backup.
+        """
         ctx = self._ctx
         if self.recovery is RecoveryState.ACCEPTING and not ctx.store.has_written:
             # The new member list must be on disk before another node relies on it.
@@ -350,6 +356,7 @@ class Bootstrap:
 
     def _recover(self, term: int, now: Instant) -> None:
         store = self._ctx.store
+        # This node may have voted in that term before it lost its state, so it must not vote again.
         store.adopt(max(term, store.term, self._ctx.guardian.last_epoch), BLOCKED)
         store.promise(self._ctx.timing.promise_ms, now)
         self._least_term = store.term

@@ -17,14 +17,14 @@ from watchdog.timing.instant import MS, SECOND, Instant
 PROMOTION_WAIT_NS: Final = 8 * SECOND
 """How long a coordinator that must step down waits for a promotion in progress to complete."""
 SPARE_NS: Final = PROMOTION_WAIT_NS + 2 * SECOND
-"""What a voter adds to the time limits that the coordinator has announced."""
+"""How much longer a stopping voter waits than the coordinator says it needs to stop."""
 WAIT_MAX_NS: Final = 3600 * SECOND
 REPORT_GAP_NS: Final = 2 * SECOND
 """The interval at which a waiting voter asks its guardian for more time."""
 STORE_NS: Final = 5 * SECOND
-"""How long a voter waits until its fencing records show that the coordinator has stopped."""
+"""How long a stopping voter waits for the coordinator's clean stop to be recorded on disk."""
 RESTART_NS: Final = 3 * SECOND
-"""A lease that tolerates this much silence outlasts the restart of a daemon."""
+"""The assumed duration of a daemon's restart. A lease that outlasts it needs no handover."""
 
 
 def stop_limit_ms(ctx: NodeContext) -> int:
@@ -44,7 +44,7 @@ class OwnDeparture:
         self._until_ns = self._report_ns = 0
 
     def start_waiting(self, now: Instant) -> None:
-        """Start to wait if the node that this one supports may be running workloads."""
+        """Delay this daemon's exit if the coordinator that it votes for may run workloads."""
         ctx, promise = self._ctx, self._ctx.voter.promise
         hello = None if promise is None else self._hello_of(promise.tenure)
         if promise is None or hello is None or not hello.stop_ms:
@@ -80,6 +80,7 @@ class OwnDeparture:
         return True
 
     def _why_over(self, tenure: Tenure, now: Instant) -> str:
+        """Return why this stopping voter may exit now; "" if it must keep voting."""
         if self._ctx.voter.is_released(tenure):
             return f"{tenure.node} has stepped down"
         if not self._ctx.voter.is_promised_to(tenure):

@@ -24,6 +24,8 @@ class LeaseRound:
 
 
 class GuardianState:
+    """What the election knows about the guardian. During a change it is neither on nor off."""
+
     def __init__(self) -> None:
         self.last_epoch = 0
         self.is_connected = False

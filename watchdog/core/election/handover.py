@@ -41,6 +41,8 @@ EPOCH_NOT_STORED: Final = "it could not write the epoch to its disk"
 
 
 class AdvanceVotes:
+    """Gets the votes for a successor onto the disks while the old leader still serves."""
+
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self.named: str | None = None
@@ -102,7 +104,11 @@ class AdvanceVotes:
         return hello is not None and (hello.term, hello.stored_for) == (term, self.named)
 
     def is_complete(self, now: Instant) -> bool:
-        """True once the successor, and a quorum or all who can, have stored the next-term vote."""
+        """Return True if enough votes for the successor are on disk for the leader to resign.
+
+        That takes the successor's own vote, and those of a quorum. If no quorum can store votes in
+        advance, all reachable nodes that can are enough.
+        """
         roster = self._ctx.roster
         able = [n for n in roster.peers if roster.is_reachable(n, now) and self.is_supported_by(n)]
         done = [name for name in (self._ctx.me, *able) if self.has_stored(name)]
@@ -136,6 +142,8 @@ class PendingResignation:
 
 
 class HandoverPreparation:
+    """Has the resource managers stop their workloads in order, and reports when to resign."""
+
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self.plan: PendingResignation | None = None
@@ -147,7 +155,10 @@ class HandoverPreparation:
         self._paused_until_ns = 0
         self._pause_ns = PAUSE_MIN_NS
         self._failed: set[ReasonCode] = set()
-        """The reasons that the back-off applies to. A refused switchover must delay no failover."""
+        """The reasons for which a handover has failed.
+
+        Only these are backed off, so that a failed switchover does not delay a later failover.
+        """
 
     @property
     def is_needed(self) -> bool:
@@ -358,6 +369,8 @@ class _Repeat:
 
 
 class Handover:
+    """Negotiates a transfer of leadership, as the leader or as its successor, and resigns."""
+
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
         self._eligibility = eligibility
@@ -420,6 +433,7 @@ class Handover:
         return True
 
     def answer(self, asker: str | None, rid: int, text: str, now: Instant, *, ok: bool) -> None:
+        """Reply to an operator's command that was given on the node `asker`, if one waits."""
         if asker == self._ctx.me:
             self._ctx.out.put(CommandReply(rid, ok, text))
         elif asker is not None:

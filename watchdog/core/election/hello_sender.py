@@ -68,6 +68,8 @@ Digests = tuple[tuple[str, bytes], ...]
 
 
 class HelloSender:
+    """Builds this node's status message, and decides when each peer gets it."""
+
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._count = 0

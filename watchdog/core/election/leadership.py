@@ -46,6 +46,8 @@ VOTERS_NAMED_MAX: Final = 8
 
 
 class Lease:
+    """Counts the acknowledgements of heartbeats, and derives how long this node may lead."""
+
     def __init__(self, ctx: NodeContext, tenure: Tenure) -> None:
         self._ctx = ctx
         self.tenure = tenure
@@ -55,7 +57,7 @@ class Lease:
         self._sent: OrderedDict[int, Instant] = OrderedDict()
         self.newest: LeaseRound | None = None
         self._confirmed: LeaseRound | None = None
-        """The newest heartbeat after which a probe was sent that a gateway has answered."""
+        """In two-node `gateway` mode: the newest heartbeat that a router's answer confirms."""
         self._grants: dict[str, LeaseRound] = {}
         self._stored: dict[str, bytes | None] = {}
         """The digest of the member list on each voter's disk, from its latest acknowledgement."""
@@ -100,7 +102,10 @@ class Lease:
         return True
 
     def confirm(self, lease_round: LeaseRound) -> None:
-        """Record that a gateway has answered a probe that was sent after `lease_round`."""
+        """Record that a router was still reachable after the heartbeat `lease_round`.
+
+        In two-node `gateway` mode, that renews the lease in place of the peer's acknowledgement.
+        """
         if self._sent.get(lease_round.round) == lease_round.s:
             self._confirmed = lease_round
 
@@ -142,6 +147,7 @@ class Lease:
         rounds = list(self._grants.items())
         if (own := self._own_round()) is not None:
             rounds += [(me, own) for me in self.with_own(())]
+        # A voter that acknowledged a later heartbeat also supports a lease from an earlier one.
         rounds.sort(key=lambda entry: entry[1].round, reverse=True)
         voters = []
         for voter, lease_round in rounds:
@@ -151,6 +157,10 @@ class Lease:
         return False
 
     def _own_round(self) -> LeaseRound | None:
+        """Return the heartbeat that this node counts as having acknowledged itself.
+
+        That is the newest one. In `gateway` mode, the peer or a router must have confirmed it.
+        """
         roster = self._ctx.roster
         if not roster.needs_gateway:
             return self.newest
@@ -177,7 +187,11 @@ class Lease:
 
     @property
     def expects_grant(self) -> bool:
-        """False if the lease rests on a gateway, so that repeating a heartbeat would be useless."""
+        """Whether an unanswered heartbeat is worth repeating early.
+
+        It is not in two-node `gateway` mode while the peer is silent: a router renews the lease
+        then.
+        """
         roster = self._ctx.roster
         if not roster.needs_gateway or self.newest is None:
             return True
@@ -246,6 +260,8 @@ class PreBallot:
 
 @dataclass(slots=True)
 class Ballot:
+    """One candidacy of this node: its term, and the votes that it has received."""
+
     term: int
     tenure: Tenure
     lease: Lease
@@ -259,6 +275,8 @@ class Ballot:
 
 
 class Candidacy:
+    """Runs this node's pre-votes and elections, and answers the pre-votes of others."""
+
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
         self._eligibility = eligibility
@@ -357,6 +375,7 @@ class Candidacy:
         ctx.send(peer, reply, now)
 
     def _refusal_of(self, peer: str, ask: PreVote, now: Instant) -> str:
+        """Return a keyword for why this node would not vote for `peer`; "" if it would."""
         voter = self._ctx.voter
         if self.ballot is not None:
             return "candidate"
@@ -464,6 +483,7 @@ class Candidacy:
         return self._is_won(ballot)
 
     def count_vote(self, peer: str, grant: Grant, now: Instant) -> bool:
+        """Count a reply to this node's vote request. Return True if the election is won."""
         ballot = self.ballot
         if ballot is None or not ballot.lease.credit(peer, grant, now):
             return False
@@ -550,6 +570,8 @@ PROBE_GRACE_NS: Final = 2 * SECOND
 
 
 class LeadershipPhase(Enum):
+    """How far a leader has come. To escalate is to add the VIPs."""
+
     ELECTED = "elected"
     ESCALATING = "escalating"
     ESCALATED = "escalated"
@@ -567,6 +589,8 @@ class Reelection:
 
 
 class Leadership:
+    """One period as leader, from the won election until the VIPs are released."""
+
     def __init__(
         self,
         ctx: NodeContext,

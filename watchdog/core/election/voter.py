@@ -42,6 +42,8 @@ BAD_DISK_EXIT_NS: Final = 10 * SECOND
 
 
 class StableStore:
+    """The election state in memory, and how much of it has reached the disk."""
+
     def __init__(self, settings: Settings, loaded: HardState | None, now: Instant) -> None:
         self._settings = settings
         self._longest_at = now
@@ -77,6 +79,7 @@ class StableStore:
         self.failed_at: Instant | None = None
 
     def touch(self) -> None:
+        """Have the state written again, even if it has not changed."""
         self._is_dirty = True
 
     def vote(self, term: int, node: str) -> None:
@@ -124,7 +127,10 @@ class StableStore:
             self.max_promise_ms, self._is_dirty = promise_ms, True
 
     def forget_longer_promises(self, now: Instant, promise_ms: int) -> None:
-        """Lower the stored post-restart voting ban to `promise_ms` once longer leases expire."""
+        """Shorten the stored wait after a restart to `promise_ms`, once that is safe.
+
+        It is safe when every longer promise of this node has expired.
+        """
         longest = self.max_promise_ms
         if longest <= promise_ms:
             return
@@ -232,7 +238,7 @@ class StableStore:
 
     @property
     def durable_two_node(self) -> str:
-        """The agreed mode if it is on disk, and no write in progress replaces it; otherwise ""."""
+        """The `two_node` mode agreed with the peer; "" unless it would survive a power failure."""
         records = (self.durable, self._started)
         return self.two_node if all(r and r.two_node == self.two_node for r in records) else ""
 
@@ -306,6 +312,8 @@ class VoteReservation:
 
 
 class Voter:
+    """Decides which vote requests and heartbeats this node may grant, and keeps its promise."""
+
     def __init__(
         self,
         settings: Settings,
@@ -322,7 +330,7 @@ class Voter:
         self.is_amnesiac = False
         self.promise: Promise | None = None
         self.last_supported: Tenure | None = None
-        """The tenure that got this process's latest promise, even if that has ended."""
+        """The leader or candidate that this process last supported, even if that has expired."""
         self.reserve: VoteReservation | None = None
         self.free_since = now
         """When this node became free to vote. The candidates' start delays count from then."""
@@ -361,7 +369,7 @@ class Voter:
 
     @property
     def needed_ms(self) -> int:
-        """The longest time that any known node, as leader, needs voters to reject other nodes."""
+        """The longest promise that any known member would need from this voter if it led."""
         hellos = [peer.hello or peer.old_hello for peer in self._roster.peers.values()]
         hard_ms = max([hello.hard_ms for hello in hellos if hello is not None], default=0)
         return min(self.length_ms(hard_ms), self.longest_ms)
@@ -418,6 +426,7 @@ class Voter:
         return end_ns
 
     def follows(self) -> str | None:
+        """Return the peer to which this node's vote is promised, if any."""
         promise = self.promise
         if promise is None or promise.tenure.node not in self._roster.peers:
             return None
@@ -431,10 +440,12 @@ class Voter:
         mine = tenure.node == self._me
         if self.is_amnesiac or not self._agrees_on_members(tenure, digest):
             return False
+        # A node that may still have the VIPs must not help another one to acquire them.
         if not (mine or self._guardian.is_off) or self.is_released(tenure):
             return False
         if not mine and tenure.inc != self._roster.current_inc(tenure.node):
             return False
+        # A delayed request must not replace the promise that was given to a newer one.
         if (tenure.no, round_no) <= self._last_granted(tenure):
             return False
         return self.promise is None or self.promise.tenure.node == tenure.node

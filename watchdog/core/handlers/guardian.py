@@ -56,6 +56,8 @@ Answer = (
 
 
 class GuardianHandler:
+    """Applies the guardian's replies to the election, and checks that the guardian still works."""
+
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._has_sealed_exit_release = False
@@ -212,6 +214,7 @@ class GuardianHandler:
     def _guardian_ready(self, event: Welcome) -> None:
         parts = self._parts
         parts.guardian.welcomed(event)
+        # Epochs must only increase, even if the state file is older than the guardian's record.
         if parts.store.term < event.last_epoch and not parts.voter.is_amnesiac:
             parts.store.adopt(event.last_epoch, BLOCKED)
         if not self._has_sealed_exit_release:

@@ -65,6 +65,8 @@ class _PendingReplication:
 
 
 class OperatorHandler:
+    """Validates, forwards and answers commands, and starts the handovers that they call for."""
+
     def __init__(
         self,
         parts: NodeComponents,
@@ -157,6 +159,7 @@ class OperatorHandler:
         )
 
     def _objection(self, target: str | None, now: Instant) -> str:
+        """Return why a handover to `target` cannot begin now; "" if it can."""
         parts, leadership = self._parts, self._parts.active
         if leadership is None:
             return "the coordinator is already handing over"

@@ -55,6 +55,8 @@ PLAUSIBLE_MAX: Final = 2**63
 
 
 class PeerHandler:
+    """Passes each message to the role that it concerns: voter, candidate or leader."""
+
     def __init__(
         self,
         parts: NodeComponents,
@@ -83,6 +85,7 @@ class PeerHandler:
         if isinstance(message, Hello):
             self._hello(peer, message, now)
             return
+        # The guardian sends this after its node process has died, when a new one may already run.
         is_exit_release = isinstance(message, Release) and message.tenure.no == GONE_NO
         if inc != roster.peers[peer].inc and not is_exit_release:
             return
@@ -166,6 +169,7 @@ class PeerHandler:
         if vote.tenure.node != peer:
             return
         self._vote_removal.check_for_rival(peer, vote, now)
+        # The successor's request may overtake the old leader's release, so it implies that release.
         if vote.transfer is not None and vote.transfer.node in self._ctx.roster.peers:
             implied = Release(vote.transfer, vote.term, peer, gone=False, was_on=True)
             self._release(implied, now)
@@ -308,6 +312,7 @@ class PeerHandler:
         self._parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     def _hand_to_covered(self, now: Instant) -> None:
+        """Offer leadership to a peer whose lease is short enough for the voters that refuse."""
         parts, leadership = self._parts, self._parts.leadership
         if leadership is None or parts.handover.offer is not None:
             return

@@ -32,6 +32,8 @@ BACK_MIN_NS: Final = 500 * MS
 
 
 class Uplink:
+    """Whether this node has a cluster network, ignoring short changes."""
+
     def __init__(self, timing: Timing) -> None:
         self._lost_ns = timing.reach_ns
         self._back_ns = max(timing.promise_ns, BACK_MIN_NS)
@@ -68,6 +70,8 @@ USABLE: Final = VipLinksChanged(0, is_missing=False, why="")
 
 
 class VipLinks:
+    """Whether the VIPs' interfaces work. A loss counts at once, a recovery after a second."""
+
     def __init__(self) -> None:
         self._reported = USABLE
         self._changed_ns = 0
@@ -127,6 +131,8 @@ PENALTY_RESET_NS: Final = 60 * SECOND
 
 
 class Eligibility:
+    """Combines health, maintenance and recent failures into this node's fitness to lead."""
+
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self.maintenance = Maintenance(ctx.me, [ctx.me, *ctx.roster.peers])
@@ -158,7 +164,7 @@ class Eligibility:
         self.has_uplink = True
         self.is_stopping = False
         self.is_fencing_peer = False
-        """In a pair: a command to power the peer off may still take effect."""
+        """Whether a command to power off the other node of a pair may still take effect."""
 
     def report_health(self, *, healthy: bool, reason: str, now: Instant) -> None:
         if healthy and not self.is_healthy:

@@ -20,7 +20,7 @@ SELF_TEST_FAILED: Final = "SELF_TEST_FAILED"
 WITHOUT_FINDING: Final = frozenset(
     {SELF_TEST_FAILED, "POSTGRESQL_RESTORED", "PROVIDER_FAILED", "EXTERNAL_CONTESTED"}
 )
-"""The alarms whose cause reaches the peers in another way."""
+"""The alarms that are not sent as findings, because another report has the same cause."""
 FINDINGS_MAX: Final = 8
 TEXT_BYTES_MAX: Final = 256
 

@@ -47,6 +47,8 @@ LOST: Final = "the lifecheck is gone ([lifecheck] on_loss)"
 
 
 class LocalHealth:
+    """Applies health reports to this node's eligibility, and hands over if it should not lead."""
+
     def __init__(self, parts: NodeComponents, now: Instant) -> None:
         self._parts = parts
         self._sources = parts.sources
@@ -183,7 +185,9 @@ class LocalHealth:
             self._offer_gap_ns = OFFER_GAP_NS
 
     def stranded(self, now: Instant) -> None:
-        """In a pair, pass the deciding vote on now, without stopping the workloads cleanly.
+        """In a two-node cluster, resign at once because this node is about to cut itself off.
+
+        The workloads are not stopped cleanly. The peer gets the deciding vote, a quorum by itself.
 
         With the vote, this node would outlast the partition: its peer would have to fence it.
         """

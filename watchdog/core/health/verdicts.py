@@ -48,6 +48,8 @@ class _Source:
 
 
 class HealthSources:
+    """The current reports of all local health sources, and what follows from them together."""
+
     def __init__(self, me: str, deciding: Collection[str] = ()) -> None:
         """Each health source in `deciding` must report before the node `me` may hold the VIPs."""
         self._me = me
@@ -100,6 +102,7 @@ class HealthSources:
         self._elsewhere.pop(source, None)
 
     def restarted(self, subject: str) -> None:
+        """Discard an operator's report that `subject` is dead, because it has started again."""
         if (verdicts := self._sources.get(INFORM)) is not None:
             verdicts.dead.pop(subject, None)
 
@@ -174,6 +177,8 @@ WANDERING: Final = "VERDICTS_WANDER"
 
 
 class PeerHealthPolicy:
+    """Counts the members that report the leader dead, and acts once they are a quorum."""
+
     def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
         self._ctx = ctx
         self._eligibility = eligibility

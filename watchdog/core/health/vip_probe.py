@@ -29,6 +29,8 @@ KEPT_NS: Final = 600 * SECOND
 
 
 class VipConflicts:
+    """Tells hosts outside the cluster that answer for a VIP from a former coordinator."""
+
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self._own: frozenset[bytes] | None = None
@@ -106,7 +108,7 @@ class VipConflicts:
 
 
 LONG_PROBE_NS: Final = 1 * SECOND
-"""In a probe of this length, the guardian leaves out the answers of ARP caches and proxies."""
+"""The duration of a thorough probe, which ignores the answers of ARP caches and proxies."""
 LONG_PROBES: Final = 2
 """A new leader resigns if another host answers this many one-second probes for a VIP."""
 CHECK_INTERVAL_NS: Final = 5 * SECOND
@@ -119,6 +121,8 @@ CLAIMED: Final = "VIP_CLAIMED"
 
 
 class VipProbe:
+    """Has the guardian ask for the VIPs by ARP or NDP, and decides what an answer means."""
+
     def __init__(self, ctx: NodeContext, claimants: VipConflicts) -> None:
         self._ctx = ctx
         self._vip_conflicts = claimants

@@ -62,6 +62,8 @@ ANSWER_NS: Final = 200 * MS
 
 
 class VoteRemoval:
+    """Executes `quorumdog form --without`, and follows a peer on which it was run."""
+
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._settings = parts.ctx.settings
@@ -239,6 +241,8 @@ OUTDATED_TEXT: Final = (
 
 
 class MemberLists:
+    """Decides whether to adopt a peer's member list, and applies a list to all components."""
+
     def __init__(
         self,
         parts: NodeComponents,
@@ -566,7 +570,10 @@ class MemberChanges:
         return Membership(was.era, leadership.term, was.number + 1, entries, before)
 
     def _keeps_quorum(self, entries: MemberEntries, leadership: Leadership, now: Instant) -> bool:
-        """Return False if the change would void a deciding vote on which the lease depends."""
+        """Return False if this leader would lose its quorum by changing to `entries`.
+
+        In a two-node cluster it may be leading alone, which the new list may not allow.
+        """
         if not self._parts.deciding_vote.is_held:
             return True
         weights = self._next_list(entries, leadership).weights(self._parts.ctx.me)

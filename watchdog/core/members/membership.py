@@ -87,7 +87,10 @@ class Membership(NamedTuple):
 
     @property
     def pair(self) -> frozenset[tuple[str, str, int]]:
-        """The two machines that vote, if they have equal weight and both can lead; else empty."""
+        """The voters of a two-node cluster: exactly two, of equal weight, neither a witness.
+
+        The set is empty for any other member list.
+        """
         voters = {
             entry for entry in (*self.before, *self.entries) if entry.weight and not entry.joining
         }
@@ -98,7 +101,7 @@ class Membership(NamedTuple):
         return frozenset(() if is_witnessed else (entry.machine for entry in voters))
 
     def weights(self, tie_breaker: str | None = None) -> Weights:
-        """Return the votes. `tie_breaker` has the deciding vote, which counts only in a pair."""
+        """Return the voting weights. If there are two equal voters, `tie_breaker` wins a tie."""
         tie_breaker = tie_breaker if self.pair else None
         weights = Weights(dict(votes_of(self.entries)), tie_breaker=tie_breaker)
         if not self.before:

@@ -23,6 +23,8 @@ INCARNATIONS_MAX: Final = 16
 
 
 class LostReason(Enum):
+    """Why a peer is unreachable. The value is shown to the operator."""
+
     NEVER_SEEN = "never seen"
     SILENT = "silent"
     CLOSED = "connection closed"
@@ -33,6 +35,8 @@ class LostReason(Enum):
 
 
 class PeerState:
+    """What this node knows about one other member."""
+
     __slots__ = (
         "earlier_seq",
         "gone",
@@ -63,7 +67,7 @@ class PeerState:
         """BOOTTIME at which the peer was last sent a heartbeat or an acknowledgement."""
         self.is_linked = False
         self.is_ranked = False
-        """Whether elections wait for this peer: not from its resignation to its next status."""
+        """Whether the peer counts as a candidate. Once it resigns, it must send a HELLO first."""
         self.remembered_seq = 0
         """The highest version of its stored state that the peer's current process has reported."""
         self.earlier_seq = 0
@@ -88,6 +92,8 @@ down on the node, it is minus the number of affected VIPs.
 
 
 class Roster:
+    """The member list and the last known state of each peer."""
+
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._reach_ns = settings.timing.reach_ns
@@ -107,7 +113,7 @@ class Roster:
         self.peers: dict[str, PeerState] = {}
         self._tie_breaker: str | None = None
         self.needs_gateway = False
-        """This node has the deciding vote, which renews a lease only with a gateway's answer."""
+        """Whether this node of a pair may lead alone only as long as a router answers it."""
         self.membership, self.digest = settings.first_list()
         self._apply_membership()
 
@@ -151,7 +157,7 @@ class Roster:
         self._weighed_until_ns = 0
 
     def set_tie_breaker(self, *, is_me: bool, needs_gateway: bool = False) -> None:
-        """Count this node as the tie-breaker while it has the deciding vote of a pair."""
+        """Set whether this node is a quorum without its peer, in a two-node cluster."""
         self._tie_breaker = self.me.name if is_me else None
         self.needs_gateway = needs_gateway
         self.weights = self.membership.weights(self._tie_breaker)
@@ -233,7 +239,10 @@ class Roster:
         return True
 
     def is_sparse(self, theirs: Hello, leader: str | None, sender: str, receiver: str) -> bool:
-        """Return True if `sender`, which reports `leader`, skips status messages to `receiver`.
+        """Return True if `sender` sends its status to `receiver` at a reduced rate.
+
+        Two standbys do so if both use the same interval. `leader` is the node that `sender`
+        follows, and `theirs` is the last status of whichever of the two is our peer.
 
         Both sides reach the same result, because a change of `leader` is announced immediately.
         """
@@ -358,6 +367,7 @@ class Roster:
         return sorted(names, key=self.order_of, reverse=True)
 
     def best(self, now: Instant) -> str | None:
+        """Return the highest-ranked peer that could lead now, if any."""
         names = [n for n in self.peers if self.is_candidate(n, now)]
         return max(names, key=self.order_of, default=None)
 

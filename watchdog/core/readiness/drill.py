@@ -1,4 +1,9 @@
-"""What a drill requires of the cluster and of each node, and the problems that it leaves."""
+"""Judges `quorumdog drill`, which moves the service to each standby in turn to test it.
+
+These functions decide whether a drill may begin, whether the service works after a move, and where
+it goes if it does not. The *baseline* is the result of probing the original coordinator: what
+worked there must work on every standby. `shell/handlers/drill` runs the drill.
+"""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -22,7 +27,7 @@ from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
 from watchdog.status.reply import FailoverProblem, StatusReply
 
 RETESTED: Final = (FailoverCode.DRILL_FAILED, FailoverCode.HOOK_FAILED)
-"""The results of earlier attempts, which only another attempt can refute."""
+"""The problems that do not prevent a drill, because only a new attempt can clear them."""
 SCHEDULE_MARGIN_S: Final = 600
 TEXT_BYTES_MAX: Final = 300
 REMEDY_SIZE_MAX: Final = 150
@@ -38,7 +43,7 @@ UNTESTED: Final = "logins, the content of the servers' replies, and UDP services
 class Endpoint(NamedTuple):
     vip: str
     target: str
-    """That of a probe: `address`, `router`, `postgresql`, a port or a URL."""
+    """What is probed at the VIP: `address`, `router`, `postgresql`, a port or a URL."""
 
     def __str__(self) -> str:
         if self.target == ROUTER:
@@ -86,12 +91,12 @@ def running(rows: Iterable[CoreNodeStatus]) -> dict[str, DrillFact]:
 
 
 def shortened(text: str) -> str:
-    """Limit a text, which may quote a program's output, so that its fact can be sent."""
+    """Reduce a text to short ASCII, so that it fits into the status message to the peers."""
     return truncated(text.encode("ascii", "replace").decode(), TEXT_BYTES_MAX)
 
 
 def lasting_remedy(remedy: str) -> str:
-    """Return `remedy` if it fits into a fact and makes sense in `status`; otherwise ""."""
+    """Return `remedy` for display in `status`; "" if it is too long or would be circular there."""
     is_circular = "quorumdog status" in remedy or "quorumdog drill" in remedy
     return "" if is_circular or len(remedy) > REMEDY_SIZE_MAX else shortened(remedy)
 
@@ -219,7 +224,7 @@ def doubtful_check(body: StatusReply) -> str:
 
 
 def targets_for(body: StatusReply, ports: Sequence[int]) -> dict[str, int]:
-    """Return probe targets with their ports. A URL tells a web server from another listener."""
+    """Map each probe target to its port. Web ports get an HTTP request as well as a connection."""
     targets = {str(port): port for port in ports}
     for address in addresses(body)[:1]:
         host = f"[{address}]" if ":" in address else address
@@ -234,12 +239,15 @@ def addresses(body: StatusReply) -> list[str]:
 
 
 def is_pending(body: StatusReply) -> bool:
-    """Return whether a regular probe has neither succeeded nor failed for good."""
+    """Return whether any periodic probe of a VIP has a result that is not confirmed yet."""
     return any(row["pending"] for vip in body["vips"] for row in vip["probes"])
 
 
 def outage_s(body: StatusReply, baseline: Answers, move_s: float) -> float:
-    """Prefer what a probe has measured to `move_s`, unless it saw only the address of a server."""
+    """Return the outage that the probes measured during a move, or else its duration `move_s`.
+
+    If only the address was probed, a server may have come up later, so `move_s` is the minimum.
+    """
     rows = [row for vip in body["vips"] for row in vip["probes"] if row["outage_s"] is not None]
     measured = [row["outage_s"] or 0 for row in rows]
     has_server = services.services(body) or {x.target for x in working(baseline)} - NETWORK_TARGETS
@@ -249,7 +257,10 @@ def outage_s(body: StatusReply, baseline: Answers, move_s: float) -> float:
 
 
 def by_endpoint(body: StatusReply, reports: Mapping[str, SelfReport]) -> Answers:
-    """Return the regular probes, updated by those of the drill: addresses first, then ports."""
+    """Group all nodes' probe results by what was probed: addresses first, then services.
+
+    The drill's own results, in `reports`, override those of the periodic probes.
+    """
     vips = addresses(body)
     rows = {
         (address, row["target"], row["node"]): Answer(row["node"], row["ok"], row["detail"])
@@ -273,7 +284,9 @@ def working(answers: Answers) -> list[Endpoint]:
 
 
 def lost_endpoints(baseline: Answers, answers: Answers) -> dict[Endpoint, str]:
-    """Return what worked before and now fails for all observers or the same one, with the error.
+    """Return the endpoints that worked before the move and fail now, each with its error.
+
+    An endpoint fails if no node reaches it, or if one node that did reach it no longer does.
 
     That one may be the only observer behind a router, where the clients are.
     An observer that failed before, as behind a firewall, is not counted.
@@ -288,7 +301,10 @@ def lost_endpoints(baseline: Answers, answers: Answers) -> dict[Endpoint, str]:
 
 
 def describe_loss(name: str, endpoint: Endpoint, error: str, port: int | None) -> DrillFailure:
-    """Describe a lost endpoint. `port` is given if only the drill asks for it."""
+    """Describe an endpoint that stopped working when the service moved to the node `name`.
+
+    `port` is set if the drill discovered the port itself, so that `--ignore-port` can skip it.
+    """
     if endpoint.target == ROUTER:
         text = f"the router does not deliver packets for {endpoint.vip} to {name}"
         entry = "neighbour" if ":" in endpoint.vip else "ARP"

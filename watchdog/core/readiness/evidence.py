@@ -26,7 +26,7 @@ class Workloads(NamedTuple):
     recovered: Collection[str] = ()
     """The nodes on which no service is failed or banned now, even if its alarm remains."""
     preferences: Mapping[str, Sequence[int]] = {}
-    """How PostgreSQL or the promotable services rank each node. It overrules the election."""
+    """Each node's rank by the state of its data, which counts before its election priority."""
     postgresql_warnings: Sequence[NodeProblem] = ()
     externals: Mapping[str, str] = {}
     """The external addresses by their keys."""

@@ -185,7 +185,7 @@ HIDDEN_REASONS: Final[dict[str, ReasonCode]] = {
     FailoverCode.LAST_RESORT: ReasonCode.VETOED,
     FailoverCode.INELIGIBLE: ReasonCode.OTHER,
 }
-"""The findings with which a PostgreSQL standby reports a second reason for being ineligible."""
+"""The findings that say why a PostgreSQL standby could not lead even without the primary."""
 
 
 def problems(cluster: Evidence) -> Iterator[Problem]:

@@ -17,7 +17,7 @@ TOPICS: Final = ("network", "network.2", "network.3")
 ETHERNET_MTU: Final = 1500
 DIRECT: Final = "direct"
 ELSEWHERE: Final = "elsewhere"
-"""In place of a router's address: a connected network; and a route on another interface."""
+"""DIRECT and ELSEWHERE replace a next hop: no router is needed, or another interface is used."""
 
 
 class LinkFact(TypedDict):
@@ -40,9 +40,9 @@ class LinkFact(TypedDict):
     unrouted: list[str]
     """The coordinator's destinations to which this node has no route."""
     detours: dict[str, str]
-    """Those that it reaches through another interface, and the name of that."""
+    """The coordinator's destinations that this node routes over another interface, and which."""
     uncovered: list[str]
-    """Those for which it has only a wider route, with another router."""
+    """The coordinator's destinations for which this node has only a wider route elsewhere."""
     routers: list[str]
     answering: list[str]
     silent: list[str]
@@ -60,7 +60,7 @@ class NodeLink(NamedTuple):
 
 
 def encode(links: Sequence[LinkFact], *, is_partial: bool) -> dict[str, bytes]:
-    """Spread `links` over the topics, as far as they fit."""
+    """Encode `links` for the peers in up to three size-limited pieces, omitting any excess."""
     left = [{key: value for key, value in link.items() if value} for link in links]
     encoded = dict.fromkeys(TOPICS, b"")
     for topic in TOPICS:

@@ -74,7 +74,7 @@ class Offer(TypedDict):
     postgresql_port: int
     logs_connections: bool
     has_reached_postgresql: bool
-    """It has connected to an earlier primary at a VIP, so members are meant to be admitted."""
+    """Whether the coordinator once reached PostgreSQL at a VIP, so that its peers should too."""
     in_maintenance: bool
     has_stopped_service: bool
 
@@ -89,10 +89,10 @@ class Outage(TypedDict):
 
 class ProbeFact(TypedDict):
     id: str
-    """The epoch and the digest of the VIPs; only the digest until there are results."""
+    """The offer that this is about, as `EPOCH DIGEST`; only the VIPs' digest before any result."""
     offer: Offer | None
     results: dict[str, str]
-    """The VIPs for each `OUTCOME TARGET`."""
+    """Maps a result such as `refused 80` to the bit mask of the VIPs that had it."""
     interfaces: dict[str, str]
     """This node's interfaces for the VIPs that some node does not reach."""
     request: int
@@ -108,7 +108,7 @@ class ProbeKey(NamedTuple):
 Results = dict[ProbeKey, str]
 NO_RESULTS: Final[Results] = {ProbeKey(0, "all"): ProbeOutcome.CHANGING}
 ROWS_MAX: Final = 2048
-"""Keeps a status reply for 256 VIPs and many nodes within its size limit."""
+"""The most probe results in a status reply, which must fit even with 256 VIPs."""
 
 
 def is_failure(outcome: str) -> bool:
@@ -176,7 +176,10 @@ def _published(core: CoreStatus, addresses: Sequence[str]) -> dict[str, ProbeFac
 
 
 def current(core: CoreStatus, addresses: Sequence[str]) -> dict[str, ProbeFact]:
-    """Return each node's fact about the coordinator's offer for `addresses`; {} without one."""
+    """Return what each node has published about its probes of the current coordinator.
+
+    The result is empty unless a ready coordinator offers exactly the VIPs `addresses`.
+    """
     found = _published(core, addresses)
     holder = found.get(core["coordinator"] or "")
     offered = holder["id"] if holder and holder["offer"] else None

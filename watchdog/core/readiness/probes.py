@@ -32,9 +32,9 @@ CONSEQUENCES: Final = (
     FailoverCode.ROUTER_SILENT,
     FailoverCode.NETWORK_UNVERIFIED,
 )
-"""What else is found on a node that is cut off from the network of a VIP."""
+"""The problems that are hidden as mere symptoms if a node is cut off from a VIP's network."""
 REPORTED: Final = (ProbeOutcome.NEVER_OPEN, ProbeOutcome.NO_PATH)
-"""The reasons for which an unverified service is listed."""
+"""The inconclusive outcomes of a service probe that `status` mentions."""
 Outcomes = Mapping[str, str]
 """The outcome of one probe on each node."""
 

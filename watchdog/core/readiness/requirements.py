@@ -15,9 +15,9 @@ from watchdog.status.role import CHECKS, ROLE, ChecksFact, RoleFact, checks_of
 
 LISTED_MAX: Final = 3
 COMPARED: Final = ("vip", "hooks", "hook", "service", "postgresql")
-"""The digests that say nothing new once the roles of two nodes have been compared."""
+"""The configuration tables that are compared by meaning, so that their digests may differ."""
 LOCAL: Final = ("nodes", "ipc")
-"""The digests that cover priorities and user IDs. Differing members raise an alarm."""
+"""The tables that may differ between nodes. Different members have an alarm of their own."""
 
 
 def problems(cluster: Evidence) -> Iterator[Problem]:

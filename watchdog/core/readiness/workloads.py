@@ -82,9 +82,9 @@ CONSEQUENCES: Final[dict[str, tuple[str, ...]]] = {
     "replication_login_failed": _BEHIND,
     "not_streaming": ("standby_incomplete", "lag_exceeded"),
 }
-"""What a problem causes on the same node."""
+"""Maps a problem to its symptoms on the same node, which `status` then omits."""
 SUBJECTS: Final = ("it ", "the server ", "the standby ")
-"""How a cause can refer to its server."""
+"""The openings of a problem's text that are replaced by `PostgreSQL on NODE`."""
 
 
 def problems(cluster: Evidence) -> Iterator[Problem]:
@@ -139,7 +139,10 @@ def _problem(found: NodeProblem, *, is_leader: bool) -> Problem:
 
 
 def _of_fact(row: CoreNodeStatus, *, is_leader: bool) -> Problem | None:
-    """Return a problem whose text has changing numbers, which a published problem must not have."""
+    """Return the problem of a primary whose disk hangs, or of a standby that is rejoining.
+
+    Their texts contain a countdown or progress, so they are built here from the latest figures.
+    """
     name, fact = row["name"], facts.read(row["facts"], postgresql.TOPIC, ServerFact)
     if fact and is_leader and fact["stalled_s"]:
         outlook = "no standby can take over now, so clients wait until it recovers"

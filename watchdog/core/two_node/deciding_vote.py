@@ -17,9 +17,9 @@ from watchdog.timing.instant import SECOND, Instant, elapsed_hi
 ABSENCE_MAX_NS: Final = 5 * SECOND
 """A node that has not run, or has had no network, for this long may have been replaced."""
 DRAIN_NS: Final = 1 * SECOND
-"""After an absence, a node has read all waiting messages once it has run this long unstalled."""
+"""How long a node must run after a freeze or an outage until all queued messages are read."""
 TERM_STEP: Final = 1_000
-"""How many terms the peer is assumed to have used alone, if the wall clock is behind."""
+"""The fewest terms that a takeover skips, because the peer may have held elections alone."""
 
 
 class VoteSource(Enum):
@@ -34,6 +34,8 @@ class VoteSource(Enum):
 
 
 class DecidingVote:
+    """Tracks whether this node has the deciding vote, and which `two_node` mode is in effect."""
+
     def __init__(
         self, ctx: NodeContext, bootstrap: Bootstrap, candidacy: Candidacy, now: Instant
     ) -> None:
@@ -47,11 +49,11 @@ class DecidingVote:
         self.since_ns = 0
         """BOOTTIME at which this node got the vote; 0 if it does not have it."""
         self.inherited = 0
-        """The epoch whose planned handover brought the vote here, for as long as it stays."""
+        """The peer's epoch if it passed on the vote after a clean stop; otherwise 0."""
         self.returned_ns: int | None = None
-        """BOOTTIME of the end of the last absence in which this node may have been replaced."""
+        """When this node last returned from a freeze or network outage of ABSENCE_MAX_NS."""
         self.was_away = False
-        """Since that absence, no message of the peer is known to be recent."""
+        """True after such a freeze or outage, until a fresh message of the peer arrives."""
         self._present_at = now
         self._drained_ns = 0
         self._distrust_until_ns = 0
@@ -65,7 +67,7 @@ class DecidingVote:
         return self.source is not None
 
     def is_mode(self, mode: str) -> bool:
-        """Return True if `mode` is in effect and still configured, so that its test may be used."""
+        """Return True if both nodes agreed on `mode`, and it is still configured here."""
         return self.mode == mode == self._ctx.settings.two_node
 
     # --- agreement on the mode (T1)
@@ -129,11 +131,14 @@ class DecidingVote:
         return now.boot_ns < self._drained_ns
 
     def distrust_releases(self, until_ns: int) -> None:
-        """Take no vote from a RELEASE before `until_ns`, as its sender may have taken it back."""
+        """Until `until_ns`, do not accept the deciding vote from a peer that gives up its lease.
+
+        The message may be old, and the peer may have taken over again since.
+        """
         self._distrust_until_ns = max(self._distrust_until_ns, until_ns)
 
     def next_ns(self, now: Instant) -> int | None:
-        """Return the BOOTTIME of the next step, so that a slow timing is not taken for a freeze."""
+        """Return the BOOTTIME at which to wake up, so that a long sleep is not seen as a freeze."""
         if not self.mode:
             return None
         return now.boot_ns + (DRAIN_NS // 5 if self.has_just_returned(now) else ABSENCE_MAX_NS // 2)
@@ -141,7 +146,7 @@ class DecidingVote:
     # --- getting the vote (T3 to T5, T7)
 
     def granted(self, peer: str, grant: Grant) -> None:
-        """Take the vote from a GRANT that counts for this node's current lease."""
+        """Take the deciding vote, which the peer passes on by supporting this node's lease."""
         if self.mode and grant.two_node == self.mode and peer == self._ctx.roster.pair_peer:
             self._take(VoteSource.GRANT)
 

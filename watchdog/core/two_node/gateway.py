@@ -58,7 +58,7 @@ from watchdog.status.two_node import VIP_ANSWERS
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 
 ATTEMPTS: Final = 5
-"""How many requests in quick succession fit into the rest of a lease."""
+"""How often a silent gateway is asked before the lease expires."""
 VIP_GAP_NS: Final = 200 * MS
 """The interval between the requests for a VIP while their result decides who may add it."""
 
@@ -67,10 +67,12 @@ class SentProbe(NamedTuple):
     at: Instant
     is_contending: bool
     lease_round: LeaseRound | None
-    """The newest heartbeat of this node's lease at that time, if it had one."""
+    """The heartbeat that an answer to this probe confirms; None if there is none."""
 
 
 class GatewayProbes:
+    """Sends the requests to the gateway and for a VIP, and matches the gateway's answers."""
+
     def __init__(self, ctx: NodeContext, conflicts: VipConflicts) -> None:
         self._conflicts = conflicts
         self._ctx = ctx
@@ -146,8 +148,11 @@ class GatewayProbes:
 
 READINESS_INTERVAL_NS: Final = 3 * SECOND
 VETO_AFTER_NS: Final = 1 * SECOND
-"""The nodes notice an outage of the gateway up to one interval apart. This delay and
-the time for which a veto must last before a handover are longer than that together."""
+"""How long only this node must miss the gateway before it counts as the worse coordinator.
+
+The nodes notice an outage of the gateway itself up to one probe interval apart. Together with the
+delay of a handover this is longer, so such an outage moves nothing.
+"""
 MISSES_MAX: Final = 3
 """How many requests for a VIP in a row may be lost without raising an alarm."""
 GATEWAY_SILENT: Final = "GATEWAY_SILENT"
@@ -160,6 +165,8 @@ _SILENT_TEXT: Final = (
 
 
 class GatewayReadiness:
+    """Raises alarms in a healthy pair if a takeover would fail, or would cause two holders."""
+
     def __init__(self, parts: NodeComponents, probes: GatewayProbes) -> None:
         self._parts = parts
         self._probes = probes
@@ -234,6 +241,8 @@ _PRIORITY_MAX: Final = 1 << 28
 
 
 class GatewayTakeover:
+    """Tests whether the peer is gone: it and the VIPs stay silent, while a gateway answers."""
+
     def __init__(self, parts: NodeComponents, probes: GatewayProbes) -> None:
         self._parts = parts
         self._probes = probes
@@ -267,7 +276,7 @@ class GatewayTakeover:
         return MS * (voter.longest_ms if hard_ms is None else voter.length_ms(hard_ms))
 
     def update(self, now: Instant) -> None:
-        """Start or stop the test."""
+        """Run the takeover test while the peer is silent and this node could lead."""
         roster = self._parts.roster
         peer = roster.peers[roster.pair_peer or ""]
         if peer.hello is not None:
@@ -357,6 +366,8 @@ class GatewayTakeover:
 
 
 class GatewayMode:
+    """Takes, renews and gives up the deciding vote, according to the answers to probes."""
+
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._probes = GatewayProbes(parts.ctx, parts.vip_conflicts)
@@ -365,9 +376,9 @@ class GatewayMode:
         self._was_in_effect = False
         self._support: Instant | None = None
         self._leadership: Leadership | None = None
-        """The tenure with which the vote ends."""
+        """This node's current period as leader. When it ends, the deciding vote is given up."""
         self._passed_ns: int | None = None
-        """BOOTTIME at which this node passed the test, until the peer grants a heartbeat."""
+        """When this node passed the takeover test; None once the peer supports it again."""
         self._rival_epoch = 0
         """The epoch of the latest rival against which this node has announced the VIPs."""
 
@@ -382,7 +393,10 @@ class GatewayMode:
     # --- keeping and losing the vote
 
     def expire(self, now: Instant) -> None:
-        """Give up a vote that has lost its support. Call this before the event is handled."""
+        """Give up the deciding vote if neither the peer nor a gateway has answered in time.
+
+        Call this before each event is handled.
+        """
         if not self._is_in_effect:
             return
         parts, soft_ns, heard = self._parts, self._parts.ctx.timing.soft_ns, self._test.heard
@@ -445,7 +459,9 @@ class GatewayMode:
                 assert_never(answer)
 
     def _rival_seen(self, rival: RivalSeen, now: Instant) -> None:
-        """Resolve a split brain in which no heartbeat passes, with the result that one would have.
+        """Handle a broadcast that shows that the peer holds the VIPs too: the later epoch wins.
+
+        This ends a split brain even if a firewall blocks the heartbeats.
 
         Frames are not authenticated, so they do not count while the peer grants the lease.
         """
@@ -512,7 +528,7 @@ class GatewayMode:
             self._readiness.probe_if_due(now)
 
     def _relies_on_gateway(self, now: Instant) -> bool:
-        """Return True if this node wants to keep the vote, and the peer's grants do not suffice."""
+        """Return True if this node leads or campaigns without its peer, and so needs a gateway."""
         parts, leadership = self._parts, self._parts.active
         if self._support is None:
             return False
@@ -532,7 +548,11 @@ class GatewayMode:
         return max(leadership.lease.start.s.boot_ns + probes.interval_ns, retry_ns)
 
     def _probe_for_vote(self, now: Instant) -> None:
-        """Probe just after a heartbeat, which the answer confirms while its ticket is valid."""
+        """Send the probes that keep the deciding vote while the peer is silent.
+
+        A leader probes right after a heartbeat: the answer renews the lease from that heartbeat,
+        and the guardian accepts a renewal only for a short time.
+        """
         probes, leadership = self._probes, self._parts.active
         if now.boot_ns < self._gateway_due_ns():
             if self._is_contending and now.boot_ns >= probes.vip_due_ns:

@@ -22,7 +22,10 @@ def update_mismatch_alarm(parts: NodeComponents, now: Instant) -> None:
 
 
 def two_node_status(parts: NodeComponents, awaited: str, now: Instant) -> TwoNodeStatus | None:
-    """Return None without a mode. `awaited` is what a running takeover test is waiting for."""
+    """Return the `two_node` part of the status; None if no mode is configured or in effect.
+
+    `awaited` describes what a takeover in progress is waiting for.
+    """
     vote, configured = parts.deciding_vote, parts.ctx.settings.two_node
     if not (configured or vote.mode):
         return None

@@ -35,12 +35,12 @@ from watchdog.status.two_node import VIP_ANSWERS
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
 
 GAP_NS: Final = 1 * SECOND
-"""A node that has not run for this long may have missed messages, and counts the silence anew."""
+"""After a stall of this length, messages may be unread, so the wait for the peer restarts."""
 POLL_NS: Final = GAP_NS // 4
 PROBE_AGE_MAX_NS: Final = 3 * LONG_PROBE_NS
-"""The VIP probe on which a request relies began at most this long before it."""
+"""The greatest age of a probe that found no VIP, if it is to justify fencing the peer."""
 STUCK_NS: Final = 10 * SECOND
-"""The shortest delay for a reachable peer, whose stop may only be slow."""
+"""The least wait before fencing a peer that reports a failed stop, which may only be slow."""
 PORT_BLOCKED_NS: Final = 60 * SECOND
 """Spanning tree may block a switch port for 50 s after its carrier has returned."""
 PAUSE_MIN_NS: Final = 1 * SECOND
@@ -49,6 +49,8 @@ CONFIRMED_OFF: Final = (VoteSource.FENCE, VoteSource.OPERATOR)
 
 
 class FenceTakeover:
+    """Decides when to ask the fence device about a silent peer, and takes over once it is off."""
+
     def __init__(self, parts: NodeComponents, now: Instant) -> None:
         self._parts = parts
         self.request = PeerFence()
@@ -56,7 +58,7 @@ class FenceTakeover:
         """What the takeover is waiting for, as one line; "" if no takeover is needed."""
         self._stepped_at = now
         self._may_fence = False
-        """The latest promise was to the peer, and this node has not been absent since."""
+        """Whether this node last supported the peer, and has not frozen or been cut off since."""
         self._silent_ns: int | None = None
         """BOOTTIME since which this node has been listening, without a sign of its peer."""
         self._blocked_until_ns = 0
@@ -83,7 +85,7 @@ class FenceTakeover:
             self._reset()
 
     def uplink_changed(self, now: Instant) -> None:
-        """Count the silence anew, also after a loss of the carrier that is too short to report."""
+        """Restart the wait before fencing, because this node's own link has gone down or up."""
         self._blocked_until_ns = now.boot_ns + PORT_BLOCKED_NS
         self._interrupt()
 
@@ -111,7 +113,7 @@ class FenceTakeover:
     # --- every step
 
     def expire(self, now: Instant) -> None:
-        """Discard what a gap in this node's own run has invalidated. Call this before the event."""
+        """Restart the wait before fencing if this node has stalled. Call before each event."""
         vote = self._parts.deciding_vote
         if vote.returned_ns == now.boot_ns:
             self._may_fence = False
@@ -253,6 +255,8 @@ class _Request:
 
 
 class OperatorTakeover:
+    """Takes over on an operator's word, unless the peer or a VIP still answers."""
+
     def __init__(self, parts: NodeComponents) -> None:
         self._parts = parts
         self._request: _Request | None = None

@@ -15,7 +15,7 @@ from watchdog.plan.model import NodePlan
 POLL_S: Final = 0.25
 ANSWER_S: Final = 1.0
 MACHINE_PROBES: Final = frozenset({"ping", "disk", "load", "memory"})
-"""Probes that cannot be watching a service."""
+"""The kinds of probe that test the machine, so that a service's restart cannot fail them."""
 
 
 def recovery_ms(node: NodePlan) -> int:
@@ -41,7 +41,7 @@ class CheckGrace:
     def filter(
         self, before: NodeHealth | None, now: NodeHealth, repeat: Callable[[], object]
     ) -> NodeHealth:
-        """Return the result that counts: `now`, or `before` unless that is None.
+        """Return the health to report: `now`, or `before` while a new failure is held back.
 
         If `now` is held back, `repeat` is later called to submit it again.
         """

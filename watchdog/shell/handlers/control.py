@@ -78,6 +78,8 @@ Readings = Callable[[], dict[str, object]]
 
 
 class ControlHandler:
+    """Checks the permission for each request, and passes it to the component that serves it."""
+
     def __init__(  # noqa: PLR0913, PLR0917 one argument for each handler
         self,
         plan: Plan,

@@ -68,7 +68,7 @@ class ClusterAccess(NamedTuple):
 
 
 class DrillError(Exception):
-    """Ends a drill. With `is_proven`, the node has had the role and did not serve."""
+    """Ends a drill early. `is_proven` means that a node became coordinator and failed to serve."""
 
     def __init__(
         self,
@@ -82,6 +82,8 @@ class DrillError(Exception):
 
 
 class DrillHandler:
+    """Starts at most one drill at a time, and reports its progress to the command."""
+
     def __init__(self, cluster: ClusterAccess, log: LogWriter) -> None:
         self._cluster = cluster
         self._log = log
@@ -126,6 +128,8 @@ class DrillHandler:
 
 
 class DrillRun:
+    """One drill. `report` has its progress, and finally its result."""
+
     def __init__(
         self, cluster: ClusterAccess, hand_over: HandOver, request: Drill, body: StatusReply
     ) -> None:
@@ -142,7 +146,7 @@ class DrillRun:
         self._ports: dict[str, int] = {}
         """The probe targets for the ports of the original coordinator."""
         self._routers = {rules.ROUTER}
-        """The target for the routers, unless none answered the original coordinator."""
+        """The probe target that tests the routers; empty if none answered before the first move."""
         self._lost: dict[rules.Endpoint, str] = {}
         self._gaps: list[str] = []
         self._round = 0
@@ -311,7 +315,10 @@ class DrillRun:
             raise DrillError(failure(name, text, remedy), is_proven=True)
 
     async def _is_leading(self, name: str) -> bool:
-        """Return False after a failback. Raise DrillError if `name` has lost the role otherwise."""
+        """Return whether `name` is still the coordinator.
+
+        Only a failback may have replaced it. Any other loss of the role raises DrillError.
+        """
         self._check_services(name)
         if self._body["coordinator"] == name:
             return True
@@ -503,7 +510,7 @@ class DrillRun:
         return self._body
 
     def _reports(self) -> dict[str, SelfReport]:
-        """Return the answers to the latest round."""
+        """Return each node's reply to the latest request of this drill."""
         return {
             row["name"]: report
             for row in self._cluster.core()["nodes"]
@@ -514,7 +521,10 @@ class DrillRun:
     async def _exchange(
         self, node: str = "", found: NodeFailure | None = None, *, probes: bool = False
     ) -> dict[str, SelfReport]:
-        """Publish the next round, and wait for the answers of the nodes that know drills."""
+        """Send a request to all nodes, and wait for the replies of those that support drills.
+
+        It asks for `probes`, or announces that `node` has passed or, with `found`, has failed.
+        """
         self._round += 1
         fact: DrillFact = {
             "id": self.report["id"],

@@ -71,7 +71,7 @@ RUNNER_WAIT_S: Final = 1.5
 START_S: Final = 10.0
 """Grace period after start-up during which a missing health-check process causes no warning."""
 MANAGER_SILENT_S: Final = 8.0
-"""When a resource manager counts as missing for a failover. It repeats its report every 5 s."""
+"""After this long without a report, a resource manager is missing. It reports every 5 s."""
 REPLACED: Final = "another lifecheck of this node has registered since"
 NO_CHECK: Final = (
     "this node has no check, so there is none to change: add a [check.NAME] to the configuration "
@@ -81,6 +81,8 @@ NO_CHECK: Final = (
 
 @dataclass(slots=True, eq=False)
 class HealthClient:
+    """A registered client of the control socket that may report on the health of nodes."""
+
     id: str
     name: str
     uid: int

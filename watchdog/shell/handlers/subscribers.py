@@ -17,6 +17,8 @@ NO_EPOCH: Final = 0
 
 
 class Subscribers:
+    """The registered clients, and the state of the cluster that each was last sent."""
+
     def __init__(
         self,
         summary: Callable[[], StatusSummary],

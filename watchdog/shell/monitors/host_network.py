@@ -34,10 +34,13 @@ from watchdog.system import procfs
 PERIOD_S: Final = 10.0
 RETRY_S: Final = 1.0
 START_S: Final = 0.02
-"""The first sample should precede the first takeover."""
+"""The delay of the first inspection; short, so that it precedes any takeover and its hooks."""
 DOUBT_MISSES: Final = 2
 SILENT_MISSES: Final = 6
-"""A doubt makes the peers ask too. So by now none still lists a failed router as answering."""
+"""Unanswered requests after which a neighbour counts as silent.
+
+The peers start to ask at DOUBT_MISSES, so by then none still lists a failed router as answering.
+"""
 RETRIES_MAX: Final = 60
 LINKS_MAX: Final = 16
 ROUTES_MAX: Final = 6
@@ -126,7 +129,7 @@ class HostNetworkMonitor:
                         await self._changed.wait()
 
     def _is_covered(self, probe: ProbeNeighbour) -> bool:
-        """Return whether `probe` asks for the coordinator, which has answered the last request.
+        """Return whether `probe` can be skipped: it is for the coordinator, which last answered.
 
         It keeps asking for this node, and this node for its VIPs. A doubt of either wakes `run`.
         """

@@ -83,6 +83,8 @@ class Link(NamedTuple):
 
 
 class Interfaces:
+    """This host's interfaces and addresses, as built from the messages passed to `feed`."""
+
     def __init__(self) -> None:
         self._names: dict[int, str] = {}
         self._flags: dict[int, int] = {}

@@ -47,10 +47,13 @@ class MoveTracker:
         self._beacons: dict[str, Beacon] = {}
         self._release: Release | None = None
         self._old_end: object = None
-        """The `last_end` that was already known when the current coordinator was first seen."""
+        """The last resignation before the current coordinator, whose reason must not be reused."""
 
     def observe(self, peer: str, message: Message) -> None:
-        """Note the epoch of a heartbeat, and the message with which the coordinator steps down."""
+        """Remember each peer's last heartbeat, and the coordinator's message of resignation.
+
+        They supply the epoch and the reason when the next change of coordinator is logged.
+        """
         if isinstance(message, Beacon | Vote) and self._is_delayed(peer, message.tenure):
             return
         if isinstance(message, Beacon):
@@ -68,7 +71,10 @@ class MoveTracker:
         return last is not None and last.tenure.inc == tenure.inc and last.tenure.no > tenure.no
 
     def confirmed(self, followed: str | None, local: str) -> str | None:
-        """Return `followed`, the node we support, if it is `local` or sent a heartbeat; or None."""
+        """Return `followed` if it is known to have won its election; otherwise None.
+
+        A voter also follows a mere candidate, so a peer counts only once it has sent a heartbeat.
+        """
         return followed if followed == local or followed in self._beacons else None
 
     def is_outdated(self, coordinator: str | None) -> bool:

@@ -17,7 +17,7 @@ from watchdog.system import netlink
 Network = IPv4Network | IPv6Network
 MAIN: Final = 254
 ENTRIES_MAX: Final = 1000
-"""A longer list, such as a full BGP table, would take too long to read."""
+"""The most routes or rules that are read. A full BGP table would take too long."""
 GET_ROUTE: Final = 26
 GET_RULE: Final = 34
 _HEADER: Final = struct.Struct("=xBBxBBxBI")

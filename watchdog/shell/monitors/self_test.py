@@ -149,7 +149,10 @@ class SelfTestHistory:
         self.sampled(DiskSample(FailoverCode.DISK_HUNG, text))
 
     def managers_seen(self, overdue: list[FailoverCode]) -> None:
-        """Mark a resource manager missing if overdue twice in a row; once may be our own stall."""
+        """Record which resource managers are late with their report.
+
+        One counts as missing only the second time in a row, because this process may have stalled.
+        """
         self._missing = [code for code in overdue if code in self._overdue]
         self._overdue = overdue
 

@@ -48,17 +48,20 @@ DRILL_GAP_S: Final = 0.05
 SAVE_S: Final = 600
 """How often the time of a node that keeps serving is stored."""
 AHEAD_MAX_S: Final = 60
-"""A time further in the future comes from a wrong clock, and would outrank all later ones."""
+"""How far in the future a peer's timestamp may be. A wrong one would outrank all later ones."""
 HOST_PORTS: Final = (22, 111, 5355, 9100)
-"""SSH, rpcbind, LLMNR and the node exporter belong to the machine, unless bound to a VIP."""
+"""Ports that a drill ignores unless bound to a VIP: SSH, rpcbind, LLMNR, the node exporter."""
 DYNAMIC_PORTS: Final = 32768
-"""From here on the kernel assigns the ports, so they differ between nodes."""
+"""The first ephemeral port. Such ports differ between nodes, so a drill does not compare them."""
 PORTS_MAX: Final = 32
 RESULTS_SIZE_MAX: Final = facts.SIZE_MAX - 100
 
 
 class ServingMonitor:
-    """`refresh` fetches the latest results of the checks, for the next call of `status`."""
+    """Tracks when each node last served, and answers the requests of a running drill.
+
+    `refresh` fetches the latest results of the health checks, for the next call of `status`.
+    """
 
     def __init__(
         self,
@@ -81,11 +84,11 @@ class ServingMonitor:
         self._ready_s: float | None = None
         """Since when this node is a ready coordinator without an outage."""
         self._has_failed_here = False
-        """It failed a drill and has led ever since, which refutes nothing."""
+        """This node failed a drill and still leads. Merely staying does not clear the failure."""
         self._drill_id = 0
         self._answered: DrillFact | None = None
         self._results: dict[str, str] = {}
-        """Those of this node's probes in the round that it has answered."""
+        """The results of this node's probes for the drill's latest request."""
         self._before: StatusReply | None = None
         """The status from before this node took over in the current drill."""
         self._published = {SELF_REPORT: b""}

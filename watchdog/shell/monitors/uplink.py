@@ -34,7 +34,7 @@ _GROUPS: Final = 0x1 | 0x10 | 0x100
 _READ_SIZE: Final = 65_536
 _READ_BURST: Final = 16
 _BUFFER_SIZE: Final = 1 << 20
-"""Each renewal of the VIPs causes one notification per VIP."""
+"""The size of the receive buffer; large, as each renewal causes a notification for every VIP."""
 _ANSWER_S: Final = 2.0
 """Timeout for the link and address dumps, which normally take milliseconds."""
 _PAUSE_S: Final = 0.1
@@ -122,7 +122,7 @@ class InterfaceWatch:
             self._evaluate_uplink()
 
     def use_second_address(self, address: str) -> None:
-        """Count the network as usable also while only `address` is; "" if there is none."""
+        """Set the address of the second link, or "". One working link of the two is enough."""
         if address != self._second_address:
             self._second_address = address
             if self._interfaces.is_complete:

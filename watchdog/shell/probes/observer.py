@@ -65,6 +65,8 @@ async def run_all(probes: Mapping[ProbeKey, Callable[[], Coroutine[Any, Any, str
 
 
 class Observer:
+    """Probes the coordinator's VIPs from this node, and remembers what has ever answered."""
+
     def __init__(self, resolver: ResolverClient) -> None:
         self._resolver = resolver
         self._resolved: set[tuple[VipPlan, str]] = set()

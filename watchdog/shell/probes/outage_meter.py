@@ -23,6 +23,8 @@ MEASURE_MAX_S: Final = 180.0
 
 
 class OutageMeter:
+    """Measures for how long a VIP does not answer this node during a planned move."""
+
     def __init__(self, observer: Observer, prober: Prober, core: Callable[[], CoreStatus]) -> None:
         self._observer = observer
         self._prober = prober

@@ -41,7 +41,7 @@ MANY_VIPS_PERIOD_S: Final = 2.0
 RETRY_S: Final = 1.0
 """The pause between rounds while a VIP is suspected, and the shortest one."""
 NEWS_DELAY_S: Final = 0.02
-"""Keeps this work out of an election, whose steps follow each other closely."""
+"""The delay before reacting to a change, so that probing does not slow down an election."""
 INTERFACES_MAX: Final = 3
 
 
@@ -58,6 +58,8 @@ class _LocalNetwork(NamedTuple):
 
 
 class Prober:
+    """Schedules this node's probes, and exchanges their results with the other nodes."""
+
     def __init__(
         self,
         observer: Observer,
@@ -77,16 +79,16 @@ class Prober:
         self._workloads = workloads
         self._check_routers = check_routers
         self.survey: Survey | None = None
-        """None unless a coordinator offers the same VIPs as this node has."""
+        """What to probe; None unless a ready coordinator has the same VIPs as this node."""
         self._network: tuple[object, _LocalNetwork] | None = None
         self._history = ProbeHistory({})
         self._subject: object = None
-        """What `_history` is about."""
+        """The offer, VIPs and probe settings of `_history`, which is reset when they change."""
         self._suspected: set[ProbeKey] = set()
         """The probes that are failing on any node."""
         self._published = b""
         self._digest = ""
-        """That of this node's VIPs; "" if it cannot probe."""
+        """The digest of this node's VIP addresses; "" if it cannot probe."""
         self._request = 0
         self._requests: set[int] = set()
         self._outage: Outage | None = None

@@ -24,7 +24,7 @@ IN_TURN: Final = 4
 class _Change(NamedTuple):
     since_s: float
     failures: int
-    """0 for a recovery."""
+    """The number of failures in a row; 0 if the probe has just recovered."""
 
 
 class ProbeHistory:
@@ -43,7 +43,11 @@ class ProbeHistory:
         return {key.vip for key, outcome in self.results.items() if is_suspect(outcome)}
 
     def select(self, suspected: Collection[int]) -> list[int]:
-        """Return the next VIPs. All observers agree on the suspects, and interfaces take turns."""
+        """Return the VIPs to probe in the next round.
+
+        Suspected VIPs come first, in an order that is the same on every node, so that the results
+        can be compared. The interfaces take turns for the remaining places.
+        """
         urgent = sorted({*suspected, *self.suspects} & self._interfaces.keys())[: IN_TURN - 1]
         counts: Counter[str] = Counter()
         ranks = {}

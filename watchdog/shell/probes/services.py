@@ -24,10 +24,10 @@ from watchdog.plan.model import VipPlan
 from watchdog.timing import clock
 
 CONNECT_S: Final = 1.5
-"""Includes one retransmission of the SYN."""
+"""The timeout for connecting, which allows for one retransmission of the SYN."""
 RESPONSE_S: Final = 3.0
 ROUTER_PORT: Final = "53"
-"""Routers filter DNS less often than other ports. It need not be open: a reset is an answer too."""
+"""The port at which a router is probed: DNS is rarely filtered, and a reset is an answer too."""
 STATUS_LINE_MAX: Final = 256
 DENIED: Final = (401, 403, 429)
 """HTTP errors with which a working server turns away only this client."""
@@ -59,7 +59,10 @@ async def probe(
     source: str = "",
     checks_expiry: bool = False,
 ) -> str:
-    """Return the outcome for a port, a URL or a URL's path. The host of a URL is only sent."""
+    """Connect to `vip` and return the outcome. `target` is a port, a URL or the path of a URL.
+
+    The host name in a URL is sent to the server, but never resolved.
+    """
     is_connected = False
     try:
         whole = f"http://{join(vip.address, 80)}{target}" if target.startswith("/") else target
@@ -133,7 +136,10 @@ async def _get(connection: socket.socket, url: Url, *, checks_expiry: bool) -> s
 
 
 def _has_expired(certificate: bytes) -> bool:
-    """`ssl` decodes only verified certificates, and this host may not know the issuer."""
+    """Return whether a DER certificate has expired.
+
+    The date is found by a pattern, as `ssl` decodes only certificates of a known issuer.
+    """
     found, now = _VALIDITY.search(certificate), datetime.fromtimestamp(clock.wall_ms() / 1000, UTC)
     return found is not None and found[1].decode() < f"{now:%y%m%d%H%M%S}"
 

@@ -56,6 +56,8 @@ def slot_of(message: Message) -> CoalescedFrame | None:
 
 
 class SendQueue:
+    """The frames that wait while the kernel's send buffer is full."""
+
     def __init__(self, size_max: int = OUTBOX_SIZE_MAX) -> None:
         self._size_max = size_max
         self._frames: dict[int, bytes] = {}  # by position; a dict keeps insertion order

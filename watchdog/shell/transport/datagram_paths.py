@@ -193,6 +193,8 @@ class PathStats(TypedDict):
 
 
 class DatagramPath:
+    """The addresses, keys and counters for the datagrams to and from one peer."""
+
     def __init__(self, member: MemberPlan, timing: Timing, sent: int = 0) -> None:
         self.name = member.name
         self.endpoint = (canonical(member.address), member.port)

@@ -33,6 +33,8 @@ from watchdog.wire import seal
 
 @final
 class Secret:
+    """Bytes that never appear in a log or traceback. Only `reveal` returns them."""
+
     __slots__ = ("_value",)
 
     def __init__(self, value: bytes) -> None:
@@ -80,6 +82,8 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
+    """The TLS contexts of this node, and the names that it accepts in a peer's certificate."""
+
     server_context: ssl.SSLContext
     client_context: ssl.SSLContext
     cluster: str
@@ -87,7 +91,7 @@ class Identity:
     public_key: bytes
     leaf: Leaf | None = None
     names_others: bool = False
-    """Whether non-members with a certificate of this cluster are identified, to be told so."""
+    """Whether a non-member may finish the handshake, so that it can be sent the member list."""
 
     @property
     def is_from_files(self) -> bool:

@@ -275,6 +275,8 @@ class LinkStats(TypedDict):
 
 
 class PeerLink:
+    """The connections to one peer, what it supports, and why the last attempt failed."""
+
     def __init__(self, name: str, address: str, port: int, us: str, backoff: Backoff) -> None:
         self.name = name
         self.address = address
@@ -284,9 +286,9 @@ class PeerLink:
         """Set while the first link accepts connections, but no handshake succeeds there."""
         self.port = port
         self.resend: ResendBuffer | None = None
-        """Exists from the first time that the peer has a second link."""
+        """Recent messages to repeat after a change of link; None if there was only ever one."""
         self.moved: Connection | None = None
-        """A connection that has replaced one over the other link, until `resend` is sent on it."""
+        """The new connection after a change of link, until lost messages are repeated on it."""
         self.us = us
         self.backoff = backoff
         self.current: Connection | None = None
@@ -340,7 +342,7 @@ class PeerLink:
         self._refused_ns = now_ns
 
     def sign_of_life(self, now_ns: int) -> SignOfLife | None:
-        """Return None unless the peer responds but cannot connect, as with a wrong key."""
+        """Return evidence that a disconnected peer runs, such as a refused key; or None."""
         is_calling = self._refused_ns is not None and now_ns - self._refused_ns < REDIAL_NS
         if self.current is not None or not (self._was_answered or is_calling):
             return None

@@ -138,7 +138,7 @@ class Peers:
         self.on_keys: OnKeys = lambda *_: None
         """Callback for peer status and key rotation messages; None signals a finished handshake."""
         self.own_hello: Callable[[], Hello] | None = None
-        """Returns this node's status message, with which a replaced process is told so."""
+        """Returns this node's status message, for telling a peer's process that it was replaced."""
         self.duplicate_seen = asyncio.Event()
         """Set when a process of this node or of a peer is refused because it was replaced."""
         self._second_address = ""
@@ -583,6 +583,8 @@ def _no_checks_of(link: PeerLink) -> str:
 
 
 class MessageRouter:
+    """Sends each message by UDP, by TCP or by both."""
+
     def __init__(
         self, peers: Peers, datagrams: Datagrams, paths: DatagramPaths, now_ns: Callable[[], int]
     ) -> None:

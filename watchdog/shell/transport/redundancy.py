@@ -75,6 +75,8 @@ NO_PROBES: Final = "it answers no probe (UDP); does it have the same second addr
 
 
 class RedundantLinks:
+    """Monitors both links to each peer that has two, and moves its connection off a failed one."""
+
     def __init__(
         self,
         plan: Plan,
@@ -103,7 +105,7 @@ class RedundantLinks:
         self._workers: list[asyncio.Task[None]] = []
         self._must_move: dict[str, asyncio.Event] = {}
         self._round = 0
-        """Part of the nonce of a probe, so it is never reset."""
+        """Counts the rounds of probes. It is part of their nonce, so it must never be reset."""
         self._listen_error = ""
         self._tcp_errors: dict[str, dict[int, str]] = {}
         self._alarm = LinkAlarm(max(ALARM_DELAY_MIN_NS, 2 * plan.timing.reach_ns))
