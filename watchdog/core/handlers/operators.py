@@ -28,6 +28,7 @@ from watchdog.core.maintenance import (
     lasting,
 )
 from watchdog.core.members.changes import ACCEPTING, MemberChanges, VoteRemoval
+from watchdog.core.members.membership import unknown_node_error
 from watchdog.core.messages import MaintenanceEntry, ResignReply, ResignRequest, WorkRequest
 from watchdog.core.two_node.takeover import OperatorTakeover
 from watchdog.status import legacy
@@ -117,6 +118,13 @@ class OperatorHandler:
     def _reply(self, rid: int, text: str, *, ok: bool) -> None:
         self._parts.out.put(CommandReply(rid, ok, text))
 
+    def _forward(self, leader: str, request: ResignRequest | WorkRequest, now: Instant) -> None:
+        if len(self._waiting) >= WAITING_MAX:
+            self._reply(request.rid, "too many commands wait for the coordinator", ok=False)
+        else:
+            self._waiting[request.rid] = now.boot_ns + ANSWER_WAIT_NS
+            self._parts.ctx.send(leader, request, now)
+
     # --- switchover
 
     def _switchover(self, command: CommandReceived, now: Instant) -> None:
@@ -130,12 +138,9 @@ class OperatorHandler:
             self._reply(command.rid, NO_LEADER, ok=False)
         elif command.target == leader:
             self._reply(command.rid, f"{leader} is the coordinator already", ok=False)
-        elif len(self._waiting) >= WAITING_MAX:
-            self._reply(command.rid, "too many commands wait for the coordinator", ok=False)
         else:
-            self._waiting[command.rid] = now.boot_ns + ANSWER_WAIT_NS
             request = ResignRequest(command.rid, command.target, reason, by_verdict=False)
-            parts.ctx.send(leader, request, now)
+            self._forward(leader, request, now)
 
     def _hand_over(
         self, target: str | None, reason: str, asker: str, rid: int, now: Instant
@@ -203,11 +208,8 @@ class OperatorHandler:
             self._reply(rid, NO_LEADER, ok=False)
         elif leader in old:
             self._reply(rid, _too_old(old), ok=False)
-        elif len(self._waiting) >= WAITING_MAX:
-            self._reply(rid, "too many commands wait for the coordinator", ok=False)
         else:
-            self._waiting[rid] = now.boot_ns + ANSWER_WAIT_NS
-            parts.ctx.send(leader, WorkRequest(rid, work), now)
+            self._forward(leader, WorkRequest(rid, work), now)
 
     def work_requested(self, peer: str, request: WorkRequest, now: Instant) -> None:
         if self._parts.coordinator() == self._parts.ctx.me:
@@ -278,8 +280,8 @@ class OperatorHandler:
             return (
                 f"there are {WORK_MAX} active commands; cancel one first (see `quorumdog status`)"
             )
-        if work.node is not None and work.node not in members:
-            return f"no node is called {work.node}; the nodes are: {', '.join(members)}"
+        if error := unknown_node_error(work.node, members):
+            return error
         if work.node is not None and members[work.node].witness:
             return f"{work.node} is a witness, and never leads"
         if work.kind != DRAIN or work.node != parts.ctx.me or leadership is None:

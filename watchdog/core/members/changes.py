@@ -23,7 +23,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.core.components import NodeComponents
+from watchdog.core.components import SPLIT_BRAIN, NodeComponents
 from watchdog.core.effects import CommandReply, Send, UseMembers
 from watchdog.core.election.bootstrap import RecoveryState
 from watchdog.core.election.hello_sender import HelloSender
@@ -47,7 +47,6 @@ from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND, Instant
 
 LEFT_OUT: Final = "LEFT_OUT"
-SPLIT_BRAIN: Final = "SPLIT_BRAIN"
 BACK: Final = "when they run again, `quorumdog node replace NAME=ADDRESS` gives it back"
 NO_VOTE: Final = (
     "this node has no vote itself: run this on one that has; if none is left, see "
@@ -95,7 +94,7 @@ class VoteRemoval:
 
     def _objection_to(self, names: Collection[str], now: Instant) -> str:
         parts = self._parts
-        voters = [s for s in parts.roster.membership.present if s.weight and not s.joining]
+        voters = [s for s in parts.roster.membership.present if s.has_vote]
         others = {m.name for m in voters} - {parts.ctx.me}
         if not parts.eligibility.has_uplink:
             return "this node has no network itself, so the others may be running"
@@ -581,4 +580,4 @@ class MemberChanges:
 
 
 def _voters(entries: MemberEntries) -> dict[tuple[str, str, int], int]:
-    return {entry.machine: entry.weight for entry in entries if entry.weight and not entry.joining}
+    return {entry.machine: entry.weight for entry in entries if entry.has_vote}

@@ -7,7 +7,7 @@ stop").
 """
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from enum import Enum
 from typing import Final, NamedTuple
 
@@ -39,6 +39,10 @@ class MemberEntry(NamedTuple):
     witness: bool = False
     joining: bool = False
     """The member neither votes nor leads yet. It gets `weight` once it follows the coordinator."""
+
+    @property
+    def has_vote(self) -> bool:
+        return self.weight > 0 and not self.joining
 
     @property
     def machine(self) -> tuple[str, str, int]:
@@ -91,9 +95,7 @@ class Membership(NamedTuple):
 
         The set is empty for any other member list.
         """
-        voters = {
-            entry for entry in (*self.before, *self.entries) if entry.weight and not entry.joining
-        }
+        voters = {entry for entry in (*self.before, *self.entries) if entry.has_vote}
         is_pair = len(voters) == len({entry.name for entry in voters}) == PAIR_SIZE
         if not is_pair or len({entry.weight for entry in voters}) > 1:
             return frozenset()
@@ -142,6 +144,13 @@ def objection_to(entries: MemberEntries) -> str:
     if not any(entry.weight and not (entry.witness or entry.joining) for entry in entries):
         return "no member would be left that can lead: add another one first"
     return ""
+
+
+def unknown_node_error(node: str | None, names: Collection[str]) -> str:
+    """Return the error for a command about a `node` that is not among `names`; otherwise ""."""
+    if node is None or node in names:
+        return ""
+    return f"no node is called {node}; the nodes are: {', '.join(names)}"
 
 
 def members_digest(cluster: bytes, members: Iterable[tuple[str, int]]) -> bytes:

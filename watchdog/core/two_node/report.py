@@ -77,7 +77,7 @@ def _why_not_configured_mode(parts: NodeComponents, now: Instant) -> str:
         return f"the configured mode takes effect when {peer} is back and agrees"
     if peer is not None:
         return _mismatch(parts, now) or f"this node has not agreed on it with {peer} yet"
-    voters = [entry for entry in roster.membership.present if entry.weight and not entry.joining]
+    voters = [entry for entry in roster.membership.present if entry.has_vote]
     if len(voters) != 2:
         return f"it needs exactly two voters, and the cluster has {len(voters)}"
     if voters[0].weight != voters[1].weight:

@@ -50,7 +50,7 @@ from ipc.requests import Access, required_access
 from ipc.words import BAD, DEAD_STATUS, OK, STARTED_STATUS
 from watchdog.core.events import Command, CommandReceived
 from watchdog.core.maintenance import FOREVER_MS
-from watchdog.core.members.membership import MemberChange
+from watchdog.core.members.membership import MemberChange, unknown_node_error
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
@@ -252,10 +252,7 @@ class ControlHandler:
         return await self._command_core(client, Command.LEAVE_OUT, nodes=nodes)
 
     def _unknown_node_error(self, node: str | None) -> str:
-        names = [member.name for member in self._plan.node.members]
-        if node is None or node in names:
-            return ""
-        return f"no node is called {node}; the nodes are: {', '.join(names)}"
+        return unknown_node_error(node, [member.name for member in self._plan.node.members])
 
     async def _maintenance(self, client: Client, verb: PlanWork) -> Reply:
         if problem := self._unknown_node_error(verb.node):

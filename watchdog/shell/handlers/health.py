@@ -40,6 +40,7 @@ from watchdog.core.events import (
     StandingReported,
     Verdict,
 )
+from watchdog.core.members.membership import unknown_node_error
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.shell.handlers.check_grace import CheckGrace, recovery_ms
@@ -326,8 +327,8 @@ class HealthRegistry:
 
     def inform(self, client: Client, inform: Inform) -> Reply:
         """Record a node as dead or alive; if the client is registered, until it disconnects."""
-        if inform.node not in self._names:
-            return bad(f"no node is called {inform.node}; the nodes are: {', '.join(self._names)}")
+        if error := unknown_node_error(inform.node, self._names):
+            return bad(error)
         if self._inbox.is_crowded:
             return in_transition("too many verdicts at once, try again")
         reason = inform.message or f"reported {inform.verdict} by uid {client.uid}"

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final
 
 from ipc.messages import History, Reply, bad, ok
+from watchdog.core.members.membership import unknown_node_error
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
 from watchdog.core.status import CoreStatus
 from watchdog.log.history_page import (
@@ -137,8 +138,8 @@ class HistoryHandler:
 
     async def ask(self, wanted: History) -> Reply:
         known = (self._node, *self.peers)
-        if wanted.node is not None and wanted.node not in known:
-            return bad(f"no node is called {wanted.node}; the nodes are: {', '.join(known)}")
+        if error := unknown_node_error(wanted.node, known):
+            return bad(error)
         names = known if wanted.node is None else (wanted.node,)
         query = HistoryQuery(SIZE, wanted.before, wanted.until_ms, wanted.moves)
         futures = {name: self._begin(name, query) for name in names}
