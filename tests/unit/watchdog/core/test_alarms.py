@@ -69,7 +69,7 @@ def test_an_alarm_that_keeps_coming_back_does_not_end_in_between() -> None:
     assert stands_ns(alarms, "VIP_WAS_GONE") == REPAIRED_NS
 
 
-def test_alarms_about_several_vips_immediately_count_as_one() -> None:
+def test_simultaneous_alarms_about_several_vips_count_as_one() -> None:
     """A restart of the network removes the VIPs one by one. It is over when they are back."""
     alarms = Alarms()
     for _ in range(2 * RECURRING_COUNT):

@@ -42,7 +42,7 @@ def candidate() -> Rig:
 
 
 @pytest.mark.parametrize("make", [Rig, standby, candidate, leader])
-def test_a_sound_node_passes(make: type[Rig]) -> None:
+def test_a_consistent_node_satisfies_the_invariants(make: type[Rig]) -> None:
     """Otherwise the tests below would prove nothing."""
     check(make())
 
@@ -86,7 +86,7 @@ def test_a_candidate_holds_its_own_promise() -> None:
         check(rig)
 
 
-def test_nothing_is_on_without_a_tenure() -> None:
+def test_holding_the_vips_without_leading_violates_an_invariant() -> None:
     """Only a tenure gives the right to be on."""
     rig = standby()
     rig.parts.guardian.is_on = True

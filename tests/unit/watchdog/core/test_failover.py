@@ -203,7 +203,7 @@ def test_a_broken_hook_is_reported_also_by_an_old_peer(old, detail) -> None:
     assert cluster.line() == f"NOT READY: b cannot take over: {detail}"
 
 
-def test_one_new_peer_is_enough_to_find_a_cut() -> None:
+def test_a_broken_link_is_found_if_only_one_of_its_ends_reports_it() -> None:
     cluster = SelfTestedCluster(THREE, old="c")
     assert cluster.line() == "ready (b, c)"
     cluster.do("cut b c; tick 2s")

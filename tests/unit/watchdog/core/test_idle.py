@@ -42,7 +42,7 @@ def test_a_renewal_and_an_unchanged_hello_are_idle() -> None:
     [("c", hello("c", priority=9)), ("b", beacon(term=9, number=4)), ("b", beacon(number=1))],
     ids=["changed hello", "higher term", "refused beacon"],
 )
-def test_news_and_the_two_steps_after_it_are_complete_steps(peer, message) -> None:
+def test_a_change_and_the_next_two_steps_do_not_take_the_idle_path(peer, message) -> None:
     rig = follower()
     rig.hear(peer, message)
     assert not rig.node.was_idle

@@ -49,7 +49,7 @@ def test_a_report_without_a_proof_advances_nothing() -> None:
     assert advanced(SWITCHED, [unproven]) == SWITCHED
 
 
-def test_a_machine_that_never_had_the_old_key_does_not_end_it() -> None:
+def test_a_peer_that_never_had_the_old_key_does_not_cause_its_retirement() -> None:
     """Only a command does."""
     assert advanced(SWITCHED, [peer(KeyRing(NEW))]) == SWITCHED
 

@@ -26,7 +26,7 @@ def test_every_pair_of_state_and_facts_settles_within_five_rows() -> None:
     assert max(settle(*pair)[1] for pair in PAIRS) <= ROWS_MAX
 
 
-def test_no_pair_ends_as_coordinator_without_network_or_tenure() -> None:
+def test_no_inputs_yield_a_coordinator_without_network_or_leadership() -> None:
     """A coordinator needs both."""
     ends = [(facts, settle(state, facts)[0]) for state, facts in PAIRS]
     leading = [facts for facts, end in ends if end is State.COORDINATOR]
@@ -45,7 +45,7 @@ def test_no_pair_ends_as_coordinator_without_network_or_tenure() -> None:
         (StateInputs(True, True, quorum=False, leading=True), State.COORDINATOR),
     ],
 )
-def test_the_end_depends_on_the_facts_alone(facts: StateInputs, end: State) -> None:
+def test_the_final_state_depends_only_on_the_inputs(facts: StateInputs, end: State) -> None:
     """The state before does not matter."""
     assert {settle(state, facts)[0] for state in State} == {end}
 
@@ -62,7 +62,7 @@ def test_the_first_row_of_a_state_whose_conditions_hold_is_taken() -> None:
         assert node.word == node.now.value
 
 
-def test_facts_without_a_row_are_checked_again_in_another_state() -> None:
+def test_unchanged_inputs_are_evaluated_again_after_a_state_change() -> None:
     """The node remembers them only for the state in which no row applied."""
     lost, found = StateInputs(True, True, False, False), StateInputs(True, True, True, False)
     node = NodeState(State.WAITING_FOR_QUORUM)

@@ -8,6 +8,7 @@ from watchdog.child import packets
 from watchdog.child.packets import Escalate
 from watchdog.core import events as ev
 from watchdog.core.messages import Release, Tenure, Vote
+from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS, Instant
 
 
@@ -53,7 +54,7 @@ def test_a_blank_node_reports_for_which_nodes_it_waits() -> None:
     status = rig.node.status()
     assert status["memory"] == "amnesiac"
     assert status["waiting_for"] == ["b", "c"]
-    assert status["unfit"] == "state lost"
+    assert status["unfit_code"] is ReasonCode.STATE_LOST
     assert status["sitout_left_ms"] == TIMING.promise_ns // MS
     assert status["phase"] == "leaderless"
 
@@ -69,7 +70,7 @@ def test_roles_are_coordinator_witness_and_member() -> None:
     ]
 
 
-def test_the_phase_names_what_is_negotiated() -> None:
+def test_the_status_shows_the_phase_of_the_election() -> None:
     """prevote, candidate, following or leaderless."""
     rig = standby()
     assert rig.node.status()["phase"] == "prevote"

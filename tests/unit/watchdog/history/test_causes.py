@@ -74,7 +74,7 @@ def test_a_database_server_that_exited() -> None:
         ("planned switchover by eve", "the time had come for the planned switchover by eve"),
     ],
 )
-def test_planned_work(reason: str, cause: str) -> None:
+def test_a_move_caused_by_maintenance_is_explained(reason: str, cause: str) -> None:
     """It is no failure, so there is nothing to look at, and its own log lines are not repeated."""
     cluster = Cluster()
     kind = "drain" if "drain" in cause else "switchover"
@@ -315,7 +315,7 @@ def test_a_stall_is_blamed_only_if_it_can_explain_the_silence_of_the_voters(late
     assert any(f"{late_ms} ms" in text for text in found.besides) is not is_blamed
 
 
-def test_two_faults_at_once() -> None:
+def test_two_simultaneous_faults_are_both_reported() -> None:
     """One is the cause of the move, the other is listed beside it."""
     cluster = Cluster()
     cluster.c.say("node_exited", why="code -11")

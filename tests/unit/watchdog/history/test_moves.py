@@ -61,7 +61,7 @@ def test_all_nodes_together_give_each_move_once() -> None:
     assert START_MS < found[0].at_ms < found[1].at_ms < found[2].at_ms
 
 
-def test_a_node_that_was_not_involved_is_enough() -> None:
+def test_moves_are_found_in_the_history_of_an_uninvolved_node() -> None:
     """The new coordinator and the old one may both be down."""
     found = find(moved().histories(b="down", a="down"))
     assert names(found)[-1] == ("b", "c", "failback")

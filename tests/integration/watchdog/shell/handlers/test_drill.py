@@ -186,7 +186,7 @@ def test_only_a_known_fault_prevents_another_attempt(cluster, code, result) -> N
     assert cluster.outcome()[0] == result
 
 
-def test_the_way_back_waits_for_the_replica(cluster) -> None:
+def test_a_drill_waits_for_the_replica_before_it_returns_the_service(cluster) -> None:
     cluster.after["b"] = 0, partial(cluster.block, "a", "not_following")
     cluster.after["c"] = 20, cluster.problems.clear
     assert cluster.outcome() == ("passed", "abca", "")
@@ -264,7 +264,7 @@ def test_a_cancelled_drill_returns_without_the_operators_test(cluster) -> None:
     assert cluster.outcome(denies="", cancel_on="b") == ("interrupted", "aba", "")
 
 
-def test_a_replica_that_never_follows_is_not_the_only_suspect(cluster) -> None:
+def test_a_replica_that_never_follows_may_be_the_fault_of_its_primary(cluster) -> None:
     cluster.after["c"] = 0, partial(cluster.block, "a", "not_following")
     assert cluster.outcome() == ("failed", "abcb", "")
     assert "check that c admits replicas" in cluster.report["failure"]["remedy"]

@@ -215,7 +215,7 @@ def test_a_verdict_on_an_unknown_node_does_not_affect_the_others() -> None:
     play(story)
 
 
-def test_a_flood_is_asked_to_wait() -> None:
+def test_clients_must_retry_while_the_inbox_is_crowded() -> None:
     """Local events are never dropped, so their number must be limited here."""
 
     async def story(rig: ControlRig) -> None:

@@ -29,7 +29,7 @@ def test_a_server_sees_no_connection_from_the_probe_of_its_port() -> None:
     assert not all(is_accepted() for _ in range(10))
 
 
-def test_a_postmaster_that_accepts_nothing_hangs() -> None:
+def test_a_postmaster_that_accepts_no_connection_is_reported_as_hung() -> None:
     with socket.create_server((VIP.address, 0)) as server:
         assert asyncio.run(probe(VIP, str(server.getsockname()[1]), awaits_close=True)) == "hangs"
 

@@ -265,7 +265,7 @@ def test_a_peer_that_breaks_the_protocol_is_named(payload: bytes, what: str) -> 
     assert alpha.inbox.events == []
 
 
-def test_no_size_breaks_the_port() -> None:
+def test_a_datagram_of_any_size_is_handled_without_an_error() -> None:
     """All lengths near the limits, with the first byte of a round and of a will."""
     alpha = Alpha()
     sizes = [*range(70), *range(DATAGRAM_SIZE_MAX - 2, DATAGRAM_SIZE_MAX + 3), 65_000]

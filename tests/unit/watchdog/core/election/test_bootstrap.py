@@ -139,7 +139,7 @@ def test_replies_are_ignored_before_a_query_was_sent() -> None:
 # --- recovering
 
 
-def test_rule_i_takes_the_highest_term_of_the_answers() -> None:
+def test_recovery_from_enough_intact_peers_takes_their_highest_term() -> None:
     """Every quorum with a contains b, so the clocks are not needed."""
     heavy = settings(members=members("abc", b={"weight": 3}))
     parts = parts_of(amnesiac=True, given=heavy)
@@ -150,7 +150,7 @@ def test_rule_i_takes_the_highest_term_of_the_answers() -> None:
     assert parts.store.term == 30
 
 
-def test_rule_ii_needs_a_quorum_of_replies_and_one_with_intact_state() -> None:
+def test_recovery_by_clock_needs_a_quorum_of_replies_and_one_intact_peer() -> None:
     """Three of five answer, and one has intact state: the term comes from the clock."""
     parts = outlived("abcde")
     assert receive_reply(parts, "b", ALONE_MS, term=9) is RecoveryState.AMNESIAC
@@ -158,7 +158,7 @@ def test_rule_ii_needs_a_quorum_of_replies_and_one_with_intact_state() -> None:
     assert parts.store.term == WALL_MS + round(ALONE_MS)
 
 
-def test_a_silent_member_delays_recovery_until_no_promise_to_it_can_stand() -> None:
+def test_a_silent_member_delays_recovery_until_the_longest_lease_has_expired() -> None:
     """Its timing may be the slowest, and this node has forgotten what it promised."""
     parts = blank()
     assert receive_reply(parts, "b", LENT_MAX_MS - 1, term=9) is RecoveryState.AMNESIAC
@@ -179,7 +179,7 @@ def test_a_silent_witness_does_not_delay_recovery() -> None:
     assert receive_reply(parts, "b", term=9) is RecoveryState.INTACT
 
 
-def test_rule_ii_leaves_rule_i_an_interval_to_keep_the_term() -> None:
+def test_recovery_by_clock_waits_one_interval_for_more_intact_peers() -> None:
     """With b alone, the term would come from the clock. The answer of c arrives in time."""
     parts = blank()
     assert receive_reply(parts, "b", ms=LATE_MS - 1, term=9) is RecoveryState.AMNESIAC
@@ -187,7 +187,7 @@ def test_rule_ii_leaves_rule_i_an_interval_to_keep_the_term() -> None:
     assert parts.store.term == 11
 
 
-def test_rule_ii_needs_every_voter_if_none_has_intact_state() -> None:
+def test_recovery_by_clock_needs_every_voter_if_none_has_intact_state() -> None:
     """Blank nodes with an edited file must not form a cluster beside the old members."""
     parts = blank()
     assert receive_reply(parts, "b", amnesiac=True, term=0) is RecoveryState.AMNESIAC
@@ -196,7 +196,7 @@ def test_rule_ii_needs_every_voter_if_none_has_intact_state() -> None:
     assert parts.bootstrap.waiting_for() == []
 
 
-def test_rule_ii_takes_a_term_that_no_epoch_has_reached() -> None:
+def test_recovery_by_clock_takes_a_term_that_no_epoch_has_reached() -> None:
     """The highest of answers, last epoch and unix_ms, so that epochs never fall."""
     parts = blank()
     receive_reply(parts, "b", amnesiac=True, term=0)
@@ -208,7 +208,7 @@ def test_rule_ii_takes_a_term_that_no_epoch_has_reached() -> None:
     assert parts.store.term == 2 * WALL_MS
 
 
-def test_rule_ii_takes_the_latest_clock_of_all_who_answer() -> None:
+def test_recovery_by_clock_takes_the_latest_time_of_all_replies() -> None:
     """The clock of a new machine may say 1970. Node c knows the term, but is silent."""
     parts = outlived()
     parts.bootstrap._wall_ms = 0
@@ -428,7 +428,7 @@ def test_an_accepting_node_keeps_silent_until_its_switch_is_durable() -> None:
     assert save.record.old_members == OLD
 
 
-def test_new_members_do_not_help_to_accept() -> None:
+def test_only_old_members_count_toward_accepting_a_new_member_list() -> None:
     """Only the old list counts: d and e have never promised anything under it."""
     parts = accepting()
     assert receive_reply(parts, "d", amnesiac=True) is RecoveryState.ACCEPTING
@@ -477,7 +477,7 @@ def test_nothing_is_accepted_in_a_sit_out_or_before_the_switch_is_durable(troubl
     assert not parts.bootstrap._is_counted
 
 
-def test_a_node_that_accepted_is_not_below_the_guardians_epoch() -> None:
+def test_accepting_a_member_list_raises_the_term_to_the_guardians_epoch() -> None:
     """Epochs must never fall."""
     parts = accepting()
     parts.guardian.welcomed(Welcome(50, off_clean=True))

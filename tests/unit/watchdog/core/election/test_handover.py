@@ -159,7 +159,7 @@ def test_a_preparation_has_a_time_limit() -> None:
     assert "not done within 5 s" in alarms(rig)[HANDOVER_FAILED]
 
 
-def test_an_old_report_ends_no_later_preparation() -> None:
+def test_a_report_about_an_earlier_handover_does_not_complete_the_current_one() -> None:
     """It is about the first attempt."""
     rig = working()
     request_switchover(rig)
@@ -171,7 +171,7 @@ def test_an_old_report_ends_no_later_preparation() -> None:
     assert (phase(rig), rig.node.cluster_view().preparation) == ("escalated", 2)
 
 
-def test_a_lost_lease_waits_for_nothing() -> None:
+def test_a_leader_that_loses_its_lease_does_not_wait_for_its_workloads() -> None:
     """The hard bound applies immediately, and nothing counts as prepared."""
     rig = working()
     request_switchover(rig)
@@ -293,7 +293,7 @@ def test_a_standby_with_another_problem_cannot_be_a_successor() -> None:
     assert (said.eligible, said.heir) == (False, False)
 
 
-def test_the_successor_knows_what_was_prepared_for_it() -> None:
+def test_the_successor_learns_which_epoch_was_stopped_cleanly() -> None:
     """Its keeper need not ask the others then."""
     rig = waiting()
     ended = Release(tenure("b"), 8, "a", gone=False, was_on=True, prepared=8)
@@ -399,7 +399,9 @@ def test_a_successor_that_does_not_answer_is_waited_for_two_intervals() -> None:
     ("peer", "change"),
     [("c", {}), ("b", {"tenure": Tenure("a", inc_of("a"), 99)})],
 )
-def test_a_ready_for_something_else_starts_nothing(peer: str, change: dict[str, Any]) -> None:
+def test_a_ready_reply_that_does_not_match_the_offer_starts_no_handover(
+    peer: str, change: dict[str, Any]
+) -> None:
     """It is from another node, or for an older tenure."""
     rig = leader()
     rig.unanswered.add(Transfer)
@@ -549,7 +551,7 @@ def test_the_named_successor_votes_immediately_without_a_pre_vote() -> None:
     assert state(rig) == "COORDINATOR"
 
 
-def test_a_vote_that_overtakes_its_release_carries_it() -> None:
+def test_a_successors_vote_request_implies_the_release_of_the_old_leader() -> None:
     """The voter applies this RELEASE first."""
     rig = standby()
     rig.hear("b", beacon("b"))

@@ -64,6 +64,7 @@ from watchdog.core.election.leadership import (
 from watchdog.core.election.voter import WRITE_TIMEOUT_NS
 from watchdog.core.messages import Beacon, Grant, Nack, PreVote, PreVoteReply, Release, Tenure, Vote
 from watchdog.core.settings import LENT_MAX_MS
+from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS, Instant
 
 MINE = Tenure("a", inc_of("a"), 1)
@@ -198,7 +199,7 @@ def test_a_grant_that_is_too_late_is_ignored() -> None:
     ],
     ids=["another tenure", "another incarnation of mine", "a dead voter", "unsent", "other sent"],
 )
-def test_a_grant_for_anything_else_is_ignored(change: dict[str, Any]) -> None:
+def test_a_grant_that_matches_no_heartbeat_of_this_lease_is_ignored(change: dict[str, Any]) -> None:
     """It must be for this tenure, and from the current process of the voter."""
     _, lease = lease_of()
     number = sent_at(lease, 0)
@@ -215,7 +216,7 @@ def test_a_late_grant_of_an_old_incarnation_is_ignored() -> None:
     assert lease.credit("b", grant(number, 0, voter_inc=inc_of("b", 1)), ready(6))
 
 
-def test_an_older_grant_never_moves_a_voter_back() -> None:
+def test_a_delayed_grant_does_not_replace_a_newer_one() -> None:
     """Only the newest round of each voter counts."""
     _, lease = lease_of()
     for ms in (0, 100):
@@ -237,7 +238,7 @@ def test_recount_returns_whether_the_lease_advanced() -> None:
     assert lease.recount()
 
 
-def test_a_stale_answer_of_the_guardian_opens_nothing() -> None:
+def test_a_stale_reply_of_the_guardian_starts_no_lease_renewal() -> None:
     """A round may be sent only after the guardian has opened that very round."""
     _, lease = lease_of()
     first = lease.open_round(ready(0))
@@ -253,7 +254,7 @@ def test_a_stale_answer_of_the_guardian_opens_nothing() -> None:
     assert lease.newest.s == ready(0)
 
 
-def test_a_recent_grant_is_known() -> None:
+def test_the_lease_reports_whether_a_voter_has_granted_recently() -> None:
     """A successor must have granted within two beacon intervals."""
     _, lease = lease_of()
     lease.credit("b", grant(sent_at(lease, 0), 0), ready(1))
@@ -345,7 +346,7 @@ def standing(parts: NodeComponents) -> NodeComponents:
 # --- when
 
 
-def test_the_best_starts_immediately_and_the_others_by_slots() -> None:
+def test_each_candidate_waits_one_time_slot_for_every_better_one() -> None:
     """The start is t0 + rank * slot + jitter."""
     ranks = {
         name: start_ms(free(fit_parts(name, given=settings(name)))) // SLOT_MS for name in "abc"
@@ -615,7 +616,7 @@ def test_votes_are_requested_only_when_the_candidates_own_vote_is_durable() -> N
     assert parts.out.drain() == ()
 
 
-def test_votes_leave_when_the_guardian_has_opened_the_round() -> None:
+def test_vote_requests_are_sent_once_the_guardian_has_registered_the_round() -> None:
     """The clocks for `sent` are read after that."""
     parts = standing(fit_parts())
     votes = sent(parts.out.drain(), Vote)
@@ -808,7 +809,7 @@ def test_there_is_no_escalation_without_a_beacon_quorum_in_this_tenure() -> None
 
 
 @pytest.mark.parametrize("left_ms", [TIMING.min_left_ns / MS, TIMING.min_left_ns / MS - 1])
-def test_min_left_is_exact(left_ms: float) -> None:
+def test_escalation_requires_exactly_the_minimum_remaining_lease(left_ms: float) -> None:
     """One ms less is too little."""
     rig = Rig(settings(timing=replace(TIMING, vote_wait_ns=5_000 * MS)))
     rig.unanswered.add(Beacon)
@@ -847,7 +848,7 @@ def test_an_escalation_timeout_causes_resignation_and_a_penalty() -> None:
     assert phase(rig) == "escalating"
     rig.advance(1)
     assert [note["reason"] for note in notes(rig, "resigns")] == ["not_escalated"]
-    assert rig.node.status()["unfit"] == "its last escalation failed"
+    assert rig.node.status()["unfit_code"] is ReasonCode.ESCALATION_FAILED
     assert sent(rig.log, Release)
 
 
@@ -981,7 +982,7 @@ def test_a_node_that_is_a_quorum_alone_extends_after_each_round() -> None:
     assert len(all_of(rig.log[start:], packets.Extend)) == 3
 
 
-def test_a_lost_lease_gives_up_at_soft_and_releases_when_off() -> None:
+def test_an_expired_lease_is_released_only_after_the_vips_are_removed() -> None:
     """The RELEASE must wait for OFF."""
     rig = leader()
     rig.advance(0.1)
@@ -1152,7 +1153,7 @@ def test_the_old_term_stays_valid_until_the_new_one_has_a_quorum() -> None:
     assert phase(rig) == "escalated"
 
 
-def test_its_vote_is_asked_for_only_when_durable() -> None:
+def test_a_reelection_requests_votes_only_once_the_leaders_own_is_durable() -> None:
     """As for any other VOTE."""
     rig = leader()
     rig.mute.add(fx.Save)
@@ -1189,7 +1190,7 @@ def test_a_nack_that_names_the_own_pending_term_is_ignored() -> None:
     assert rig.parts.store.term == 21
 
 
-def test_reelections_come_at_most_once_per_soft() -> None:
+def test_a_leader_starts_at_most_one_reelection_per_lease_duration() -> None:
     """Otherwise two stuck members could drive the term up without end."""
     rig = leader()
     reelection(rig)

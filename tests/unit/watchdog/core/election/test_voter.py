@@ -192,7 +192,7 @@ def test_a_vote_that_was_stored_in_advance_is_cast_without_a_write() -> None:
     assert store.next_save(START) is None
 
 
-def test_a_vote_that_was_stored_in_advance_does_not_bind_the_process() -> None:
+def test_a_node_may_vote_for_another_candidate_after_storing_a_vote_in_advance() -> None:
     store = ledger_of(record(term=12, voted_for="c"))
     store.store_next_vote("b")
     stored_vote(store)
@@ -286,7 +286,7 @@ def test_the_old_list_is_kept_until_the_new_one_is_accepted() -> None:
     assert save.record.members == (("a", 1), ("b", 1), ("c", 1))
 
 
-def test_a_write_with_a_shorter_promise_under_way_keeps_a_longer_one_waiting() -> None:
+def test_a_long_promise_is_not_durable_while_a_shorter_one_is_being_written() -> None:
     """After a power cut the next process would sit out for too short a time."""
     store = ledger_of(replace(record(), max_promise_ms=5000))
     store.forget_longer_promises(after(5001), TIMING.promise_ms)
@@ -454,7 +454,7 @@ def test_a_promise_ends_by_the_slower_clock() -> None:
     assert voter.promise is None
 
 
-def test_expiry_starts_the_ranks_and_drops_the_silent_holder() -> None:
+def test_an_expired_promise_starts_the_election_delays_without_its_holder() -> None:
     """t0 is the end of the promise. The silent holder has no rank."""
     parts = fit_parts()
     granted(parts.voter)
@@ -471,7 +471,7 @@ def test_the_own_promise_expires_like_any_other() -> None:
     assert voter.expire(ready(PROMISE_MS)) == "a"
 
 
-def test_nothing_is_left_of_a_missing_promise() -> None:
+def test_the_remaining_time_is_zero_without_a_promise() -> None:
     """The answer to a pre-vote carries it as retry_ms."""
     voter = voter_of()
     assert voter.promise_left_ns(READY) == 0
@@ -626,7 +626,7 @@ def test_the_next_process_sits_out_the_longest_promise() -> None:
     assert voter.sitout_left_ns(READY) == voter.required_sitout_ms * MS
 
 
-def test_a_promise_that_stands_is_not_forgotten_with_a_longer_one() -> None:
+def test_the_stored_wait_never_drops_below_the_active_promise() -> None:
     """One promise has expired; a shorter one to another member has not."""
     parts = fit_parts()
     parts.voter.give(tenure("b"), 1, READY, hard_ms=5000)
@@ -665,7 +665,7 @@ def test_a_beacon_against_the_promise_is_refused() -> None:
 # --- copies
 
 
-def test_only_the_round_granted_last_is_a_copy() -> None:
+def test_only_a_repeat_of_the_last_granted_round_counts_as_a_duplicate() -> None:
     """It is answered again, and does not move the promise."""
     voter = voter_of()
     assert not voter.is_copy(tenure("b"), 1)
@@ -709,7 +709,7 @@ def test_a_peer_that_remembers_longer_promises_prolongs_the_sit_out() -> None:
     assert not voter.is_sitting_out(after(5000))
 
 
-def test_a_prolonged_sit_out_that_is_over_already_is_over() -> None:
+def test_extending_the_wait_after_a_start_to_a_past_time_has_no_effect() -> None:
     """Time that has passed counts."""
     voter = parts_of(amnesiac=True).voter
     assert voter.prolong_sitout(5000, after(6000))
@@ -804,7 +804,7 @@ def test_a_release_of_the_node_itself_needs_no_peer() -> None:
     assert voter.promise is None
 
 
-def test_gone_retires_the_incarnation_and_ends_its_reservation() -> None:
+def test_an_exit_release_retires_the_process_and_cancels_votes_reserved_for_it() -> None:
     """A dead process is never current again, and takes nothing over."""
     parts = fit_parts()
     parts.voter.release(release("b", successor="c"), READY)

@@ -19,6 +19,7 @@ from watchdog.core.alarms import REPAIRED_NS, SELF_CLEARING_NS
 from watchdog.core.effects import BLOCKED
 from watchdog.core.handlers.guardian import GUARDIAN_SILENT, SELF_CHECK_GAP_NS
 from watchdog.core.messages import Beacon, Hello, PreVote, Release, Transfer
+from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS
 
 
@@ -92,7 +93,7 @@ def test_a_failed_escalation_hook_causes_resignation_and_a_penalty() -> None:
     (escalate,) = all_of(rig.log, packets.Escalate)
     rig.step(packets.HookEnded(escalate.n, ok=False, detail="exit code 3"))
     assert rig.parts.leadership is None
-    assert rig.node.status()["unfit"] == "its last escalation failed"
+    assert rig.node.status()["unfit_code"] is ReasonCode.ESCALATION_FAILED
     assert alarms(rig)["HOOK_FAILED"] == "the escalation hook failed: exit code 3"
     assert sent(rig.log, Release)
 
@@ -230,7 +231,7 @@ def test_a_vip_probe_that_is_answered_three_times_causes_resignation() -> None:
         assert rig.parts.leadership is not None
         probe_answers(rig, answered=True)
     assert rig.parts.leadership is None
-    assert rig.node.status()["unfit"] == "its last escalation failed"
+    assert rig.node.status()["unfit_code"] is ReasonCode.ESCALATION_FAILED
     assert [
         dict(n.fields)["reason"] for n in all_of(rig.log, fx.LogEvent) if n.name == "resigns"
     ] == ["vip_conflict"]
@@ -355,7 +356,7 @@ def test_a_standby_whose_guardian_is_stopped_is_ineligible_until_it_answers() ->
     rig = standby()
     rig.mute.add(packets.CheckReady)
     rig.advance(SELF_CHECK_GAP_NS / MS + SOFT_MS + BEACON_MS)
-    assert rig.node.status()["unfit"] == "its guardian does not answer"
+    assert rig.node.status()["unfit_code"] is ReasonCode.GUARDIAN_SILENT
     rig.advance(SELF_CHECK_GAP_NS / MS)
     assert set(alarms(rig)) == {GUARDIAN_SILENT}
     rig.step(packets.ReadyChecked(0, ok=True, reason=""))
@@ -384,7 +385,7 @@ def test_a_hook_that_succeeds_ends_the_alarm_of_the_last_one() -> None:
     assert alarms(rig) == {}
 
 
-def test_an_empty_answer_changes_nothing() -> None:
+def test_a_failed_self_check_without_a_reason_is_ignored() -> None:
     """The guardian was going on or off when it was asked."""
     rig = standby()
     rig.ready_reason = "no hook"

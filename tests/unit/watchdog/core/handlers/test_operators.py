@@ -44,7 +44,7 @@ from watchdog.core.messages import (
     Transfer,
     WorkRequest,
 )
-from watchdog.status.reasons import NO_REASON
+from watchdog.status.reasons import NO_REASON, ReasonCode
 from watchdog.timing.instant import MS
 
 
@@ -442,7 +442,7 @@ def test_a_witness_is_not_drained() -> None:
     assert answer(rig) == (False, "c is a witness, and never leads")
 
 
-def test_a_node_that_is_off_learns_it_later() -> None:
+def test_an_unreachable_node_can_be_drained() -> None:
     """And the last node that could take over is named."""
     rig = leader()
     rig.cut = {"b"}
@@ -663,7 +663,7 @@ def test_during_a_pause_no_verdict_makes_a_coordinator_resign() -> None:
     rig.advance(rig.settings.timing.failback_delay_ns / MS + 10_000)
     assert notes(rig, "resigns") == []
     plan(rig, order(PAUSE, None, 0))
-    assert notes(rig, "resigns")[-1]["reason"] == "unhealthy: postgres"
+    assert notes(rig, "resigns")[-1]["reason_code"] == ReasonCode.UNHEALTHY
 
 
 def test_in_a_pause_a_node_with_a_failed_check_leads_if_no_better_one_can() -> None:

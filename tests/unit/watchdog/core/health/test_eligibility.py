@@ -52,7 +52,7 @@ def test_an_uplink_counts_as_up_until_the_kernel_reports_a_loss() -> None:
     assert uplink.next_ns() is None
 
 
-def test_a_loss_counts_after_reach() -> None:
+def test_a_lost_uplink_counts_after_the_peer_timeout() -> None:
     """Until then grants count as long as they arrive, and the lease decides."""
     uplink = lost()
     uplink.tick(after(REACH_MS - 1))
@@ -93,7 +93,7 @@ def test_a_link_that_is_back_must_stay_for_a_promise() -> None:
     assert uplink.is_up
 
 
-def test_a_short_promise_waits_half_a_second() -> None:
+def test_a_restored_uplink_waits_at_least_half_a_second() -> None:
     """This is the shortest wait."""
     uplink = Uplink(replace(TIMING, promise_ns=205 * MS))
     uplink.changed(up=False, why="", now=after(0))
@@ -145,7 +145,7 @@ def test_a_link_that_flaps_stays_down() -> None:
     assert links.lasted_ns(at(4999)) == 4999 * MS
 
 
-def test_worse_counts_immediately_and_better_later() -> None:
+def test_a_worse_interface_state_counts_at_once_and_a_better_one_after_a_delay() -> None:
     """A second dead interface, one that is removed, and one of two that comes back."""
     links = VipLinks()
     for worse in (DOWN, BOTH, GONE):
@@ -196,7 +196,7 @@ def test_an_unhealthy_node_does_not_lead_until_it_was_healthy_for_a_second() -> 
     assert eligibility.may_lead(ready(100 + HEALTHY_FOR_NS / MS))
 
 
-def test_health_that_never_failed_does_not_wait() -> None:
+def test_a_node_that_was_always_healthy_has_no_recovery_delay() -> None:
     eligibility = fit_parts().eligibility
     eligibility.report_health(healthy=True, reason="", now=READY)
     assert eligibility.may_lead(READY)

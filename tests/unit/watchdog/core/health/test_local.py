@@ -295,7 +295,7 @@ def test_a_lowered_priority_is_offered_once_a_second() -> None:
     assert [peer for peer, _ in sent(effects, Transfer)] == ["b"]
 
 
-def test_a_node_that_objects_or_has_less_is_not_offered_leadership() -> None:
+def test_an_unready_or_lower_priority_node_is_not_offered_leadership() -> None:
     """It must be eligible, and have a higher priority."""
     rig = handicapped(eligible=False)
     rig.unanswered.add(Transfer)
@@ -319,7 +319,7 @@ def test_a_dead_service_of_the_coordinator_causes_a_handover_and_a_penalty() -> 
     assert rig.parts.leadership is None
     assert rig.parts.last_end == ("a", (ReasonCode.UNHEALTHY, "unhealthy: postgres: gone"))
     assert rig.parts.eligibility.is_healthy
-    assert rig.node.status()["unfit"] == "its last escalation failed"
+    assert rig.node.status()["unfit_code"] is ReasonCode.ESCALATION_FAILED
 
 
 def test_a_dead_service_does_not_count_against_a_standby_or_a_later_tenure() -> None:
@@ -483,7 +483,7 @@ def test_a_missing_interface_makes_a_node_ineligible_even_if_no_other_is_better(
     rig.said_by = {name: {"vetoed": True, "vips_down": 2} for name in "bc"}
     rig.advance(2 * BEACON_MS)
     rig.step(VipLinksChanged(1, is_missing=True, why="eth1 does not exist (VIP vip1)"))
-    assert rig.node.status()["unfit"] == "eth1 does not exist (VIP vip1)"
+    assert rig.node.status()["unfit_code"] is ReasonCode.VIP_LINK_DOWN
     rig.unanswered.clear()
     rig.advance(5000)
     assert notes(rig, "stands") == []
@@ -495,7 +495,7 @@ def test_a_witness_has_no_vip_interface() -> None:
     rig.step(VipLinksChanged(1, is_missing=True, why="eth1 does not exist (VIP vip1)"))
     rig.advance(5000)
     assert rig.parts.out.alarms == {}
-    assert rig.node.status()["unfit"] == "witness"
+    assert rig.node.status()["unfit_code"] is ReasonCode.WITNESS
 
 
 # --- a service that other software moves
@@ -520,7 +520,7 @@ def test_a_node_does_not_lead_before_it_knows_where_the_service_is() -> None:
     """After a start, the VIP must not come up while the service runs elsewhere."""
     rig = Rig(settings(follows_service=True))
     rig.advance(20_000)
-    assert rig.node.status()["unfit"] == "not here: nothing has been checked yet"
+    assert rig.node.status()["unfit_code"] is ReasonCode.ELSEWHERE
     elsewhere(rig, "")
     assert rig.node.status()["unfit"] == ""
 

@@ -195,7 +195,7 @@ def test_nothing_is_withheld_without_an_alternative() -> None:
     assert parts.verdicts.decide_to_withhold("b", READY)
 
 
-def test_an_alternative_that_is_reported_dead_itself_is_none() -> None:
+def test_a_node_that_is_reported_dead_does_not_count_as_a_replacement() -> None:
     """By voters of quorum weight, like the leader."""
     parts = parts_with(own=True, c_says=True)
     parts.verdicts.dead.add("c")

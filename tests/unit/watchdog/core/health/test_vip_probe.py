@@ -66,13 +66,13 @@ def test_a_claim_by_a_known_non_member_may_be_overridden() -> None:
 @pytest.mark.parametrize(
     "claims", [[], [CAMERA], [PRINTER, CAMERA], [PRINTER, claim(1)], [PRINTER[:6] + bytes(16)]]
 )
-def test_any_other_answer_may_be_the_old_holder(claims: list[bytes]) -> None:
+def test_an_unknown_host_that_answers_for_a_vip_may_be_the_old_holder(claims: list[bytes]) -> None:
     """None known, a new one, one more, this machine itself, or another VIP."""
     _, claimants = known()
     assert not claimants.may_override(claims, now_ns())
 
 
-def test_a_member_that_does_not_disown_an_address_may_have_it() -> None:
+def test_a_mac_address_is_suspect_until_every_member_denies_owning_it() -> None:
     """That member is silent, has an earlier version, or has the address on some interface."""
     _, claimants = known()
     claimants.hello_received("c", hello("c", leader="b"), READY)
@@ -175,7 +175,7 @@ def test_a_witness_probes_nothing() -> None:
     assert probes(parts) == []
 
 
-def test_after_a_confirmed_release_nothing_waits() -> None:
+def test_escalation_needs_no_probe_after_a_confirmed_release() -> None:
     """The holder has confirmed that it is off."""
     parts = parts_with_vip()
     parts.probe.holder_released()

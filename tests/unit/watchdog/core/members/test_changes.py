@@ -81,7 +81,9 @@ def test_a_survivor_stores_the_list_without_the_lost_nodes_and_restarts() -> Non
         (("a", "b"), "no other node with a vote is called a"),
     ],
 )
-def test_a_command_that_would_not_help_is_refused(names: tuple[str, ...], objection: str) -> None:
+def test_a_vote_removal_that_would_restore_no_coordinator_is_refused(
+    names: tuple[str, ...], objection: str
+) -> None:
     """The answer says what would help."""
     rig = survivor()
     leave_out(rig, *names)
@@ -90,7 +92,7 @@ def test_a_command_that_would_not_help_is_refused(names: tuple[str, ...], object
     assert objection in reply.text
 
 
-def test_a_node_that_is_reached_is_not_off() -> None:
+def test_the_vote_of_a_reachable_node_cannot_be_removed() -> None:
     """The operator is wrong, and there could be two coordinators."""
     rig = survivor()
     rig.step(ev.LinkOpened("b"))
@@ -230,7 +232,7 @@ def test_a_node_without_state_adopts_the_list_after_its_sit_out_with_the_longest
 def test_a_standby_is_ineligible_while_a_node_without_a_vote_leads() -> None:
     rig = standby(settings(members=members(b={"weight": 0})))
     rig.hear("b", beacon("b", digest=b"1" * 32))
-    assert rig.node.status()["unfit"] == "b leads by another list of members"
+    assert rig.node.status()["unfit_code"] is ReasonCode.RIVAL_COORDINATOR
     assert "SPLIT_BRAIN" not in alarms(rig)
     rig.advance(PROMISE_MS)
     assert rig.node.status()["unfit"] == ""
@@ -413,7 +415,7 @@ def test_a_node_that_could_not_follow_is_named(address, words) -> None:
 
 
 @pytest.mark.parametrize("second", ["b", "c"])
-def test_of_two_changes_immediately_the_second_is_refused(second) -> None:
+def test_the_second_of_two_simultaneous_member_changes_is_refused(second) -> None:
     """Both together would leave one node, which neither operator wanted."""
     cluster = Cluster()
     assert BUSY in cluster.do(f"members b a b; members {second} a c; tick 2s; expect-voters a a b")

@@ -16,7 +16,7 @@ A, B, C = (MemberEntry(name, f"10.0.0.{i}", 9000, 1) for i, name in enumerate("a
 NEW_C = C._replace(address="10.0.0.24", joining=True)
 
 
-def test_a_later_coordinator_outdates_any_number_and_an_operator_any_term() -> None:
+def test_member_lists_are_ordered_by_era_then_term_then_number() -> None:
     """An unfinished change must not come back."""
     begun, confirmed = Membership(0, 7, 9, (A, B)), Membership(0, 8, 8, (A, B, C))
     assert begun < confirmed < begun.replaced_by((A,))

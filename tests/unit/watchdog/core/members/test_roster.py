@@ -130,7 +130,7 @@ def test_a_node_counts_while_its_datagrams_arrive_even_without_a_connection() ->
 
 
 @pytest.mark.parametrize("end", ["farewell", "trouble", "restart"])
-def test_an_old_hello_does_not_count_after(end: str) -> None:
+def test_a_datagram_does_not_revive_an_invalidated_hello(end: str) -> None:
     """A late datagram of a stopped process is no sign of life."""
     roster = roster_of(b=hello("b"))
     roster.link_closed("b", inc_of("b"))
@@ -152,7 +152,7 @@ def test_the_end_of_an_older_connection_is_ignored() -> None:
     assert roster.is_reachable("b", START)
 
 
-def test_a_connection_that_closes_before_its_hello_is_closed() -> None:
+def test_a_connection_that_closes_before_its_hello_is_recorded_as_closed() -> None:
     """Nothing is known of its process."""
     assert roster_of().link_closed("b", inc_of("b"))
 

@@ -90,7 +90,7 @@ def test_a_failure_is_attributed_by_a_third_party(shape, results, blamed, words)
         ("suspended 80, unused postgresql", "no_path 80"),
     ],
 )
-def test_what_proves_nothing_is_no_problem(results) -> None:
+def test_an_inconclusive_probe_is_not_reported_as_a_problem(results) -> None:
     assert not problems(probed(WITNESSED, "", *results))
 
 

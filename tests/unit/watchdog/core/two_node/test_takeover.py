@@ -12,6 +12,7 @@ from tests.unit.watchdog.core.support import record, settings
 from tests.unit.watchdog.core.two_node.pair import Pair
 from watchdog.child.packets import Off
 from watchdog.core.events import PeerFenceReported
+from watchdog.status.reasons import ReasonCode
 
 
 def test_a_node_does_not_ask_the_fence_device_until_its_own_workloads_have_stopped() -> None:
@@ -33,7 +34,7 @@ def test_a_late_report_about_a_confirmed_power_off_does_not_make_the_node_inelig
     pair.post("b", PeerFenceReported(no, "", busy_until_ms=2**40))
     assert pair.node("b").status()["unfit"] == ""
     pair.post("b", PeerFenceReported(no + 1, "", busy_until_ms=2**40))
-    assert "may still take effect" in pair.node("b").status()["unfit"]
+    assert pair.node("b").status()["unfit_code"] is ReasonCode.FENCE_PENDING
 
 
 @pytest.mark.parametrize(

@@ -44,7 +44,7 @@ def test_without_clients_nothing_is_compared() -> None:
     assert (rig.glances, rig.listings) == (0, 0)
 
 
-def test_the_list_comes_at_once_and_then_only_changes() -> None:
+def test_a_subscriber_gets_the_node_list_at_once_and_then_after_each_change() -> None:
     """The list at the registration contains all earlier changes."""
     rig, channel = SubscribersRig(), FakeChannel()
     rig.change(coordinator="alpha")

@@ -24,7 +24,7 @@ def led_by(name: str | None, end: str = "", **reasons: str) -> dict[str, Any]:
     return core
 
 
-def test_the_first_coordinator_is_a_move_without_a_giver() -> None:
+def test_the_first_coordinator_is_a_move_without_a_predecessor() -> None:
     """A new process cannot know the coordinator before."""
     moves = MoveTracker()
     assert moves.update(led_by(None), lambda: "1") is None
@@ -59,7 +59,7 @@ def test_lost_coordinator_is_the_reason_as_far_as_it_was_seen() -> None:
     assert move.reason == (ReasonCode.SILENT, "beta is lost: connection closed")
 
 
-def test_a_coordinator_that_is_there_and_unwell_is_not_lost() -> None:
+def test_a_reachable_but_unhealthy_coordinator_is_not_reported_as_lost() -> None:
     """Its reason explains why it does not lead now, not why it stopped."""
     moves, core = MoveTracker(), led_by("alpha", beta="unhealthy")
     core["nodes"][1] |= {"reachable": True}

@@ -17,7 +17,7 @@ def vetoed() -> dict:
     return core
 
 
-def test_it_takes_a_veto_here_and_a_peer_behind_the_second_link() -> None:
+def test_a_coordinator_is_stranded_if_degraded_and_linked_only_by_the_second_link() -> None:
     assert should_hand_over(vetoed(), "alpha", ["beta"])
     assert not should_hand_over(vetoed(), "alpha", [])
     assert not should_hand_over(vetoed() | {"coordinator": "beta"}, "alpha", ["beta"])
@@ -45,7 +45,7 @@ def test_two_nodes_keep_the_link_unless_one_can_lead_alone(mode: str, *, expecte
     assert should_hand_over(core, "alpha", ["beta"]) is expected
 
 
-def test_a_plain_vip_needs_no_replication() -> None:
+def test_a_coordinator_without_replicated_data_can_use_the_second_link() -> None:
     assert not has_replication(samples.plan())
     assert not is_stranded(vetoed(), "alpha", ["beta"], is_replicated=False)
 

@@ -116,7 +116,7 @@ def test_encrypted_data_are_decrypted_at_the_other_end() -> None:
     assert (server.heard, client.heard) == (b"x" * 60_000, b"y")
 
 
-def test_bytes_may_be_cut_anywhere() -> None:
+def test_tls_data_may_arrive_split_at_any_byte() -> None:
     """TCP may deliver them in any portions."""
     server, client = linked()
     client.channel.seal(b"one")

@@ -114,7 +114,7 @@ def test_a_leaf_satisfies_strict_verification_for_both_roles() -> None:
 
 
 @pytest.mark.parametrize("days", [-800, 800], ids=["expired", "not yet valid"])
-def test_no_date_keeps_nodes_with_one_authkey_apart(days: int) -> None:
+def test_certificate_dates_are_ignored_between_nodes_with_one_authkey(days: int) -> None:
     """A peer may run for years, or have started with a wrong clock."""
     begins = dt.datetime.now(dt.UTC) + dt.timedelta(days=days)
     odd, beta = dated("alpha", begins, begins + dt.timedelta(days=365)), node("beta")

@@ -18,7 +18,7 @@ def test_a_finished_rotation_leaves_no_warning() -> None:
     assert warnings(DONE, [], "") == []
 
 
-def test_each_open_step_has_a_warning() -> None:
+def test_each_unfinished_step_of_a_key_rotation_has_a_warning() -> None:
     """A forgotten old key is the danger."""
     assert warnings(SWITCHED, ["a"], "full") == [
         "the key rotation is waiting: c is away",
