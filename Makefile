@@ -16,7 +16,7 @@ MARKER ?=
 # Otherwise every run of pytest compiles all tests again.
 unexport PYTHONDONTWRITEBYTECODE
 SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packaging/*/* .ci/* \
-	tests/system/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
+	tests/*/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
 
 .PHONY: help setup demo test long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
 	bench delays cover install uninstall deb rpm packages soak

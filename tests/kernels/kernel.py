@@ -12,7 +12,7 @@ import shutil
 import subprocess
 import sys
 import threading
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -32,6 +32,10 @@ FIRST_PROGRAMS: Final = "busybox-static"
 """Unpacked like the kernel: what is installed here may need libraries."""
 FIRST_MODULES: Final = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 """What the first program needs to reach this machine's files; modprobe finds the rest there."""
+PC: Final = (
+    *("qemu-system-x86_64", "-cpu", "max"),
+    *("-append", "console=ttyS0 loglevel=1 panic=1 no_timer_check"),
+)
 MEMORY_MIB: Final = 1536
 SECONDS_MAX: Final = 1800.0
 """Many times what a machine with a free CPU needs."""
@@ -87,36 +91,46 @@ def boot(package: Path) -> Generator[str, None, None]:
             _run("dpkg", "-x", str(file), name)
         if (folder / "usr/lib/modules").exists():  # since Debian 13
             (folder / "lib").symlink_to("usr/lib")
-        modules = folder / "lib/modules"
-        (release,) = modules.iterdir()
-        _run("depmod", "-b", name, release.name)
-        (image,) = (folder / "boot").glob("vmlinuz-*")
-        command = [
-            "setpriv", "--pdeathsig", "KILL", "qemu-system-x86_64",
-            "-accel", "tcg", "-icount", "shift=0", "-rtc", "clock=vm", "-cpu", "max", "-smp", "1",
-            "-m", str(MEMORY_MIB), "-no-reboot", "-display", "none", "-nic", "none",
-            "-monitor", "none", "-serial", "stdio",
-            "-kernel", str(image), "-initrd", str(_first_files(folder / "first", release)),
-            "-append", "console=ttyS0 loglevel=1 panic=1 no_timer_check",
-            *_shared("this-machine", Path("/")), *_shared("kernel-modules", modules),
-        ]  # fmt: skip
-        with subprocess.Popen(
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            errors="replace",
-        ) as machine:
-            assert machine.stdout
-            end = threading.Timer(SECONDS_MAX, machine.kill)
-            end.start()
-            try:
-                for printed in machine.stdout:
-                    yield printed.rstrip()
-            finally:
-                end.cancel()
-                machine.kill()
+        script = COMMAND.format(
+            folder=shlex.quote(str(REPOSITORY)), python=shlex.quote(sys.executable)
+        )
+        yield from emulate(PC, folder, Path("/"), script)
+
+
+def emulate(qemu: Sequence[str], folder: Path, root: Path, script: str) -> Generator[str]:
+    """Run `script` as process 1 on a copy of `root`, and yield the lines of the console.
+
+    `folder` contains the unpacked packages of a kernel and of busybox.
+    """
+    modules = folder / "lib/modules"
+    (release,) = modules.iterdir()
+    _run("depmod", "-b", str(folder), release.name)
+    (image,) = (folder / "boot").glob("vmlinuz-*")
+    command = [
+        "setpriv", "--pdeathsig", "KILL", *qemu,
+        "-accel", "tcg", "-icount", "shift=0", "-rtc", "clock=vm", "-smp", "1",
+        "-m", str(MEMORY_MIB), "-no-reboot", "-display", "none", "-nic", "none",
+        "-monitor", "none", "-serial", "stdio",
+        "-kernel", str(image), "-initrd", str(_first_files(folder / "first", release, script)),
+        *_shared("this-machine", root), *_shared("kernel-modules", modules),
+    ]  # fmt: skip
+    with subprocess.Popen(
+        command,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        errors="replace",
+    ) as machine:
+        assert machine.stdout
+        end = threading.Timer(SECONDS_MAX, machine.kill)
+        end.start()
+        try:
+            for printed in machine.stdout:
+                yield printed.rstrip()
+        finally:
+            end.cancel()
+            machine.kill()
 
 
 def _shared(tag: str, folder: Path) -> list[str]:
@@ -124,17 +138,14 @@ def _shared(tag: str, folder: Path) -> list[str]:
     return ["-fsdev", files, "-device", f"virtio-9p-pci,fsdev={tag},mount_tag={tag}"]
 
 
-def _first_files(folder: Path, release: Path) -> Path:
+def _first_files(folder: Path, release: Path, script: str) -> Path:
     """Build the initramfs with the init program, busybox and the required modules."""
     (folder / "bin").mkdir(parents=True)
     busybox = next(folder.parent.glob("**/bin/busybox"))
     shutil.copy(busybox, folder / "bin" / "busybox")
     shutil.copy(Path(__file__).with_name("init"), folder / "init")
     (folder / "init").chmod(0o755)
-    command = COMMAND.format(
-        folder=shlex.quote(str(REPOSITORY)), python=shlex.quote(sys.executable)
-    )
-    (folder / "command").write_text(command, encoding="utf-8")
+    (folder / "command").write_text(script, encoding="utf-8")
     names = []
     for module in _with_needed(release):
         data = module.read_bytes()
@@ -146,7 +157,7 @@ def _first_files(folder: Path, release: Path) -> Path:
     listed = "\n".join(str(file.relative_to(folder)) for file in sorted(folder.rglob("*")))
     with archive.open("wb") as output:
         subprocess.run(
-            [busybox, "cpio", "-o", "-H", "newc"],
+            ["cpio", "-o", "-H", "newc"],
             input=listed.encode(), stdout=output, stderr=subprocess.DEVNULL, cwd=folder, check=True,
         )  # fmt: skip
     return archive

@@ -23,20 +23,25 @@ interface = "{INTERFACE}"
 """
 
 
+def archive(release: str, include: str, *options: str) -> Path:
+    """Return the archive of a minimal system with these packages. `options` go to mmdebstrap."""
+    digest = hashlib.sha256(" ".join((include, *options)).encode()).hexdigest()[:8]
+    file = REPOSITORY / f"build/{release}-{digest}.tar"
+    if not file.exists():
+        file.parent.mkdir(exist_ok=True)
+        made = file.with_suffix(".new.tar")
+        make = ["mmdebstrap", "--variant=minbase", f"--include={include}", *options, release, made]
+        subprocess.run(make, check=True)
+        made.rename(file)
+    return file
+
+
 def unpack(release: str, directory: Path, include: str = INCLUDE) -> tuple[Path, Path]:
     """Return the arguments `stage` (empty) and `system` of `booted`."""
-    digest = hashlib.sha256(include.encode()).hexdigest()[:8]
-    archive = REPOSITORY / f"build/{release}-{digest}.tar"
-    if not archive.exists():
-        archive.parent.mkdir(exist_ok=True)
-        made = archive.with_suffix(".new.tar")
-        make = ["mmdebstrap", "--variant=minbase", f"--include={include}", release, made]
-        subprocess.run(make, check=True, capture_output=True)
-        made.rename(archive)
     stage, system = directory / "stage", directory / "system"
     stage.mkdir()
     system.mkdir()
-    subprocess.run(["tar", "-C", system, "-xf", archive], check=True)
+    subprocess.run(["tar", "-C", system, "-xf", archive(release, include)], check=True)
     return stage, system
 
 
