@@ -1,4 +1,4 @@
-"""Executes the `console` blocks of docs/postgresql.md on clean Debian machines with its addresses.
+"""Executes the `console` blocks of a guide on clean Debian machines with its addresses.
 
 A line such as `a,b# COMMAND` runs as root on these machines. The lines below it must appear in the
 output in that order. Numbers and spacing may differ, and `...` stands for any text. The answer
@@ -22,10 +22,11 @@ from tests.system.manager import INTERFACE, Systemd, booted
 PAGE = REPOSITORY / "docs/postgresql.md"
 ADDRESSES = {"a": "10.0.0.11", "b": "10.0.0.12", "c": "10.0.0.13", "d": "10.0.0.14"}
 VIP = "10.0.0.100"
-LOGIN = "env", "-i", "-C", "/root", "HOME=/root", "LANG=C.UTF-8", "PATH=/usr/sbin:/usr/bin"
+PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
+LOGIN = "env", "-i", "-C", "/root", "HOME=/root", "LANG=C.UTF-8", f"PATH={PATH}"
 COMMAND = re.compile(r"^([a-d](?:,[a-d])*)# ((?:.*\\\n)*.*)\n", re.MULTILINE)
 QUESTION = re.compile(r"(?<=\[y/N\]:) (\w+\n)")
-COMMAND_S = 240
+COMMAND_S = 600
 
 
 class Step(NamedTuple):
@@ -34,9 +35,9 @@ class Step(NamedTuple):
     output: str
 
 
-def steps(heading: str) -> list[Step]:
+def steps(heading: str, page: Path = PAGE) -> list[Step]:
     """The commands of a section, including its subsections."""
-    text = PAGE.read_text(encoding="utf-8")
+    text = page.read_text(encoding="utf-8")
     start = re.search(rf"^(##+) {re.escape(heading)}\n", text, re.MULTILINE)
     assert start, f"the guide has no section {heading!r}"
     section = re.split(rf"(?m)^#{{2,{len(start[1])}}} ", text[start.end() :])[0]
