@@ -77,6 +77,7 @@ def test_tables_that_are_compared_as_a_whole_have_no_key_that_a_release_lacks(ve
     none(
         f"{table}.{key} is new since {version}: declare it as a PlainOption, without INLINE"
         for table, model in tables.items()
+        if table in known or table in schema.TABLES  # a new [table.NAME] is in no unchanged file
         for key, field in model.model_fields.items()
         if not field.exclude and f"{table}.{field.alias or key}" not in known
     )

@@ -44,6 +44,7 @@ from watchdog.config.values import (
     ValueKind,
     VipAddress,
     need_text,
+    read_address,
     read_command,
     read_duration,
     read_path,
@@ -143,7 +144,7 @@ def _external_address(value: object) -> str:
     if re.fullmatch(r"(?=.{1,254}$)([\w-]{1,63}\.)*[a-zA-Z][\w-]{0,62}\.?", text, re.ASCII):
         return text.lower().removesuffix(".")
     try:
-        return read_vip(_host_route(text)).partition("/")[0]
+        return read_vip(_host_route(read_address(text))).partition("/")[0]
     except ValueError:
         hint = 'write for example "203.0.113.10", without a prefix length, or "db.example.com"'
         refuse(f"is neither a unicast address nor a DNS name: {text!r}", hint=hint)

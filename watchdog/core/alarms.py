@@ -26,7 +26,6 @@ REPAIRED: Final = frozenset({"GATE_WAS_GONE", "VIP_WAS_GONE", "VIP_WAS_LEFT"})
 """Alarms about a problem that the privileged (guardian) process has already repaired."""
 CLEARED_BY_NODE: Final = frozenset(
     {"LEDGER_FAILED", "OFF_FAILED", "ROUTE_FAILED", "VIP_CLAIMED", "VIP_FAILED", "VIP_LEFT_OUT"}
-    | {"EXTERNAL_CONTESTED", "PROVIDER_FAILED"}
 )
 """Alarms that the privileged process raises and the node process clears once they are fixed."""
 SELF_CLEARING: Final = frozenset(

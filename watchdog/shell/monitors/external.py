@@ -7,8 +7,8 @@ affects only what is reported: the guardian keeps claiming until the provider co
 
 from collections.abc import Callable, Iterable
 
-from watchdog.child.packets import ExternalState, Warned
-from watchdog.core.events import FactReported
+from watchdog.child.packets import ExternalState
+from watchdog.core.events import AlarmReported, FactReported
 from watchdog.core.messages import Hello
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
@@ -19,7 +19,7 @@ from watchdog.status.external import AddressRow, Holder
 
 class ExternalMonitor:
     def __init__(
-        self, plan: Plan, to_core: Callable[[FactReported | Warned], None], log: LogWriter
+        self, plan: Plan, to_core: Callable[[FactReported | AlarmReported], None], log: LogWriter
     ) -> None:
         self._node = plan.node.name
         self._to_core = to_core
@@ -124,21 +124,17 @@ class ExternalMonitor:
         self._set_fact(external.AWAITED, b"" if is_complete else b"{}")
         failed = next((key for key, row in rows.items() if row.failure), "")
         why = failed and f"the provider of {self._addresses[failed]} fails: {rows[failed].detail}"
-        if self._set_alarm("PROVIDER_FAILED", why):
-            self._log.put("alarm", "provider_failed", {"why": why, "remedy": rows[failed].remedy})
+        self._set_alarm(AlarmReported("PROVIDER_FAILED", why))
         contested = self._listed(key for key, row in rows.items() if row.is_contested)
         why = contested and f"something keeps moving {contested} away from this node"
-        if self._set_alarm("EXTERNAL_CONTESTED", why):
-            self._log.put("alarm", "external_contested", {"why": why})
+        self._set_alarm(AlarmReported("EXTERNAL_CONTESTED", why))
 
     def _set_fact(self, topic: str, data: bytes) -> None:
         if self._published.get(topic, b"") != data:
             self._published[topic] = data
             self._to_core(FactReported(topic, data))
 
-    def _set_alarm(self, name: str, text: str) -> bool:
-        """Raise an alarm, or clear it with "". Return True if it was not active before."""
-        old, self._alarms[name] = self._alarms.get(name, ""), text
-        if text != old:
-            self._to_core(Warned(name, text))
-        return bool(text and not old)
+    def _set_alarm(self, alarm: AlarmReported) -> None:
+        if self._alarms.get(alarm.name, "") != alarm.text:
+            self._alarms[alarm.name] = alarm.text
+            self._to_core(alarm)

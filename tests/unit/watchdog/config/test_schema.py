@@ -38,6 +38,10 @@ def with_option(path: tuple[str, ...], value: str) -> str:
         case "notify":
             rest = "" if path[-1] == "notify" else 'notify = "/a"\n'
             return f"{GOOD}[notify.n]\n{path[-1]} = {value}\n{rest}"
+        case "external":
+            keys = {"provider": '"/provider"', "address": '"203.0.113.10"', path[-1]: value}
+            rows = "".join(f"{name} = {text}\n" for name, text in keys.items())
+            return f"{CLUSTER.format(line='')}[external.e]\n{rows}"
         case "postgresql":
             rest = "" if key == "data" else 'data = "/srv/pg"\n'
             nodes = '[nodes]\na = { address = "10.0.0.1" }\n'
@@ -85,6 +89,7 @@ WRONG_BY_KIND = {
     "address": ["5", '""', '"db.example.org"', '"10.0.0.256"', '"fe80::1%eth0"', '"224.0.0.1"'],
     "octal string": ["22", '""', '"088"', '"7777"', "[]"],
     "command line": ["5", '""', '"relative/path"', "[]", "[5]"],
+    "address or DNS name": ["5", '""', '"a b"', '"10.0.0.256"', '"fe80::1%eth0"', '"224.0.0.1"'],
     "address/prefix": [
         "5", '""', '"10.0.0.9"', '"10.0.0.9/33"', '"10.0.0.0/24"', '"10.0.0.255/24"',
         '"0.0.0.0/0"', '"ff02::1/64"', '"x/24"',
@@ -182,6 +187,7 @@ def test_required_key_that_is_missing_is_reported(path: tuple[str, ...], tmp_pat
         "nodes": '[cluster]\nname = "c"\n[nodes.a]\n',
         "vip": '[cluster]\nname = "c"\n[nodes]\na = { address = "10.0.0.1" }\n[vip.v]\n',
         "service": f"{GOOD}[service.s]\n",
+        "external": f"{GOOD}[external.e]\n",
         "postgresql": f"{GOOD}[postgresql]\n",
         "check": f"{GOOD}[[check.c.probe]]\n"
         + ('tcp = "a:1"' if path[-1] == "kind" else f'kind = "{path[-2]}"'),

@@ -119,7 +119,9 @@ def with_lag(*units):
 def test_every_series_has_a_sample_somewhere() -> None:
     """Each series in the list is really produced."""
     pair = {"configured": "manual", "mode": "manual", "deciding_vote": None, "waiting": ""}
-    text = page(with_lag("bytes", "transactions") | {"two_node": pair}, 0.0, COUNTS).decode()
+    routed = [{"name": "web", "address": "203.0.113.10", "arrived": True}]
+    body = with_lag("bytes", "transactions") | {"two_node": pair, "external": routed}
+    text = page(body, 0.0, COUNTS).decode()
     families = {family.name for family in text_string_to_metric_families(text)}
     assert families == {f"quorumdog_{name.removesuffix('_total')}" for name in SERIES}
 

@@ -1,5 +1,6 @@
 """From the guardian's reports on an external address to the problems that `status` lists."""
 
+from dataclasses import astuple
 from types import SimpleNamespace
 
 import pytest
@@ -20,14 +21,14 @@ class Node:
         self.published, self.events = {}, []
         self.row = {"name": name, "facts": self.published, "reachable": True, "role": "member"}
         self.plan = SimpleNamespace(node=SimpleNamespace(name=name), externals=externals)
-        log = SimpleNamespace(info=self._log, warning=self._log, put=self._log)
+        log = SimpleNamespace(info=self._log, warning=self._log)
         self.monitor = ExternalMonitor(self.plan, self._take, log)
 
-    def _log(self, event: str, *_: object, **_fields: object) -> None:
+    def _log(self, event: str, **_fields: object) -> None:
         self.events.append(event)
 
     def _take(self, event) -> None:
-        self.published.update([event if isinstance(event, tuple) else (event.topic, event.value)])
+        self.published.update([astuple(event)])
 
     def report(self, epoch: int, location: str, failure: str = "", *, contested=False) -> bool:
         """Return whether the node would then be a ready coordinator."""
@@ -50,7 +51,8 @@ def test_only_an_answer_of_the_provider_undoes_an_arrival() -> None:
     assert found(a) == [("a", "provider_failed", "problem")]
     assert not a.report(1, "elsewhere", contested=True)
     assert [code for _, code, _ in found(a)] == ["external_absent", "external_contested"]
-    assert a.events == ["external_awaited", "external_arrived", "alarm", "external_lost", "alarm"]
+    assert a.events == ["external_awaited", "external_arrived", "external_lost"]
+    assert a.published["EXTERNAL_CONTESTED"]
     assert not a.published["PROVIDER_FAILED"]
 
 

@@ -36,7 +36,7 @@ def test_reply_has_every_field_that_is_documented() -> None:
         "unfit", "uplink", "nodes", "vips", "last_move", "last_reload", "gate", "scheduling",
         "refusals", "alarms", "warnings", "lifecheck", "called_dead", "datagrams", "stalls",
         "authkey_fingerprint", "key", "past_alarms", "planned_work",
-        "membership", "two_node",
+        "membership", "two_node", "external", "external_timeout_s",
         "coordinator_ready", "hook_runs_s", "hook_timeout_s",
         "handover_timeout_s", "postgresql", "postgresql_problems", "services", "failover",
     }  # fmt: skip
