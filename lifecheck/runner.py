@@ -15,7 +15,7 @@ from lifecheck.check import CheckState, reconcile
 from lifecheck.details import details
 from lifecheck.detector import CheckVerdict, Detector
 from lifecheck.interfaces import InheritedSockets, ProbeFactories, ProcessWatcher
-from lifecheck.probes import ProbeOutcome
+from lifecheck.probes import ProbeOutcome, make_delegated
 from lifecheck.process_prober import ProcessCounts, ProcessProber
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.processes.matching import ProcessRule
@@ -56,6 +56,7 @@ class CheckRunner:
         self._factories = factories or ProbeFactories()
         now_ms = clock.now_ms()
         self._log = log
+        self._node = plan.node
         lifecheck = plan.node.lifecheck
         self._checks = [CheckState(check, now_ms) for check in lifecheck.checks]
         self._schedules: dict[tuple[str, int], ProbeSchedule] = {}
@@ -354,7 +355,10 @@ class CheckRunner:
         probe, take = check.probes[index], partial(self._record_outcome, check, index)
         if not isinstance(schedule, ProbeSchedule):
             name = f"{check.plan.name}/{probe.kind}"
-            instance = self._factories.probe(probe, self._ping_sockets)
+            if probe.is_delegated:
+                instance = make_delegated(probe, self._node)
+            else:
+                instance = self._factories.probe(probe, self._ping_sockets)
             schedule = ProbeSchedule(name, instance, probe.timeout_ms, take, self._log)
         schedule.take = take
         self._schedules[check.plan.name, index] = schedule

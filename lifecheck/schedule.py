@@ -9,9 +9,10 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from lifecheck.probes import Probe, ProbeOutcome
+from lifecheck.probes import POSTPONED, Probe, ProbeOutcome
 from watchdog.log.writer import LogWriter
 
+POSTPONED_MS: Final = 100
 CANCEL_GRACE_S: Final = 0.25
 """Time allowed for a cancelled run to close its sockets and kill its processes."""
 
@@ -80,7 +81,9 @@ class ProbeSchedule:
         else:
             outcome = run.result()
         self._run = None
-        return None if self._is_dropped else self.take(outcome)
+        if self._is_dropped:
+            return None
+        return POSTPONED_MS if outcome is POSTPONED else self.take(outcome)
 
     async def _wait_for_stuck_run(self, run: asyncio.Task[ProbeOutcome], what: str) -> None:
         self.abandoned += 1

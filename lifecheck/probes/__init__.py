@@ -8,15 +8,19 @@ behaviour of the tested service yields a `ProbeOutcome`, never an exception.
 import socket
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
-from watchdog.plan.model import ProbePlan
+from watchdog.plan.model import NodePlan, ProbePlan
 
 
 class ProbeOutcome(NamedTuple):
     ok: bool
     detail: str
     """What the probe observed, as one short line of printable text."""
+
+
+POSTPONED: Final = ProbeOutcome(False, "the probe could not run yet")
+"""An outcome that says nothing about the service. It is not counted, and the run is repeated."""
 
 
 class Probe(Protocol):
@@ -54,6 +58,14 @@ def _first(own: socket.socket | None, descriptors: Sequence[int]) -> socket.sock
         else:
             socket.close(descriptor)
     return own
+
+
+def make_delegated(plan: ProbePlan, node: NodePlan) -> Probe:
+    """Create the probe for a command with a `user`."""
+    from lifecheck.probes.command import DelegatedProbe, request_run, runner_socket
+
+    path = runner_socket(node, is_sandboxed=plan.options["sandbox"])
+    return DelegatedProbe(plan.options, lambda: request_run(path, plan.options["key"]))
 
 
 def make(plan: ProbePlan, ping_sockets: PingSockets) -> Probe:

@@ -3,17 +3,25 @@
 The program runs without a shell, with a fixed environment and bounded output. Its process group is
 killed when the run finishes or is cancelled. Spawning a program on a dead mount would block the
 event loop, so a thread first tests that the executable can be read.
+
+This process cannot change its user. A command with a `user` is therefore delegated to the
+privileged script runner process (`watchdog.scripts.checks`), and only interpreted here.
 """
 
+import asyncio
 import contextlib
+import errno
 import os
+import socket
 import stat
-from collections.abc import Mapping
+import struct
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, get_args
 
-from lifecheck.probes import ProbeOutcome, messages, styles
+from lifecheck.probes import POSTPONED, ProbeOutcome, messages, styles
 from lifecheck.probes.offload import HangingError, ThreadRunner
 from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
+from watchdog.plan.model import NodePlan
 from watchdog.system import executables
 from watchdog.system.child_process import ChildProcess, posix_spawn
 from watchdog.system.executables import PATH
@@ -21,6 +29,13 @@ from watchdog.system.executables import PATH
 OUTPUT_MAX: Final = 64 * 1024
 ENVIRONMENT: Final = {"PATH": PATH, "LC_ALL": "C.UTF-8"}
 STYLES: Final = get_args(styles.Style)
+KEY_SIZE_MAX: Final = 256
+REPLY: Final = struct.Struct("=i")
+"""The script runner's reply begins with the exit code, and continues with the output."""
+NOT_RUN: Final = 1000
+"""In place of an exit code: the command has no result, and the reason follows."""
+REFUSALS_MAX: Final = 100
+"""Attempts, 0.1 s apart, for which a script runner that starts or reloads fails no check."""
 
 
 class CommandProbe:
@@ -62,7 +77,7 @@ class CommandProbe:
             code = await child.wait()
         finally:
             output = child.release()
-        return self._evaluate(code, messages.decoded(output))
+        return _evaluate(self._style, self._output, code, messages.decoded(output))
 
     async def _diagnose(self) -> str:
         """Diagnose why the executable cannot start, since the errno alone is often misleading."""
@@ -75,17 +90,68 @@ class CommandProbe:
         if self._child is not None:
             self._child.forget()
 
-    def _evaluate(self, code: int, output: str) -> ProbeOutcome:
-        outcome = styles.interpret(self._style, code, output)
-        if not outcome.ok or self._output is None:
-            return outcome
+
+class DelegatedProbe:
+    """A command with a `user`. `execute` returns its exit code and output, or raises OSError."""
+
+    def __init__(
+        self, options: Mapping[str, Any], execute: Callable[[], Awaitable[tuple[int, bytes]]]
+    ) -> None:
+        self.doing = messages.clean(f"running {options['argv'][0]} as {options['user']}")
+        self._style, self._execute = options["style"], execute
+        self._output = None if options["output"] is None else BoundedPattern(options["output"])
+        self._refusals = 0
+
+    async def run(self) -> ProbeOutcome:
         try:
-            found = self._output.search(output) is not None
-        except TooSlowError:
-            return ProbeOutcome(False, TOO_SLOW)
-        wanted = messages.clean(self._output.text, 60)
-        text = outcome.detail if found else f"no {wanted!r} in its output: {outcome.detail}"
-        return ProbeOutcome(found, messages.clean(text))
+            code, output = await self._execute()
+        except OSError as error:
+            self._refusals += 1
+            text = f"quorumdog's script runner is not available: {error.strerror}; see the log"
+            return POSTPONED if self._refusals <= REFUSALS_MAX else ProbeOutcome(False, text)
+        except asyncio.CancelledError:
+            self._refusals = 0
+            raise
+        self._refusals = 0
+        if code == NOT_RUN:
+            return ProbeOutcome(False, messages.clean(messages.decoded(output)))
+        return _evaluate(self._style, self._output, code, messages.decoded(output))
+
+    def close(self) -> None:
+        """Nothing is held between runs."""
+
+
+def runner_socket(node: NodePlan, *, is_sandboxed: bool) -> str:
+    return f"{node.run_dir}/{'' if is_sandboxed else 'host-'}checks.{node.port}"
+
+
+async def request_run(path: str, key: str) -> tuple[int, bytes]:
+    """Have the script runner at `path` run a command. Raises OSError if it is absent or declines.
+
+    Each run has its own connection. Closing it kills the command.
+    """
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK) as runner:
+        runner.connect(path)
+        runner.send(key.encode())
+        reply = await asyncio.get_running_loop().sock_recv(runner, REPLY.size + OUTPUT_MAX)
+    if len(reply) < REPLY.size:
+        raise OSError(errno.ECONNRESET, "it closed the connection")
+    return REPLY.unpack_from(reply)[0], reply[REPLY.size :]
+
+
+def _evaluate(
+    style: styles.Style, pattern: BoundedPattern | None, code: int, output: str
+) -> ProbeOutcome:
+    outcome = styles.interpret(style, code, output)
+    if not outcome.ok or pattern is None:
+        return outcome
+    try:
+        found = pattern.search(output) is not None
+    except TooSlowError:
+        return ProbeOutcome(False, TOO_SLOW)
+    wanted = messages.clean(pattern.text, 60)
+    text = outcome.detail if found else f"no {wanted!r} in its output: {outcome.detail}"
+    return ProbeOutcome(found, messages.clean(text))
 
 
 def spawn(path: str, argv: tuple[str, ...], environment: Mapping[str, str]) -> ChildProcess:

@@ -140,6 +140,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.history",
             "watchdog.resources.agents",  # for `service test`
             "watchdog.resources.postgresql",  # for `quorumdog postgresql`
+            "watchdog.scripts.checks",  # for `check test`
             "watchdog.shell.transport.identity",  # the preflight loads the certificates
             "watchdog.wire",
             "ipc",
@@ -178,6 +179,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.guardian.hooks.hook_files",
             "watchdog.guardian.programs",
             "watchdog.resources.services.launcher",
+            "lifecheck.probes",
         ),
         (),
     ),

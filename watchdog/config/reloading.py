@@ -83,6 +83,14 @@ def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator
             "its main process is still that of an earlier version",
             RESTART,
         )
+    for check in () if "notify" in running else (wanted["lifecheck"] or {}).get("checks", ()):
+        if any("user" in probe["options"] for probe in check["probes"]):
+            yield OptionProblem(
+                ("check", check["name"]),
+                "the running daemon cannot run a check as another user",
+                "its main process is still that of an earlier version",
+                RESTART,
+            )
     if services.is_supported(running):
         yield from services.fencing_obstacles(running, wanted)
     elif bool(wanted.get("services")) != bool(running.get("services")):

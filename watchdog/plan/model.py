@@ -166,6 +166,11 @@ class ProbePlan:
     start_delay_ms: int
     options: Mapping[str, Any]
 
+    @property
+    def is_delegated(self) -> bool:
+        """True for a command with a `user`, which the script runner process has to start."""
+        return "user" in self.options
+
 
 @dataclass(frozen=True, slots=True)
 class CheckPlan:
@@ -190,6 +195,10 @@ class LifecheckPlan:
     """Whether a check decides which node gets the VIPs (on_fail = "elsewhere")."""
     accelerators: Annotated[tuple[str, ...], PlanKey("lifecheck.accelerators")] = ()
     checks: Annotated[tuple[CheckPlan, ...], PlanKey("lifecheck.checks")] = ()
+
+    @property
+    def delegated_probes(self) -> list[ProbePlan]:
+        return [probe for check in self.checks for probe in check.probes if probe.is_delegated]
 
 
 NO_LIFECHECK: Final = LifecheckPlan(False, "none", "ignore", 10_000)
@@ -462,7 +471,8 @@ class Plan:
     @property
     def script_sandboxes(self) -> set[bool]:
         """The `sandbox` settings in use. Each needs a script runner process of its own."""
-        return {table.sandbox for table in self.notify}
+        of_checks = {probe.options["sandbox"] for probe in self.node.lifecheck.delegated_probes}
+        return of_checks | {table.sandbox for table in self.notify}
 
     @property
     def vips_by_address(self) -> list[VipPlan]:

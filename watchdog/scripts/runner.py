@@ -17,6 +17,7 @@ from watchdog.log.history_sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, PlanUpdate, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
+from watchdog.scripts.checks import CheckServer
 from watchdog.scripts.notifier import Notification, Notifier
 from watchdog.system import libc
 from watchdog.timing.instant import SECOND
@@ -38,6 +39,7 @@ class ScriptRunner:
         self.is_sandboxed = is_sandboxed
         self._guardian = guardian
         self._tasks = asyncio.TaskGroup()
+        self._checks = CheckServer(self._tasks, is_sandboxed=is_sandboxed)
         self._notifiers: dict[str, Notifier] = {}
         self._current = Notification(NotifyState.UNKNOWN, 0)
         self._silence: asyncio.TimerHandle | None = None
@@ -49,10 +51,12 @@ class ScriptRunner:
         loop = asyncio.get_running_loop()
         async with self._tasks:
             self._update_notifiers()
+            self._checks.apply_plan(self.plan)
             if feed:
                 feed.listen(loop, self.apply_plan)
             loop.add_reader(self._guardian, self._receive)
             await self._closed.wait()
+            self._checks.close()
             for notifier in self._notifiers.values():
                 notifier.close()
 
@@ -62,6 +66,7 @@ class ScriptRunner:
         self.plan = update.plan
         self.log.use_json(is_json=self.plan.node.log_json)
         self._update_notifiers()
+        self._checks.apply_plan(self.plan)
 
     def _update_notifiers(self) -> None:
         wanted = {one.name: one for one in self.plan.notify if one.sandbox == self.is_sandboxed}

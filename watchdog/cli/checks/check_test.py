@@ -1,7 +1,8 @@
 """`quorumdog check test NAME`: run the probes of one check once, in this process.
 
 To get the same result as the daemon, root first switches to the daemon's user and keeps only the
-raw sockets for `ping`. No service is restarted, and the daemon is not contacted.
+raw sockets for `ping`. Commands with a `user` run before that, in the sandbox of the daemon's unit
+unless they opt out. No restart action runs, and the daemon is not contacted.
 """
 
 import asyncio
@@ -16,7 +17,9 @@ from typing import Final, NamedTuple, NoReturn
 import click
 
 from lifecheck.probes import PingSockets, Probe, ProbeOutcome, make
+from lifecheck.probes.command import DelegatedProbe
 from lifecheck.processes import matching
+from watchdog.cli.checks import under_unit
 from watchdog.cli.common.configured import loaded_or_exit
 from watchdog.cli.common.local import fail, printable
 from watchdog.cli.setup.privileges import become, unreadable
@@ -25,7 +28,9 @@ from watchdog.config.load import LoadedConfig
 from watchdog.config.local.addresses import find_node, machine_addresses
 from watchdog.config.local.files import USER
 from watchdog.config.options import did_you_mean
+from watchdog.guardian.programs import users
 from watchdog.plan.model import CheckPlan, ProbePlan, check_from
+from watchdog.scripts.checks import CheckCommand
 from watchdog.system import procfs
 
 DOWN_CODE: Final = 1
@@ -36,6 +41,8 @@ ICMP: Final = (
     (socket.AF_INET, socket.IPPROTO_ICMP),
     (socket.AF_INET6, socket.IPPROTO_ICMPV6),
 )
+IN_UNIT: Final = "QD_CHECK_IN_UNIT"
+"""Set in the environment when this command has restarted itself in the unit's sandbox."""
 LINE_SIZE_MAX: Final = 200
 HIDEPID_HINT: Final = "processes of other users are hidden from this one (hidepid): try as root"
 CANCEL_TIMEOUT_S: Final = 0.5
@@ -54,18 +61,20 @@ def run_check(name: str, file: str, settings: tuple[str, ...], user: str | None)
     """Run a check's probes once and print each result; exit with 0 if all pass, else with 1."""
     loaded = loaded_or_exit(file, settings)
     plan = _plan(loaded, name)
+    _enter_sandbox(plan, file, settings, user)
     local, _ = find_node(loaded.config.nodes, None, machine_addresses())
     if local is not None and loaded.config.nodes[local].role == "witness":
         click.echo(f"this is {local}, a witness: it runs no checks, so this result has no effect")
+    outcomes = _run_delegated(plan)
     with ExitStack() as opened:
         ping_sockets = _open_ping_sockets(plan, opened)
         probes = {  # create before dropping privileges: the modules may be unreadable after
             index: make(probe, ping_sockets)
             for index, probe in enumerate(plan.probes)
-            if probe.kind != "process"
+            if probe.kind != "process" and not probe.is_delegated
         }
-        run_as = _switch_user(user)
-        outcomes = asyncio.run(_run({p: (probes[p], plan.probes[p].timeout_ms) for p in probes}))
+        run_as = _switch_user(user) if len(outcomes) < len(plan.probes) else ""
+        outcomes |= asyncio.run(_run({p: (probes[p], plan.probes[p].timeout_ms) for p in probes}))
     results = [
         ProbeResult(probe.kind, *outcomes[index]) if index in outcomes else _processes(probe)
         for index, probe in enumerate(plan.probes)
@@ -81,6 +90,33 @@ def _plan(loaded: LoadedConfig, name: str) -> CheckPlan:
         hint = did_you_mean(name, checks)
         fail(USAGE_CODE, printable(f"{loaded.file} has no [check.{name}]"), hint or available)
     return check_from(check_row(name, checks[name]))
+
+
+def _enter_sandbox(plan: CheckPlan, file: str, settings: Sequence[str], user: str | None) -> None:
+    """Continue with the unit's restrictions, if the daemon applies them to the check's commands."""
+    sandboxes = {probe.options["sandbox"] for probe in plan.probes if probe.is_delegated}
+    if True not in sandboxes or IN_UNIT in os.environ:
+        return
+    unit = "a probe has sandbox = false" if False in sandboxes else under_unit.installed(file)
+    if isinstance(unit, str):
+        click.echo(f"(without the restrictions of a unit: {unit})", err=True)
+        return
+    click.echo(f"(with the restrictions of {unit.name})", err=True)
+    argv = ["/usr/bin/env", f"{IN_UNIT}=1", sys.executable, "-I", "-m", "watchdog", "check", "test"]
+    argv += [plan.name, f"--config={Path(file).absolute()}", *(f"--set={one}" for one in settings)]
+    sys.exit(under_unit.run(unit, [*argv, f"--user={user}"] if user else argv))
+
+
+def _run_delegated(plan: CheckPlan) -> dict[int, ProbeOutcome]:
+    """Run the commands that have a `user`, and return their outcomes by the probe's index."""
+    probes: dict[int, tuple[Probe, int]] = {}
+    for index, probe in enumerate(plan.probes):
+        if probe.is_delegated:
+            account = users.find(probe.options["user"].split()[0])
+            if account and os.geteuid() not in (0, account.uid):
+                fail(USAGE_CODE, printable(f"{plan.name} runs as {account.name}"), "try sudo")
+            probes[index] = DelegatedProbe(probe.options, CheckCommand(probe).run), probe.timeout_ms
+    return asyncio.run(_run(probes)) if probes else {}
 
 
 def _open_ping_sockets(plan: CheckPlan, opened: ExitStack) -> PingSockets:
@@ -177,8 +213,9 @@ def _print(plan: CheckPlan, results: Sequence[ProbeResult], run_as: str) -> None
     user = f", looking as {run_as}" if run_as else ""
     action = plan.on_fail.kind + (f":-{plan.on_fail.by}" if plan.on_fail.kind == "priority" else "")
     click.echo(f"{plan.name}: {verdict} (on_fail {action}, when {plan.when}{user})")
-    for result in results:
+    for probe, result in zip(plan.probes, results, strict=True):
         mark = "up  " if result.ok else "DOWN"
-        click.echo(printable(f"  {mark} {result.kind}: {result.detail}"))
+        whose = f" as {probe.options['user']}" if probe.is_delegated else ""
+        click.echo(printable(f"  {mark} {result.kind}{whose}: {result.detail}"))
         for line in result.lines:
             click.echo(printable(f"       {line}")[:LINE_SIZE_MAX])

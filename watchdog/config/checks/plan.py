@@ -3,6 +3,8 @@
 The health-check process does not validate them again, so each probe has every key of its kind.
 """
 
+import hashlib
+import json
 from typing import Any
 
 from pydantic import BaseModel
@@ -107,8 +109,18 @@ def _probe_row(probe: ProbeConfig) -> dict[str, Any]:
         "rises": timing.rises,
         "window_ms": probe.timing_options.window,
         "start_delay_ms": probe.timing_options.start_delay,
-        "options": _options(probe.options),
+        "options": _options(probe.options) | _delegation(probe),
     }
+
+
+def _delegation(probe: ProbeConfig) -> dict[str, Any]:
+    """Return the options of a command with a `user`. Other probes keep their earlier digests."""
+    options = probe.options
+    if not isinstance(options, CommandOptions) or options.user is None:
+        return {}
+    # The key changes with the command, so that during a reload no result is taken for another's.
+    key = hashlib.sha256(json.dumps([probe.path, options.command, options.user]).encode())
+    return {"user": options.user, "sandbox": options.sandbox, "key": key.hexdigest()}
 
 
 def _options(options: BaseModel) -> dict[str, Any]:

@@ -8,7 +8,7 @@ defaults.
 from dataclasses import dataclass
 from typing import Annotated, Final, Literal
 
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, BeforeValidator, Field, ValidationInfo
 
 from watchdog.config.checks.values import (
     Bound,
@@ -27,7 +27,18 @@ from watchdog.config.checks.values import (
     Url,
 )
 from watchdog.config.errors import Path
-from watchdog.config.values import STRICT, Command, Duration, FilePath, ValueKind
+from watchdog.config.services.schema import Flag
+from watchdog.config.values import (
+    STRICT,
+    Command,
+    Duration,
+    FilePath,
+    ValueKind,
+    need_text,
+    read_command,
+    read_script,
+    refuse,
+)
 
 CHECKS_MAX: Final = 64
 PROBES_MAX: Final = 16
@@ -87,11 +98,37 @@ class HttpProbeOptions(BaseModel):
     body: Regex | None = None
 
 
+def _user(value: object) -> str:
+    words = need_text(value).split()
+    if len(words) not in (1, 2):
+        refuse(f"is not a user: {value!r}", hint='write for example "root", or "USER GROUP"')
+    return " ".join(words)
+
+
+def _has_user(info: ValidationInfo) -> bool:
+    """An invalid `user` is missing from `info`. It counts, so that it causes no further errors."""
+    return info.data.get("user", "") is not None
+
+
+def _sandbox(value: object, info: ValidationInfo) -> object:
+    if not _has_user(info):
+        why = "without it, the command runs inside the unprivileged health-check process"
+        refuse("needs `user`", why, 'add user = "root", or another user')
+    return value
+
+
+def _command(value: object, info: ValidationInfo) -> tuple[str, ...]:
+    return read_script(value) if _has_user(info) else read_command(value)
+
+
 class CommandOptions(BaseModel):
     """Options of a `command` probe: a program exits successfully."""
 
     model_config = STRICT
-    command: Command
+    # `user` comes first, because the next two are validated against it.
+    user: Annotated[str, ValueKind("string"), BeforeValidator(_user)] | None = None
+    sandbox: Annotated[Flag, BeforeValidator(_sandbox)] = True
+    command: Annotated[tuple[str, ...], ValueKind("command"), BeforeValidator(_command)]
     style: Literal["exit", "nagios", "lsb", "ocf", "heartbeat"] = "exit"
     output: Regex | None = None
 

@@ -22,7 +22,7 @@ from watchdog.config.checks.schema import (
     ProbeConfig,
 )
 from watchdog.config.errors import OptionProblem, Path, dotted
-from watchdog.config.local.root_checks import root_warnings
+from watchdog.config.local.root_checks import keepalived_warnings, root_warnings
 from watchdog.config.schema import Config
 from watchdog.guardian.hooks import hook_files
 from watchdog.guardian.programs import users
@@ -312,10 +312,40 @@ def program_problems(
         if isinstance(probe.options, CommandOptions):
             argv = probe.options.command
             what = f"[{dotted(probe.path)}] command {argv[0]}"
-            yield from _run_by_lifecheck(
-                (*probe.path, "command"), what, argv, account, only_fatal=only_fatal
-            )
-            yield from () if only_fatal else root_warnings((*probe.path, "command"), what, argv)
+            path, user = (*probe.path, "command"), probe.options.user
+            if user:
+                yield from _run_by_script_runner(path, what, probe.options, only_fatal=only_fatal)
+            else:
+                yield from _run_by_lifecheck(path, what, argv, account, only_fatal=only_fatal)
+            if not only_fatal:
+                yield from () if user else root_warnings(path, what, argv)
+                yield from keepalived_warnings(path, what, argv)
+
+
+def _run_by_script_runner(
+    path: Path, what: str, options: CommandOptions, *, only_fatal: bool
+) -> Iterator[OptionProblem]:
+    try:
+        argv = programs.prepare(options.command, options.user or "").argv
+    except OSError as error:
+        cause, _, hint = str(error).removeprefix(f"{options.command[0]}: ").partition("; ")
+        why = f"it cannot run as {options.user}, so the check would be DOWN"
+        yield OptionProblem(path, f"{what}: {cause}", why, hint)
+        return
+    yield from _program_flaws(path, what, argv, through_shell=True, only_fatal=only_fatal)
+    if only_fatal:
+        return
+    if operator := next(filter(_is_shell_operator, argv), ""):
+        why, hint = "as in keepalived 2, no shell runs it", "write \"/bin/sh -c '...'\""
+        yield OptionProblem(path, f"{what} gets {operator} as an argument", why, hint)
+    is_script = executables.script_of(argv) or executables.is_script(argv[0])
+    if is_script and "sandbox" not in options.model_fields_set:
+        yield OptionProblem(
+            path,
+            f"{what} runs in the sandbox of the systemd unit",
+            "it cannot write to most files there, and a daemon that it starts stops with quorumdog",
+            "add `sandbox = false` to run it as keepalived does, or `sandbox = true`",
+        )
 
 
 def _missing_files(probe: ProbeConfig) -> Iterator[OptionProblem]:

@@ -1,7 +1,7 @@
-"""Recognizes command checks that work only as root, as many of keepalived's do.
+"""Recognizes command checks that work only as root, or only with keepalived.
 
-Checks run without privileges, so such a check would always fail. The command line and the text of
-its script are searched; this is a heuristic, so the result is only a warning.
+The command line and the text of its script are searched; this is a heuristic, so the result is only
+a warning.
 """
 
 import json
@@ -24,7 +24,10 @@ _COMMENT: Final = re.compile(r"(?:^|\s)#.*", re.MULTILINE)
 _REDIRECTION: Final = re.compile(r"\s\d?[<>].*|[)`]\s*$")
 _PIDFILE: Final = re.compile(r"(?:cat |<)\s*[\"']?(/[\w./@-]+)")
 _PROCESS: Final = 'process = "..." with the start of its line in `ps -eo args`'
-_NO_SIGNAL: Final = "checks run without privileges and may not signal other users' processes"
+_NO_SIGNAL: Final = "a check without `user` may not signal other users' processes"
+_STOPS_KEEPALIVED: Final = re.compile(
+    r"\b(?:stop|killall|pkill)[ \t]+(?:-\S+[ \t]+)*keepalived\b|\bkeepalived[ \t]+stop\b"
+)
 
 
 def root_warnings(path: Path, what: str, argv: tuple[str, ...]) -> Iterator[OptionProblem]:
@@ -32,14 +35,24 @@ def root_warnings(path: Path, what: str, argv: tuple[str, ...]) -> Iterator[Opti
     for place, text in _texts(argv):
         for program, arguments in _COMMAND.findall(_COMMENT.sub("", text)):
             if program == "sudo":
-                why = "checks run without privileges and cannot gain any, so it would always fail"
-                hint = "let a root timer run it and touch a file; check that with `file`, `age_max`"
+                why = "a check without `user` cannot gain privileges, so it would always fail"
+                hint = 'add user = "root" and sandbox = false'
                 yield OptionProblem(path, f"{what} uses sudo{place}", why, hint)
                 return
             if _SIGNAL_0.search(arguments) and (hint := _replacement(program, arguments)):
                 problem = f"{what} uses `{program} -0`{place}, which needs root"
-                yield OptionProblem(path, problem, _NO_SIGNAL, hint)
+                yield OptionProblem(path, problem, _NO_SIGNAL, f'add user = "root"; or {hint}')
                 return
+
+
+def keepalived_warnings(path: Path, what: str, argv: tuple[str, ...]) -> Iterator[OptionProblem]:
+    """Warn if the check `argv` gives up the VIP by stopping keepalived."""
+    for place, text in _texts(argv):
+        if _STOPS_KEEPALIVED.search(_COMMENT.sub("", text)):
+            why = "that moves no VIP; only the result of the check counts"
+            hint = "make sure that it fails at that point, for example with `exit 1`"
+            yield OptionProblem(path, f"{what} stops keepalived{place}", why, hint)
+            return
 
 
 def _texts(argv: tuple[str, ...]) -> Iterator[tuple[str, str]]:

@@ -55,7 +55,7 @@ def test_commented_defaults_of_the_sample_are_the_defaults(tmp_path: Path) -> No
 def test_examples_in_the_sample_are_valid_and_warn_of_nothing(tmp_path: Path) -> None:
     sample = (REPOSITORY / "sample.conf").read_text(encoding="utf-8")
     found = loaded(tmp_path, re.sub(r"^#(?=[\[\w])", "", sample, flags=re.MULTILINE))
-    assert set(found.config.check) == {"haproxy", "upstream"}
+    assert set(found.config.check) == {"haproxy", "script", "upstream"}
     assert found.config.http is not None
     assert found.config.http.listen == ("127.0.0.1", 8780)
     assert found.warnings == ()

@@ -1,0 +1,136 @@
+"""Runs the commands of health checks that have a `user`, when the health-check process asks.
+
+That process is unprivileged, and decides only when a command runs. Its request is a key, which is
+looked up in this process's own copy of the configuration: nothing in it reaches a command line or
+an environment. A command runs once at a time, at a limited rate and for a limited time. The
+guardian process sees none of the requests. `lifecheck.probes.command` has the other side.
+"""
+
+import asyncio
+import contextlib
+import ctypes
+import os
+import socket
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from lifecheck.probes import styles
+from lifecheck.probes.command import KEY_SIZE_MAX, NOT_RUN, REPLY, runner_socket
+from lifecheck.probes.offload import HangingError, ThreadRunner
+from watchdog.plan.model import Plan, ProbePlan
+from watchdog.scripts import programs
+from watchdog.system.child_process import ChildProcess
+
+GAP_MS: Final = 500
+"""The least time between two starts of a command, unless its configured `every` needs less."""
+RUN_S: Final = 60.0
+"""How much longer than its configured timeout a command may run, for `check set timeout=...`."""
+REQUEST_S: Final = 1.0
+ACCEPT_GAP_S: Final = 0.001
+
+
+class CheckCommand:
+    """The command of one probe. Its file is verified before each run."""
+
+    def __init__(self, probe: ProbePlan) -> None:
+        self.probe = probe
+        self._thread = ThreadRunner[programs.Program](f"checking {probe.options['argv'][0]}")
+        self._child: ChildProcess | None = None
+
+    async def run(self) -> tuple[int, bytes]:
+        """Return exit code and output, or NOT_RUN and the reason. Cancelling kills the command."""
+        options = self.probe.options
+        if self._child:
+            await self._child.wait()  # a killed one may be stuck in the kernel
+        try:
+            prepare = partial(programs.prepare, tuple(options["argv"]), options["user"])
+            program = await self._thread.call(prepare)
+            child = self._child = programs.start(program, styles.ENVIRONMENTS.get(options["style"]))
+        except (OSError, HangingError) as error:
+            return NOT_RUN, f"cannot run as {options['user']}: {error}".encode(errors="replace")
+        try:
+            code = await child.wait()
+        finally:
+            output = programs.finish(child)
+        return code, output
+
+
+class CheckServer:
+    """Serves the probes whose `sandbox` option equals `is_sandboxed`, with tasks in `tasks`."""
+
+    def __init__(self, tasks: asyncio.TaskGroup, *, is_sandboxed: bool) -> None:
+        self._tasks = tasks
+        self._is_sandboxed = is_sandboxed
+        self._commands: dict[bytes, CheckCommand] = {}
+        self._runs: dict[bytes, asyncio.Task[None]] = {}
+        """A command is not started while it has an entry here."""
+        self._acceptor: asyncio.Task[None] | None = None
+
+    def apply_plan(self, plan: Plan) -> None:
+        """Offer exactly the commands of `plan`. Raises OSError if it cannot create the socket."""
+        known, self._commands = self._commands, {}
+        for probe in plan.node.lifecheck.delegated_probes:
+            if probe.options["sandbox"] == self._is_sandboxed:
+                key = probe.options["key"].encode()
+                self._commands[key] = known.get(key) or CheckCommand(probe)
+                self._commands[key].probe = probe
+        if self._commands and not self._acceptor:
+            listener = _listen(Path(runner_socket(plan.node, is_sandboxed=self._is_sandboxed)))
+            self._acceptor = self._tasks.create_task(self._accept(listener))
+
+    def close(self) -> None:
+        """Kill the running commands. The socket file stays, as it may be a successor's by now."""
+        for task in filter(None, (self._acceptor, *self._runs.values())):
+            task.cancel()
+
+    async def _accept(self, listener: socket.socket) -> None:
+        loop = asyncio.get_running_loop()
+        with listener:
+            while True:
+                with contextlib.suppress(OSError), contextlib.ExitStack() as unless_granted:
+                    client = unless_granted.enter_context((await loop.sock_accept(listener))[0])
+                    async with asyncio.timeout(REQUEST_S):
+                        key = await loop.sock_recv(client, KEY_SIZE_MAX)
+                    if key in self._commands and key not in self._runs:
+                        unless_granted.pop_all()
+                        run = self._serve(key, self._commands[key], client)
+                        self._runs[key] = self._tasks.create_task(run)
+                await asyncio.sleep(ACCEPT_GAP_S)  # a flood must not delay the notify scripts
+
+    async def _serve(self, key: bytes, command: CheckCommand, client: socket.socket) -> None:
+        loop = asyncio.get_running_loop()
+        next_start_s = loop.time() + min(GAP_MS, command.probe.every_ms / 2) / 1000
+        with client:
+            run = self._tasks.create_task(command.run())
+            loop.add_reader(client, run.cancel)  # the client hangs up when its timeout expires
+            try:
+                await asyncio.wait((run,), timeout=command.probe.timeout_ms / 1000 + RUN_S)
+            finally:
+                loop.remove_reader(client)
+                run.cancel()
+            is_finished = run.done() and not run.cancelled()
+            code, output = run.result() if is_finished else (NOT_RUN, b"timed out and was killed")
+            with contextlib.suppress(OSError):
+                client.send(REPLY.pack(code) + output)
+        await asyncio.sleep(next_start_s - loop.time())
+        del self._runs[key]
+
+
+def _listen(path: Path) -> socket.socket:
+    """Create a socket that only root and the owner of its directory can use. Raises OSError.
+
+    That user can replace any entry of the directory, so a chown or chmod by root could be diverted
+    to another file. Instead, this thread creates the socket as that user.
+    """
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK)
+    os.fchmod(listener.fileno(), 0o600)
+    setfsuid = ctypes.CDLL(None).setfsuid
+    setfsuid(path.parent.stat().st_uid)
+    try:
+        path.unlink(missing_ok=True)
+        listener.bind(str(path))
+    finally:
+        setfsuid(os.geteuid())
+    listener.listen()
+    return listener
