@@ -1,9 +1,11 @@
-"""Notify scripts under systemd: outside the sandbox, and across a restart, a crash and a stop."""
+"""Notify scripts and root checks under systemd: the sandbox, a restart, a crash and a stop."""
+
+import json
 
 import pytest
 
 from tests.boot.machines import CONFIGURATION, VIP, configure, connected
-from tests.system.manager import UNIT
+from tests.system.manager import ADDRESS, UNIT, booted
 
 pytestmark = pytest.mark.root
 TABLES = """
@@ -103,3 +105,68 @@ def test_scripts_are_unrestricted_and_they_and_their_daemons_outlive_the_unit(tm
         node.wait("the stop", lambda: node.property("ActiveState") == "inactive", 30)
         expect("STOP")
         assert not node.run("pgrep", "qd-scripts", check=False)
+
+
+CHECKS = f"""
+[cluster]
+name = "unit"
+scheduling = "normal"
+timing = "relaxed"
+[nodes]
+alpha = {{ address = "{ADDRESS}" }}
+[vip.v]
+address = "10.78.0.100/24"
+interface = "eth0"
+routes = ["blackhole 192.0.2.0/24"]
+[check.signal]
+command = "killall -0 haproxy"
+user = "root"
+every = "2s"
+[check.confined]
+command = "/root/confined.sh"
+user = "root"
+sandbox = true
+[check.other]
+command = "id -un"
+user = "nobody"
+output = "^nobody"
+[check.restart]
+command = "/root/restart.sh"
+user = "root"
+sandbox = false
+timeout = "5s"
+"""
+CHECK_FILES = {
+    "root/confined.sh": "#!/bin/sh\n! touch /etc/confined\n",
+    "root/restart.sh": "pidof haproxy || haproxy -D -f /root/haproxy.cfg -p /run/haproxy.pid\n",
+    "root/haproxy.cfg": "global\n user daemon\n maxconn 10\nlisten web\n bind 127.0.0.1:8080\n",
+}
+
+
+def test_root_checks_run_unchanged_and_the_service_that_one_restarts_survives(tmp_path, stage):
+    with booted(tmp_path, stage) as node:
+        node.run("quorumdog", "key", "gen", "/etc/quorumdog/authkey")
+        for name, text in CHECK_FILES.items():
+            (node.root / name).write_text(text)
+            (node.root / name).chmod(0o700)
+        configure(node, CHECKS)
+        node.wait("the VIP", node.has_vip, 60)
+        status = json.loads(node.run("quorumdog", "status", "--json", check=False))
+        assert [row["verdict"] for row in status["lifecheck"]["checks"]] == ["up"] * 4
+        node.run("pgrep", "-u", "quorumdog", "qd-lifecheck")
+        for name in ("signal", "confined", "other", "restart"):
+            assert f"{name}: UP" in node.run("quorumdog", "check", "test", name)
+
+        def haproxy():
+            return node.run("pidof", "haproxy", check=False).split()
+
+        (first,) = haproxy()
+        node.run("kill", "-KILL", first)
+        node.wait("its restart", lambda: len(now := haproxy()) == 1 and first not in now, 30)
+        node.run("systemctl", "reload", UNIT)
+        node.wait("the route", lambda: "blackhole" in node.run("ip", "route"), 30)
+        second = haproxy()
+        node.run("systemctl", "kill", "--signal=KILL", UNIT, check=False)
+        node.run("systemctl", "stop", UNIT)
+        assert haproxy() == second != []
+        assert "blackhole" not in node.run("ip", "route")

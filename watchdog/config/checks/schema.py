@@ -111,8 +111,8 @@ def _has_user(info: ValidationInfo) -> bool:
 
 
 def _sandbox(value: object, info: ValidationInfo) -> object:
-    if not _has_user(info):
-        why = "without it, the command runs inside the unprivileged health-check process"
+    if value is False and not _has_user(info):
+        why = "without it, the command is started by the unprivileged health-check process"
         refuse("needs `user`", why, 'add user = "root", or another user')
     return value
 
