@@ -43,8 +43,8 @@ def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
         claimants=(bytes(22),) * 16,
         foreign=(bytes(22),) * 16,
         membership=Membership(1, 1, 1, entries, entries),
-        note="x" * 256,
-        note_rest=(bytes(1024),) * 16,
+        payload="x" * 256,
+        payload_rest=(bytes(1024),) * 16,
         work=work,
         commands=commands,
     )

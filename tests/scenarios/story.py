@@ -347,7 +347,7 @@ class Story:
             is_here = name == place
             why = "" if is_here else f"it follows {place}"
             machine.post(ev.StandingReported(KEEPER, 0, "", elsewhere=why))
-            machine.post(ev.PreparationReported(is_needed=is_here, is_heir=not is_here))
+            machine.post(ev.PreparationReported(is_needed=is_here, can_succeed=not is_here))
 
     def do_worked(self, name: str, successor: str = "", failure: str = "") -> None:
         """`worked a b`: the work on a has ended, and b can follow. `worked a b slow`: it could not.

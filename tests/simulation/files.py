@@ -9,7 +9,7 @@ implements.
 import hashlib
 from dataclasses import dataclass, replace
 
-from tests.simulation.keeper import CONSENT_NS, PREPARATION_NS
+from tests.simulation.keeper import PREPARATION_NS, READY_NS
 from watchdog.core.effects import HardState
 from watchdog.core.members.membership import members_digest
 from watchdog.core.settings import Member, Settings, Timing
@@ -32,7 +32,7 @@ class ConfigFile:
     failback: bool = False
     on_loss_release: bool = False
     has_keeper: bool = False
-    consent_wait_ns: int = CONSENT_NS
+    ready_wait_ns: int = READY_NS
     preparation_ns: int = PREPARATION_NS
     two_node: str = ""
     takeover: bool = False
@@ -93,7 +93,7 @@ def settings_for(
         lifecheck_deadtime_ns=2 * SECOND,
         has_vip=True,
         has_keeper=file.has_keeper and not is_witness,
-        consent_wait_ns=file.consent_wait_ns,
+        ready_wait_ns=file.ready_wait_ns,
         preparation_ns=file.preparation_ns,
         file_entries=tuple(member.entry for member in file.members),
         two_node=file.two_node,

@@ -18,7 +18,7 @@ DELAY_NS: Final = MS
 """From the node process to the keeper, or back."""
 PREPARATION_NS: Final = 5 * SECOND
 """The time limit of a preparation in the simulator."""
-CONSENT_NS: Final = 2 * SECOND
+READY_NS: Final = 2 * SECOND
 """How long an elected node waits for its keeper."""
 HANGS: Final = "hangs"
 FAILS: Final = "fails"
@@ -40,76 +40,74 @@ class Keeper:
         """The epochs in which the VIPs may come here."""
         self.ended: dict[int, str] = {}
         """The epochs whose work has stopped cleanly here, and for which node."""
-        self._council = ClusterView(0, None, 1, (), 0)
+        self._view = ClusterView(0, None, 1, (), 0)
         self._seen: ClusterView | None = None
         self._said: tuple[events.Event, ...] = ()
-        self._consent = 0
-        self._note = ""
+        self._ready_epoch = 0
+        self._payload = ""
         """The node that may follow now, because the work here has ended for it."""
         self._done = events.PreparationReported()
 
     # --- input from the node process
 
-    def look(self, council: ClusterView) -> None:
+    def look(self, view: ClusterView) -> None:
         """React to a completed step of the node process."""
-        if council is not self._seen and council != self._seen:
-            self._seen = council
-            self._heap.after(DELAY_NS, self._convened, self._life, council)
+        if view is not self._seen and view != self._seen:
+            self._seen = view
+            self._heap.after(DELAY_NS, self._on_view, self._life, view)
 
-    def _convened(self, life: int, council: ClusterView) -> None:
+    def _on_view(self, life: int, view: ClusterView) -> None:
         if life != self._life:
             return
-        before, self._council = self._council, council
-        if council.epoch and council.epoch != before.epoch:
+        before, self._view = self._view, view
+        if view.epoch and view.epoch != before.epoch:
             late_ns = int(self._rng.expovariate(1 / (50 * MS)))
-            self._heap.after(late_ns, self._agree, life, council.epoch)
-        if council.preparation != before.preparation:
-            self._note = ""  # the work continues, unless it must stop (again)
-            if council.preparation:
-                self._prepare(council)
+            self._heap.after(late_ns, self._agree, life, view.epoch)
+        if view.preparation != before.preparation:
+            self._payload = ""  # the work continues, unless it must stop (again)
+            if view.preparation:
+                self._prepare(view)
         self._report()
 
     def _agree(self, life: int, epoch: int) -> None:
-        if life == self._life and epoch == self._council.epoch:
-            self._consent = epoch
+        if life == self._life and epoch == self._view.epoch:
+            self._ready_epoch = epoch
             self.agreed.add(epoch)
             self._report()
 
-    def _prepare(self, council: ClusterView) -> None:
+    def _prepare(self, view: ClusterView) -> None:
         how = self._rng.choice(("", "", "", "", FAILS, HANGS))
         if how != HANGS:
             late_ns = int(self._rng.expovariate(1 / (300 * MS)))
-            self._heap.after(late_ns, self._end, self._life, council.preparation, how)
+            self._heap.after(late_ns, self._end, self._life, view.preparation, how)
 
     def _end(self, life: int, number: int, how: str) -> None:
-        council = self._council
-        if life != self._life or number != council.preparation:
+        view = self._view
+        if life != self._life or number != view.preparation:
             return
-        others = [other.node for other in council.others if council.successor in ("", other.node)]
+        others = [other.node for other in view.others if view.successor in ("", other.node)]
         successor = self._rng.choice(others) if others else ""
-        if how == FAILS or (not successor and not council.must):
+        if how == FAILS or (not successor and not view.must):
             self._done = events.PreparationReported(done=number, failure=how or "no successor")
         else:
-            self.ended[council.epoch] = self._note = successor
+            self.ended[view.epoch] = self._payload = successor
             self._done = events.PreparationReported(done=number, successor=successor)
         self._report()
 
     # --- what it reports
 
     def _report(self) -> None:
-        council, leader = self._council, self._council.coordinator
+        view, leader = self._view, self._view.coordinator
         waits = leader not in (None, self._name) and not any(
-            other.node == leader and other.note == self._name for other in council.others
+            other.node == leader and other.payload == self._name for other in view.others
         )
-        done = (
-            self._done if self._done.done == council.preparation else events.PreparationReported()
-        )
+        done = self._done if self._done.done == view.preparation else events.PreparationReported()
         said: tuple[events.Event, ...] = (
             events.StandingReported(KEEPER, 0, "", f"follows {leader}" if waits else ""),
-            events.ResourceReported(self._note, self._consent),
+            events.ResourceReported(self._payload, self._ready_epoch),
             events.PreparationReported(
-                is_needed=0 < council.epoch == self._consent,
-                is_heir=waits,
+                is_needed=0 < view.epoch == self._ready_epoch,
+                can_succeed=waits,
                 done=done.done,
                 successor=done.successor,
                 failure=done.failure,
@@ -127,8 +125,8 @@ class Keeper:
     def replay(self) -> None:
         """Register again. The node process sends its facts first, and the report follows them."""
         self._life += 1
-        self._seen, self._said, self._note = None, (), ""
-        self._council = ClusterView(0, None, 1, (), 0)
+        self._seen, self._said, self._payload = None, (), ""
+        self._view = ClusterView(0, None, 1, (), 0)
         self._done = events.PreparationReported()  # its preparations are numbered from 1 again
 
     def stop(self) -> None:

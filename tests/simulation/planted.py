@@ -351,7 +351,7 @@ def _moves_in_a_pause(right: Function) -> Function:
     return tick
 
 
-def _no_consent(right: Function) -> Function:
+def _always_ready(right: Function) -> Function:
     def is_ready_for(fitness: Eligibility, epoch: int) -> bool:
         return True
 
@@ -438,7 +438,7 @@ PLANTS: Final = (
         _always,
         "members: an empty disk and an old list",
     ),
-    Plant("VIPs without the consent of the keeper", Eligibility, "is_ready_for", _no_consent),
+    Plant("VIPs before the keeper is ready", Eligibility, "is_ready_for", _always_ready),
     Plant(
         "a planned resignation that prepares nothing", HandoverPreparation, "prepare", _unprepared
     ),

@@ -23,14 +23,18 @@ RUNNER: Final = "runner"
 """The names under which the managers of PostgreSQL and of services register. Without PostgreSQL,
 the latter registers as KEEPER, because a node process of 0.2.0 knows only that name."""
 VIEW_EVENT: Final = "council"
+PEER_KEYS: Final = ("node", "weight", "note")
+HANDOVER_KEYS: Final = ("needed", "heir", "done", "successor", "failure")
+"""The names that released versions use in IPC messages: for a `ClusterView`, and for the fields of
+`PeerView` and of `HandoverProgress`."""
 
 
 class PeerView(NamedTuple):
-    """A reachable member. `note` is the state that its resource manager sends to its peers."""
+    """A reachable member. `payload` is the state that its resource manager sends to its peers."""
 
     node: str
     weight: int
-    note: str
+    payload: str
 
 
 class PeerFence(NamedTuple):
@@ -125,7 +129,7 @@ class ClusterView(NamedTuple):
         return self.voters(own).has_quorum(names)
 
     def to_message(self) -> dict[str, object]:
-        others = [peer._asdict() for peer in self.others]
+        others = [dict(zip(PEER_KEYS, peer, strict=True)) for peer in self.others]
         return {"event": VIEW_EVENT, **self._asdict(), "others": others}
 
     @classmethod
@@ -133,7 +137,7 @@ class ClusterView(NamedTuple):
         """Decode a view from an IPC message, ignoring keys that this version does not know."""
         values = {key: _frozen(message[key]) for key in cls._fields if key in message}
         rows = message["others"]
-        values["others"] = tuple(PeerView(*(row[key] for key in PeerView._fields)) for row in rows)
+        values["others"] = tuple(PeerView(*(row[key] for key in PEER_KEYS)) for row in rows)
         values["peer_fence"] = PeerFence(*values.get("peer_fence", ()))
         return cls(**values)
 
@@ -147,7 +151,7 @@ class HandoverProgress(NamedTuple):
 
     needed: bool = False
     """A workload runs here, and must be stopped cleanly before the node steps down."""
-    heir: bool = False
+    can_succeed: bool = False
     """This node will be eligible once the coordinator has stopped its workload."""
     done: int = 0
     """The number (`ClusterView.preparation`) of the last handover that this manager has finished
@@ -198,7 +202,7 @@ class ResourceReport(NamedTuple):
             "veto": self.unsuitable,
             "note": self.payload,
             "consent": self.ready_epoch,
-            "preparation": self.handover._asdict(),
+            "preparation": dict(zip(HANDOVER_KEYS, self.handover, strict=True)),
             "manager": {
                 "code": code,
                 "completed": self.completed_epoch,

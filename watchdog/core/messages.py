@@ -90,7 +90,7 @@ class Hello:
     """The members whose vote was removed by `quorumdog form --without`."""
     history: bool = False
     """The sender supports HISTORY_REQUEST. Older versions would close the connection."""
-    note: str = ""
+    payload: str = ""
     """The state that the sender's main resource manager (PostgreSQL's, if any) publishes."""
     work: tuple[MaintenanceEntry, ...] | None = None
     """The sender's maintenance entries; None if its version does not support them."""
@@ -98,7 +98,7 @@ class Hello:
     """The sender leads, and asks the voters to store a vote for this node in the next term."""
     stored_for: str | None = None
     """The node for which the sender has stored a next-term vote, or ""; None before 0.3.0."""
-    heir: bool = False
+    can_succeed: bool = False
     """The sender will be eligible once the coordinator has stopped its workloads."""
     rotates: bool = False
     """The sender supports KEY_STATE and KEY_OFFER. Older versions would close the connection."""
@@ -106,8 +106,8 @@ class Hello:
     """The sender's address and port; "" if it does not support online membership changes."""
     membership: Membership | None = None
     """The sender's member list; None if it is the configured one, or is still being accepted."""
-    note_rest: tuple[bytes, ...] = ()
-    """The part of the resource manager's state that does not fit into `note`, as UTF-8."""
+    payload_rest: tuple[bytes, ...] = ()
+    """The part of the resource manager's state that does not fit into `payload`, as UTF-8."""
     sets_checks: bool = False
     """The sender supports CHECK_REQUEST. Older versions would close the connection."""
     tickles: bool = False
@@ -120,7 +120,7 @@ class Hello:
     """The operator commands that do not fit into `work`; None before version 0.3.0."""
     unfit_code: str = ""
     """The code for why the sender is ineligible. Versions before 0.3.0 send none."""
-    runner_note: tuple[bytes, ...] = ()
+    runner_payload: tuple[bytes, ...] = ()
     """The state of the sender's service manager if it also manages PostgreSQL, as UTF-8."""
     findings: tuple[tuple[str, str], ...] | None = None
     """The code and text of each failover problem of the sender; None before version 0.3.0."""

@@ -25,7 +25,7 @@ ALARMS: Final = (
     "FENCE_DEGRADED",
     "AGENT_UNUSABLE",
 )
-SHORT_NOTE_SIZE: Final = 256
+PAYLOAD_HEAD_SIZE: Final = 256
 PIECE_SIZE: Final = 1024
 PIECES_MAX: Final = 16
 
@@ -55,7 +55,7 @@ class ResourceManagers:
     def reported(self, event: ResourceReported, now: Instant) -> None:
         self._reports[event.manager] = event
         runner = self._reports.get(RUNNER)
-        self.payloads = self._reports[KEEPER].note, runner.note if runner else ""
+        self.payloads = self._reports[KEEPER].payload, runner.payload if runner else ""
         if event.manager == KEEPER:
             self._promoted = max(self._promoted, event.completed)
             self._ctx.store.workload_sync_ns = event.sync_ms * MS
@@ -79,7 +79,7 @@ class ResourceManagers:
     @property
     def ready_epoch(self) -> int:
         """The epoch in which all resource managers allow adding the VIPs; 0 if they disagree."""
-        epochs = {report.consent for report in self._reports.values()}
+        epochs = {report.ready_epoch for report in self._reports.values()}
         return epochs.pop() if len(epochs) == 1 else 0
 
     def is_blocked(self, manager: str, epoch: int) -> bool:
@@ -95,7 +95,7 @@ class ResourceManagers:
         """
         if leadership is None or leadership.phase is not LeadershipPhase.ESCALATED:
             return None
-        wait_ns = self._ctx.store.stretched(self._ctx.settings.consent_wait_ns)
+        wait_ns = self._ctx.store.stretched(self._ctx.settings.ready_wait_ns)
         is_pending = wait_ns and self._promoted < leadership.epoch
         return (
             self._fenced_ns + wait_ns if is_pending and self._fenced == leadership.epoch else None
@@ -104,7 +104,7 @@ class ResourceManagers:
     def is_promoting(self, leadership: Leadership) -> bool:
         """Return True if the local PostgreSQL server may be in the middle of its promotion."""
         settings = self._ctx.settings
-        if not settings.consent_wait_ns:
+        if not settings.ready_wait_ns:
             return False
         if leadership.phase is LeadershipPhase.ESCALATED and settings.has_two_managers:
             return self._promoted < leadership.epoch == self._fenced
@@ -148,5 +148,5 @@ def pieces(text: str) -> tuple[bytes, ...]:
 
 def payload_of(hello: Hello, manager: str) -> str:
     if manager == RUNNER:
-        return b"".join(hello.runner_note).decode(errors="replace")
-    return hello.note + b"".join(hello.note_rest).decode(errors="replace")
+        return b"".join(hello.runner_payload).decode(errors="replace")
+    return hello.payload + b"".join(hello.payload_rest).decode(errors="replace")

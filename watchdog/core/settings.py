@@ -62,7 +62,7 @@ class Settings:
     """This node manages services or fences other nodes."""
     has_two_managers: bool = False
     """This node runs both the PostgreSQL manager and the service manager process."""
-    consent_wait_ns: int = 0
+    ready_wait_ns: int = 0
     """Extra time for acquiring the VIPs while the local PostgreSQL server is promoted."""
     preparation_ns: int = 60 * SECOND
     on_loss_release: bool = False

@@ -360,7 +360,7 @@ def _peer(parts: NodeComponents, name: str, now: Instant) -> CoreNodeStatus:
         "priority": hello.priority if hello else peer.member.priority,
         "weight": peer.member.weight,
         "eligible": bool(hello and hello.eligible and lost is None),
-        "heir": bool(hello and hello.heir),
+        "heir": bool(hello and hello.can_succeed),
         "healthy": hello.healthy if hello else None,
         "elsewhere": unfit.code in ELSEWHERE_CODES,
         "drained": parts.maintenance.find(DRAIN, name) is not None,

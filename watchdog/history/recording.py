@@ -43,11 +43,19 @@ _RECORDED_AS: Final = {
 }
 """Maps each renamed class to its original name, which the recording format still uses."""
 _FIELDS_RECORDED_AS: Final = {
+    ("Hello", "can_succeed"): "heir",
+    ("Hello", "payload"): "note",
+    ("Hello", "payload_rest"): "note_rest",
+    ("Hello", "runner_payload"): "runner_note",
     ("MemberChange", "entries"): "seats",
     ("MembersRequest", "entries"): "seats",
     ("Membership", "entries"): "seats",
+    ("PreparationReported", "can_succeed"): "is_heir",
     ("Reconfigured", "file_entries"): "file_seats",
+    ("ResourceReported", "payload"): "note",
+    ("ResourceReported", "ready_epoch"): "consent",
     ("Settings", "file_entries"): "file_seats",
+    ("Settings", "ready_wait_ns"): "consent_wait_ns",
 }
 """Maps each renamed field, as (class, field), to its name in the recording format."""
 _FIELD_NAMES: Final = {(kind, old): new for (kind, new), old in _FIELDS_RECORDED_AS.items()}

@@ -295,7 +295,7 @@ class NodeDaemon:
             interfaces=lambda: self._uplink.interfaces,
             check_routers=self._network.wake,
             workloads=lambda: LocalWorkloads(
-                resources.keeper_note, resources.services, self._is_handing_over()
+                resources.keeper_payload, resources.services, self._is_handing_over()
             ),
         )
         return prober, OutageMeter(observer, prober, self._core_status)
@@ -396,9 +396,9 @@ class NodeDaemon:
         vips, uplink = self._plan.vips, self._uplink
         key = self._keys.status(self._plan.node.name)
         cluster = self._cluster_view(KEEPER)
-        notes = {other.node: other.note for other in cluster.others}
+        payloads = {other.node: other.payload for other in cluster.others}
         runners = self._cluster_view(RUNNER) if self._plan.node.postgresql else cluster
-        runner_notes = {other.node: other.note for other in runners.others}
+        runner_payloads = {other.node: other.payload for other in runners.others}
         local, resources = self._plan.node.name, self._lifecheck.resources
         process = ProcessState(
             absent=frozenset(v.name for v in vips if uplink.lacks(v.interface, v.address)),
@@ -411,11 +411,11 @@ class NodeDaemon:
             health=self._lifecheck.health(),
             server=self._lifecheck.resources.server,
             problems=self._lifecheck.resources.problems,
-            notes=[*notes.values()],
-            runner_notes=runner_notes,
-            keeper_note=self._lifecheck.resources.keeper_note,
-            primary_note=notes.get(
-                cluster.coordinator or "", self._lifecheck.resources.keeper_note
+            payloads=[*payloads.values()],
+            runner_payloads=runner_payloads,
+            keeper_payload=self._lifecheck.resources.keeper_payload,
+            primary_payload=payloads.get(
+                cluster.coordinator or "", self._lifecheck.resources.keeper_payload
             ),
             services=self._lifecheck.resources.services,
             stalls=self._lag_monitor.stats(),
@@ -433,10 +433,10 @@ class NodeDaemon:
         try:
             preferences = readiness.preferences(
                 self._plan,
-                notes | {local: resources.keeper_note},
-                runner_notes | {local: resources.runner_note},
+                payloads | {local: resources.keeper_payload},
+                runner_payloads | {local: resources.runner_payload},
             )
-            recovered = readiness.recovered(runner_notes | {local: resources.runner_note})
+            recovered = readiness.recovered(runner_payloads | {local: resources.runner_payload})
             process = replace(process, preferences=preferences, recovered=recovered)
             return view(self._plan, core, process, move)
         except Exception:  # noqa: BLE001 a bug in a prediction must not move the VIPs

@@ -16,7 +16,7 @@ from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.members import in_file, member_entries
 from watchdog.timing.instant import MS, SECOND
 
-CONSENT_WAIT_NS: Final = 30 * SECOND
+READY_WAIT_NS: Final = 30 * SECOND
 """How long acquiring the VIPs may wait for a PostgreSQL standby to replay WAL and be promoted."""
 
 
@@ -97,7 +97,7 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
         has_keeper=(node.postgresql is not None or node.has_runner) and not node.is_witness,
         has_services=node.has_runner and not node.is_witness,
         has_two_managers=node.has_runner and node.postgresql is not None,
-        consent_wait_ns=CONSENT_WAIT_NS if node.postgresql and node.postgresql.takes_over else 0,
+        ready_wait_ns=READY_WAIT_NS if node.postgresql and node.postgresql.takes_over else 0,
         preparation_ns=node.handover_limit_ms * MS,
         on_loss_release=lifecheck.is_expected and lifecheck.on_loss == "release",
         lifecheck_deadtime_ns=lifecheck.deadtime_ms * MS,

@@ -123,35 +123,35 @@ def decode(rows: object) -> list[NodeProblem]:
     return found
 
 
-def in_note(note: str) -> list[NodeProblem]:
-    return decode(_split(note)[1]["published"].get(KEY))
+def problems_in_payload(payload: str) -> list[NodeProblem]:
+    return decode(_split(payload)[1]["published"].get(KEY))
 
 
-def warnings_in_note(note: str) -> list[NodeProblem]:
-    return decode(_split(note)[1]["published"].get(WARNINGS_KEY))
+def warnings_in_payload(payload: str) -> list[NodeProblem]:
+    return decode(_split(payload)[1]["published"].get(WARNINGS_KEY))
 
 
-def confirming_in_note(note: str) -> ConfirmingMembers:
-    """Return the synchronous standbys listed in `note`, the state that the primary's node sends."""
-    match _split(note)[1]["published"].get(SYNCHRONOUS_KEY):
+def confirming_in_payload(payload: str) -> ConfirmingMembers:
+    """Return the synchronous standbys that the keeper of the primary lists in `payload`."""
+    match _split(payload)[1]["published"].get(SYNCHRONOUS_KEY):
         case [int(number), list(nodes), int(awaited), *_]:
             return ConfirmingMembers(number, tuple(x for x in nodes if isinstance(x, str)), awaited)
         case _:
             return ConfirmingMembers()
 
 
-def listener_in_note(note: str) -> tuple[int, bool]:
+def listener_in_payload(payload: str) -> tuple[int, bool]:
     """Return the port of the sender's server, 0 if unknown, and whether it logs connections."""
-    match _split(note)[1]["published"].get("replication"):
+    match _split(payload)[1]["published"].get("replication"):
         case {"port": str(port), **rest} if port.isdecimal():
             return int(port), rest.get("logs_connections") is True
         case _:
             return 0, False
 
 
-def replace_in_note(note: str, problems: Iterable[NodeProblem]) -> str:
+def replace_in_payload(payload: str, problems: Iterable[NodeProblem]) -> str:
     """Replace the problems and warnings in a manager's published state, and keep the rest."""
-    head, values = _split(note)
+    head, values = _split(payload)
     values["published"][KEY] = encode(problems)
     values["published"].pop(WARNINGS_KEY, None)
     return f"{head.rstrip() or NO_RECORD} {json.dumps(values)}"
@@ -161,8 +161,8 @@ def in_status(body: StatusReply) -> list[NodeProblem]:
     return decode(body["postgresql_problems"])
 
 
-def _split(note: str) -> tuple[str, dict[str, Any]]:
-    head, brace, rest = note.partition("{")
+def _split(payload: str) -> tuple[str, dict[str, Any]]:
+    head, brace, rest = payload.partition("{")
     try:
         values = json.loads(brace + rest)
     except (ValueError, RecursionError):

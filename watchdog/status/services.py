@@ -19,10 +19,10 @@ def services(body: StatusReply) -> list[ServiceStatus]:
     return body["services"]["list"] if body["services"] else []
 
 
-def states_in_note(note: str) -> dict[str, str]:
+def states_in_payload(payload: str) -> dict[str, str]:
     """Return the state of each service in what a service runner sends to its peers."""
     try:
-        rows = json.loads(note[note.index("{") :])["rows"]
+        rows = json.loads(payload[payload.index("{") :])["rows"]
         return {
             name: str(row[0]) if row else "unknown" for name, row in rows.items() if name.isascii()
         }

@@ -122,7 +122,13 @@ class FrameSplitter:
 
 REQUIRED: Final = object()
 """Stands in for the default of a field that has none."""
-RENAMED_KEYS: Final = {"entries": "seats"}
+RENAMED_KEYS: Final = {
+    "can_succeed": "heir",
+    "entries": "seats",
+    "payload": "note",
+    "payload_rest": "note_rest",
+    "runner_payload": "runner_note",
+}
 """The key on the wire of each attribute that was renamed after its release."""
 _ATTRIBUTES: Final = {key: attribute for attribute, key in RENAMED_KEYS.items()}
 
@@ -183,22 +189,22 @@ LAYOUTS: Final = (
         hook_runs=added(FLAG),
         left_out=added(many(NAME)),
         history=added(FLAG),
-        note=added(TEXT),
+        payload=added(TEXT),
         work=added(maybe(many(WORK))),
         successor=added(maybe(NAME)),
         stored_for=added(maybe(TEXT)),
-        heir=added(FLAG),
+        can_succeed=added(FLAG),
         rotates=added(FLAG),
         address=added(TEXT),
         membership=added(maybe(MEMBERSHIP)),
-        note_rest=added(many(PIECE)),
+        payload_rest=added(many(PIECE)),
         sets_checks=added(FLAG),
         tickles=added(FLAG),
         superseded=added(FLAG),
         successor_gone=added(FLAG),
         commands=added(maybe(COMMANDS)),
         unfit_code=added(TEXT),
-        runner_note=added(many(PIECE)),
+        runner_payload=added(many(PIECE)),
         findings=added(maybe(many(pair(NAME, TEXT)))),
         unreachable=added(many(NAME)),
         stop_ms=added(U64),

@@ -90,7 +90,7 @@ def server_messages() -> Target:
     return Target("postgresql", make, judge, past_min=60, valid_min=40)
 
 
-def notes() -> Target:
+def payloads() -> Target:
     """No payload crashes a reader, and adding a problem to one leaves the rest unchanged."""
     pool = (b"0", b"9" * 19, b"9" * 20, b"f" * 16, b"f" * 17, b"-1", b"off", b"{", b"")
     heads = Mutator([pieces_sample(head, rb"\w+") for head in HEADS], pool)
@@ -101,12 +101,14 @@ def notes() -> Target:
 
     def judge(data: bytes) -> int:
         text = data.decode(errors="replace")
-        assert all(str(problem).isprintable() for problem in postgresql.in_note(text))
-        assert postgresql.in_note(postgresql.replace_in_note(text, [PROBLEM])) == [PROBLEM]
+        assert all(str(problem).isprintable() for problem in postgresql.problems_in_payload(text))
+        assert postgresql.problems_in_payload(postgresql.replace_in_payload(text, [PROBLEM])) == [
+            PROBLEM
+        ]
         found = payload.read(text, "b")
         if found is None:
             return REFUSED
-        again = payload.read(postgresql.replace_in_note(payload.write(found), [PROBLEM]), "b")
+        again = payload.read(postgresql.replace_in_payload(payload.write(found), [PROBLEM]), "b")
         assert again is not None
         assert again._replace(published=None) == found._replace(published=None)
         if not found.published:

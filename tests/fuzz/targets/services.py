@@ -66,7 +66,7 @@ AGENT_OUTPUTS = (
 )
 
 
-def notes():
+def payloads():
     """Whatever a peer sends, the runner can decide, store its record and report to the node."""
     mutate = JsonMutator(NOTE)
 

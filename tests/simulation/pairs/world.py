@@ -70,7 +70,7 @@ class PairWorld(World):
         if holder is None or not all(machine.mode_in_effect for machine in self.machines):
             return  # a penalty or a planned switchover from the last round is still running
         next(machine for machine in self.machines if machine is not holder).lose_power()
-        lost = self.context.notes["lease_lost"]
+        lost = self.context.log_events["lease_lost"]
         self.advance(3 * self.slowest.promise_ns)
-        if self.context.notes["lease_lost"] > lost:
+        if self.context.log_events["lease_lost"] > lost:
             raise Violation("losing the standby costs nothing", f"{holder.name} lost its lease")

@@ -633,7 +633,7 @@ def restore_while_all_daemons_are_stopped(world, alpha, *_):
     if rng.random() < 0.7:
         server.start()
         server.instance.is_started_by_hand = True
-    last = max(one.machine.keeper.stored.line for one in world.servers)
+    last = max(one.machine.keeper.stored.record for one in world.servers)
     if last.node == server.name:  # it may lead without a command
         world.checker.on_loss_accepted(server)
     for machine in rng.sample(world.voters, len(world.voters)):
@@ -742,4 +742,6 @@ def the_replaced_first_primary_and_a_voter_have_lost_their_state(world, alpha, *
     primary.machine.power_on()
     world.advance(30 * SECOND)
     voter.machine.lose_power()
-    voter.machine.keeper.stored = KeeperRecord(primary.machine.keeper.stored.line)  # from a backup
+    voter.machine.keeper.stored = KeeperRecord(
+        primary.machine.keeper.stored.record
+    )  # from a backup

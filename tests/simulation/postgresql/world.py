@@ -20,7 +20,7 @@ from tests.simulation.postgresql.wal import Timeline
 from tests.simulation.world import POLL_NS, World
 from watchdog.core.messages import Release
 from watchdog.plan.model import HANDOVER_MS
-from watchdog.shell.settings import CONSENT_WAIT_NS
+from watchdog.shell.settings import READY_WAIT_NS
 from watchdog.timing.instant import MS, SECOND
 
 COMMITS_RESUME: Final = "commits resume"
@@ -55,7 +55,7 @@ class PostgresWorld(World):
 
     def _new_machine(self, name: str) -> PostgresMachine:
         handover_ns = (DRAIN_MS + HANDOVER_MS) * MS
-        self.file = replace(self.file, consent_wait_ns=CONSENT_WAIT_NS, preparation_ns=handover_ns)
+        self.file = replace(self.file, ready_wait_ns=READY_WAIT_NS, preparation_ns=handover_ns)
         return self.machine_class(self, name, self.file)
 
     def _watch_handovers(self) -> None:

@@ -181,7 +181,7 @@ def _request(server: ServerNode, login: dict[str, str]) -> CloneRequest:
         vips=[vip.address for vip in server.plan.vips],
         sources=sources,
         hosts=hosts,
-        record=keeper_record(server).line,
+        record=keeper_record(server).record,
         login=credentials | login,
         password_source=password_source,
         settings={},

@@ -168,7 +168,7 @@ class HandoverPreparation:
     @property
     def awaits_handover(self) -> bool:
         """True if this node may take over once the coordinator has stopped its workloads."""
-        return self._reports[KEEPER].is_heir
+        return self._reports[KEEPER].can_succeed
 
     def reported(self, event: PreparationReported) -> None:
         self._reports[event.manager] = event

@@ -15,7 +15,7 @@ from watchdog.core.health.findings import Findings, own_findings
 from watchdog.core.maintenance import split_for_0_2, with_short_texts
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
-from watchdog.core.resources import SHORT_NOTE_SIZE, pieces
+from watchdog.core.resources import PAYLOAD_HEAD_SIZE, pieces
 from watchdog.status.reasons import NO_REASON, Reason
 from watchdog.timing.instant import Instant
 
@@ -50,7 +50,7 @@ class Announced(NamedTuple):
     work: tuple[MaintenanceEntry, ...]
     successor: str | None
     stored_for: str
-    heir: bool
+    can_succeed: bool
     membership: Membership | None
     findings: Findings | None
     unreachable: tuple[str, ...]
@@ -165,14 +165,14 @@ class HelloSender:
             sets_checks=True,
             tickles=True,
             rotates=True,
-            note=announced.payloads[0][:SHORT_NOTE_SIZE],
-            note_rest=pieces(announced.payloads[0][SHORT_NOTE_SIZE:]),
-            runner_note=pieces(announced.payloads[1]),
+            payload=announced.payloads[0][:PAYLOAD_HEAD_SIZE],
+            payload_rest=pieces(announced.payloads[0][PAYLOAD_HEAD_SIZE:]),
+            runner_payload=pieces(announced.payloads[1]),
             work=tuple(map(with_short_texts, work)),
             commands=commands,
             successor=announced.successor,
             stored_for=announced.stored_for,
-            heir=announced.heir,
+            can_succeed=announced.can_succeed,
             address=ctx.roster.me.endpoint,
             membership=membership if membership and membership.is_stored else None,
             findings=announced.findings,

@@ -706,7 +706,7 @@ class Leadership:
     @property
     def _may_be_promoting(self) -> bool:
         """True if adding the VIPs may be waiting for the promotion of the local PostgreSQL."""
-        return self.phase is LeadershipPhase.ESCALATING and self._ctx.settings.consent_wait_ns > 0
+        return self.phase is LeadershipPhase.ESCALATING and self._ctx.settings.ready_wait_ns > 0
 
     def _extend(self, start: LeaseRound) -> None:
         self._extended_to = start
@@ -776,7 +776,7 @@ class Leadership:
         disk_ns = WRITE_TIMEOUT_NS if is_asked else min(self._waited_ns, WRITE_TIMEOUT_NS)
         end_ns = self._escalation_from_ns + self._ctx.timing.vote_wait_ns + disk_ns
         if self._may_be_promoting or not self._eligibility.is_ready_for(self.epoch):
-            end_ns += self._ctx.store.stretched(self._ctx.settings.consent_wait_ns)
+            end_ns += self._ctx.store.stretched(self._ctx.settings.ready_wait_ns)
         return end_ns + (PROBE_GRACE_NS if self._probe.is_answered() else 0)
 
     # --- re-election in place

@@ -85,7 +85,7 @@ def _workload_finding(parts: NodeComponents, now: Instant) -> tuple[str, str] | 
             return None
         is_veto = why.code is ReasonCode.VETOED
         return FailoverCode.LAST_RESORT if is_veto else FailoverCode.INELIGIBLE, why.text
-    promotes = parts.ctx.settings.consent_wait_ns > 0
+    promotes = parts.ctx.settings.ready_wait_ns > 0
     if promotes and why and why.code is ReasonCode.POSTGRESQL:
         return FailoverCode.NOT_FOLLOWING, legacy.detail(why.text)
     return None

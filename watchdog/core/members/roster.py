@@ -336,7 +336,7 @@ class Roster:
         )
 
     def _may_lead(self, hello: Hello) -> bool:
-        return hello.eligible or (hello.heir and self.counts_successors)
+        return hello.eligible or (hello.can_succeed and self.counts_successors)
 
     def objection_to(self, name: str) -> str:
         """Return why a reachable peer is not a candidate, or ""."""

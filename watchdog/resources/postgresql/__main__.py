@@ -115,7 +115,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
 
     inspect = setup_of if node.postgresql.password_file else None
     monitor = ServerMonitor(data, user, registration, inspect) if data else None
-    log.info("keeper_started", data=data, line=describe_record(stored.line))
+    log.info("keeper_started", data=data, line=describe_record(stored.record))
     stats_source = _stats_source(plan, user, servers, state, log) if data else None
     keeper = Keeper(
         validator, file, monitor, log, controller, stats_source, servers, state, background

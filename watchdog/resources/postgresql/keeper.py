@@ -39,6 +39,9 @@ from watchdog.system.slot_file import SlotFile
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
 
+RECORD_KEY: Final = "line"
+"""The key of `KeeperRecord.record` in the state file. The other keys are the field names."""
+
 
 class KeeperStateFile:
     def __init__(self, descriptor: int, cluster_id: bytes, node: str) -> None:
@@ -51,7 +54,9 @@ class KeeperStateFile:
 
     def save(self, stored: KeeperRecord) -> None:
         """Write the state durably. Raises OSError."""
-        self._file.write(json.dumps(stored._asdict(), ensure_ascii=False).encode())
+        values = stored._asdict()
+        values = {RECORD_KEY: values.pop("record"), **values}
+        self._file.write(json.dumps(values, ensure_ascii=False).encode())
 
 
 def _decode_state(payload: bytes | None) -> KeeperRecord:
@@ -60,7 +65,7 @@ def _decode_state(payload: bytes | None) -> KeeperRecord:
     values: dict[str, Any] = json.loads(payload)
     known = {key: values[key] for key in KeeperRecord._fields if key in values}  # may be missing
     known["policy"] = policy_of(values.get("policy"))
-    known["line"] = PrimaryRecord(*values["line"]) if values["line"] else None
+    known["record"] = PrimaryRecord(*values[RECORD_KEY]) if values[RECORD_KEY] else None
     known["provenance"] = Provenance(*values.get("provenance", ())[: len(Provenance._fields)])
     return KeeperRecord(**known)
 
@@ -298,9 +303,9 @@ class Keeper:
             self._log.error("line_not_stored", why=error.strerror or str(error))
             return False
         self._validator.on_saved(wanted)
-        line, pair = describe_record(wanted.line), self._validator.cluster.two_node
+        record, pair = describe_record(wanted.record), self._validator.cluster.two_node
         more = {"alone": wanted.is_alone} if pair else {}
-        self._log.info("line_stored", line=line, fork=wanted.fork, **more)
+        self._log.info("line_stored", line=record, fork=wanted.fork, **more)
         self._on_change()  # the state may have changed during the write
         return True
 

@@ -57,7 +57,7 @@ class ResourceRegistry:
         self.problems: list[NodeProblem] = []
         """What would prevent a PostgreSQL failover, as found on this node."""
         self.advice: list[str] = []
-        self.runner_note = ""
+        self.runner_payload = ""
         """The state that the local service manager last published to its peers."""
         self._has_restore_alarm = False
         self._server_fact = b""
@@ -65,9 +65,9 @@ class ResourceRegistry:
         self._keeper_timer: asyncio.TimerHandle | None = None
 
     @property
-    def keeper_note(self) -> str:
+    def keeper_payload(self) -> str:
         """The state that the local PostgreSQL manager last published to its peers."""
-        return self._keeper_report.note
+        return self._keeper_report.payload
 
     def apply_plan(self, node: NodePlan) -> None:
         self._node = node
@@ -85,7 +85,7 @@ class ResourceRegistry:
             if manager == self.keeper and isinstance(event, ResourceReported):
                 self._keeper_report = event
         if manager == self.runner:
-            self.runner_note = own.note
+            self.runner_payload = own.note
         if manager == self.keeper and self._keeper_timer is not None:
             self._keeper_timer.cancel()
             self._keeper_timer, self.problems = None, []
@@ -133,7 +133,7 @@ class ResourceRegistry:
             self._publish_server(None)
             self.expect_keeper(KEEPER_RESTART_S)
         else:  # withdraw its state, so that the peers do not wait for its answers
-            self.services, self.runner_note = None, ""
+            self.services, self.runner_payload = None, ""
             self._inbox.put_local(ResourceReported("", 0, manager=manager))
 
     def expect_keeper(self, within_s: float) -> None:
@@ -146,5 +146,5 @@ class ResourceRegistry:
         cause = "the keeper process is not running or hangs"
         remedy = "see quorumdog's log on that node, or restart quorumdog there"
         self.problems = [NodeProblem(self._node.name, "keeper_down", cause, remedy)]
-        note = postgresql.replace_in_note(self._keeper_report.note, self.problems)
-        self._inbox.put_local(replace(self._keeper_report, note=note))
+        payload = postgresql.replace_in_payload(self._keeper_report.payload, self.problems)
+        self._inbox.put_local(replace(self._keeper_report, payload=payload))

@@ -46,7 +46,7 @@ INTERFACES_MAX: Final = 3
 
 
 class LocalWorkloads(NamedTuple):
-    keeper_note: str
+    keeper_payload: str
     services: object
     is_handing_over: bool
 
@@ -216,7 +216,7 @@ class Prober:
 
     def _offer(self, core: CoreStatus, local: _LocalNetwork) -> Offer:
         workloads = self._workloads()
-        port, logs_connections = postgresql.listener_in_note(workloads.keeper_note)
+        port, logs_connections = postgresql.listener_in_payload(workloads.keeper_payload)
         services = converted(ServicesStatus, workloads.services)
         is_paused = any(entry.kind == PAUSE for entry in core["planned_work"])
         return {

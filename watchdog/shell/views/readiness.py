@@ -28,7 +28,7 @@ def role_fact(plan: Plan) -> FactReported:
 
 
 def preferences(
-    plan: Plan, keeper_notes: Mapping[str, str], runner_notes: Mapping[str, str]
+    plan: Plan, keeper_payloads: Mapping[str, str], runner_payloads: Mapping[str, str]
 ) -> dict[str, Sequence[int]]:
     """Return how the resource managers rank the nodes if all have the same data; greater is better.
 
@@ -37,19 +37,19 @@ def preferences(
     found: dict[str, Sequence[int]] = {}
     for order, member in enumerate(plan.node.members):
         if plan.node.postgresql:
-            if keeper := keeper_payload.read(keeper_notes.get(member.name, ""), member.name):
+            if keeper := keeper_payload.read(keeper_payloads.get(member.name, ""), member.name):
                 found[member.name] = (-rank_of(keeper.profile), -order)
         else:
-            runner = runner_payload.read(runner_notes.get(member.name, ""))
+            runner = runner_payload.read(runner_payloads.get(member.name, ""))
             found[member.name] = runner.preference if runner else ()
     return found
 
 
-def recovered(runner_notes: Mapping[str, str]) -> list[str]:
+def recovered(runner_payloads: Mapping[str, str]) -> list[str]:
     return [
         name
-        for name, note in runner_notes.items()
-        if (runner := runner_payload.read(note))
+        for name, payload in runner_payloads.items()
+        if (runner := runner_payload.read(payload))
         and not runner.is_barred
         and not any(row.barred_until_ms or row.state in BROKEN for row in runner.rows.values())
     ]

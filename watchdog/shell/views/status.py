@@ -76,15 +76,15 @@ class ProcessState:
     last_reload: Mapping[str, object] | None = None
     problems: Sequence[NodeProblem] = ()
     """What would prevent a PostgreSQL failover, as found on this node."""
-    notes: Sequence[str] = ()
+    payloads: Sequence[str] = ()
     """The encoded state that the PostgreSQL manager of each reachable peer has published."""
-    runner_notes: Mapping[str, str] = field(default_factory=dict)
+    runner_payloads: Mapping[str, str] = field(default_factory=dict)
     """The encoded state of each reachable peer's service runner; "" if it has none."""
     preferences: Mapping[str, Sequence[int]] = field(default_factory=dict)
     recovered: Sequence[str] = ()
-    keeper_note: str = ""
+    keeper_payload: str = ""
     """The encoded state that the local PostgreSQL manager has published."""
-    primary_note: str = ""
+    primary_payload: str = ""
     """The encoded state that the coordinator's PostgreSQL manager has published."""
 
 
@@ -106,12 +106,14 @@ def view(
         recovered=process.recovered,
         postgresql_warnings=[
             one
-            for note in (process.keeper_note, *process.notes)
-            for one in postgresql.warnings_in_note(note)
+            for payload in (process.keeper_payload, *process.payloads)
+            for one in postgresql.warnings_in_payload(payload)
         ],
         has_fence=plan.node.fence is not None,
-        confirming=postgresql.confirming_in_note(process.primary_note),
-        services={name: [*services.states_in_note(x)] for name, x in process.runner_notes.items()}
+        confirming=postgresql.confirming_in_payload(process.primary_payload),
+        services={
+            name: [*services.states_in_payload(x)] for name, x in process.runner_payloads.items()
+        }
         | {plan.node.name: [service.name for service in plan.node.services]},
     )
     codes = dict.fromkeys(process.keeper_warnings, "postgresql")
@@ -226,7 +228,9 @@ def _probes(plan: Plan, core: CoreStatus) -> dict[VipPlan, list[VipProbeStatus]]
 
 def _problems(process: ProcessState) -> list[NodeProblem]:
     """Return the PostgreSQL problems of all nodes."""
-    return sorted(set(process.problems).union(*map(postgresql.in_note, process.notes)))
+    return sorted(
+        set(process.problems).union(*map(postgresql.problems_in_payload, process.payloads))
+    )
 
 
 def _alarm_warnings(plan: Plan, core: CoreStatus) -> Iterator[str]:
@@ -347,7 +351,7 @@ def _node(
         "postgresql": _server(row, rows),
         "services": None
         if is_local
-        else services.states_in_note(process.runner_notes.get(member.name, "")),
+        else services.states_in_payload(process.runner_payloads.get(member.name, "")),
         "vetoed": row["vetoed"],
         "config_differs": row["config_differs"],
         "reason": error or row["reason"],

@@ -55,9 +55,11 @@ def test_no_record_differs_from_an_unknown_one_which_a_manager_of_0_2_0_has():
 
 def test_during_a_change_a_quorum_is_one_of_both_lists() -> None:
     """Otherwise the next voters might not remember the line."""
-    council = ClusterView(need=2, weight=1, others=(PeerView("b", 1, ""), PeerView("c", 1, "")))
-    assert council.has_quorum({"a", "c"}, "a")
-    changing = council._replace(coming=(("a", 1), ("b", 1)))
+    cluster_view = ClusterView(
+        need=2, weight=1, others=(PeerView("b", 1, ""), PeerView("c", 1, ""))
+    )
+    assert cluster_view.has_quorum({"a", "c"}, "a")
+    changing = cluster_view._replace(coming=(("a", 1), ("b", 1)))
     assert not changing.has_quorum({"a", "c"}, "a")
     assert changing.has_quorum({"a", "b"}, "a")
-    assert not council._replace(coming=(("a", 1),)).has_quorum({"a"}, "a")
+    assert not cluster_view._replace(coming=(("a", 1),)).has_quorum({"a"}, "a")

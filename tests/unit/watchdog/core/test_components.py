@@ -5,7 +5,7 @@ A broken invariant stops the node.
 
 import pytest
 
-from tests.unit.watchdog.core.rig import Rig, all_of, elected, leader, notes, phase, standby
+from tests.unit.watchdog.core.rig import Rig, all_of, elected, leader, log_events, phase, standby
 from tests.unit.watchdog.core.support import (
     BEACON_MS,
     READY,
@@ -188,7 +188,7 @@ def test_a_stop_does_not_replace_the_reason_of_a_resignation_in_progress() -> No
 
 
 def stopped_while_promoting() -> Rig:
-    rig = elected(Rig(settings(consent_wait_ns=2 * PROMOTION_WAIT_NS)), packets.Escalate)
+    rig = elected(Rig(settings(ready_wait_ns=2 * PROMOTION_WAIT_NS)), packets.Escalate)
     rig.step(ev.CommandReceived(1, ev.Command.STOP))
     assert phase(rig) == "escalating"
     return rig
@@ -197,7 +197,7 @@ def stopped_while_promoting() -> Rig:
 def test_a_stopping_coordinator_resigns_once_its_promotion_has_finished() -> None:
     rig = stopped_while_promoting()
     rig.step(packets.Escalated(all_of(rig.log, packets.Escalate)[-1].n))
-    assert [note["reason"] for note in notes(rig, "resigns")] == ["stop"]
+    assert [event["reason"] for event in log_events(rig, "resigns")] == ["stop"]
 
 
 def test_a_stopping_coordinator_waits_a_bounded_time_for_its_promotion() -> None:
@@ -205,4 +205,4 @@ def test_a_stopping_coordinator_waits_a_bounded_time_for_its_promotion() -> None
     rig.advance(PROMOTION_WAIT_NS / MS - 1)
     assert phase(rig) == "escalating"
     rig.advance(BEACON_MS)
-    assert [note["reason"] for note in notes(rig, "resigns")] == ["stop"]
+    assert [event["reason"] for event in log_events(rig, "resigns")] == ["stop"]

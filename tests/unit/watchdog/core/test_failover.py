@@ -66,7 +66,7 @@ class SelfTestedCluster:
         for name in self.names:
             why = "" if name == "a" else "PostgreSQL: a standby of a"
             self.post(name, events.StandingReported(KEEPER, 0, "", why, "postgresql"))
-            self.post(name, events.PreparationReported(is_needed=not why, is_heir=bool(why)))
+            self.post(name, events.PreparationReported(is_needed=not why, can_succeed=bool(why)))
 
 
 NO_QUORUM = "unavailable: the other members have no quorum without a"
@@ -293,7 +293,7 @@ def test_a_stopped_standby_is_expected_only_during_a_pause(work, state) -> None:
     cluster.follow_postgresql()
     context = cluster.story.machine("b").node._parts.ctx
     object.__setattr__(
-        context, "settings", replace(context.settings, consent_wait_ns=1, has_keeper=True)
+        context, "settings", replace(context.settings, ready_wait_ns=1, has_keeper=True)
     )
     cluster.do(f"{work}; tick 1s")
     cluster.post("b", events.PreparationReported())

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.watchdog.core.rig import Rig, notes, phase
+from tests.unit.watchdog.core.rig import Rig, log_events, phase
 from tests.unit.watchdog.core.support import PROMISE_MS, hello, settings
 from tests.wire.samples import FULL
 from watchdog.child.resource_api import KEEPER, RUNNER
@@ -13,7 +13,7 @@ from watchdog.core.election.handover import HANDOVER_FAILED
 from watchdog.core.events import ServicesReported
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.messages import Beacon, Hello, MaintenanceEntry, Tenure
-from watchdog.core.resources import SHORT_NOTE_SIZE, payload_of, pieces
+from watchdog.core.resources import PAYLOAD_HEAD_SIZE, payload_of, pieces
 from watchdog.timing.instant import SECOND
 from watchdog.wire.codec import decode, encode
 
@@ -44,23 +44,27 @@ def test_an_alarm_lasts_while_the_runner_reports_it() -> None:
 
 def test_the_longest_payload_arrives_whole() -> None:
     """A short one adds nothing to HELLO."""
-    note = "0123456789abcdef" * 1024
+    payload = "0123456789abcdef" * 1024
     hello = next(message for message in FULL if isinstance(message, Hello))
     sent = replace(
         hello,
-        note=note[:SHORT_NOTE_SIZE],
-        note_rest=pieces(note[SHORT_NOTE_SIZE:]),
-        runner_note=pieces(note[::-1]),
+        payload=payload[:PAYLOAD_HEAD_SIZE],
+        payload_rest=pieces(payload[PAYLOAD_HEAD_SIZE:]),
+        runner_payload=pieces(payload[::-1]),
     )
     got = decode(encode(sent), "a")
     assert isinstance(got, Hello)
-    assert (payload_of(got, KEEPER), payload_of(got, RUNNER), pieces("")) == (note, note[::-1], ())
+    assert (payload_of(got, KEEPER), payload_of(got, RUNNER), pieces("")) == (
+        payload,
+        payload[::-1],
+        (),
+    )
 
 
 def elected_with_both():
     """A node with a keeper and a service runner that has won the election."""
     both = {"has_keeper": True, "has_services": True, "has_two_managers": True}
-    rig = Rig(settings(**both, consent_wait_ns=5 * SECOND))
+    rig = Rig(settings(**both, ready_wait_ns=5 * SECOND))
     for manager in (KEEPER, RUNNER):
         rig.step(ev.StandingReported(manager, 0, "", elsewhere=""))
     rig.advance(PROMISE_MS + 100)
@@ -114,9 +118,9 @@ def test_a_promotion_that_hangs_ends_the_tenure_but_fencing_may_take_longer():
     rig.advance(10_000)
     rig.step(ev.ResourceReported("", epoch, completed=epoch, manager=RUNNER))
     rig.advance(4_900)
-    assert not notes(rig, "resigns")
+    assert not log_events(rig, "resigns")
     rig.advance(101)
-    assert notes(rig, "resigns")[0]["reason"] == "not_escalated"
+    assert log_events(rig, "resigns")[0]["reason"] == "not_escalated"
 
 
 def test_a_handover_stops_the_services_before_postgresql():
@@ -125,7 +129,7 @@ def test_a_handover_stops_the_services_before_postgresql():
     rig.step(ev.PreparationReported(is_needed=True, done=1, manager=RUNNER))
     assert (seen(rig, "preparation"), phase(rig)) == ((1, 1), "escalated")
     rig.step(ev.PreparationReported(is_needed=True, done=1, successor="b"))
-    assert notes(rig, "resigns")[0]["successor"] == "b"
+    assert log_events(rig, "resigns")[0]["successor"] == "b"
 
 
 def test_both_managers_resume_if_postgresql_cannot_hand_over():
@@ -155,10 +159,10 @@ def test_a_peer_counts_for_a_membership_change_only_with_the_records_of_both_man
     rig.step(ev.ResourceReported("1 9 a +5", epoch, "1 9 a"))
     rig.step(ev.ResourceReported("holders f1 9 {}", epoch, "holders f1", manager=RUNNER))
     has_records = rig.parts.resources.has_records
-    peer = hello("b", note="1 9 a", runner_note=pieces("holders f1 0 {}"))
+    peer = hello("b", payload="1 9 a", runner_payload=pieces("holders f1 0 {}"))
     assert has_records(peer)
-    assert not has_records(replace(peer, note="1 9 ab"))
-    assert not has_records(replace(peer, runner_note=()))
+    assert not has_records(replace(peer, payload="1 9 ab"))
+    assert not has_records(replace(peer, runner_payload=()))
 
 
 def test_the_runner_sees_the_service_commands_and_which_peers_have_stored_them():
@@ -183,13 +187,13 @@ def test_the_services_never_delay_the_failover_of_a_crashed_primary(before):
         rig.step(ev.LifecheckLost(RUNNER, "killed"))
     rig.step(ev.StandingReported(KEEPER, 0, "", "PostgreSQL: it does not run", "postgresql"))
     rig.step(ev.PreparationReported(is_needed=False))
-    assert notes(rig, "resigns")
+    assert log_events(rig, "resigns")
 
 
 def test_a_switchover_to_a_standby_is_refused_while_no_primary_runs():
     rig, _ = escalated_with_both()
     rig.step(ev.PreparationReported(is_needed=True, manager=RUNNER))
-    rig.said_by = dict.fromkeys("bc", {"eligible": False, "heir": True})  # noqa: RUF024 read only
+    rig.said_by = dict.fromkeys("bc", {"eligible": False, "can_succeed": True})  # noqa: RUF024 read only
     rig.advance(PROMISE_MS)
     rig.step(ev.CommandReceived(1, ev.Command.SWITCHOVER, "b"))
     assert (seen(rig, "preparation"), phase(rig)) == ((0, 0), "escalated")

@@ -183,12 +183,12 @@ def test_another_coordinator_is_ready_when_its_hello_says_so() -> None:
 def test_the_keeper_gets_the_payloads_of_reachable_members() -> None:
     """The old payload of a lost member must not count."""
     rig = standby()
-    rig.hear("b", hello("b", note="line 2", term=9))
+    rig.hear("b", hello("b", payload="line 2", term=9))
     rig.cut.add("c")
     rig.advance(2 * REACH_MS)
-    council = rig.node.cluster_view()
-    assert (council.epoch, council.weight, council.need) == (0, 1, 2)
-    assert [(other.node, other.weight) for other in council.others] == [("b", 1)]
+    cluster_view = rig.node.cluster_view()
+    assert (cluster_view.epoch, cluster_view.weight, cluster_view.need) == (0, 1, 2)
+    assert [(other.node, other.weight) for other in cluster_view.others] == [("b", 1)]
 
 
 def test_the_keeper_gets_the_epoch_until_the_leader_resigns() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from watchdog.resources.postgresql.rules import payload
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
-from watchdog.status.postgresql import NodeProblem, encode, in_note, replace_in_note
+from watchdog.status.postgresql import NodeProblem, encode, problems_in_payload, replace_in_payload
 
 PROBLEM = NodeProblem("b", "server_down", "it is down", "start it")
 
@@ -35,13 +35,13 @@ def test_problems_never_overflow_the_payload() -> None:
 
 def test_a_payload_without_a_record_carries_problems_but_no_claim() -> None:
     """The keeper may never have started."""
-    text = replace_in_note("", [PROBLEM])
-    assert (in_note(text), payload.read(text, "b")) == ([PROBLEM], None)
+    text = replace_in_payload("", [PROBLEM])
+    assert (problems_in_payload(text), payload.read(text, "b")) == ([PROBLEM], None)
 
 
 def test_replacing_problems_keeps_the_rest_of_the_payload() -> None:
     """A failover may depend on it."""
     before = payload.KeeperPayload(PrimaryRecord(1, 2, 3, "a"), reached=5, published={"other": 1})
-    assert in_note(payload.write(before)) == []
-    after = payload.read(replace_in_note(payload.write(before), [PROBLEM]), "b")
+    assert problems_in_payload(payload.write(before)) == []
+    after = payload.read(replace_in_payload(payload.write(before), [PROBLEM]), "b")
     assert after == before._replace(published={"other": 1, "problems": encode([PROBLEM])})

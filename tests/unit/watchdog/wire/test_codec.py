@@ -22,7 +22,7 @@ from watchdog.core.health.findings import FINDINGS_MAX, TEXT_BYTES_MAX
 from watchdog.core.maintenance import split_for_0_2, with_short_texts
 from watchdog.core.members.membership import MemberEntry, Membership
 from watchdog.core.messages import Beacon, Hello, Message, StateRequest, Tenure, Transfer, Vote
-from watchdog.core.resources import SHORT_NOTE_SIZE, pieces
+from watchdog.core.resources import PAYLOAD_HEAD_SIZE, pieces
 from watchdog.status import facts
 from watchdog.wire import codec
 from watchdog.wire.codec import (
@@ -208,6 +208,12 @@ STATE_REQUEST = 13
 BEACON = next(message for message in FULL if isinstance(message, Beacon))
 
 
+def with_keys(message, values):
+    """Return `message` with other `values`, which are given by their keys on the wire."""
+    attributes = {key: name for name, key in codec.RENAMED_KEYS.items()}
+    return replace(message, **{attributes.get(key, key): x for key, x in values.items()})
+
+
 def parts(message: Message) -> list[Any]:
     """The parts of the envelope of `message`, so that a test can change them."""
     envelope: list[Any] = msgpack.unpackb(encode(message))
@@ -259,7 +265,7 @@ def test_an_added_field_is_written_only_if_it_differs_from_its_default() -> None
         layout = next(layout for layout in LAYOUTS if layout.make is type(message))
         quiet = {key: default for key, _, default in layout.fields if key in layout.added}
         assert parts(message)[3].keys() & layout.added
-        assert not parts(replace(cast("Any", message), **quiet))[3].keys() & layout.added
+        assert not parts(with_keys(message, quiet))[3].keys() & layout.added
 
 
 def test_unknown_keys_are_ignored() -> None:
@@ -280,7 +286,7 @@ def test_a_missing_field_is_named_or_has_its_default(message: Message) -> None:
             assert refusal(envelope) == f"{layout.name} without {key}"
         else:
             back = decode(msgpack.packb(envelope), "beta")
-            assert back == replace(cast("Any", message), **{key: default})
+            assert back == with_keys(message, {key: default})
 
 
 @pytest.mark.parametrize("message", FULL, ids=name_of)
@@ -383,7 +389,7 @@ def test_the_largest_hello_with_ascii_texts_fits_a_frame() -> None:
     names = tuple(f"{i:063d}" for i in range(16))
     entries = tuple(MemberEntry(name, "ffff:" * 7 + "ffff", 65535, 65535) for name in names)
     work, commands = split_for_0_2(largest_store())
-    note, wide = "x" * NOTE_MAX, "\U0001f527"
+    payload, wide = "x" * NOTE_MAX, "\U0001f527"
     wordy = [x._replace(by=wide * BY_SIZE_MAX, reason=wide * REASON_SIZE_MAX) for x in work]
     hello = replace(
         next(message for message in FULL if isinstance(message, Hello)),
@@ -403,9 +409,9 @@ def test_the_largest_hello_with_ascii_texts_fits_a_frame() -> None:
         membership=Membership(1, 2**61, 1, entries, entries),
         work=tuple(map(with_short_texts, wordy)),
         commands=tuple(x._replace(by="", reason="") for x in commands),
-        note=note[:SHORT_NOTE_SIZE],
-        note_rest=pieces(note[SHORT_NOTE_SIZE:]),
-        runner_note=pieces(note),
+        payload=payload[:PAYLOAD_HEAD_SIZE],
+        payload_rest=pieces(payload[PAYLOAD_HEAD_SIZE:]),
+        runner_payload=pieces(payload),
         facts=(("x" * 16, bytes(200)),) * facts.TOPICS_MAX,
     )
     packed = encode(hello, 2**64 - 1)

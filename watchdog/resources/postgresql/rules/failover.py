@@ -164,7 +164,7 @@ class Selection:
         """The last primary that this process saw running on the coordinator."""
 
     def update(self, view: KeeperView) -> None:
-        self._view, record = view, view.stored.line
+        self._view, record = view, view.stored.record
         self._last_asked = max(self._last_asked, self.asked)
         if record and record.node == view.cluster.coordinator and view.has_primary(record):
             self.seen_leading = record
@@ -219,7 +219,7 @@ class Selection:
     @property
     def asked(self) -> int:
         """The epoch of the failover for which WAL positions are being collected; 0 if none."""
-        cluster, record = self._view.cluster, self._view.stored.line
+        cluster, record = self._view.cluster, self._view.stored.record
         if self.is_successor:
             return 0
         if cluster.epoch:
@@ -230,7 +230,7 @@ class Selection:
         if payload is None:
             return 0
         epoch = max(payload.asks_in, payload.answered.epoch if payload.answered else 0)
-        return epoch if epoch > payload.line.epoch else 0
+        return epoch if epoch > payload.record.epoch else 0
 
     @property
     def asks_in(self) -> int:
@@ -279,7 +279,7 @@ class Selection:
     def answered(self) -> DetachedState | None:
         """The local server's reply in a failover; None while it may still receive WAL."""
         view, at = self._view, self._stopped
-        server, record = view.server, view.stored.line
+        server, record = view.server, view.stored.record
         epoch = max(self._last_asked, 0 if record is None else record.epoch)
         if not server.is_known or (self._promotion.is_abandoned and view.cluster != NO_VIEW):
             return DetachedState(epoch, None)
@@ -338,7 +338,7 @@ class Selection:
             is_waiting = is_absent and self._is_restart(record) and not view.cluster.epoch
             return CandidateChoice(None, f"waits for {record.node}") if is_waiting else None
         records: list[KeeperRecord | KeeperPayload] = [view.stored, *view.payloads.values()]
-        policies = {one.policy for one in records if one.policy and is_same(record, one.line)}
+        policies = {one.policy for one in records if one.policy and is_same(record, one.record)}
         last = LastPrimary(
             record, self._stopped.synchronous, view.reached, policies, view.is_stopped
         )
@@ -412,7 +412,7 @@ class Selection:
         A node whose state file is new or was lost cannot confirm which primary was the latest.
         """
         view = self._view
-        informed = {*view.payloads, *([view.node] if view.stored.line else [])}
+        informed = {*view.payloads, *([view.node] if view.stored.record else [])}
         if view.cluster.has_quorum(informed, view.node) or not view.hears_quorum:
             return []
         return [name for name in self._members if name not in informed]

@@ -130,9 +130,9 @@ class PrimaryHandover:
             for name in self._members
             if wanted in ("", name)
             and (payload := self._payloads.get(name)) is not None
-            and payload.line == record
+            and payload.record == record
             and payload.wal_position is not None
-            and payload.wal_position.timeline == payload.line.timeline
+            and payload.wal_position.timeline == payload.record.timeline
             and payload.wal_position.position >= position
             and not self._refusal(name)
         ]

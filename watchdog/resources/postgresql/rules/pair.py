@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from watchdog.child.resource_api import ClusterView
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.actions import Action, OverrideStandbys
-from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperView, PairNote, Token
+from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperView, PairReport, Token
 from watchdog.resources.postgresql.rules.server import (
     PrimaryRecord,
     ServerRole,
@@ -71,7 +71,7 @@ class PairPrimary:
         """When all promises have expired. None until the next poll tells the time."""
         self._shorter_since_ms: int | None = None
         # the standby
-        self._note = PairNote()
+        self._report = PairReport()
         self._heard_ms = self._streamed = 0
         self._mark: _Mark | None = None
         self._is_lagging = self._has_barrier = False
@@ -83,22 +83,26 @@ class PairPrimary:
     def update(self, view: KeeperView, seen: ServerState, token: Token) -> None:
         """`seen` is the latest poll, even a failed one; `token` is the one that this node sends."""
         is_polled, self._view = view.now_ms != self._view.now_ms, view
-        self._follow_record(view.stored.line)
+        self._follow_record(view.stored.record)
         if self._record is None:
             return
         if is_polled and self._expires_ms is None:
             self._expires_ms = view.now_ms + int(view.stored.promise_ms * CLOCK_MARGIN)
-        if (note := view.peer_note) is not None:
-            self._heard_ms = self._heard_ms if note.token == self._note.token else view.now_ms
-            self._note, self._streamed = note, note.streamed or self._streamed
+        if (report := view.peer_report) is not None:
+            self._heard_ms = self._heard_ms if report.token == self._report.token else view.now_ms
+            self._report, self._streamed = report, report.streamed or self._streamed
         is_shorter = self._wanted_ms < view.stored.promise_ms
         self._shorter_since_ms = (self._shorter_since_ms or view.now_ms) if is_shorter else None
         is_running = seen.role is ServerRole.PRIMARY
         self._watch_standby(seen, is_polled=is_polled)
         if is_running and self._is_alone and view.stored.is_alone and self._has_caught_up:
             self._is_alone = False
-        if self.promise_ms and note is not None and (note.token, self.promise_ms) != self._promised:
-            self._promised, self._expires_ms = (note.token, self.promise_ms), None
+        if (
+            self.promise_ms
+            and report is not None
+            and (report.token, self.promise_ms) != self._promised
+        ):
+            self._promised, self._expires_ms = (report.token, self.promise_ms), None
         if self.promise_ms or (self._promised_with is None and token.incarnation and token.at_ms):
             self._promised_with = token
         if is_running and not (self._is_alone or view.stored.is_alone) and self._must_go_alone:
@@ -129,7 +133,7 @@ class PairPrimary:
             return
         if mark is not None:
             is_late = now_ms - mark.since_ms >= LAG_MS
-            is_reached = self._is_heard and self._note.streamed >= mark.position
+            is_reached = self._is_heard and self._report.streamed >= mark.position
             self._is_lagging = is_late or (self._is_lagging and not is_reached)
             if is_reached:
                 self._mark, self._has_barrier = None, mark.is_barrier
@@ -144,11 +148,11 @@ class PairPrimary:
     def _is_heard(self) -> bool:
         """True if the standby's keeper runs, and has stored the same primary."""
         view = self._view
-        return view.peer_note is not None and view.now_ms - self._heard_ms < LAG_MS
+        return view.peer_report is not None and view.now_ms - self._heard_ms < LAG_MS
 
     @property
     def _keeps_up(self) -> bool:
-        return self._is_heard and self._note.streamed > 0 and not self._is_lagging
+        return self._is_heard and self._report.streamed > 0 and not self._is_lagging
 
     @property
     def _has_caught_up(self) -> bool:
@@ -171,8 +175,8 @@ class PairPrimary:
     @property
     def _is_released(self) -> bool:
         """True if commits may go beyond the promise."""
-        note, last = self._view.peer_note, self._promised_with
-        is_told = note is not None and last is not None and note.echo.is_after(last)
+        report, last = self._view.peer_report, self._promised_with
+        is_told = report is not None and last is not None and report.echo.is_after(last)
         return self._is_alone and self._view.stored.is_alone and (self._is_expired or is_told)
 
     # --- outputs
@@ -200,7 +204,7 @@ class PairPrimary:
 
     @property
     def _wanted_ms(self) -> int:
-        wanted_ms = self._note.wanted_ms or self._view.stored.promise_ms
+        wanted_ms = self._report.wanted_ms or self._view.stored.promise_ms
         return min(wanted_ms, UNHELD_MS) if self.is_promise_short else wanted_ms
 
     @property
@@ -240,7 +244,7 @@ class PairPrimary:
         if self._lag_max is None or synchronous.read(view.server.policy.names).need:
             return None
         # Asynchronous commits wait as soon as the standby could underestimate its lag.
-        is_silent = view.peer_note is None or view.now_ms - self._heard_ms >= SILENT_MS
+        is_silent = view.peer_report is None or view.now_ms - self._heard_ms >= SILENT_MS
         is_far = view.server.position - self._streamed > self._lag_max
         is_too_late = self._is_expired and view.server.names_override is None
         if is_too_late or not (is_silent and is_far):
@@ -303,27 +307,27 @@ class PairProof:
         self._view = view
         self._lag_max = lag_max
         self.times = TakeoverTimes()
-        self._promise: tuple[PrimaryRecord, PairNote] | None = None
+        self._promise: tuple[PrimaryRecord, PairReport] | None = None
         """The peer's last promise, unless the peer has withdrawn it."""
         self._latest_since_ms = 0
         """Identifies the tenure of the deciding vote in which this node's record is the latest."""
 
     def update(self, view: KeeperView) -> None:
-        self._view, cluster, record = view, view.cluster, view.stored.line
+        self._view, cluster, record = view, view.cluster, view.stored.record
         payload = view.payloads.get(cluster.pair_peer)
-        note = None if payload is None else payload.pair
-        if payload is not None and note is not None:
-            if note.is_alone:
+        report = None if payload is None else payload.pair
+        if payload is not None and report is not None:
+            if report.is_alone:
                 self._promise = None
-            elif note.promise_ms and note.echo.incarnation:
-                self._promise = payload.line, note
+            elif report.promise_ms and report.echo.incarnation:
+                self._promise = payload.record, report
         if record is None or not cluster.vote_source:
             return
         is_claimed = record.node == view.node and record.epoch == cluster.epoch
         is_compared = (
-            note is not None
-            and note.echo.incarnation == cluster.incarnation
-            and note.echo.at_ms >= cluster.vote_since_ms
+            report is not None
+            and report.echo.incarnation == cluster.incarnation
+            and report.echo.at_ms >= cluster.vote_since_ms
             and record == view.last_record
         )
         if is_claimed or is_compared:
@@ -370,22 +374,22 @@ class PairProof:
             why = "its settings may have changed since they last met"
         return f"waits for {peer}: {why}. {takeover_remedy(cluster, peer)}"
 
-    def _note_for(self, record: PrimaryRecord) -> PairNote | None:
+    def _report_for(self, record: PrimaryRecord) -> PairReport | None:
         if self._promise is None or not is_same(record, self._promise[0]):
             return None
         return self._promise[1]
 
     def _is_promised(self, record: PrimaryRecord) -> bool:
         """Return True if the primary has stopped, or will have, before its promise expires."""
-        view, cluster, note = self._view, self._view.cluster, self._note_for(record)
-        if note is None or note.echo.incarnation != cluster.incarnation:
+        view, cluster, report = self._view, self._view.cluster, self._report_for(record)
+        if report is None or report.echo.incarnation != cluster.incarnation:
             return False
         stopped_ms = cluster.vote_since_ms
         if not cluster.vote_source:
             # A fence begins only if it can finish in time, and is then not interrupted.
             is_ahead = cluster.two_node == "fence" and cluster.peer_fence.action != "off"
             stopped_ms = view.now_ms + POLL_MS + (self.times.fence_timeout_ms if is_ahead else 0)
-        return stopped_ms < note.echo.at_ms + note.promise_ms
+        return stopped_ms < report.echo.at_ms + report.promise_ms
 
     def _is_enough_for_operator(self, record: PrimaryRecord) -> bool:
         """Return True if any loss is allowed.
@@ -394,7 +398,7 @@ class PairProof:
         standby, so an operator may well have switched it off.
         """
         is_unlimited = self._lag_max is None and not self._view.policy.is_synchronous
-        return is_unlimited and self._note_for(record) is not None
+        return is_unlimited and self._report_for(record) is not None
 
 
 class PeerRecord:
@@ -405,7 +409,7 @@ class PeerRecord:
 
     def update(self, cluster: ClusterView, stored: PrimaryRecord | None) -> None:
         has_kept_vote = 0 < cluster.vote_since_ms == self._cluster.vote_since_ms
-        has_reported = any(peer.note.startswith(NO_RECORD) for peer in cluster.others)
+        has_reported = any(peer.payload.startswith(NO_RECORD) for peer in cluster.others)
         is_claimed = bool(stored and stored.node == self._node and stored.epoch == cluster.epoch)
         is_current = is_claimed or (has_reported and not cluster.was_away)
         self._cluster, self._is_known = cluster, is_current or (self._is_known and has_kept_vote)

@@ -6,8 +6,8 @@ theirs with `asks_in`, and then with its own state. Versions up to 0.3.0 know on
 
 What the two keepers of a two-node cluster tell each other, besides the primary record.
 
-Each keeper sends a new token once a second, and echoes its peer's. An echo proves that the note
-which carries it was written after that token, however long the note has been under way.
+Each keeper sends a new token once a second, and echoes its peer's. An echo proves that the report
+which carries it was written after that token, however long the report has been under way.
 
 A snapshot of everything that one PostgreSQL manager knows, with the facts derived from it.
 """
@@ -52,7 +52,7 @@ class Token(NamedTuple):
         return self.incarnation == other.incarnation and self.at_ms > other.at_ms
 
 
-class PairNote(NamedTuple):
+class PairReport(NamedTuple):
     token: Token = Token()
     echo: Token = Token()
     wanted_ms: int = 0
@@ -66,8 +66,8 @@ class PairNote(NamedTuple):
     """The sender has the recorded primary, and its standby may lack any number of commits."""
 
 
-def pair_note_of(value: object) -> PairNote | None:
-    """Decode a note from JSON; None if it is invalid."""
+def pair_report_of(value: object) -> PairReport | None:
+    """Decode a report from JSON; None if it is invalid."""
     match value:
         case [
             [str(own), int(at_ms)],
@@ -79,7 +79,7 @@ def pair_note_of(value: object) -> PairNote | None:
             *_,
         ]:
             tokens = Token(own, at_ms), Token(peer, echo_ms)
-            return PairNote(*tokens, wanted_ms, streamed, promise_ms, is_alone)
+            return PairReport(*tokens, wanted_ms, streamed, promise_ms, is_alone)
     return None
 
 
@@ -127,9 +127,9 @@ class StandbyDisk(NamedTuple):
 
 
 class KeeperPayload(NamedTuple):
-    """The state that a PostgreSQL manager sends to its peers. `line` names the latest primary."""
+    """The state that a PostgreSQL manager sends to its peers. `record` names the latest primary."""
 
-    line: PrimaryRecord
+    record: PrimaryRecord
     answered: DetachedState | None = None
     wal_position: WalPosition | None = None
     reached: int = 0
@@ -145,7 +145,7 @@ class KeeperPayload(NamedTuple):
     """The sender is the coordinator, and a quorum has recorded its server as the primary."""
     lacks_standbys: bool = False
     """The sender's commits wait, because too few synchronous standbys confirm them."""
-    pair: PairNote | None = None
+    pair: PairReport | None = None
     """Only in a two-node cluster."""
     disk: StandbyDisk | None = None
     is_restored: bool = False
@@ -278,7 +278,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         policy=policy_of(extension.get("policy")),
         is_confirmed=extension.get("confirmed") is True,
         lacks_standbys=extension.get("lacks_standbys") is True,
-        pair=pair_note_of(extension.get("pair")),
+        pair=pair_report_of(extension.get("pair")),
         is_restored=extension.get("restored") is True,
         is_declared=extension.get("declared") is True,
         declared_in=epoch if isinstance(epoch := extension.get("declared_in"), int) else 0,
@@ -320,7 +320,7 @@ class WalProgress:
             if self._reported_ms is None or now_ms - self._reported_ms >= EVERY_MS:
                 self._reported_ms, self.reached = now_ms, server.position
             return
-        known = (payload.reached for payload in payloads if is_same(payload.line, record))
+        known = (payload.reached for payload in payloads if is_same(payload.record, record))
         self.reached = max(self.reached, *known, 0)
 
     def to_report(self, server: ServerState, *, is_asked: bool) -> int:
@@ -343,7 +343,7 @@ class KeeperView(NamedTuple):
     @property
     def last_record(self) -> PrimaryRecord | None:
         """The latest primary that this node or any reachable peer has recorded."""
-        return newest(self.stored.line, *(payload.line for payload in self.payloads.values()))
+        return newest(self.stored.record, *(payload.record for payload in self.payloads.values()))
 
     @property
     def coordinator_payload(self) -> KeeperPayload | None:
@@ -351,11 +351,11 @@ class KeeperView(NamedTuple):
         return self.payloads.get(self.cluster.coordinator or "")
 
     @property
-    def peer_note(self) -> PairNote | None:
+    def peer_report(self) -> PairReport | None:
         """What the other node of a pair has sent, if it has stored the same primary."""
-        record = self.stored.line
-        notes = (one.pair for one in self.payloads.values() if is_same(one.line, record))
-        return next(filter(None, notes), None)
+        record = self.stored.record
+        reports = (one.pair for one in self.payloads.values() if is_same(one.record, record))
+        return next(filter(None, reports), None)
 
     @property
     def policy(self) -> CommitPolicy:
@@ -384,19 +384,19 @@ class KeeperView(NamedTuple):
         """True if any reachable node remembers that the last primary was stopped on purpose."""
         record = self.last_record
         records: list[KeeperRecord | KeeperPayload] = [self.stored, *self.payloads.values()]
-        return any(one.is_stopped and one.line == record for one in records)
+        return any(one.is_stopped and one.record == record for one in records)
 
     @property
     def is_led(self) -> bool:
         """True if a quorum has confirmed a peer's server as primary, and it accepts writes."""
-        record = self.stored.line
+        record = self.stored.record
         if record is None or (payload := self.payloads.get(record.node)) is None:
             return False
         if not (payload.is_manual or payload.has_primary(record)):
             return False
-        if payload.is_confirmed and payload.line == record:
+        if payload.is_confirmed and payload.record == record:
             return True
-        agreeing = {node for node, payload in self.payloads.items() if payload.line == record}
+        agreeing = {node for node, payload in self.payloads.items() if payload.record == record}
         return self.cluster.has_quorum({self.node, *agreeing}, self.node)
 
     @property
@@ -405,7 +405,9 @@ class KeeperView(NamedTuple):
 
         With fewer, it is possible that none of them knows the last primary.
         """
-        running = (other.node for other in self.cluster.others if other.note.startswith(NO_RECORD))
+        running = (
+            other.node for other in self.cluster.others if other.payload.startswith(NO_RECORD)
+        )
         return self.cluster.has_quorum({self.node, *running}, self.node)
 
     def is_new_cluster(self, servers: Iterable[str]) -> bool:
@@ -414,7 +416,10 @@ class KeeperView(NamedTuple):
         A later timeline shows a promotion without a record, such as one by an operator.
         """
         own = self.server.extent.timeline
-        blank = {self.node, *(one.node for one in self.cluster.others if is_blank(one.note, own))}
+        blank = {
+            self.node,
+            *(one.node for one in self.cluster.others if is_blank(one.payload, own)),
+        }
         return self.last_record is None and self.hears_quorum and blank.issuperset(servers)
 
     def has_primary(self, record: PrimaryRecord) -> bool:

@@ -87,7 +87,7 @@ class RecoveryPolicy:
         timeline no quorum has confirmed needs `Rejoin` rather than a plain start, because
         PostgreSQL does not notice a divergence between two timelines with the same ID.
         """
-        record = stored.line
+        record = stored.record
         if is_led and is_rival(server, stored, cluster):
             self._rival_polls += now_ms != self._polled_ms
         else:
@@ -135,7 +135,7 @@ class RecoveryPolicy:
 
 def is_rival(server: ServerState, stored: KeeperRecord, cluster: ClusterView) -> bool:
     """Return True if the local server is a second primary, besides that of the coordinator."""
-    record = stored.line
+    record = stored.record
     is_other = record is not None and record.node == cluster.coordinator and not cluster.epoch
     is_ours = record is not None and server.system == record.system
     return is_other and is_ours and server.role is ServerRole.PRIMARY
@@ -152,7 +152,7 @@ def trusted_provenance(known: Provenance, server: ServerState) -> Provenance:
 
 def observed_provenance(known: Provenance, server: ServerState, view: KeeperView) -> Provenance:
     """Return the provenance of the local data after the poll `server`."""
-    record = view.stored.line
+    record = view.stored.record
     if record is None or known.restored_in:
         return known
     if _is_restored(known, server, view.stored, view.node):
@@ -183,7 +183,7 @@ def _is_new_backup(known: Provenance, server: ServerState) -> bool:
 
 
 def _is_restored(known: Provenance, server: ServerState, stored: KeeperRecord, node: str) -> bool:
-    record, wal = stored.line, server.extent
+    record, wal = stored.record, server.extent
     assert record is not None, "a restore before the first primary"
     if server.origin.is_restoring:
         return server.is_known
@@ -395,7 +395,7 @@ class RestoreHold:
             return False, PAUSED
         if leader is None or not view.is_led:
             return False, "no primary runs: run `quorumdog takeover` on the node to keep first"
-        is_possible = own.system in (0, leader.line.system)
+        is_possible = own.system in (0, leader.record.system)
         if is_accepted and is_possible:
             self._to_replace, self._rejoin_source = None, view.last_record
         return is_possible, describe_loss(view.node, own, leader.extent)

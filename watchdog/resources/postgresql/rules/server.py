@@ -215,7 +215,7 @@ class Provenance(NamedTuple):
 class KeeperRecord(NamedTuple):
     """The PostgreSQL manager's state on disk. It is written atomically, with these field names."""
 
-    line: PrimaryRecord | None = None
+    record: PrimaryRecord | None = None
     """The newest record of which node is the primary, by epoch, that this node has accepted."""
     fork: int = 0
     """The first unconfirmed timeline of the local server, or 0. Such a timeline may lack another

@@ -93,8 +93,8 @@ def with_override(auto_conf: str, running: str, override: str | None) -> str:
     else:
         configured, is_inherited = running if written is None else written, written is None
     if override is not None:
-        note = json.dumps(_Saved(override, configured, is_inherited))
-        return changed(auto_conf, {SAVED_STANDBY_NAMES: note, STANDBY_NAMES: override})
+        saved_text = json.dumps(_Saved(override, configured, is_inherited))
+        return changed(auto_conf, {SAVED_STANDBY_NAMES: saved_text, STANDBY_NAMES: override})
     if SAVED_STANDBY_NAMES not in values:
         return auto_conf
     return changed(

@@ -29,7 +29,7 @@ from watchdog.resources.postgresql.rules.pair import PairPrimary, loss_text
 from watchdog.resources.postgresql.rules.payload import (
     KeeperPayload,
     KeeperView,
-    PairNote,
+    PairReport,
     StandbyDisk,
     Token,
     WalPosition,
@@ -112,7 +112,7 @@ class DiskPolicy:
     @property
     def published(self) -> StandbyDisk | None:
         """What to tell the peers; None unless this is a standby whose disk is known to work."""
-        view, record = self._view, self._view.stored.line
+        view, record = self._view, self._view.stored.record
         if record is None or view.server.role is not ServerRole.STANDBY or not self._disk.works:
             return None
         is_close = self._lag_max is None or view.reached - view.server.position <= self._lag_max
@@ -125,12 +125,12 @@ class DiskPolicy:
 
     @property
     def _leads(self) -> bool:
-        record = self._view.stored.line
+        record = self._view.stored.record
         return record is not None and 0 < self._view.cluster.epoch == record.epoch
 
     def _has_successor(self) -> bool:
         """Return True if the standbys with working disks would suffice for a failover."""
-        view, record = self._view, self._view.stored.line
+        view, record = self._view, self._view.stored.record
         if record is None or not self._leads or view.stored.is_alone:
             return False
         answers = [
@@ -199,12 +199,12 @@ class Takeover:
         self._view = view
         self.disks.update(view, seen.disk)
         cluster = view.cluster._replace(sync_ms=max(view.cluster.sync_ms, self.disks.sync_ms))
-        self.handover.update(seen, view.stored.line, cluster, view.payloads, view.now_ms)
+        self.handover.update(seen, view.stored.record, cluster, view.payloads, view.now_ms)
         self.promotion.update(seen, view.stored, view.cluster.epoch, view.now_ms)
         self.selection.update(view)
         self._token = self._token.renewed(view.cluster, view.now_ms)
         self.pair.update(view, seen, self._token)
-        self._compare(view.stored.line)
+        self._compare(view.stored.record)
         if view.server.role in (ServerRole.PRIMARY, ServerRole.ABSENT):
             self._followed = None
         self._is_released &= not view.cluster.epoch or bool(view.cluster.preparation)
@@ -228,7 +228,7 @@ class Takeover:
         if self._complete != record or view.server.role is not ServerRole.STANDBY:
             self._complete = None
         payload = None if record is None else view.payloads.get(record.node)
-        if record is None or payload is None or payload.line != record:
+        if record is None or payload is None or payload.record != record:
             return
         end = payload.wal_position
         if end is None or not end.is_final:  # the node has resigned, or its server is running again
@@ -284,7 +284,7 @@ class Takeover:
             source, receiver = choice.transfer
             can_stream = receiver == view.node and view.server.replay is ReplayState.IDLE
             return actions.Fetch(source.node, source.position) if can_stream else None
-        record = view.stored.line
+        record = view.stored.record
         if asked or record is None or record.node != view.cluster.coordinator:
             return None
         # Only a timeline that a quorum has confirmed is followed: another one's ID may be reused.
@@ -321,22 +321,22 @@ class Takeover:
     # --- a two-node cluster
 
     @property
-    def pair_note(self) -> PairNote | None:
+    def pair_report(self) -> PairReport | None:
         """What to tell the other node; also in a former pair, until its standby has caught up."""
         view, pair, proof = self._view, self.pair, self.selection.proof
-        server, record, mode = view.server, view.stored.line, view.cluster.two_node
+        server, record, mode = view.server, view.stored.record, view.cluster.two_node
         is_alone = pair.is_alone or view.stored.is_alone
         if record is None or not (mode or is_alone or proof.is_peer_alone):
             return None
         backlog = server.backlog if view.policy.awaits_replay else 0
-        return PairNote(
+        return PairReport(
             self._token,
             next((one.pair.token for one in view.payloads.values() if one.pair), Token()),
             wanted_ms=proof.times.promise_ms(mode),
             streamed=server.position - backlog
             if server.is_streaming and view.is_standby_on(record)
             else 0,
-            promise_ms=pair.promise_ms if view.peer_note else 0,
+            promise_ms=pair.promise_ms if view.peer_report else 0,
             is_alone=is_alone,
         )
 
@@ -344,7 +344,7 @@ class Takeover:
 
     def _urgency(self) -> Urgency:
         view, selection = self._view, self.selection
-        server, record = view.server, view.stored.line
+        server, record = view.server, view.stored.record
         if server.role is not ServerRole.STANDBY or record is None:
             return Urgency.NONE
         if self._promotion() is not None:
@@ -392,7 +392,7 @@ class Takeover:
         server, payload = view.server, view.coordinator_payload
         if server.role is not ServerRole.STANDBY or payload is None or payload.wal_position is None:
             return None
-        if payload.line != view.stored.line or view.is_fork:
+        if payload.record != view.stored.record or view.is_fork:
             return None
         backlog = 0 if payload.wal_position.is_final else server.backlog
         return WalPosition(server.timeline, server.position - backlog)
@@ -400,11 +400,11 @@ class Takeover:
     @property
     def preparation(self) -> HandoverProgress:
         """The progress of a switchover, and whether the local standby could take over in one."""
-        view, record = self._view, self._view.stored.line
+        view, record = self._view, self._view.stored.record
         can_succeed = False
         if record is not None and record.node == view.cluster.coordinator != view.node:
             can_succeed = view.is_standby_on(record) and not self.disks.obstacle
-        return self.handover.report._replace(heir=can_succeed)
+        return self.handover.report._replace(can_succeed=can_succeed)
 
     # --- the promotion
 
@@ -503,7 +503,7 @@ class Takeover:
     def _names(self) -> str | None:
         """Return the last primary's `synchronous_standby_names`, adapted for the local server."""
         node, server, stored, *_ = self._view
-        record, policy = stored.line, stored.policy
+        record, policy = stored.record, stored.policy
         if not record or not policy or record.node == node or record != self.selection.seen_leading:
             return None
         own = server.policy.application_name or node

@@ -107,7 +107,9 @@ class PrimaryValidator:
     def on_cluster_view(self, cluster: ClusterView) -> None:
         self._was_paused |= self.cluster.paused and not cluster.paused
         self.cluster = cluster
-        read = ((peer.node, payload_format.read(peer.note, peer.node)) for peer in cluster.others)
+        read = (
+            (peer.node, payload_format.read(peer.payload, peer.node)) for peer in cluster.others
+        )
         self._payloads = {node: payload for node, payload in read if payload is not None}
         self._update()
 
@@ -117,7 +119,7 @@ class PrimaryValidator:
         self._update()
 
     def _update(self) -> None:
-        record = self._stored.line
+        record = self._stored.record
         self._peer_record.update(self.cluster, record)
         self._progress.update(self._server, record, self._payloads.values(), self._now_ms)
         facts = self._stored, self.cluster, self._payloads, self._now_ms
@@ -159,7 +161,7 @@ class PrimaryValidator:
         return None if isinstance(action, Promote) and not self._saving.fork else action
 
     def begun(self, action: Action) -> None:
-        self._action_in = self._stored.line.epoch if self._stored.line else 0
+        self._action_in = self._stored.record.epoch if self._stored.record else 0
         if self._takeover is not None:
             self._takeover.begun(action)
 
@@ -189,7 +191,7 @@ class PrimaryValidator:
     @property
     def was_member(self) -> bool:
         """True if the local server has ever been the cluster's primary, or one of its standbys."""
-        record = self._stored.line
+        record = self._stored.record
         return self._stored.member_in > 0 or (record is not None and record.node == self._node)
 
     @property
@@ -230,7 +232,7 @@ class PrimaryValidator:
     @property
     def primary(self) -> str | None:
         """The coordinator's name once its server is the primary; None during a failover."""
-        record, cluster = self._stored.line, self.cluster
+        record, cluster = self._stored.record, self.cluster
         if record is None or record.node != cluster.coordinator or self.hold.is_held:
             return None
         if cluster.epoch:
@@ -240,7 +242,7 @@ class PrimaryValidator:
     @property
     def may_restart(self) -> bool:
         """True if a pause lets an operator restart the local primary, as no other is promoted."""
-        cluster, record = self.cluster, self._stored.line
+        cluster, record = self.cluster, self._stored.record
         leads = record is not None and 0 < cluster.epoch == record.epoch
         return leads and cluster.paused and not (cluster.preparation or self._stored.fork)
 
@@ -292,7 +294,11 @@ class PrimaryValidator:
 
     def decide(self, published: Mapping[str, object] | None = None) -> ResourceReport:
         """Record whether a quorum confirms the local primary; return the report to the election."""
-        reason, epoch, record = self._ineligibility_reason(), self.cluster.epoch, self._stored.line
+        reason, epoch, record = (
+            self._ineligibility_reason(),
+            self.cluster.epoch,
+            self._stored.record,
+        )
         is_primary = self._last_poll.role is ServerRole.PRIMARY
         if epoch and not reason and is_primary and self._is_agreed():
             self._confirmed = self._own_record()
@@ -339,7 +345,7 @@ class PrimaryValidator:
             disk=takeover.disks.published if takeover else None,
             is_confirmed=self._is_confirmed,
             lacks_standbys=self._lacks_standbys,
-            pair=takeover.pair_note if takeover else None,
+            pair=takeover.pair_report if takeover else None,
             is_restored=self.hold.is_held if takeover else self._is_contested,
             is_declared=self.hold.is_declared and self.cluster.eligible,
             declared_in=self._stored.declared_in,
@@ -352,13 +358,13 @@ class PrimaryValidator:
     def _is_confirmed(self) -> bool:
         """True if the local server is the primary of this epoch, and a quorum has stored that."""
         confirmed = self._confirmed
-        return confirmed is not None and confirmed == self._own_record() == self._stored.line
+        return confirmed is not None and confirmed == self._own_record() == self._stored.record
 
     # --- the stored state
 
     def _record_to_store(self) -> PrimaryRecord | None:
         """Return the primary to store: the coordinator's claim if valid, else the known one."""
-        cluster, known = self.cluster, self._stored.line
+        cluster, known = self.cluster, self._stored.record
         if cluster.epoch:
             claim = None if self._ineligibility_reason() else self._own_record()
             if claim is not None and self.hold.is_declared:
@@ -367,13 +373,13 @@ class PrimaryValidator:
             return missed
         else:
             payload = self._payloads.get(cluster.coordinator or "")
-            claim = None if payload is None else payload.line
-            if payload and known and payload.line.epoch >= payload.declared_in > known.epoch:
+            claim = None if payload is None else payload.record
+            if payload and known and payload.record.epoch >= payload.declared_in > known.epoch:
                 return claim
-            if payload and payload.is_confirmed and known and known.system == payload.line.system:
+            if payload and payload.is_confirmed and known and known.system == payload.record.system:
                 # A confirmed claim replaces one that never reached a quorum, whatever its timeline.
                 return newest(claim, known)
-            is_backed = payload and (payload.is_manual or payload.has_primary(payload.line))
+            is_backed = payload and (payload.is_manual or payload.has_primary(payload.record))
             if payload and not known and not is_backed:
                 return None  # a copied stale record would count toward the quorum in `selection`
         if claim is None or claim.node != cluster.coordinator or conflict(claim, known):
@@ -382,11 +388,11 @@ class PrimaryValidator:
 
     def _missed_record(self) -> PrimaryRecord | None:
         """Return a newer record that the other node of a pair may have confirmed alone."""
-        peer, known = self.cluster.pair_peer, self._stored.line
+        peer, known = self.cluster.pair_peer, self._stored.record
         payload = self._payloads.get(peer)
         if payload is None or known is None:
             return None
-        record = payload.line
+        record = payload.record
         is_related = record.system == known.system or payload.declared_in > known.epoch
         is_newer = is_related and record.epoch > known.epoch
         return record if is_newer and record.node == peer else None
@@ -401,7 +407,7 @@ class PrimaryValidator:
         This is stored before the server is shut down, as all daemons may exit right after that.
         """
         cluster, stored = self.cluster, self._stored
-        was_stopped = stored.is_stopped and record == stored.line
+        was_stopped = stored.is_stopped and record == stored.record
         if record is None or record.node != cluster.coordinator:
             return was_stopped
         if cluster.epoch:
@@ -415,7 +421,7 @@ class PrimaryValidator:
 
     def _unshared_timeline(self, record: PrimaryRecord | None) -> int:
         """Return the local timeline if the peer, which `record` names, may have reused its ID."""
-        known = self._stored.line
+        known = self._stored.record
         is_replaced = record is not None and record.node != self._node and self._stored.is_alone
         return known.timeline if is_replaced and known and known.timeline > 1 else 0
 
@@ -463,9 +469,9 @@ class PrimaryValidator:
             has_fallen_back = is_alone and self._takeover and self._takeover.pair.falls_back
             return policy_of(policy._replace(waits=False) if has_fallen_back else policy)
         payload = self._payloads.get(record.node)
-        if payload is not None and payload.line == record:
+        if payload is not None and payload.record == record:
             return payload.policy
-        return self._stored.policy if is_same(record, self._stored.line) else None
+        return self._stored.policy if is_same(record, self._stored.record) else None
 
     def _standby_names(self) -> dict[str, str]:
         """Return the last known `application_name` of each other member."""
@@ -497,13 +503,13 @@ class PrimaryValidator:
             return max(known.member_in, self._rejoined_in)
         if is_following or record.node == self._node:
             return record.epoch
-        if known.line is not None and known.line.node == self._node:
-            return known.line.epoch
+        if known.record is not None and known.record.node == self._node:
+            return known.record.epoch
         return known.member_in
 
     def _is_rival(self) -> bool:
         own, is_led = self._own_record(), self.cluster.coordinator not in (None, self._node)
-        return own is not None and is_led and not is_same(own, self._stored.line)
+        return own is not None and is_led and not is_same(own, self._stored.record)
 
     # --- eligibility
 
@@ -558,12 +564,12 @@ class PrimaryValidator:
     def _waits_for_peer(self) -> str:
         """Return why the running last primary of a pair may have been replaced; or ""."""
         own = self._own_record()
-        return self._peer_record.obstacle if own and is_same(own, self._stored.line) else ""
+        return self._peer_record.obstacle if own and is_same(own, self._stored.record) else ""
 
     @property
     def _is_excused(self) -> bool:
         """True if a cluster pause or a switchover allows the coordinator's server to be down."""
-        cluster, record = self.cluster, self._stored.line
+        cluster, record = self.cluster, self._stored.record
         leads = record is not None and 0 < cluster.epoch == record.epoch
         is_paused = cluster.paused or self._was_paused
         if (
@@ -589,8 +595,8 @@ class PrimaryValidator:
     def _is_agreed(self) -> bool:
         """Return True if a quorum has stored that the local server is this epoch's primary."""
         own = self._own_record()
-        agreeing = {node for node, payload in self._payloads.items() if payload.line == own}
-        if own == self._stored.line:
+        agreeing = {node for node, payload in self._payloads.items() if payload.record == own}
+        if own == self._stored.record:
             agreeing.add(self._node)
         return self.cluster.has_quorum(agreeing, self._node)
 
@@ -598,9 +604,9 @@ class PrimaryValidator:
         if self.cluster.paused and self._is_excused and self._server.role is ServerRole.ABSENT:
             return f"PostgreSQL: {self._server.why}; nothing moves during the pause"
         if self._rival_polls >= FORK_POLLS and is_rival(self._server, self._stored, self.cluster):
-            assert self._stored.line is not None, "a second primary without a primary record"
+            assert self._stored.record is not None, "a second primary without a primary record"
             if not self._stored.member_in or self._takeover is None:
-                node, leader = self._node, self._stored.line.node
+                node, leader = self._node, self._stored.record.node
                 return (
                     f"PostgreSQL: two primaries run, on {node} and on {leader}, which leads. Stop "
                     "the one whose data is not needed"

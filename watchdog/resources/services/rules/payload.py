@@ -189,7 +189,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
     peers = tuple(
         RunnerPeer(
             peer.node,
-            read(peer.note),
+            read(peer.payload),
             peer.node in view.fit,
             peer.node in view.witnesses,
             peer.node in stores,

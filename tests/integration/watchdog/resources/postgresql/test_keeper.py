@@ -25,8 +25,8 @@ from watchdog.resources.process import ManagerLink
 
 PRIMARY = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
 A_CLAIMS = PrimaryRecord(9, 7, 1, "a")
-NOTE = write(KeeperPayload(A_CLAIMS, is_manual=True))
-COUNCIL: dict[str, Any] = {
+PAYLOAD = write(KeeperPayload(A_CLAIMS, is_manual=True))
+VIEW: dict[str, Any] = {
     "event": "council",
     "epoch": 9,
     "coordinator": "a",
@@ -52,7 +52,7 @@ class FakeLink:
         return self.is_open
 
 
-class Stage:
+class KeeperHarness:
     """A keeper with a file on a real disk."""
 
     def __init__(self, descriptor: int, log: LogWriter) -> None:
@@ -85,15 +85,15 @@ def descriptor(tmp_path: Path) -> Iterator[int]:
     os.close(found)
 
 
-def play(descriptor: int, story: Callable[[Stage], Awaitable[None]]) -> None:
+def play(descriptor: int, story: Callable[[KeeperHarness], Awaitable[None]]) -> None:
     """Run `story` alongside the keeper's save loop."""
 
     async def run() -> None:
         log = LogWriter("a", "keeper", fd=os.open(os.devnull, os.O_WRONLY))
-        stage = Stage(descriptor, log)
+        harness = KeeperHarness(descriptor, log)
         async with asyncio.TaskGroup() as group:
-            work = group.create_task(stage.keeper._save_loop())
-            await story(stage)
+            work = group.create_task(harness.keeper._save_loop())
+            await story(harness)
             work.cancel()
         log.close()
 
@@ -103,15 +103,17 @@ def play(descriptor: int, story: Callable[[Stage], Awaitable[None]]) -> None:
 def test_a_primary_record_is_on_disk_before_a_payload_announces_it(descriptor: int) -> None:
     """The other nodes rely on it, also after a power cut."""
 
-    async def story(stage: Stage) -> None:
-        stage.validator.on_poll(PRIMARY, 0)
-        stage.node.pushed(COUNCIL)
-        assert stage.link.sent[-1]["note"] == NO_RECORD
-        await stage.settled(
-            lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
+    async def story(harness: KeeperHarness) -> None:
+        harness.validator.on_poll(PRIMARY, 0)
+        harness.node.pushed(VIEW)
+        assert harness.link.sent[-1]["note"] == NO_RECORD
+        await harness.settled(
+            lambda: harness.link.sent[-1]["note"].startswith(PAYLOAD.removesuffix(" off"))
         )
-        assert stage.file.load()[0] == KeeperRecord(A_CLAIMS, 0, A_CLAIMS.epoch, 0, PRIMARY.policy)
-        assert stage.link.sent[-1]["consent"] == 0
+        assert harness.file.load()[0] == KeeperRecord(
+            A_CLAIMS, 0, A_CLAIMS.epoch, 0, PRIMARY.policy
+        )
+        assert harness.link.sent[-1]["consent"] == 0
 
     play(descriptor, story)
 
@@ -119,15 +121,15 @@ def test_a_primary_record_is_on_disk_before_a_payload_announces_it(descriptor: i
 def test_the_epoch_is_ready_when_the_last_missing_payload_arrives(descriptor: int) -> None:
     """Clients are waiting for it."""
 
-    async def story(stage: Stage) -> None:
-        stage.validator.on_poll(PRIMARY, 0)
-        stage.node.pushed(COUNCIL)
-        await stage.settled(
-            lambda: stage.link.sent[-1]["note"].startswith(NOTE.removesuffix(" off"))
+    async def story(harness: KeeperHarness) -> None:
+        harness.validator.on_poll(PRIMARY, 0)
+        harness.node.pushed(VIEW)
+        await harness.settled(
+            lambda: harness.link.sent[-1]["note"].startswith(PAYLOAD.removesuffix(" off"))
         )
-        other = {**COUNCIL["others"][0], "note": NOTE}
-        stage.node.pushed({**COUNCIL, "others": [other]})
-        assert stage.link.sent[-1]["consent"] == 9
+        other = {**VIEW["others"][0], "note": PAYLOAD}
+        harness.node.pushed({**VIEW, "others": [other]})
+        assert harness.link.sent[-1]["consent"] == 9
 
     play(descriptor, story)
 
@@ -135,17 +137,17 @@ def test_the_epoch_is_ready_when_the_last_missing_payload_arrives(descriptor: in
 def test_the_same_report_is_sent_once_and_to_each_new_node_process(descriptor: int) -> None:
     """A new one knows nothing."""
 
-    async def story(stage: Stage) -> None:
-        stage.link.is_open = False
-        stage.node.pushed(COUNCIL)
-        stage.link.is_open = True
-        stage.node.pushed(COUNCIL)
-        stage.node.pushed(COUNCIL)
-        stage.node.pushed({"event": "disarmed"})
-        assert len(stage.link.sent) == 1
-        stage.node.registered()
-        stage.node.repeat()
-        assert len(stage.link.sent) == 3
+    async def story(harness: KeeperHarness) -> None:
+        harness.link.is_open = False
+        harness.node.pushed(VIEW)
+        harness.link.is_open = True
+        harness.node.pushed(VIEW)
+        harness.node.pushed(VIEW)
+        harness.node.pushed({"event": "disarmed"})
+        assert len(harness.link.sent) == 1
+        harness.node.registered()
+        harness.node.repeat()
+        assert len(harness.link.sent) == 3
         await asyncio.sleep(0)
 
     play(descriptor, story)
@@ -156,7 +158,7 @@ def test_a_failed_write_of_the_record_leaves_the_payload_unchanged(
 ) -> None:
     """The VIPs stay down, and the reason is in the log."""
 
-    async def story(stage: Stage) -> None:
+    async def story(harness: KeeperHarness) -> None:
         called = asyncio.Event()
         loop = asyncio.get_running_loop()
 
@@ -164,27 +166,27 @@ def test_a_failed_write_of_the_record_leaves_the_payload_unchanged(
             loop.call_soon_threadsafe(called.set)
             raise OSError(28, "No space left on device")
 
-        monkeypatch.setattr(stage.file, "save", full)
-        stage.validator.on_poll(PRIMARY, 0)
-        stage.node.pushed(COUNCIL)
+        monkeypatch.setattr(harness.file, "save", full)
+        harness.validator.on_poll(PRIMARY, 0)
+        harness.node.pushed(VIEW)
         await called.wait()
-        stage.node.repeat()
-        assert stage.link.sent[-1]["note"] == NO_RECORD
+        harness.node.repeat()
+        assert harness.link.sent[-1]["note"] == NO_RECORD
 
     play(descriptor, story)
 
 
 def test_a_failed_write_of_the_record_is_retried_without_another_event(descriptor, monkeypatch):
-    async def story(stage):
+    async def story(harness):
         def fail_once(_):
             monkeypatch.undo()
             raise OSError(28, "No space left on device")
 
-        monkeypatch.setattr(stage.file, "save", fail_once)
-        stage.validator.on_poll(PRIMARY, 0)
-        stage.node.pushed(COUNCIL)
-        await stage.settled(lambda: stage.link.sent[-1]["note"] != NO_RECORD)
-        assert stage.file.load()[0].line == A_CLAIMS
+        monkeypatch.setattr(harness.file, "save", fail_once)
+        harness.validator.on_poll(PRIMARY, 0)
+        harness.node.pushed(VIEW)
+        await harness.settled(lambda: harness.link.sent[-1]["note"] != NO_RECORD)
+        assert harness.file.load()[0].record == A_CLAIMS
 
     play(descriptor, story)
 
@@ -193,13 +195,13 @@ class SleepingEyes:
     """Reports a standby, and sleeps until it is woken."""
 
     def __init__(self) -> None:
-        self.looks = 0
+        self.polls = 0
         self.has_looked = asyncio.Event()
 
     async def poll(self) -> ServerState:
-        self.looks += 1
+        self.polls += 1
         self.has_looked.set()
-        return ServerState(ServerRole.STANDBY, "", 7, 1, 100 + self.looks)
+        return ServerState(ServerRole.STANDBY, "", 7, 1, 100 + self.polls)
 
     async def sleep(self, _: float) -> None:
         """No time passes by itself."""
@@ -209,16 +211,16 @@ class SleepingEyes:
 def test_nothing_is_reported_before_the_first_poll(descriptor: int) -> None:
     """A coordinator would resign for such a report, and kill a primary that is well."""
 
-    async def story(stage: Stage) -> None:
+    async def story(harness: KeeperHarness) -> None:
         monitor = SleepingEyes()
-        keeper = Keeper(stage.validator, stage.file, monitor, stage.keeper._log)
-        node = stage.connect(keeper)
-        node.pushed(COUNCIL)
+        keeper = Keeper(harness.validator, harness.file, monitor, harness.keeper._log)
+        node = harness.connect(keeper)
+        node.pushed(VIEW)
         node.registered()
         watching = asyncio.get_running_loop().create_task(keeper._poll_loop(monitor))
         await monitor.has_looked.wait()
         watching.cancel()
-        assert [one["elsewhere"] for one in stage.link.sent] == ["PostgreSQL: a standby"]
+        assert [one["elsewhere"] for one in harness.link.sent] == ["PostgreSQL: a standby"]
 
     play(descriptor, story)
 
@@ -226,29 +228,29 @@ def test_nothing_is_reported_before_the_first_poll(descriptor: int) -> None:
 def test_a_successor_polls_immediately_when_its_position_is_requested(descriptor: int) -> None:
     """The clients of the old primary are waiting."""
 
-    async def story(stage: Stage) -> None:
-        line = PrimaryRecord(9, 7, 1, "b")
-        stage.validator = PrimaryValidator(
-            "a", KeeperRecord(line), has_server=True, takeover=Takeover("a", ["a", "b"])
+    async def story(harness: KeeperHarness) -> None:
+        record = PrimaryRecord(9, 7, 1, "b")
+        harness.validator = PrimaryValidator(
+            "a", KeeperRecord(record), has_server=True, takeover=Takeover("a", ["a", "b"])
         )
-        stage.keeper._validator = stage.validator
+        harness.keeper._validator = harness.validator
         monitor = SleepingEyes()
-        watching = asyncio.get_running_loop().create_task(stage.keeper._poll_loop(monitor))
+        watching = asyncio.get_running_loop().create_task(harness.keeper._poll_loop(monitor))
         await monitor.has_looked.wait()
         monitor.has_looked.clear()
         await asyncio.sleep(0)
-        asked = write(KeeperPayload(line, None, WalPosition(1, 100)))
+        asked = write(KeeperPayload(record, None, WalPosition(1, 100)))
         other = {"node": "b", "weight": 1, "note": asked}
-        stage.node.pushed({**COUNCIL, "epoch": 0, "coordinator": "b", "others": [other]})
+        harness.node.pushed({**VIEW, "epoch": 0, "coordinator": "b", "others": [other]})
         async with asyncio.timeout(5):
             await monitor.has_looked.wait()
         await asyncio.sleep(0)
-        assert stage.link.sent[-1]["note"].startswith(
-            write(KeeperPayload(line, None, WalPosition(1, 102)))
+        assert harness.link.sent[-1]["note"].startswith(
+            write(KeeperPayload(record, None, WalPosition(1, 102)))
         )
-        other["note"] = write(KeeperPayload(line, None, WalPosition(1, 103, is_final=True)))
-        stage.node.pushed({**COUNCIL, "epoch": 0, "coordinator": "b", "others": [other]})
-        await stage.settled(lambda: monitor.looks == 3)
+        other["note"] = write(KeeperPayload(record, None, WalPosition(1, 103, is_final=True)))
+        harness.node.pushed({**VIEW, "epoch": 0, "coordinator": "b", "others": [other]})
+        await harness.settled(lambda: monitor.polls == 3)
         watching.cancel()
 
     play(descriptor, story)
@@ -277,21 +279,21 @@ def test_a_long_action_reports_its_progress_and_its_failure(
 ) -> None:
     """An operator sees it in `status`."""
 
-    async def story(stage: Stage) -> None:
-        controller = stage.keeper._controller = FakeHand()
-        monkeypatch.setattr(stage.validator, "next_action", lambda: Rejoin("b"))
+    async def story(harness: KeeperHarness) -> None:
+        controller = harness.keeper._controller = FakeHand()
+        monkeypatch.setattr(harness.validator, "next_action", lambda: Rejoin("b"))
         async with asyncio.TaskGroup() as group:
-            work = group.create_task(stage.keeper._action_loop(controller))
-            stage.keeper._may_act.set()
+            work = group.create_task(harness.keeper._action_loop(controller))
+            harness.keeper._may_act.set()
             await asyncio.sleep(0)
-            stage.node.repeat()
-            assert stage.link.sent[-1]["reason"] == "", "progress is not a warning"
-            assert stage.keeper._summary({})["role"] == "rejoining (step 3 of 4)"
+            harness.node.repeat()
+            assert harness.link.sent[-1]["reason"] == "", "progress is not a warning"
+            assert harness.keeper._summary({})["role"] == "rejoining (step 3 of 4)"
             controller.may_fail.set()
             await asyncio.sleep(0)
             await asyncio.sleep(0)
             said = "cannot make the server a standby of b again: no space for a copy"
-            assert [problem.cause for problem in stage.keeper._state.problems] == [said]
+            assert [problem.cause for problem in harness.keeper._state.problems] == [said]
             work.cancel()
 
     play(descriptor, story)
@@ -301,15 +303,15 @@ def test_the_backoff_of_a_failing_action_does_not_delay_another_one(descriptor, 
     """A failover must not wait for the next attempt of a rejoin."""
     monkeypatch.setattr("watchdog.resources.postgresql.keeper.RETRY_S", 3600.0)
 
-    async def story(stage):
+    async def story(harness):
         controller, begun = FakeHand(), []
         controller.may_fail.set()
-        monkeypatch.setattr(stage.validator, "begun", begun.append)
+        monkeypatch.setattr(harness.validator, "begun", begun.append)
         async with asyncio.TaskGroup() as group:
-            work = group.create_task(stage.keeper._action_loop(controller))
+            work = group.create_task(harness.keeper._action_loop(controller))
             for action in (Rejoin("b"), Rejoin("b"), StartStandby("b")):
-                monkeypatch.setattr(stage.validator, "next_action", lambda action=action: action)
-                stage.keeper._may_act.set()
+                monkeypatch.setattr(harness.validator, "next_action", lambda action=action: action)
+                harness.keeper._may_act.set()
                 await asyncio.sleep(0)
             work.cancel()
         assert list(map(type, begun)) == [Rejoin, StartStandby]

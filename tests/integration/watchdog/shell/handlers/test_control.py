@@ -60,7 +60,7 @@ REPORTER = Client(1, 5678, 5678)
 SWITCHOVER = Native(Switchover(None, "operator", dry_run=False))
 REPORT = Native(Report(NodeHealth("alive", "", 0, "", 0), {}, 15_000))
 CALM = StatusSummary("COORDINATOR", False, "alpha", True, True, 7, ("STANDBY", "STANDBY"))
-COUNCIL = ClusterView(7, "alpha", 2, (), 1)
+VIEW = ClusterView(7, "alpha", 2, (), 1)
 
 
 class ControlRig:
@@ -75,7 +75,7 @@ class ControlRig:
         self.inbox = Inbox()
         self.status: dict[str, Any] = samples.core_status()
         self.lifecheck = HealthRegistry(plan, self.inbox, self.log)
-        self.subscribers = Subscribers(lambda: CALM, self._nodes, lambda: COUNCIL)
+        self.subscribers = Subscribers(lambda: CALM, self._nodes, lambda: VIEW)
         self.control = ControlHandler(
             plan=plan,
             inbox=self.inbox,

@@ -413,7 +413,7 @@ def test_a_keeper_that_never_starts_is_published(monkeypatch: pytest.MonkeyPatch
         await asyncio.sleep(0.01)
         (event,) = rig.events()
         assert isinstance(event, ev.ResourceReported)
-        assert "keeper_down" in event.note
+        assert "keeper_down" in event.payload
         assert [problem.code for problem in rig.registry.resources.problems] == ["keeper_down"]
         rig.registry.report(rig.join("keeper", 1, uid=26), report())
         assert ev.ResourceReported("", 0, record=None) in rig.events()

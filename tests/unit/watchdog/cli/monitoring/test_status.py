@@ -855,8 +855,8 @@ def test_evidence_for_one_vip_is_not_claimed_for_another() -> None:
 
 
 def test_a_node_without_services_shows_those_of_its_peers() -> None:
-    notes = {"beta": '{"rows": {"db": ["promoted"], "web": ["stopped"]}}', "gamma": "{damaged"}
-    assert " db (promoted)\n" in render(body(replace(PROCESS, runner_notes=notes)))
+    payloads = {"beta": '{"rows": {"db": ["promoted"], "web": ["stopped"]}}', "gamma": "{damaged"}
+    assert " db (promoted)\n" in render(body(replace(PROCESS, runner_payloads=payloads)))
 
 
 def test_the_cause_that_an_older_daemon_names_is_shown_once() -> None:

@@ -1,6 +1,6 @@
 """A stopping voter keeps voting for a coordinator that has workloads, and for no other node."""
 
-from tests.unit.watchdog.core.rig import Rig, all_of, notes, standby
+from tests.unit.watchdog.core.rig import Rig, all_of, log_events, standby
 from tests.unit.watchdog.core.support import BEACON_MS, PROMISE_MS, beacon, sent, tenure, vote
 from watchdog.core import events as ev
 from watchdog.core.effects import Exit
@@ -21,7 +21,7 @@ def test_a_stopping_voter_exits_when_the_lease_of_its_coordinator_expires() -> N
     rig.step(ev.CommandReceived(1, ev.Command.STOP))
     assert all_of(rig.advance(PROMISE_MS - 1), Exit) == []
     assert all_of(rig.advance(1), Exit) == [Exit(0, "stopped")]
-    assert notes(rig, "stop_continues") == [{"why": "b no longer renews its lease"}]
+    assert log_events(rig, "stop_continues") == [{"why": "b no longer renews its lease"}]
 
 
 def test_a_stopping_voter_does_not_vote_for_the_successor() -> None:

@@ -15,7 +15,7 @@ from tests.unit.watchdog.core.rig import (
     alarms,
     all_of,
     leader,
-    notes,
+    log_events,
     phase,
     standby,
     state,
@@ -60,14 +60,14 @@ from watchdog.core.settings import covering_ms
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND
 
-HEIR = {"eligible": False, "heir": True, "unfit": "not here: a standby of a"}
+SUCCESSOR = {"eligible": False, "can_succeed": True, "unfit": "not here: a standby of a"}
 
 
 def working(**given: Any) -> Rig:
     """A coordinator with work that must end in order; the others wait for that."""
     rig = leader(settings(**given))
     rig.step(PreparationReported(is_needed=True))
-    rig.said_by = dict.fromkeys("bc", HEIR)
+    rig.said_by = dict.fromkeys("bc", SUCCESSOR)
     rig.advance(2 * BEACON_MS)
     return rig
 
@@ -95,8 +95,8 @@ def test_the_node_remains_coordinator_until_its_workloads_have_stopped() -> None
     rig.advance(10 * PROMISE_MS)
     assert phase(rig) == "escalated"
     assert not all_of(rig.log, packets.Deescalate)
-    council = rig.node.cluster_view()
-    assert (council.preparation, council.successor, council.must) == (1, "b", False)
+    cluster_view = rig.node.cluster_view()
+    assert (cluster_view.preparation, cluster_view.successor, cluster_view.must) == (1, "b", False)
 
 
 def test_the_node_resigns_once_the_successor_is_eligible() -> None:
@@ -177,7 +177,7 @@ def test_a_leader_that_loses_its_lease_does_not_wait_for_its_workloads() -> None
     request_switchover(rig)
     rig.cut.update("bc")
     rig.advance(PROMISE_MS)
-    assert notes(rig, "resigns")[0]["reason"].startswith("lease_lost")
+    assert log_events(rig, "resigns")[0]["reason"].startswith("lease_lost")
     assert successors(rig) == {(None, 0)}
     assert rig.node.cluster_view().preparation == 0
 
@@ -188,8 +188,8 @@ def test_a_stopping_daemon_resigns_even_without_a_successor() -> None:
     rig.said_by = {name: {"eligible": False} for name in "bc"}
     rig.advance(2 * BEACON_MS)
     rig.step(ev.CommandReceived(1, ev.Command.STOP))
-    council = rig.node.cluster_view()
-    assert (council.preparation, council.successor, council.must) == (1, "", True)
+    cluster_view = rig.node.cluster_view()
+    assert (cluster_view.preparation, cluster_view.successor, cluster_view.must) == (1, "", True)
     assert not all_of(rig.log, fx.Exit)
     report(rig)
     assert [end.code for end in all_of(rig.log, fx.Exit)] == [0]
@@ -213,8 +213,8 @@ def test_a_stop_during_a_switchover_uses_the_same_preparation() -> None:
     rig = working()
     request_switchover(rig)
     rig.step(ev.CommandReceived(2, ev.Command.STOP))
-    council = rig.node.cluster_view()
-    assert (council.preparation, council.successor, council.must) == (1, "b", True)
+    cluster_view = rig.node.cluster_view()
+    assert (cluster_view.preparation, cluster_view.successor, cluster_view.must) == (1, "b", True)
 
 
 def test_a_check_that_makes_the_node_leave_waits_for_the_preparation() -> None:
@@ -273,7 +273,7 @@ def waiting() -> Rig:
     """A standby whose keeper waits for the coordinator's preparation."""
     rig = standby(settings(has_keeper=True))
     rig.step(ev.StandingReported("keeper", 0, "", elsewhere="a standby of b"))
-    rig.step(PreparationReported(is_heir=True))
+    rig.step(PreparationReported(can_succeed=True))
     return rig
 
 
@@ -281,7 +281,7 @@ def test_a_standby_that_waits_for_the_preparation_is_ineligible_but_ready() -> N
     """HELLO says so, and TRANSFER gets a READY."""
     rig = waiting()
     said = [hello for _, hello in sent(rig.log, Hello)][-1]
-    assert (said.eligible, said.heir) == (False, True)
+    assert (said.eligible, said.can_succeed) == (False, True)
     answers = sent(rig.hear("b", Transfer(tenure("b"))), Ready)
     assert [answer.ok for _, answer in answers] == [True]
 
@@ -290,7 +290,7 @@ def test_a_standby_with_another_problem_cannot_be_a_successor() -> None:
     rig = waiting()
     rig.step(ev.StandingReported("lifecheck", 0, "", elsewhere="the service is elsewhere"))
     said = [hello for _, hello in sent(rig.log, Hello)][-1]
-    assert (said.eligible, said.heir) == (False, False)
+    assert (said.eligible, said.can_succeed) == (False, False)
 
 
 def test_the_successor_learns_which_epoch_was_stopped_cleanly() -> None:
@@ -743,7 +743,7 @@ def test_a_duplicate_acceptance_neither_cancels_nor_prolongs_the_handover() -> N
 def test_a_cancelled_handover_causes_a_reelection_unless_the_daemon_stops(command, term) -> None:
     rig = accepted_by_b(command)
     rig.hear("b", Ready(tenure("a"), ok=False, reason="no hook"))
-    assert notes(rig, "transfer_refused") == [{"to": "b", "reason": "is not ready: no hook"}]
+    assert log_events(rig, "transfer_refused") == [{"to": "b", "reason": "is not ready: no hook"}]
     assert rig.parts.store.term == term
 
 

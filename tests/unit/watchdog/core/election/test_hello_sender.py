@@ -112,7 +112,7 @@ def test_the_payload_of_the_keeper_is_sent_immediately() -> None:
     rig = standby()
     start = len(rig.log)
     rig.step(ev.ResourceReported("line 2", 0))
-    assert [(peer, said.note) for peer, said in hellos(rig, start)] == [
+    assert [(peer, said.payload) for peer, said in hellos(rig, start)] == [
         ("b", "line 2"),
         ("c", "line 2"),
     ]

@@ -17,7 +17,7 @@ from tests.unit.watchdog.core.rig import (
     all_of,
     elected,
     leader,
-    notes,
+    log_events,
     phase,
     state,
     wait_until,
@@ -795,7 +795,7 @@ def test_epoch_is_the_term_in_which_the_tenure_began() -> None:
     rig = leader()
     (escalate,) = all_of(rig.log, packets.Escalate)
     assert escalate.epoch == rig.node.status()["term"] == rig.node.status()["epoch"] == 8
-    assert notes(rig, "escalated") == [{"epoch": "8", "term": "8"}]
+    assert log_events(rig, "escalated") == [{"epoch": "8", "term": "8"}]
 
 
 def test_there_is_no_escalation_without_a_beacon_quorum_in_this_tenure() -> None:
@@ -847,7 +847,7 @@ def test_an_escalation_timeout_causes_resignation_and_a_penalty() -> None:
     wait_until(rig, won(rig), VOTE_WAIT_MS + WRITE_TIMEOUT_NS / MS - 1)
     assert phase(rig) == "escalating"
     rig.advance(1)
-    assert [note["reason"] for note in notes(rig, "resigns")] == ["not_escalated"]
+    assert [event["reason"] for event in log_events(rig, "resigns")] == ["not_escalated"]
     assert rig.node.status()["unfit_code"] is ReasonCode.ESCALATION_FAILED
     assert sent(rig.log, Release)
 
@@ -897,7 +897,7 @@ def test_an_unsolicited_off_makes_the_leader_resign_with_release() -> None:
     rig = leader()
     start = len(rig.log)
     rig.step(packets.Off(rig.parts.guardian._n))
-    assert notes(rig, "resigns")[-1]["reason"] == "guardian_went_off"
+    assert log_events(rig, "resigns")[-1]["reason"] == "guardian_went_off"
     assert {peer for peer, _ in sent(rig.log[start:], Release)} == {"b", "c"}
     assert rig.parts.leadership is None
 
@@ -1037,7 +1037,7 @@ def test_a_leader_whose_guardian_is_silent_for_soft_sends_no_release() -> None:
     wait_until(rig, asked, SOFT_MS - 1)
     assert phase(rig) == "escalated"
     rig.advance(1)
-    assert notes(rig, "resigns")[-1]["reason"] == "guardian_silent"
+    assert log_events(rig, "resigns")[-1]["reason"] == "guardian_silent"
     assert len(all_of(rig.log[start:], packets.Deescalate)) == 1
     assert sent(rig.log[start:], Release) == []
     assert rig.parts.leadership is None
@@ -1076,7 +1076,7 @@ def test_an_escalation_has_more_time_while_another_machine_has_the_vip() -> None
     wait_until(rig, won(rig), VOTE_WAIT_MS + PROBE_GRACE_NS / MS - 1)
     assert phase(rig) == "elected"
     rig.advance(1)
-    assert notes(rig, "resigns")[-1]["reason"] == "not_escalated"
+    assert log_events(rig, "resigns")[-1]["reason"] == "not_escalated"
 
 
 # --- answers that come too late
@@ -1090,7 +1090,7 @@ def test_answers_that_come_in_another_phase_change_nothing() -> None:
     leadership.refused(rig.now)
     leadership.escalated(rig.now)
     assert phase(rig) == "escalated"
-    assert len(notes(rig, "escalated")) == 1
+    assert len(log_events(rig, "escalated")) == 1
 
 
 def test_a_resigning_leader_acts_on_no_lease() -> None:
@@ -1138,7 +1138,7 @@ def test_a_member_stuck_in_a_higher_term_rejoins_by_reelection_without_an_outage
     assert (beacon.term, beacon.epoch, beacon.tenure) == (21, 8, tenure)
     assert all_of(rig.log[start:], packets.Deescalate) == []
     assert phase(rig) == "escalated"
-    assert notes(rig, "reelected") == [{"term": "21", "was": "8", "epoch": "8"}]
+    assert log_events(rig, "reelected") == [{"term": "21", "was": "8", "epoch": "8"}]
 
 
 def test_the_old_term_stays_valid_until_the_new_one_has_a_quorum() -> None:

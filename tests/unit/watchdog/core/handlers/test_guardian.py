@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.watchdog.core.rig import Rig, alarms, all_of, leader, notes, standby, state
+from tests.unit.watchdog.core.rig import Rig, alarms, all_of, leader, log_events, standby, state
 from tests.unit.watchdog.core.support import (
     BEACON_MS,
     SOFT_MS,
@@ -293,7 +293,7 @@ def test_a_guardian_alarm_reaches_peers_and_lasts_as_long_as_its_cause() -> None
         assert rig.parts.out.alarms
         rig.advance(2000)
         assert rig.parts.out.alarms == {}
-        assert notes(rig, "alarm_over") == [{"alarm": name.upper()}]
+        assert log_events(rig, "alarm_over") == [{"alarm": name.upper()}]
         ((past, ago_ms, times),) = rig.node.status()["past_alarms"]
         assert (past["name"], past["text"], times) == (name.upper(), "the reason", 1)
         assert ago_ms == stands_ms + 1000

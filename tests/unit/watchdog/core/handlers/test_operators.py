@@ -8,7 +8,7 @@ from tests.unit.watchdog.core.rig import (
     all_of,
     elected,
     leader,
-    notes,
+    log_events,
     standby,
     state,
 )
@@ -383,8 +383,8 @@ def test_a_drained_coordinator_asks_until_another_node_is_ready() -> None:
     assert rig.node.status()["phase"] == "escalated"
     rig.ready_reason = ""
     rig.advance(TRY_GAP_NS / MS)
-    assert notes(rig, "resigns")[-1]["reason"] == "drained by root: new disk"
-    assert notes(rig, "resigns")[-1]["successor"] == "c"
+    assert log_events(rig, "resigns")[-1]["reason"] == "drained by root: new disk"
+    assert log_events(rig, "resigns")[-1]["successor"] == "c"
     rig.advance(5000)
     assert state(rig) == "STANDBY"
 
@@ -394,7 +394,7 @@ def test_a_drain_ends_a_tenure_that_has_not_escalated() -> None:
     rig = elected(Rig(), packets.Escalate, packets.ProbeVip)
     rig.parts.leadership.phase = LeadershipPhase.ELECTED
     rig.hear("b", hello("b", work=(order(DRAIN, "a"),)))
-    assert notes(rig, "resigns")[-1]["successor"] == "none"
+    assert log_events(rig, "resigns")[-1]["successor"] == "none"
 
 
 def test_a_drain_lets_a_running_escalation_finish_first() -> None:
@@ -402,7 +402,7 @@ def test_a_drain_lets_a_running_escalation_finish_first() -> None:
     rig = elected(Rig(), packets.Escalate)
     assert rig.parts.leadership.phase is LeadershipPhase.ESCALATING
     rig.hear("b", hello("b", work=(order(DRAIN, "a"),)))
-    assert notes(rig, "resigns") == []
+    assert log_events(rig, "resigns") == []
 
 
 @pytest.mark.parametrize(
@@ -491,7 +491,7 @@ def test_a_cancellation_reports_what_was_cancelled() -> None:
         plan(rig, order(kind, node))
         plan(rig, order(kind, node, 0))
         assert answer(rig)[1] == f"{named} is cancelled; it was ordered by root: new disk"
-    assert notes(rig, "planned_work_over")[-1]["why"] == "ended by root on a"
+    assert log_events(rig, "planned_work_over")[-1]["why"] == "ended by root on a"
 
 
 def test_a_follower_forwards_a_maintenance_command() -> None:
@@ -576,7 +576,7 @@ def test_stored_commands_are_applied_and_not_logged_again() -> None:
     assert state(rig) == "STANDBY"
     assert rig.node.status()["unfit"] == "drained by root: new disk"
     assert rig.node.status()["planned_work"][0].for_ms >= FOREVER_MS
-    assert notes(rig, "planned_work") == []
+    assert log_events(rig, "planned_work") == []
     assert all_of(rig.log, fx.SaveMaintenance) == []
 
 
@@ -596,7 +596,7 @@ def test_a_planned_switchover_comes_at_its_time() -> None:
     assert switched(rig) == []
     rig.advance(1000)
     assert switched(rig) == ["c"]
-    assert notes(rig, "resigns")[-1]["reason"] == "planned switchover by root: new disk"
+    assert log_events(rig, "resigns")[-1]["reason"] == "planned switchover by root: new disk"
 
 
 def test_a_node_that_is_the_target_or_does_not_lead_does_nothing() -> None:
@@ -640,11 +640,11 @@ def test_a_drain_is_not_kept_waiting_by_an_earlier_failure() -> None:
     rig.parts.preparation._paused_until_ns = rig.now.boot_ns + 10**13
     plan(rig, order(DRAIN, "a"))
     rig.advance(2000)
-    assert len(notes(rig, "prepares")) == 1
+    assert len(log_events(rig, "prepares")) == 1
     assert rig.node.status()["phase"] == "escalated"
     rig.advance(20_000)
     assert "HANDOVER_FAILED" in alarms(rig)
-    assert len(notes(rig, "prepares")) == 1
+    assert len(log_events(rig, "prepares")) == 1
 
 
 # --- a pause
@@ -661,9 +661,9 @@ def test_during_a_pause_no_verdict_makes_a_coordinator_resign() -> None:
         rig.hear(peer, ResignRequest(leadership.tenure.no, None, "called dead", by_verdict=True))
     rig.step(ev.StandingReported("lifecheck", 50, "silent", elsewhere="on b"))
     rig.advance(rig.settings.timing.failback_delay_ns / MS + 10_000)
-    assert notes(rig, "resigns") == []
+    assert log_events(rig, "resigns") == []
     plan(rig, order(PAUSE, None, 0))
-    assert notes(rig, "resigns")[-1]["reason_code"] == ReasonCode.UNHEALTHY
+    assert log_events(rig, "resigns")[-1]["reason_code"] == ReasonCode.UNHEALTHY
 
 
 def test_in_a_pause_a_node_with_a_failed_check_leads_if_no_better_one_can() -> None:

@@ -10,7 +10,7 @@ from tests.unit.watchdog.core.rig import (
     all_of,
     elected,
     leader,
-    notes,
+    log_events,
     standby,
     state,
 )
@@ -144,8 +144,8 @@ def test_a_change_of_health_is_logged_once() -> None:
     rig = standby()
     names: list[str] = []
     for verdict in (DEAD, DEAD, ALIVE, ALIVE):
-        notes = all_of(rig.step(ev.LifecheckReported("a", verdict, "x")), fx.LogEvent)
-        names += [note.name for note in notes]
+        log_events = all_of(rig.step(ev.LifecheckReported("a", verdict, "x")), fx.LogEvent)
+        names += [event.name for event in log_events]
     assert names == ["verdict", "unhealthy", "verdict", "healthy"]
 
 
@@ -486,7 +486,7 @@ def test_a_missing_interface_makes_a_node_ineligible_even_if_no_other_is_better(
     assert rig.node.status()["unfit_code"] is ReasonCode.VIP_LINK_DOWN
     rig.unanswered.clear()
     rig.advance(5000)
-    assert notes(rig, "stands") == []
+    assert log_events(rig, "stands") == []
 
 
 def test_a_witness_has_no_vip_interface() -> None:
@@ -613,7 +613,7 @@ def test_a_coordinator_whose_keeper_is_not_ready_resigns() -> None:
     rig = kept()
     rig.advance(PROMISE_MS + 100 + VOTE_WAIT_MS)
     assert not all_of(rig.log, packets.Escalate)
-    assert notes(rig, "resigns")[0]["reason"] == "not_escalated"
+    assert log_events(rig, "resigns")[0]["reason"] == "not_escalated"
 
 
 def test_the_last_ready_epoch_counts_while_the_keeper_is_gone() -> None:
@@ -635,7 +635,7 @@ def test_a_node_whose_keeper_has_not_polled_yet_does_not_lead() -> None:
 
 def test_a_node_may_wait_longer_while_its_server_becomes_the_primary() -> None:
     """A standby replays all WAL that it has before it takes writes."""
-    rig = Rig(settings(has_keeper=True, consent_wait_ns=5 * SECOND))
+    rig = Rig(settings(has_keeper=True, ready_wait_ns=5 * SECOND))
     rig.step(ev.StandingReported("keeper", 0, "", elsewhere=""))
     rig.advance(PROMISE_MS + 100 + 4000)
     assert phase(rig) == "elected"

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.core.cluster import Cluster
-from tests.unit.watchdog.core.rig import Rig, alarms, leader, notes, phase, standby
+from tests.unit.watchdog.core.rig import Rig, alarms, leader, log_events, phase, standby
 from tests.unit.watchdog.core.support import (
     CLUSTER,
     PROMISE_MS,
@@ -361,7 +361,7 @@ def test_a_list_with_the_same_votes_ends_a_tenure_only_if_its_term_is_higher(ter
     theirs = Membership(1, term, 0, entries())
     rig.hear("b", hello("b", digest=given.digest, membership=theirs))
     assert rig.node.membership == theirs
-    assert bool(notes(rig, "resigns")) is resigns
+    assert bool(log_events(rig, "resigns")) is resigns
 
 
 def test_a_coordinator_overrides_the_uncommitted_first_change_of_an_earlier_one() -> None:

@@ -234,20 +234,20 @@ def test_an_impossible_target_is_explained(target, why):
 @pytest.mark.parametrize(("drawback", "order"), [(Drawback.NONE, "bc"), (Drawback.DELAYED, "cb")])
 def test_postgresql_ranks_by_drawbacks_and_member_order_rather_than_priority(drawback, order):
     state = payload.KeeperPayload(PrimaryRecord(1, 1, 1, "a"))
-    notes = {"b": state._replace(profile=CandidateProfile(drawback)), "c": state}
-    notes = {name: payload.write(note) for name, note in notes.items()}
-    ranks = preferences(changed(PLAN, postgresql=SERVER), notes, {})
+    payloads = {"b": state._replace(profile=CandidateProfile(drawback)), "c": state}
+    payloads = {name: payload.write(one) for name, one in payloads.items()}
+    ranks = preferences(changed(PLAN, postgresql=SERVER), payloads, {})
     cluster = SelfTestedCluster("nodes 3; priority a 99; priority c 50")
     assert agreed(cluster, preferences=ranks)["failover"]["candidates"] == [*order]
 
 
 @pytest.mark.parametrize(("score", "order"), [(1, "bc"), (2, "cb")])
 def test_a_promotable_service_ranks_by_its_scores(score, order):
-    notes = {
+    payloads = {
         name: ServicesPayload({"db": ServiceRow(score=own)}, ranks={"db": DataRank()}).text
         for name, own in (("b", 1), ("c", score))
     }
-    body = agreed(SelfTestedCluster(THREE), preferences=preferences(PLAN, {}, notes))
+    body = agreed(SelfTestedCluster(THREE), preferences=preferences(PLAN, {}, payloads))
     assert body["failover"]["candidates"] == [*order]
 
 

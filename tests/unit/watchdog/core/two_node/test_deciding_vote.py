@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.watchdog.core.rig import alarms, notes, phase
+from tests.unit.watchdog.core.rig import alarms, log_events, phase
 from tests.unit.watchdog.core.support import beacon, grant_to, sent
 from tests.unit.watchdog.core.two_node.pair import pair_leader
 from watchdog.core.components import SPLIT_BRAIN
@@ -37,5 +37,5 @@ def test_a_coordinator_yields_to_a_later_one_without_making_it_resign_too() -> N
 def test_of_two_coordinators_in_one_term_the_first_by_name_stays() -> None:
     rig = granted("manual", "manual")
     rig.hear("b", beacon("b", term=8))
-    assert (phase(rig), notes(rig, "resigns")) == ("escalated", [])
+    assert (phase(rig), log_events(rig, "resigns")) == ("escalated", [])
     assert rig.parts.deciding_vote.is_held

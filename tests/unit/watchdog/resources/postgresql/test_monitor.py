@@ -13,7 +13,7 @@ from watchdog.resources.postgresql.rules.server import ServerRole
 from watchdog.resources.postgresql.session import PgRefusedError
 
 
-class Told:
+class FakeRegistration:
     """Stores which servers the guardian gets to know."""
 
     def __init__(self) -> None:
@@ -38,7 +38,7 @@ def test_a_primary_is_bound_to_the_lease_even_if_it_rejects_the_keeper(
         (tmp_path / markers.STANDBY_SIGNAL).touch()
     monkeypatch.setattr(postmaster, "find", lambda _: Postmaster(42, 5432, "", "127.0.0.1"))
     monkeypatch.setattr(monitor.PgSession, "log_in", refuse)
-    told = Told()
-    found = asyncio.run(ServerMonitor(str(tmp_path), "postgres", told).poll())
+    registration = FakeRegistration()
+    found = asyncio.run(ServerMonitor(str(tmp_path), "postgres", registration).poll())
     assert found.role is ServerRole.REFUSING
-    assert told.primaries == ([] if is_standby else [42])
+    assert registration.primaries == ([] if is_standby else [42])

@@ -20,8 +20,8 @@ class SubscribersRig:
     def __init__(self) -> None:
         self.glance = CALM
         self.glances = self.listings = 0
-        self.council = ClusterView(0, "beta", 2, (PeerView("beta", 1, ""),), 1)
-        self.subscribers = Subscribers(self._glance, self._listing, lambda _: self.council)
+        self.cluster_view = ClusterView(0, "beta", 2, (PeerView("beta", 1, ""),), 1)
+        self.subscribers = Subscribers(self._glance, self._listing, lambda _: self.cluster_view)
 
     def _glance(self) -> StatusSummary:
         self.glances += 1
@@ -124,16 +124,16 @@ def test_only_a_resource_manager_receives_the_payloads_of_peers() -> None:
     rig.subscribers.add(keeper, native=True, source="keeper")
     rig.subscribers.add(other, native=True)
     rig.subscribers.notify()
-    rig.council = rig.council._replace(others=(PeerView("beta", 1, "line 2"),))
+    rig.cluster_view = rig.cluster_view._replace(others=(PeerView("beta", 1, "line 2"),))
     rig.subscribers.notify()
     rig.subscribers.notify()
-    councils = [body for kind, body in keeper.pushed if body["event"] == "council"]
-    assert [body["others"] for body in councils] == [
+    views = [body for kind, body in keeper.pushed if body["event"] == "council"]
+    assert [body["others"] for body in views] == [
         [{"node": "beta", "weight": 1, "note": ""}],
         [{"node": "beta", "weight": 1, "note": "line 2"}],
     ]
     assert [body["event"] for _, body in other.pushed] == ["disarmed"]
     rig.subscribers.remove(keeper)
-    rig.council = rig.council._replace(epoch=9)
+    rig.cluster_view = rig.cluster_view._replace(epoch=9)
     rig.subscribers.notify()
-    assert len(councils) == 2
+    assert len(views) == 2

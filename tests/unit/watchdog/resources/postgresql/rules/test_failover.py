@@ -194,7 +194,7 @@ def test_a_fork_is_remembered_when_the_server_merely_starts_as_a_standby():
     assert cluster.settle() == "c"
     node = cluster.nodes["b"]
     node.stored, node.upstream = (
-        node.stored._replace(line=PrimaryRecord(2, 7, 2, "b"), fork=2),
+        node.stored._replace(record=PrimaryRecord(2, 7, 2, "b"), fork=2),
         None,
     )
     cluster.change("b", timeline=2)

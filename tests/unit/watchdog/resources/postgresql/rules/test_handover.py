@@ -30,18 +30,20 @@ def test_the_named_standby_takes_over_with_all_wal() -> None:
 def test_the_successor_stays_eligible_while_the_old_primary_resigns() -> None:
     """The old primary's payload no longer has a position, but it is still the coordinator."""
     cluster = settled()
-    heir = cluster.nodes["b"]
-    line = heir.stored.line
-    assert line is not None
+    successor = cluster.nodes["b"]
+    record = successor.stored.record
+    assert record is not None
 
     def said(answer: Candidate | None, place: WalPosition | None) -> str:
-        note = payload_format.write(KeeperPayload(line, DetachedState(line.epoch, answer), place))
-        heir.validator.on_cluster_view(ClusterView(0, "a", 3, (PeerView("a", 1, note),), 1))
-        return heir.validator.decide().ineligible_text
+        sent = payload_format.write(
+            KeeperPayload(record, DetachedState(record.epoch, answer), place)
+        )
+        successor.validator.on_cluster_view(ClusterView(0, "a", 3, (PeerView("a", 1, sent),), 1))
+        return successor.validator.decide().ineligible_text
 
-    assert said(None, WalPosition(line.timeline, 100, is_final=True)) == ""
+    assert said(None, WalPosition(record.timeline, 100, is_final=True)) == ""
     assert said(None, None) == ""
-    runs_again = Candidate("a", line.system, line.timeline, 0)
+    runs_again = Candidate("a", record.system, record.timeline, 0)
     assert said(runs_again, None) == "PostgreSQL: a standby of a"
 
 
@@ -79,7 +81,7 @@ def test_the_old_primary_remains_coordinator_if_its_successor_is_lost_after_the_
     assert cluster.failures == ["b has no standby that follows this node"]
     assert cluster.nodes["a"].orders == ["shutdown", "resume", "promote"]
     assert (cluster.epoch, cluster.nodes["a"].server.timeline) == (1, 2)
-    assert cluster.nodes["w"].stored.line.timeline == 2
+    assert cluster.nodes["w"].stored.record.timeline == 2
 
 
 def test_a_coordinator_whose_server_does_not_restart_resigns() -> None:

@@ -21,9 +21,9 @@ from watchdog.resources.postgresql.rules.payload import (
     NO_RECORD,
     KeeperPayload,
     KeeperView,
-    PairNote,
+    PairReport,
     Token,
-    pair_note_of,
+    pair_report_of,
 )
 from watchdog.resources.postgresql.rules.server import (
     KeeperRecord,
@@ -38,12 +38,12 @@ VOTE = NO_VOTE._replace(need=1, vote_source="operator", vote_since_ms=500)
 LEADING = VOTE._replace(epoch=9, coordinator="a")
 
 
-def with_peer(view: ClusterView, note: str) -> ClusterView:
-    return view._replace(need=2, others=(PeerView("b", 1, note),))
+def with_peer(view: ClusterView, payload: str) -> ClusterView:
+    return view._replace(need=2, others=(PeerView("b", 1, payload),))
 
 
 def test_an_old_primary_gets_no_vip_alone_until_the_operator_accepts_the_loss() -> None:
-    validator = make_validator(PRIMARY, line=A_WRITES, facts=LEADING)
+    validator = make_validator(PRIMARY, record=A_WRITES, facts=LEADING)
     report = settle(validator)
     assert "b may have been promoted" in report.ineligible.text
     assert report.ready_epoch == 0
@@ -56,13 +56,13 @@ def test_an_old_primary_gets_no_vip_alone_until_the_operator_accepts_the_loss() 
 
 
 def test_an_old_primary_claims_nothing_before_the_keeper_of_its_peer_has_reported() -> None:
-    validator = make_validator(PRIMARY, line=A_WRITES, facts=with_peer(LEADING, ""))
-    assert validator.to_save() is None or validator.to_save().line == A_WRITES
+    validator = make_validator(PRIMARY, record=A_WRITES, facts=with_peer(LEADING, ""))
+    assert validator.to_save() is None or validator.to_save().record == A_WRITES
 
 
-@pytest.mark.parametrize("note", [payload_of(A_WRITES), NO_RECORD])
-def test_a_primary_that_has_met_its_peer_is_eligible_while_it_keeps_the_vote(note: str) -> None:
-    validator = make_validator(PRIMARY, line=A_WRITES, facts=with_peer(VOTE, note))
+@pytest.mark.parametrize("payload", [payload_of(A_WRITES), NO_RECORD])
+def test_a_primary_that_has_met_its_peer_is_eligible_while_it_keeps_the_vote(payload: str) -> None:
+    validator = make_validator(PRIMARY, record=A_WRITES, facts=with_peer(VOTE, payload))
     validator.on_cluster_view(VOTE)
     assert settle(validator).ineligible is None
     validator.on_cluster_view(VOTE._replace(vote_since_ms=9000))
@@ -70,7 +70,7 @@ def test_a_primary_that_has_met_its_peer_is_eligible_while_it_keeps_the_vote(not
 
 
 def test_a_new_keeper_of_a_lone_primary_keeps_the_vip() -> None:
-    assert settle(make_validator(PRIMARY, line=A_CLAIMS, facts=LEADING)).ready_epoch == 9
+    assert settle(make_validator(PRIMARY, record=A_CLAIMS, facts=LEADING)).ready_epoch == 9
 
 
 RECORD = PrimaryRecord(5, 77, 1, "a")
@@ -93,15 +93,15 @@ class Primary:
     def restart(self) -> None:
         self.rules = PairPrimary(KeeperView("a"), 1000, may_fall_back=self._may_fall_back)
 
-    def streaming(self) -> PairNote:
+    def streaming(self) -> PairReport:
         tokens = Token("B", self.now_ms), Token("A", self.now_ms - 1000)
-        return PairNote(*tokens, PROMISE_MS, self.server.position)
+        return PairReport(*tokens, PROMISE_MS, self.server.position)
 
-    def run(self, seconds: int, note=lambda: None, written: int = 10) -> None:
+    def run(self, seconds: int, report=lambda: None, written: int = 10) -> None:
         for _ in range(seconds):
             self.now_ms += 1000
             self.server = self.server._replace(position=self.server.position + written)
-            sent = note()
+            sent = report()
             self._update(sent)
             if self.can_save:
                 is_alone = self.rules.is_alone_under(RECORD)
@@ -114,8 +114,8 @@ class Primary:
                 self.rules.done(action)
                 self.actions.append(action)
 
-    def _update(self, note: PairNote | None) -> None:
-        payloads = {"b": KeeperPayload(RECORD, pair=note)} if note else {}
+    def _update(self, report: PairReport | None) -> None:
+        payloads = {"b": KeeperPayload(RECORD, pair=report)} if report else {}
         view = KeeperView("a", self.server, self.stored, self.cluster, payloads, self.now_ms)
         self.rules.update(view, self.server, Token("A", self.now_ms))
 
@@ -209,22 +209,22 @@ def test_a_primary_whose_commits_cannot_be_held_promises_briefly() -> None:
 
 
 def obstacle(
-    *notes: PairNote, now_ms: int = 60_000, node: str = "b", names="", lag_max=1000, **cluster
+    *reports: PairReport, now_ms: int = 60_000, node: str = "b", names="", lag_max=1000, **cluster
 ) -> str:
-    """The verdict of `node` after it has received `notes`, and then nothing."""
+    """The verdict of `node` after it has received `reports`, and then nothing."""
     peer = "a" if node == "b" else "b"
     facts = ClusterView(two_node="manual", pair_peer=peer, incarnation="B")._replace(**cluster)
     stored = KeeperRecord(RECORD, policy=CommitPolicy(names))
     view = KeeperView(node, stored=stored, cluster=facts, now_ms=now_ms)
     proof = PairProof(view, lag_max)
     proof.times = TakeoverTimes(1000, 5000, 10_000)
-    for note in notes:
-        proof.update(view._replace(payloads={peer: KeeperPayload(RECORD, pair=note)}))
+    for report in reports:
+        proof.update(view._replace(payloads={peer: KeeperPayload(RECORD, pair=report)}))
     proof.update(view)
     return proof.obstacle(RECORD)
 
 
-PROMISE = PairNote(Token("A", 1), Token("B", 1000), promise_ms=PROMISE_MS)
+PROMISE = PairReport(Token("A", 1), Token("B", 1000), promise_ms=PROMISE_MS)
 
 
 def test_a_promise_counts_if_the_vote_came_before_it_expired() -> None:
@@ -234,7 +234,7 @@ def test_a_promise_counts_if_the_vote_came_before_it_expired() -> None:
 
 def test_a_promise_is_void_once_withdrawn_or_for_another_node_process() -> None:
     vote = {"vote_source": "peer_exit", "vote_since_ms": 2000}
-    assert "--accept-loss" in obstacle(PROMISE, PairNote(is_alone=True), **vote)
+    assert "--accept-loss" in obstacle(PROMISE, PairReport(is_alone=True), **vote)
     assert "--accept-loss" in obstacle(PROMISE, incarnation="C", **vote)
 
 
@@ -264,12 +264,12 @@ def test_an_isolated_node_is_not_told_to_take_over(node: str, lag_max: int | Non
 
 @pytest.mark.parametrize("source", ["operator", "peer_exit", "grant"])
 def test_a_former_primary_needs_an_echo_from_after_its_vote(source: str) -> None:
-    note = PairNote(echo=Token("B", 5000))
-    assert obstacle(note, node="a", vote_source=source, vote_since_ms=5000) == ""
-    why = obstacle(note, node="a", vote_source=source, vote_since_ms=5001)
+    report = PairReport(echo=Token("B", 5000))
+    assert obstacle(report, node="a", vote_source=source, vote_since_ms=5000) == ""
+    why = obstacle(report, node="a", vote_source=source, vote_since_ms=5001)
     assert "b may have been promoted" in why
 
 
 def test_the_note_travels_in_the_payload_and_an_invalid_one_is_ignored() -> None:
     assert payload.read(payload.write(KeeperPayload(RECORD, pair=PROMISE)), "a").pair == PROMISE
-    assert pair_note_of([["A", 1], ["B", "1"], 0, 0, 0, False]) is None
+    assert pair_report_of([["A", 1], ["B", "1"], 0, 0, 0, False]) is None

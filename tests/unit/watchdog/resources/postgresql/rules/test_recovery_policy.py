@@ -217,7 +217,7 @@ def test_no_node_leads_until_ambiguous_data_is_declared_the_primary(name, server
     assert cluster.settle() is None
     assert take_over(cluster, name) == name
     assert cluster.nodes["c"].orders.count("rejoin") == 1
-    assert cluster.nodes["w"].stored.line.system == server.get("system", 7)
+    assert cluster.nodes["w"].stored.record.system == server.get("system", 7)
 
 
 def test_a_node_that_missed_a_declaration_accepts_the_new_system_identifier():
@@ -226,7 +226,7 @@ def test_a_node_that_missed_a_declaration_accepts_the_new_system_identifier():
     start(cluster, "abc")
     take_over(cluster, "a")
     start(cluster, "w")
-    assert cluster.nodes["w"].stored.line == cluster.nodes["a"].stored.line
+    assert cluster.nodes["w"].stored.record == cluster.nodes["a"].stored.record
 
 
 def test_a_primary_can_be_declared_with_failover_off():

@@ -18,7 +18,7 @@ from watchdog.resources.postgresql.rules.server import (
     text_of,
 )
 
-LINE = PrimaryRecord(9, 7, 3, "alpha")
+RECORD = PrimaryRecord(9, 7, 3, "alpha")
 
 
 def test_only_a_primary_has_a_record() -> None:
@@ -31,18 +31,18 @@ def test_only_a_primary_has_a_record() -> None:
 
 def test_the_record_of_the_last_election_is_the_newest() -> None:
     """The same server claims its record again in each epoch."""
-    later = LINE._replace(epoch=10)
-    assert newest(None, later, LINE) == later
+    later = RECORD._replace(epoch=10)
+    assert newest(None, later, RECORD) == later
     assert newest(None) is None
-    assert is_same(LINE, later)
-    assert not is_same(LINE, None)
+    assert is_same(RECORD, later)
+    assert not is_same(RECORD, None)
 
 
 @pytest.mark.parametrize(
     ("known", "why"),
     [
         (None, ""),
-        (LINE._replace(epoch=8), ""),
+        (RECORD._replace(epoch=8), ""),
         (PrimaryRecord(8, 7, 2, "beta"), ""),
         (PrimaryRecord(8, 7, 4, "beta"), "an old primary"),
         (PrimaryRecord(8, 7, 3, "beta"), "beta has written on the same timeline 3"),
@@ -53,13 +53,13 @@ def test_a_server_with_older_or_foreign_data_conflicts_with_the_record(
     known: PrimaryRecord | None, why: str
 ) -> None:
     """`known` is the newest record that any keeper has stored."""
-    assert why in conflict(LINE, known)
-    assert bool(why) == bool(conflict(LINE, known))
+    assert why in conflict(RECORD, known)
+    assert bool(why) == bool(conflict(RECORD, known))
 
 
 def test_a_record_has_a_description_for_the_log() -> None:
     """They say who wrote last."""
-    assert describe_record(LINE) == "alpha, timeline 3, epoch 9"
+    assert describe_record(RECORD) == "alpha, timeline 3, epoch 9"
     assert describe_record(None) == ""
 
 

@@ -312,8 +312,8 @@ def successor_without_proof(patch: pytest.MonkeyPatch) -> None:
         PrimaryHandover, "_following", lambda self: sorted(self._payloads.keys() & set("abc"))
     )
 
-    def compare(self: Takeover, line: PrimaryRecord | None) -> None:
-        self._complete = line if self._view.server.role is ServerRole.STANDBY else None
+    def compare(self: Takeover, record: PrimaryRecord | None) -> None:
+        self._complete = record if self._view.server.role is ServerRole.STANDBY else None
 
     patch.setattr(Takeover, "_compare", compare)
 
@@ -322,8 +322,8 @@ def always_inherits(patch: pytest.MonkeyPatch) -> None:
     """An elected standby takes every primary for one that was shut down for it."""
 
     def inherits(self: Selection) -> bool:
-        view, line = self._view, self._view.stored.line
-        return line is not None and line.node != view.node and line.epoch < view.cluster.epoch
+        view, record = self._view, self._view.stored.record
+        return record is not None and record.node != view.node and record.epoch < view.cluster.epoch
 
     patch.setattr(Selection, "is_successor", property(inherits))
 

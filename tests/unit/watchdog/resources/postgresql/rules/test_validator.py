@@ -29,28 +29,28 @@ B_WRITES = PrimaryRecord(8, 7, 1, "b")
 B_WROTE = PrimaryRecord(8, 7, 2, "b")
 
 
-def payload_of(line: PrimaryRecord) -> str:
+def payload_of(record: PrimaryRecord) -> str:
     """Return the payload of a keeper that has stored this record."""
-    return write(KeeperPayload(line, is_manual=True))
+    return write(KeeperPayload(record, is_manual=True))
 
 
 def cluster_view(epoch: int = 0, coordinator: str | None = None, **payloads: Any) -> ClusterView:
     """Return a view of three members of weight 1, with the records that the others store."""
     others = (
-        PeerView(name, 1, "" if line is None else payload_of(line))
-        for name, line in payloads.items()
+        PeerView(name, 1, "" if record is None else payload_of(record))
+        for name, record in payloads.items()
     )
     return ClusterView(epoch, "a" if epoch else coordinator, 2, tuple(others), 1)
 
 
 def make_validator(
-    *looks: ServerState, line: PrimaryRecord | None = None, facts: ClusterView | None = None
+    *polls: ServerState, record: PrimaryRecord | None = None, facts: ClusterView | None = None
 ) -> PrimaryValidator:
     """Return the validator of node a after these polls."""
-    validator = PrimaryValidator("a", KeeperRecord(line), has_server=True)
+    validator = PrimaryValidator("a", KeeperRecord(record), has_server=True)
     if facts is not None:
         validator.on_cluster_view(facts)
-    for number, server in enumerate(looks):
+    for number, server in enumerate(polls):
         validator.on_poll(server, 1000 * number)
     return validator
 
@@ -65,7 +65,7 @@ def settle(validator: PrimaryValidator) -> ResourceReport:
 
 def claim(found: ResourceReport):
     """Return the report with the primary record in place of the whole payload."""
-    return found.ineligible_text, read(found.payload, "a").line, found.ready_epoch, found.warning
+    return found.ineligible_text, read(found.payload, "a").record, found.ready_epoch, found.warning
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_a_node_is_ineligible_before_the_first_poll() -> None:
     assert make_validator().decide().ineligible_text == "PostgreSQL: not polled yet"
 
 
-# --- the line
+# --- the record
 
 
 def test_the_vips_wait_until_a_quorum_agrees() -> None:
@@ -105,7 +105,7 @@ def test_the_vips_wait_until_a_quorum_agrees() -> None:
 def test_the_agreement_to_an_earlier_claim_does_not_count() -> None:
     """The member may have agreed to another node since."""
     validator = make_validator(
-        PRIMARY, line=A_WRITES, facts=cluster_view(epoch=9, b=A_WRITES, c=A_WRITES)
+        PRIMARY, record=A_WRITES, facts=cluster_view(epoch=9, b=A_WRITES, c=A_WRITES)
     )
     assert settle(validator).ready_epoch == 0
 
@@ -130,39 +130,39 @@ def test_a_record_is_accepted_only_from_its_own_node_while_that_is_coordinator()
         cluster_view(coordinator="c", c=B_WROTE),
         cluster_view(b=B_WROTE),
     ):
-        assert settle(make_validator(STANDBY, line=A_WRITES, facts=facts)).payload == payload_of(
+        assert settle(make_validator(STANDBY, record=A_WRITES, facts=facts)).payload == payload_of(
             A_WRITES
         )
 
 
 def test_an_old_primary_is_ineligible_even_if_only_a_witness_has_stored_the_new_one() -> None:
     """The new primary is down at this moment."""
-    validator = make_validator(PRIMARY, line=A_WRITES, facts=cluster_view(w=B_WROTE))
+    validator = make_validator(PRIMARY, record=A_WRITES, facts=cluster_view(w=B_WROTE))
     assert "an old primary" in settle(validator).ineligible_text
     validator.on_cluster_view(cluster_view(epoch=9, w=B_WROTE))
     found = settle(validator)
     assert ("an old primary" in found.ineligible_text, found.ready_epoch) == (True, 0)
-    assert claim(found)[1] == A_WRITES, "it must not claim its own line again"
+    assert claim(found)[1] == A_WRITES, "it must not claim its own record again"
 
 
 def test_the_last_primary_is_eligible_after_an_outage_of_all_nodes() -> None:
     """Everything was read from the disks."""
-    validator = make_validator(PRIMARY, line=A_WRITES, facts=cluster_view(epoch=9, b=A_CLAIMS))
+    validator = make_validator(PRIMARY, record=A_WRITES, facts=cluster_view(epoch=9, b=A_CLAIMS))
     assert claim(settle(validator)) == ("", A_CLAIMS, 9, "")
 
 
 def test_a_standby_that_an_operator_promoted_after_a_failure_is_eligible() -> None:
     """No other node is coordinator meanwhile."""
     promoted = PRIMARY._replace(timeline=2)
-    validator = make_validator(*[promoted] * 9, line=B_WRITES, facts=cluster_view(c=B_WRITES))
+    validator = make_validator(*[promoted] * 9, record=B_WRITES, facts=cluster_view(c=B_WRITES))
     assert settle(validator).ineligible_text == ""
 
 
 def test_a_server_that_became_a_second_primary_is_never_eligible() -> None:
     """It lacks the other primary's commits, and is eligible only after it has been a standby."""
-    promoted, line = PRIMARY._replace(timeline=2), B_WRITES
+    promoted, record = PRIMARY._replace(timeline=2), B_WRITES
     validator = make_validator(
-        *[promoted] * FORK_POLLS, line=line, facts=cluster_view(coordinator="b", b=line)
+        *[promoted] * FORK_POLLS, record=record, facts=cluster_view(coordinator="b", b=record)
     )
     fork = "PostgreSQL: it became a primary without the lead, so rows of other nodes may be missing"
     assert settle(validator).ineligible_text == fork
@@ -178,9 +178,9 @@ def test_a_server_that_became_a_second_primary_is_never_eligible() -> None:
 
 def test_a_moment_with_two_primaries_is_no_fork() -> None:
     """The election notices the death of a coordinator later than an operator may act."""
-    promoted, line = PRIMARY._replace(timeline=2), B_WRITES
+    promoted, record = PRIMARY._replace(timeline=2), B_WRITES
     validator = make_validator(
-        *[promoted] * (FORK_POLLS - 1), line=line, facts=cluster_view(coordinator="b", b=line)
+        *[promoted] * (FORK_POLLS - 1), record=record, facts=cluster_view(coordinator="b", b=record)
     )
     validator.on_cluster_view(cluster_view())
     validator.on_poll(promoted, 0)
@@ -203,7 +203,7 @@ def test_a_primary_in_crash_recovery_stays_eligible_for_a_while() -> None:
 def test_a_recovering_server_is_not_ready_in_a_new_epoch() -> None:
     """The VIPs would point to a server that refuses connections."""
     validator = make_validator(
-        PRIMARY, STARTING, line=A_WRITES, facts=cluster_view(epoch=9, b=A_CLAIMS)
+        PRIMARY, STARTING, record=A_WRITES, facts=cluster_view(epoch=9, b=A_CLAIMS)
     )
     assert settle(validator).ready_epoch == 0
 

@@ -49,7 +49,7 @@ class World:
         self.rng = random.Random(seed)
         self.synchronous = synchronous
         self.chooser = chooser
-        self.line = PrimaryRecord(1, SYSTEM, 1, "a")
+        self.record = PrimaryRecord(1, SYSTEM, 1, "a")
         """The newest primary record, which the witnesses store."""
         self.servers = {name: Server(name) for name in NAMES}
         self.primary: str | None = "a"
@@ -117,17 +117,17 @@ class World:
             server.upstream = None
         winner = self.rng.choice(group).name
         answers = [Candidate(s.name, SYSTEM, s.timeline, len(s.wal)) for s in group]
-        choice = self.chooser(winner, answers, LastPrimary(self.line, self.synchronous))
+        choice = self.chooser(winner, answers, LastPrimary(self.record, self.synchronous))
         if choice.node is None:
             return None
         return self.promote(self.servers[choice.node], group)
 
     def promote(self, server: Server, group: list[Server]) -> str | None:
         """Make the server the primary, and let all reachable nodes record that."""
-        is_new = server.name != self.line.node
+        is_new = server.name != self.record.node
         if is_new:
-            server.timeline = self.line.timeline + 1
-            self.line = PrimaryRecord(1, SYSTEM, server.timeline, server.name)
+            server.timeline = self.record.timeline + 1
+            self.record = PrimaryRecord(1, SYSTEM, server.timeline, server.name)
         self.primary = server.name
         for other in group:
             if other.wal == server.wal[: len(other.wal)]:
@@ -159,4 +159,4 @@ def play(seed: int, synchronous: SynchronousStandbys, chooser: Chooser = product
         world.rng.choice(moves)()
         if broken := world.fail_over():
             return Story(broken)
-    return Story("", world.line.timeline - 1)
+    return Story("", world.record.timeline - 1)

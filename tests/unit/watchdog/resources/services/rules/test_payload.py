@@ -50,9 +50,9 @@ def test_the_largest_payload_fits_into_hello_and_the_state_file() -> None:
     generation = rng.randrange(number) * 10**9
     ranks = {x: DataRank(*(generation + rng.randrange(99) for _ in range(3))) for x in names}
     stored = stored._replace(ranks=ranks)
-    note = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300), machine=machines[0])
-    assert read(note.text) == note
-    assert len(note.text) <= NOTE_MAX
+    sent = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300), machine=machines[0])
+    assert read(sent.text) == sent
+    assert len(sent.text) <= NOTE_MAX
     assert len(zlib.compress(stored.text.encode())) <= RECORD_SIZE_MAX
 
 
