@@ -40,6 +40,12 @@ $(STAMP): requirements.lock requirements-dev.lock pyproject.toml packaging/prere
 		--config-settings editable_mode=compat -e .
 	@touch $@
 
+# moto and the providers' libraries are large, and only the system tests need them.
+$(VENV)/.providers: $(STAMP) requirements-providers.lock
+	@$(PY) -m pip install -q --disable-pip-version-check --require-hashes \
+		-r requirements.lock -r requirements-providers.lock
+	@touch $@
+
 setup: $(STAMP) ## virtual environment, editable install, git hook that runs `make check`
 	@hooks=$$(git rev-parse --git-path hooks 2>/dev/null) || exit 0; hook=$$hooks/pre-commit; \
 		test -e $$hook || { mkdir -p $$hooks && printf '#!/bin/sh\nexec make check\n' > $$hook && \
@@ -146,11 +152,11 @@ planted: $(STAMP) ## plant each known bug; a checker, or a fuzzer, must find it
 golden: $(STAMP) ## rewrite the scenarios' output: review the diff, explain it in the commit
 	GOLDEN=rewrite $(PY) -m pytest -q -p no:randomly tests/scenarios
 
-system: $(STAMP) ## real processes in network namespaces (as root; MARKER=postgresql selects some)
+system: $(VENV)/.providers ## real processes in network namespaces (as root; MARKER=postgresql selects some)
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system bgp)
 	$(PY) -m tests.system -m "$(MARKER)" $(ARGS)
 
-boot: $(STAMP) ## the unit under a real systemd, in namespaces (as root)
+boot: $(VENV)/.providers ## the unit under a real systemd, in namespaces (as root)
 	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system services deb packages)
 	$(PY) -m pytest -q -p no:randomly tests/boot $(ARGS)
 

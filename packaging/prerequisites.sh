@@ -101,6 +101,14 @@ for group in "$@"; do
         need promtool prometheus
         need /usr/sbin/pgbouncer pgbouncer
         need pgbackrest pgbackrest
+        # The address providers, which must also work with the distribution's libraries.
+        need /usr/sbin/knotd knot
+        need kdig knot-dnsutils
+        need /usr/sbin/named bind9
+        for library in botocore:botocore dns:dnspython hcloud:hcloud; do
+            [ -d "/usr/lib/python3/dist-packages/${library%:*}" ] ||
+                missing="$missing python3-${library#*:}"
+        done
         set -- /usr/lib/postgresql/*/bin/postgres
         [ -x "$1" ] || missing="$missing postgresql"
         ;;
@@ -169,12 +177,13 @@ if [ -n "$missing" ]; then
     apt-get update -qq
     apt-get install -y -qq --no-install-recommends "$@" >/dev/null
     case " $* " in *" pacemaker "*) set -- "$@" logd ;; esac # pacemaker installs logd
+    case " $* " in *" bind9 "*) set -- "$@" named ;; esac
     case " $* " in *" etcd-server "*) set -- "$@" etcd ;; esac
     case " $* " in *" mariadb-server "*) set -- "$@" mariadb ;; esac
     case " $* " in *" ipmitool "*) set -- "$@" ipmievd ;; esac
     case " $* " in *" bird2 "*) set -- "$@" bird ;; esac
     for unit in keepalived corosync pacemaker logd etcd openipmi ipmievd pgbouncer mariadb \
-        bird frr; do
+        bird frr knot named; do
         # They must not start at the next boot either: tests and benchmarks run their own.
         case " $* " in
         *" $unit "*) systemctl disable --no-reload "$unit" >/dev/null 2>&1 || true ;;

@@ -2,6 +2,10 @@
 # Escalation hook that makes a cloud route an address (a floating, reserved or elastic IP) to this
 # machine: it calls the cloud's API, then polls until the address has moved.
 #
+# Prefer an [external.NAME] table (docs/cloud.md). This hook runs only once: if a delayed request of
+# the former coordinator takes the address away afterwards, nothing corrects or reports that. And if
+# the API is down during a failover, the hook fails on one node after the other.
+#
 #   escalation         = ["/opt/quorumdog/share/scripts/cloud_address.sh", "/etc/quorumdog/cloud"]
 #   escalation_timeout = "60s"
 #
@@ -14,11 +18,15 @@
 #   PLACE_URL='https://api.hetzner.cloud/v1/floating_ips/4711'
 #   PLACE_HERE='"server": 42,'                        # part of the answer if the address is here
 #
+# If the answer shows that a move is in progress, set PLACE_BUSY to that part, and the hook waits
+# for the move. The default fits DigitalOcean. Hetzner's answer has no such part.
+#
 # Needs curl. It is idempotent. docs/hooks.md describes the rest of the configuration.
 set -eu
 
 PAUSE=2   # seconds between two requests
 RETRY=5   # request the move again after this many checks
+PLACE_BUSY='"locked": true'
 
 [ $# -eq 1 ] || {
     echo "usage: cloud_address.sh FILE" >&2
@@ -45,11 +53,16 @@ strip_space() { # print stdin without white space, because APIs format JSON diff
     tr -d ' \t\r\n'
 }
 
-is_here() {
-    api "$PLACE_URL" | strip_space | grep -qF -- "$(printf %s "$PLACE_HERE" | strip_space)"
+contains() { # contains TEXT PART
+    printf %s "$1" | strip_space | grep -qF -- "$(printf %s "$2" | strip_space)"
 }
 
-# Check twice in a row: a late request of the former coordinator may still take the address away.
+is_here() {
+    place=$(api "$PLACE_URL") && contains "$place" "$PLACE_HERE" &&
+        { [ -z "$PLACE_BUSY" ] || ! contains "$place" "$PLACE_BUSY"; }
+}
+
+# The second check catches a late request of the former coordinator only within PAUSE seconds.
 # Without success the hook is killed after escalation_timeout, and another node tries.
 seen=0 misses=0
 while [ "$seen" -lt 2 ]; do

@@ -57,7 +57,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "watchdog.system": (("watchdog.timing",), ()),
     "watchdog.log": (("watchdog.plan", "watchdog.timing"), ()),
     "watchdog.plan": (("watchdog.timing",), ()),
-    "watchdog.providers": (("watchdog.plan",), ()),
+    "watchdog.providers": (("watchdog.plan",), ("botocore", "dns", "hcloud")),
     "watchdog.child": ((*SHARED, "ipc"), ()),
     "watchdog.history": (SHARED, ()),
     "watchdog.history.recording": ((*SHARED, "watchdog.core"), ()),

@@ -30,6 +30,7 @@ HOST_NETWORK: Final = (
 CPU_INTENSIVE: Final = (
     "test_nemesis.py",
     "test_upgrade.py",
+    "providers/test_aws.py",
     "two_node/test_postgresql.py",
     "install/test_install.py",
 )
@@ -64,6 +65,8 @@ LONGEST: Final = (
     "security/test_bad_input_state.py",
     "security/test_bad_input_start.py",
     "two_node/test_fence.py",
+    "providers/test_hetzner.py",
+    "providers/test_dns.py",
 )
 """These start first, so that all lanes finish at about the same time."""
 

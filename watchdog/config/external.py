@@ -12,7 +12,7 @@ from watchdog.config.options import did_you_mean
 from watchdog.config.partial import PartialConfig
 from watchdog.config.schema import Config, ExternalConfig, NodeConfig
 from watchdog.plan.model import ExternalPlan
-from watchdog.providers.catalog import SHIPPED
+from watchdog.providers.catalog import SHIPPED, conflicts
 
 
 def external_plans(config: Config | PartialConfig, node: str) -> list[ExternalPlan]:
@@ -51,6 +51,10 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
         if plan.provider[0] in SHIPPED and ("external", plan.name) not in invalid
         for what, hint in SHIPPED[plan.provider[0]].problems(plan)
     )
+    plans = [external_plans(partial, node) for node in _leading(partial.nodes)]
+    for name, what, hint in dict.fromkeys(conflicts(plans)):
+        if ("external", name) not in invalid:
+            yield OptionProblem(("external", name), f"[external.{name}]: {what}", "", hint)
 
 
 def _leading(nodes: Mapping[str, NodeConfig]) -> list[str]:

@@ -208,6 +208,20 @@ class Cloud:
         return f'{{"floating_ip": {{"id": 7, "server": {self.server}, "name": "db"}}}}'
 
 
+def test_the_cloud_script_waits_for_a_move_that_is_in_progress(tmp_path: Path) -> None:
+    """The address is still here, but the former coordinator's request is about to take it."""
+    places, file = tmp_path / "places", tmp_path / "cloud"
+    answers = [*['42, "locked": true'] * 3, '7, "locked": false', *['42, "locked": false'] * 2]
+    places.write_text("".join(f'{{"server": {answer}}}\n' for answer in answers))
+    file.write_text(
+        "TOKEN=t MOVE_URL=move MOVE_BODY= PLACE_URL=place PLACE_HERE='\"server\": 42,' PAUSE=0\n"
+        f"curl() {{ cat >/dev/null; case $* in *place) head -1 {places}; sed -i 1d {places}\n"
+        "esac; }\n"
+    )
+    assert run("cloud_address.sh", "escalation", str(file)).returncode == 0
+    assert not places.read_text()
+
+
 def test_the_cloud_script_exits_when_the_address_has_moved(tmp_path: Path) -> None:
     """An API answers long before the address has moved."""
     cloud = Cloud(late=3)

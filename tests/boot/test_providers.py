@@ -1,0 +1,52 @@
+"""All shipped providers run in the unit's sandbox, with the distribution's libraries."""
+
+import json
+import os
+from contextlib import ExitStack
+
+import pytest
+
+from harness.clouds import TOKEN, aws_cloud, hetzner_cloud
+from harness.hosts import create_hosts
+from harness.name_servers import name_server
+from tests.boot.machines import configure
+from tests.system.manager import booted
+from tests.system.providers.calls import example_text
+from watchdog.cli.demo.lab import CLIENT_ADDRESS, run
+
+pytestmark = pytest.mark.root
+COMMAND = "/opt/quorumdog/bin/quorumdog"
+
+
+def test_an_installed_node_claims_an_address_from_each_provider(tmp_path, stage):
+    with ExitStack() as stack:
+        hosts = stack.enter_context(create_hosts(["alpha"]))
+        hetzner = stack.enter_context(hetzner_cloud(hosts))
+        aws = stack.enter_context(aws_cloud(hosts))
+        dns = stack.enter_context(name_server(hosts))
+        machine = stack.enter_context(booted(tmp_path, stage))
+        place = hosts.lab.places["alpha"]
+        machine.run("ip", "link", "delete", "eth0")
+        run(["ip", "-n", place.namespace, "link", "set", "eth0", "netns", str(machine.pid)])
+        machine.run("ip", "address", "add", f"{place.address}/24", "dev", "eth0")
+        machine.run("ip", "link", "set", "eth0", "up")
+        secrets = {"authkey": os.urandom(32).hex(), "hetzner-token": TOKEN, "tsig.key": dns.key}
+        for name, secret in secrets.items():
+            (machine.root / "etc/quorumdog" / name).touch(0o600)
+            (machine.root / "etc/quorumdog" / name).write_text(secret)
+        examples = [
+            example_text("quorumdog.conf", hetzner.params),
+            example_text("aws.conf", {**aws.params, "route_tables": ",".join(aws.tables)}),
+            example_text("dns.conf", {"server": CLIENT_ADDRESS}).replace(".web]", ".name]"),
+        ]
+        head = '[cluster]\nname = "web"\nscheduling = "normal"\ntiming = "relaxed"\n'
+        head += f'[nodes]\nalpha = {{ address = "{place.address}" }}\n'
+        configure(machine, head + "".join(text[text.index("[external") :] for text in examples))
+        machine.run(COMMAND, "wait", "--ready", "--timeout", "90s")
+        status = json.loads(machine.run(COMMAND, "status", "--json", check=False))
+        assert [one["state"] for one in status["external"]] == ["here"] * 5
+        assert hetzner.holder() == "alpha"
+        assert aws.elastic_ip_target() == aws.interfaces["alpha"][0].id
+        assert dns.lookup() == [f"10 {place.address}"]
+        assert "privileges_kept" not in machine.log()
+        print(machine.run(COMMAND, "check"))

@@ -1,0 +1,123 @@
+"""The providers for AWS, with the real botocore, against moto and the example's IAM actions."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from harness.clouds import ELASTIC_IP, ROUTED_IP, ROUTED_IP6, Reply, aws_cloud, ec2_error
+from tests.system.providers.calls import (
+    EXAMPLES,
+    PEER,
+    Provider,
+    example_cluster,
+    expect_misconfigured,
+    packaged_python,
+    wait_for_arrival,
+)
+from watchdog.providers.protocol import State
+
+pytestmark = pytest.mark.root
+
+
+@pytest.fixture(scope="module")
+def shared_cloud(hosts):
+    with aws_cloud(hosts) as mock:
+        yield mock
+
+
+@pytest.fixture
+def cloud(shared_cloud):
+    """The cloud without faults, and with the IPv4 addresses on gamma."""
+    cloud = shared_cloud
+    policy = json.loads((EXAMPLES / "aws-policy.json").read_text())
+    cloud.allowed = {action for statement in policy["Statement"] for action in statement["Action"]}
+    cloud.has_role, cloud.errors, cloud.operations = True, {}, []
+    cloud.set_source_dest_check("alpha", enabled=False)
+    gamma = {"NetworkInterfaceId": cloud.interfaces["gamma"][0].id}
+    cloud.call("AssociateAddress", PublicIp=ELASTIC_IP, AllowReassociation="true", **gamma)
+    for table in cloud.tables:
+        route = {"RouteTableId": table, "DestinationCidrBlock": f"{ROUTED_IP}/32"}
+        cloud.call("ReplaceRoute", **route, **gamma)
+    return cloud
+
+
+@pytest.fixture
+def elastic(hosts, cloud):
+    return Provider(hosts, "aws-elastic-ip", ELASTIC_IP, cloud.params, interface="")
+
+
+@pytest.fixture
+def routed(hosts, cloud):
+    params = {**cloud.params, "route_tables": ", ".join(cloud.tables)}
+    return Provider(hosts, "aws-route", ROUTED_IP, params)
+
+
+def test_an_elastic_ip_is_associated_once_with_the_chosen_private_address(cloud, elastic):
+    second = cloud.interfaces["alpha"][1]
+    elastic = elastic.with_params(private_address=second.address)
+    assert [elastic.claim().state for _ in range(2)] == [State.PENDING, State.HERE]
+    assert cloud.elastic_ip_target() == second.id
+    assert cloud.operations.count("AssociateAddress") == 1
+    expect_misconfigured(elastic.claim("beta"), "not a private address", "private_address")
+
+
+def test_an_ipv6_address_on_lo_is_routed_with_the_library_of_the_distribution(
+    cloud, routed, tmp_path
+):
+    routed = replace(routed, address=ROUTED_IP6, interface="lo", python=packaged_python(tmp_path))
+    routed.claim()
+    assert cloud.route_targets(ROUTED_IP6) == {cloud.interfaces["alpha"][0].id}
+    assert routed.test_access().state is State.HERE
+
+
+def test_a_route_has_arrived_only_when_every_table_has_it(cloud, routed):
+    routed.with_params(route_tables=cloud.tables[0]).claim()
+    answer = routed.report()
+    assert answer.state is State.ELSEWHERE
+    assert cloud.tables[1] in answer.detail
+
+
+def test_a_deleted_route_table_does_not_keep_the_others_from_moving(cloud, routed):
+    routed = routed.with_params(route_tables=",".join(["rtb-00000000", *cloud.tables]))
+    expect_misconfigured(routed.claim(), "rtb-00000000", "route_tables")
+    assert cloud.route_targets() == {cloud.interfaces["alpha"][1].id}
+
+
+@pytest.mark.parametrize(
+    ("reply", "pause_s"), [(ec2_error(503, "RequestLimitExceeded"), 5), (Reply(503, "down"), 0)]
+)
+def test_a_failed_claim_is_not_repeated(cloud, elastic, reply, pause_s):
+    cloud.errors["AssociateAddress"] = reply
+    answer = elastic.claim()
+    assert (answer.state, answer.retry_after_s) == (State.UNKNOWN, pause_s)
+    assert cloud.operations.count("AssociateAddress") == 1
+
+
+def test_an_access_test_names_each_mistake_and_changes_nothing(cloud, elastic, routed):
+    assert elastic.test_access().state is State.ELSEWHERE
+    for provider in (elastic, routed):
+        answer = replace(provider, address="203.0.113.99").test_access()
+        expect_misconfigured(answer, "203.0.113.99", "`address`")
+    cloud.set_source_dest_check("alpha", enabled=True)
+    interface = cloud.interfaces["alpha"][1].id
+    expect_misconfigured(routed.test_access(), "source/destination check", interface)
+    cloud.allowed -= {"ec2:AssociateAddress", "ec2:ReplaceRoute"}
+    expect_misconfigured(elastic.test_access(), "ec2:AssociateAddress", "policy")
+    expect_misconfigured(routed.test_access(), "ec2:ReplaceRoute", "policy")
+    cloud.has_role = False
+    expect_misconfigured(elastic.test_access(), "no IAM role", "instance profile")
+    assert all(operation.startswith("Describe") for operation in cloud.operations)
+
+
+def test_the_example_fails_over(hosts, cloud, routed):
+    def expect_on(name):
+        primary, second = cloud.interfaces[name]
+        assert (cloud.elastic_ip_target(), cloud.route_targets()) == (primary.id, {second.id})
+
+    with example_cluster(hosts, "aws.conf", routed.params) as cluster:
+        first = cluster.wait_healthy(90)
+        expect_on(first)
+        cluster.kill(first, "guardian")
+        wait_for_arrival(cluster, PEER[first])
+        expect_on(PEER[first])

@@ -1,0 +1,73 @@
+"""What the shipped providers share: errors, credentials and a client for instance metadata."""
+
+from collections.abc import Mapping
+from contextlib import closing
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+from watchdog.providers.protocol import Answer, Request, State
+
+METADATA_ENDPOINT: Final = "http://169.254.169.254"
+METADATA_BYTES_MAX: Final = 65_536
+CONNECT_S: Final = 4
+"""The time for each address of a host, so that a broken IPv6 route leaves time to try IPv4."""
+RATE_LIMIT_PAUSE_S: Final = 5
+"""Both clouds refill a quota continuously, and a longer pause would delay a failover."""
+
+
+class ProviderError(Exception):
+    """Ends a call with `answer`. `code` is the API's error code, if it sent one."""
+
+    def __init__(self, answer: Answer, code: str = "") -> None:
+        super().__init__(answer.detail)
+        self.answer = answer
+        self.code = code
+
+
+def misconfigured(problem: str, remedy: str) -> ProviderError:
+    return ProviderError(Answer(State.MISCONFIGURED, problem, remedy))
+
+
+def unreachable(what: str, error: BaseException, remedy: str) -> ProviderError:
+    """Describe a network error by its root cause, which the libraries wrap several times."""
+    while cause := error.__cause__ or error.__context__:
+        error = cause
+    reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
+    return ProviderError(Answer(State.UNKNOWN, f"cannot reach {what}: {reason}", remedy))
+
+
+def is_access_test(request: Request) -> bool:
+    """Whether a standby or `quorumdog check` asks if a claim would succeed."""
+    return request.action == "report" and request.epoch == 0
+
+
+def read_credentials(request: Request) -> str:
+    return Path(request.credentials_file).read_text("utf-8-sig", errors="replace").strip()
+
+
+def read_metadata(
+    request: Request, path: str, method: str = "GET", headers: Mapping[str, str] | None = None
+) -> str:
+    """Return an item of the cloud's instance metadata; "" if it is absent or access is denied.
+
+    This uses no proxy and follows no redirect, because the reply identifies the caller.
+    """
+    url = urlsplit(request.params.get("metadata_endpoint", METADATA_ENDPOINT))
+    connect = HTTPSConnection if url.scheme == "https" else HTTPConnection
+    service = f"the metadata service at {url.netloc}"
+    try:
+        with closing(connect(url.netloc, timeout=CONNECT_S)) as connection:
+            connection.request(method, url.path.rstrip("/") + path, headers=headers or {})
+            reply = connection.getresponse()
+            text = reply.read(METADATA_BYTES_MAX).decode(errors="replace").strip()
+    except (OSError, HTTPException) as error:
+        remedy = "check that this machine is in that cloud, and that no firewall blocks the service"
+        raise unreachable(service, error, remedy) from error
+    if reply.status in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
+        return ""
+    if reply.status != HTTPStatus.OK:
+        raise ProviderError(Answer(State.UNKNOWN, f"{service} returned HTTP {reply.status}"))
+    return text
