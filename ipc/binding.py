@@ -42,6 +42,7 @@ def bind(path: Path, gid: int | None = None) -> socket.socket:
 
 def _bind(path: Path, gid: int | None) -> socket.socket:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    # A chmod after bind would leave a moment in which other users could connect.
     before = os.umask(SOCKET_UMASK)
     try:
         listener.bind(str(path))

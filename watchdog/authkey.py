@@ -12,7 +12,7 @@ import re
 from typing import Final, NamedTuple
 
 RING_FILE: Final = "keys"
-"""The file in the data directory that has the keys after a rotation (see `keyring`)."""
+"""The file in the data directory that has the keys after a rotation (see `wire.keyring`)."""
 SIZE_MIN: Final = 32
 SIZE_MAX: Final = 4096
 VARIETY_MIN: Final = 16

@@ -1,6 +1,6 @@
 """The components of a node, and the transitions that involve several of them.
 
-`Invariants` checks the invariants that are asserted after every event, in the simulator and in
+`Invariants` asserts that they are consistent after every event, in the simulator and in
 production. A violation is an unknown bug. The process crashes and its VIPs are removed, which is
 safe. Invariants that span nodes (one VIP holder, one winner per term) are checked by the simulator.
 """
@@ -58,7 +58,7 @@ class NodeComponents:
         self.facts: tuple[tuple[str, bytes], ...] = ()
         """Data for the peers' `status` output, as sorted (topic, value) pairs."""
         self.inherited = 0
-        """The last epoch whose leader stopped its workloads cleanly for this node; 0 if none."""
+        """The epoch of the last leader that handed over to this node after a clean stop, or 0."""
         self.last_end: tuple[str, Reason] | None = None
         """The last leader that is known to have lost leadership, and the reason."""
         self._promotion_until_ns: int | None = None

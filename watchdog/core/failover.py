@@ -209,7 +209,10 @@ def _candidates(
     workloads: Workloads,
     restored: Collection[str] = (),
 ) -> list[str]:
-    """Return who could be elected if the coordinator died, taking `restored` nodes as healthy."""
+    """Return the nodes that could be elected if the coordinator died now.
+
+    The nodes in `restored` are assumed to be reachable, to predict the end of their maintenance.
+    """
     if any(one.impact is Impact.FAILOVER for one in obstacles):
         return []
 

@@ -83,7 +83,7 @@ class Hello:
     claimants: tuple[bytes, ...] = ()
     """Other hosts that answer for a VIP of the sender: MAC address (6 bytes) and VIP (16)."""
     foreign: tuple[bytes, ...] = ()
-    """The (MAC, VIP) conflicts that the coordinator has listed and that are not the sender's."""
+    """Those of the coordinator's `claimants` whose MAC address does not belong to the sender."""
     hook_runs: bool = False
     """The sender leads, but its escalation hook or its services are not ready yet."""
     left_out: tuple[str, ...] = ()
@@ -310,7 +310,7 @@ class HistoryRequest:
     until_ms: int
     """Only entries up to this time of the peer's wall clock, ms since 1970; 0: all."""
     moves: bool = False
-    """Only entries that show a move of the VIPs (`history.page.MOVES`)."""
+    """Only entries that show a move of the VIPs (`log.history_format.MOVES`)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -94,7 +94,7 @@ raise their term this far, so a term shows whether it predates the removal."""
 
 
 def is_before_left_out(command_term: int, term: int) -> bool:
-    """Return True if the terms differ by the large jump that `quorumdog form --without` causes."""
+    """Return True if `quorumdog form --without` was run between `command_term` and `term`."""
     return term - command_term >= LEFT_OUT_STEP // 2
 
 

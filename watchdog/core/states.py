@@ -3,7 +3,7 @@
 The state is derived from four `StateInputs`. When they change, the machine takes the first
 transition of the current state whose conditions hold, and repeats until none applies.
 docs/internals/states.md is generated from TABLE. Being a candidate is not a state: see
-`candidacy.Ballot`, which exists only in STANDBY.
+`leadership.Ballot`, which exists only in STANDBY.
 """
 
 from enum import Enum

@@ -72,6 +72,7 @@ def unpacked(data: bytes) -> HistoryEntries:
     """Decompress and decode a page. Raise PageError if it is invalid."""
     unpacker = zlib.decompressobj()
     try:
+        # One byte more than allowed reveals an oversized page without expanding all of it.
         lines = unpacker.decompress(data, LOCAL_SIZE + 1)
     except zlib.error as error:
         raise PageError(f"invalid compressed page: {error}") from None

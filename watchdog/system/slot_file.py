@@ -105,6 +105,7 @@ class SlotFile:
 
     def write(self, payload: bytes) -> None:
         """Store `payload` as the newest record, and return when it is durable."""
+        # Assume failure until the end, so that any error makes the next write repair both slots.
         repair, self._needs_repair = self._needs_repair, True
         try:
             self._write_slot(payload)

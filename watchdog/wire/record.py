@@ -72,6 +72,7 @@ def pack_record(record: HardState) -> bytes:
             *((version, record.two_node) if record.two_node else ()),
         )
     )
+    # A record that cannot be read back would keep the next process from starting.
     assert unpack_record(packed) == record
     return packed
 

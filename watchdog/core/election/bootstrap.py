@@ -263,7 +263,7 @@ class Bootstrap:
         self._ctx.out.alarm(OTHER_LIST, text)
 
     def _compare_clocks(self, peer: str, reply: StateReply, now: Instant) -> None:
-        """Raise an alarm for a difference that the delay of the reply cannot explain."""
+        """Raise an alarm if the peer's wall clock differs by more than the reply's delay."""
         asked_ms = self.unix_ms(self._asked_since.get(peer, now))
         spread_ms = max(reply.wall_ms - self.unix_ms(now), asked_ms - reply.wall_ms)
         if spread_ms > WALL_SPREAD_MAX_MS:

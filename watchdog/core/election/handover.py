@@ -119,7 +119,7 @@ HANDOVER_FAILED: Final = "HANDOVER_FAILED"
 STOP_ORDER: Final = (RUNNER, KEEPER)
 PAUSE_MIN_NS: Final = 60 * SECOND
 PAUSE_MAX_NS: Final = 3600 * SECOND
-"""The bounds of the doubling back-off between automatic handovers after a failed one."""
+"""The longest pause before a failed automatic handover is retried. The pause doubles."""
 
 
 @dataclass(slots=True)
@@ -383,7 +383,7 @@ class Handover:
         self._checks: dict[int, tuple[str, Tenure]] = {}
         self._check_rid = 0
         self._offered: int | None = None
-        """The number of the last leadership period in which the best peer was offered the lead."""
+        """The `Tenure.no` for which `ask_best` has made its single offer."""
         self._eligible_since_ns: dict[str, int] = {}
         self._failback_delay_ns = ctx.timing.failback_delay_ns
         self._failed_back: Instant | None = None

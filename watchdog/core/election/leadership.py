@@ -80,6 +80,7 @@ class Lease:
         if len(self._sent) > ROUNDS_MAX:
             self._sent.popitem(last=False)
         self.newest = LeaseRound(round_no, now)
+        # The leader counts its own vote, so it must make the same promise as every other voter.
         self._ctx.voter.give(self.tenure, round_no, now)
         return True
 
@@ -764,6 +765,7 @@ class Leadership:
             return None
         if self.lease.start is not None and self.lease.left_ns(now) <= 0:
             return ReasonCode.LEASE_LOST
+        # A guardian that has been silent for a whole lease has not processed any renewal.
         if self._ctx.guardian.unanswered_ns(now) >= timing.soft_ns:
             return ReasonCode.GUARDIAN_SILENT
         if self.phase is not LeadershipPhase.ESCALATED and now.boot_ns >= self._escalation_end_ns():

@@ -30,13 +30,13 @@ from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 WRITE_TIMEOUT_NS: Final = 10 * SECOND
 """A disk counts as failed if one write takes this long. A write needs at most two syncs."""
 SLOW_WRITE_NS: Final = 250 * MS
-"""The fixed time limits of the resource managers allow for writes up to this duration."""
+"""A write counts as slow from this duration on, and then extends PostgreSQL's timeouts."""
 MANAGER_SYNCS: Final = 100
 """The number of syncs for which a promotion or a clean shutdown of PostgreSQL is given time."""
 SLOW_WRITE_MAX_NS: Final = 3 * SECOND
-"""A slower write raises the time limits no further."""
+"""The cap on a write's duration when timeouts are extended for a slow disk."""
 SLOW_WRITE_COUNTS_NS: Final = MANAGER_SYNCS * SLOW_WRITE_MAX_NS
-"""How long a slow write raises the time limits. It equals the highest raised limit."""
+"""How long timeouts stay extended after a slow write: as long as the longest such timeout."""
 BAD_DISK_EXIT_NS: Final = 10 * SECOND
 """A non-leader exits this long after a failed write, so that a new process can retry."""
 

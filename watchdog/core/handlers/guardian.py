@@ -162,6 +162,7 @@ class GuardianHandler:
 
     def _went_off(self, event: Off, now: Instant) -> None:
         parts, leadership = self._parts, self._parts.leadership
+        # A report that predates the last request to add the VIPs proves nothing.
         if not parts.guardian.went_off(event.n):
             return
         parts.out.clear_alarm(OFF_FAILED)

@@ -184,6 +184,7 @@ class OperatorHandler:
         if not request.by_verdict:
             self._hand_over(request.target, request.reason, peer, request.rid, now)
             return
+        # Here `rid` names the tenure, so that a delayed request cannot depose a re-elected leader.
         if leadership is None or request.rid != leadership.tenure.no:
             return
         if parts.verdicts.resign_requested(peer, leadership.tenure, now):

@@ -153,6 +153,7 @@ class PeerHandler:
             return
         if hello.alarms and (before is None or before.alarms != hello.alarms):
             self._ctx.out.log("peer_alarms", peer=peer, alarms=",".join(hello.alarms))
+        # The decoder returns the same object for a repeated message, which has no new commands.
         if hello is not before:
             for work in entries_of(hello):
                 self._parts.maintenance.learn(work, now)
@@ -229,6 +230,7 @@ class PeerHandler:
     def _still_waits(self, peer: str, grant: Grant, now: Instant) -> bool:
         """Send `grant` once its term and vote are on disk. Return True while it has to wait."""
         store, voter = self._ctx.store, self._ctx.voter
+        # The promise has ended or moved on while the disk was writing.
         if not voter.is_copy(grant.tenure, grant.round):
             return False
         if grant.is_vote and (store.term, store.voted_for) != (grant.term, peer):

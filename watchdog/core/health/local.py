@@ -60,7 +60,7 @@ class LocalHealth:
         """The earliest BOOTTIME for the next offer of leadership."""
         self._offer_gap_ns = OFFER_GAP_NS
         self._penalised: int | None = None
-        """The number of the last leadership period that ended because a service died."""
+        """The `Tenure.no` in which a service last died here, so that it is penalized only once."""
 
     # --- reports of the sources
 

@@ -43,7 +43,7 @@ class VipConflicts:
         self.others: tuple[bytes, ...] = ()
         """The (MAC, VIP) pairs of other hosts that answer while this node holds the VIPs."""
         self.foreign: tuple[bytes, ...] = ()
-        """The coordinator's conflicting (MAC, VIP) pairs whose MAC is not one of this host's."""
+        """The conflicts that the coordinator has reported, and that this host is not causing."""
 
     def own_addresses_changed(self, macs: Collection[bytes]) -> None:
         self._own = frozenset(macs)
@@ -129,7 +129,7 @@ class VipProbe:
         self._claims: tuple[bytes, ...] = ()
         """The (MAC, VIP) pairs that answered the running probe."""
         self._may_override = False
-        """The last coordinator held the VIPs although the same machines answered for them."""
+        """Whether all hosts that answered are known to be outside the cluster, and are ignored."""
         self._rid = 0
         self._running: int | None = None
         self._is_clear = False
@@ -227,6 +227,7 @@ class VipProbe:
             is_other = self._vip_conflicts.record(claims, self._began_ns)
             answered = answered and (is_other or not claims)
         if answered:
+            # Only answers from before the VIPs were added can keep this node from adding them.
             self._answered += 0 if was_follow_up else 1
             if not was_follow_up:
                 self._may_override = self._vip_conflicts.may_override(claims, self._began_ns)

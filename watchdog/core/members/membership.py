@@ -67,7 +67,7 @@ class Membership(NamedTuple):
     term: int
     """The term of the coordinator that made or confirmed the list, or of `form --without`."""
     number: int
-    """Counts the lists that coordinators have issued since the last forced replacement."""
+    """Counts the changes of the list by coordinators. It restarts at 0 in each `era`."""
     entries: MemberEntries
     before: MemberEntries = ()
     """The old list during a change of voters. A quorum of both lists is then needed."""

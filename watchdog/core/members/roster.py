@@ -219,6 +219,7 @@ class Roster:
             if peer.inc is not None:
                 peer.retire(peer.inc)
             peer.inc = hello.inc
+            # Kept so that the new process can learn whether it has loaded an outdated state file.
             peer.earlier_seq = max(peer.earlier_seq, peer.remembered_seq)
             peer.remembered_seq = 0
         peer.remembered_seq = max(peer.remembered_seq, hello.seq)

@@ -157,14 +157,14 @@ ALARMS: Final[dict[str, tuple[Impact, str]]] = {
     "vip_was_left": (Impact.NONE, _NETWORK_MANAGER),
     "wall_clocks_differ": (Impact.NONE, "check NTP on both nodes"),
 }
-"""The impact of other alarms, and their remedy unless their text ends with one."""
+"""The impact and the default remedy of each alarm that has no entry in FINDINGS."""
 SEVERITIES: Final[dict[str, Severity]] = {
     FailoverCode.DISK_SLOW: Severity.WARNING,
     FailoverCode.DISK_FULL: Severity.WARNING,
     FailoverCode.NOT_FOLLOWING: Severity.WARNING,
     FailoverCode.STARTING: Severity.NOTE,
 }
-"""The findings that change the exit code only if no failover is possible because of them."""
+"""The minor findings. They change the exit code of `status` only if they prevent a failover."""
 WITHOUT_DETAIL: Final = (
     FailoverCode.NOT_FOLLOWING,
     FailoverCode.ARP_CACHE,

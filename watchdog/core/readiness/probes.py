@@ -47,7 +47,7 @@ class Fault(Enum):
 
 
 class Finding(NamedTuple):
-    """A conclusion about one VIP. Equal findings for several VIPs become one problem."""
+    """Whose fault a failed probe of one VIP is. Equal findings become a single problem."""
 
     fault: Fault
     target: str

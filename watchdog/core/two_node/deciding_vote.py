@@ -59,7 +59,7 @@ class DecidingVote:
         self._distrust_until_ns = 0
         self._stepped_ns = now.boot_ns
         self._agreed_inc: bytes | None = None
-        """The process of the peer that has reported the same mode as stored."""
+        """The ID of the peer's process, once it has reported storing the same `two_node` mode."""
         self.update(now)
 
     @property
@@ -127,7 +127,7 @@ class DecidingVote:
             self._present_at = now
 
     def has_just_returned(self, now: Instant) -> bool:
-        """Return True if a message may have waited in a socket while this node was absent."""
+        """Return True just after a freeze or outage, when received messages may be stale."""
         return now.boot_ns < self._drained_ns
 
     def distrust_releases(self, until_ns: int) -> None:

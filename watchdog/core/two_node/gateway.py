@@ -380,7 +380,7 @@ class GatewayMode:
         self._passed_ns: int | None = None
         """When this node passed the takeover test; None once the peer supports it again."""
         self._rival_epoch = 0
-        """The epoch of the latest rival against which this node has announced the VIPs."""
+        """The peer's epoch in the last split brain, so that the VIPs are re-announced only once."""
 
     @property
     def _is_in_effect(self) -> bool:
@@ -566,7 +566,7 @@ class GatewayMode:
 
     @property
     def _is_contending(self) -> bool:
-        """True if the VIPs may not be up yet, so that the peer sees only the broadcasts.
+        """Whether this node must keep broadcasting its claim, as its VIPs may not be up yet.
 
         Services can delay the VIPs after the escalation.
         """

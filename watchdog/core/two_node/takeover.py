@@ -72,7 +72,7 @@ class FenceTakeover:
         """The runner has not reported the end of the latest request for a power-off."""
         self._busy_until_ns = 0
         self._settled_no = -1
-        """Requests up to this one no longer matter, because the peer was confirmed to be off."""
+        """Fence requests up to this number are ignored, as the peer was confirmed to be off."""
 
     # --- events
 

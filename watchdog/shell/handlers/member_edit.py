@@ -156,7 +156,7 @@ def _line(row: MemberEntry, known: MemberPlan | None) -> str:
 
 
 def _is_added(table: MemberTable, name: str, address: str, *, is_witness: bool) -> bool:
-    """Return whether `name` is already a member with this address and role, and may vote."""
+    """Return whether `name` is already a voting member with this address and role."""
     row = table.rows.get(name)
     if row is None or name in table.left_out or row.witness != is_witness:
         return False

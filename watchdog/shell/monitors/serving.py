@@ -82,7 +82,7 @@ class ServingMonitor:
         self._writer: threading.Thread | None = None
         self._server: str | None = None
         self._ready_s: float | None = None
-        """Since when this node is a ready coordinator without an outage."""
+        """Since when this node has led with everything started and no outage; otherwise None."""
         self._has_failed_here = False
         """This node failed a drill and still leads. Merely staying does not clear the failure."""
         self._drill_id = 0

@@ -86,7 +86,7 @@ class InterfaceWatch:
         self._second_address = ""
         self._is_pair = False
         self._cluster_links: dict[str, set[int]] = {}
-        """Where each cluster address was last seen. It may be removed along with the carrier."""
+        """The last known interfaces of each cluster address, which may vanish with the carrier."""
         self._usable: tuple[bool, ...] = (True,)
         self.on_link_restored: Callable[[], None] = lambda: None
         """Called when one of two links becomes usable again."""

@@ -70,11 +70,11 @@ class Observer:
     def __init__(self, resolver: ResolverClient) -> None:
         self._resolver = resolver
         self._resolved: set[tuple[VipPlan, str]] = set()
-        """Each VIP with the coordinators that have answered for it."""
+        """The (VIP, coordinator) pairs for which ARP or NDP has ever been answered."""
         self._served: set[tuple[VipPlan, str]] = set()
-        """Each VIP with the targets that have worked there."""
+        """The (VIP, port or URL) pairs that have ever worked from this node."""
         self._is_routed: dict[tuple[str, int], bool] = {}
-        """The form of request that was last answered, by interface and family."""
+        """By interface and family: the `is_routed` of the last request that was answered."""
 
     @property
     def has_reached_postgresql(self) -> bool:

@@ -27,7 +27,7 @@ from watchdog.wire.transports import TWO_WAYS, Transport, TransportChoice, Trans
 FIRST_LINK: Final = 0
 SECOND_LINK: Final = 1
 LAG_MAX: Final = 1
-"""The lag of a working link, in rounds: the two probes of a round do not arrive together."""
+"""By how many rounds a working link may lag, as a round's two probes do not arrive together."""
 NOTHING_ARRIVES: Final = "nothing arrives from it"
 NOT_RECEIVED: Final = "it receives nothing from this node"
 
@@ -64,7 +64,7 @@ class LinkHealth:
         return self._answered_ns is not None and now_ns - self._answered_ns < self._reach_ns
 
     def problem(self, link: int) -> str:
-        """Return how `link` is worse than the other one, or ""."""
+        """Return why `link` counts as faulty compared with the other link, or ""."""
         if max(self.received) - self.received[link] > LAG_MAX:
             return NOTHING_ARRIVES
         if max(self._acknowledged) - self._acknowledged[link] > LAG_MAX:

@@ -124,7 +124,7 @@ class Peers:
         self._is_outside = False
         self._hello: Callable[[], Hello] | None = None
         self._dismissed: dict[Connection, bool] = {}
-        """Maps non-members' closing connections to whether each counts as a pending handshake."""
+        """The rejected connections that are about to close, and if each holds a handshake slot."""
         self._logged: deque[tuple[str, str]] = deque(maxlen=LOGGED_MAX)
         self._admission = HandshakeLimiter([link.address for link in self._links.values()])
         self._unauthenticated: set[Connection] = set()
@@ -471,7 +471,7 @@ class Peers:
             raise ProtocolError(link.name, what)
 
     def _resend(self, link: PeerLink, connection: Connection) -> None:
-        """Repeat what a failed link may have lost, once both nodes have greeted on the new one."""
+        """Resend recent requests and replies, once the connection on the other link is ready."""
         if link.resend and connection is link.moved and connection.has_sent_hello:
             link.moved = None
             for payload in link.resend.since(self._now_ns() - 2 * self._user_timeout_ms * MS):

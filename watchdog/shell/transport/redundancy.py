@@ -150,7 +150,7 @@ class RedundantLinks:
         return [name for name, (one, two) in self.status().items() if two["up"] and not one["up"]]
 
     def lacks_all(self, peers: Collection[str]) -> bool:
-        """Return whether some of `peers` are still members, and none of those is connected."""
+        """Return True if none of `peers` is connected, unless all have left the cluster."""
         links = [link for link in self._peers.links() if link.name in peers]
         return bool(links) and not any(link.current for link in links)
 
