@@ -107,11 +107,11 @@ def daemon_of(pid: int) -> RunningDaemon:
     """Describe the daemon with main process `pid`. Raises OSError, ValueError or LookupError."""
     process = Path(f"/proc/{pid}")
     _, _, descriptor = (process / "cmdline").read_bytes().partition(ARGUMENTS)
-    plan = json.loads((process / "fd" / str(int(descriptor.rstrip(b"\0")))).read_bytes())
+    plan = json.loads(_read_memfd(process / "fd" / str(int(descriptor.rstrip(b"\0")))))
     for link in (process / "fd").iterdir():
         with contextlib.suppress(OSError, ValueError):  # closed or still being written
             if str(link.readlink()) == RELOADED_PLAN:
-                plan = json.loads(link.read_bytes())
+                plan = json.loads(_read_memfd(link))
                 break
     source, ipc = plan.get("source", {}), plan["node_process"]["ipc"]  # 0.1.0 has no source
     file = source.get("file") or plan["config_file"]
@@ -123,6 +123,22 @@ def daemon_of(pid: int) -> RunningDaemon:
         key_file=ipc["authkey_file"],
         reloads=source.get("number", 0),
     )
+
+
+def _read_memfd(link: Path) -> bytes:
+    """Read a descriptor of another process. Raises OSError, or ValueError if it is not a memfd.
+
+    A fork of the daemon has its command line, but may have reused the number for its log. In a
+    container that is a pipe, and reading it would block forever and consume the log.
+    """
+    fd = os.open(link, os.O_PATH)  # pins the file without opening it
+    try:
+        pinned = Path(f"/proc/self/fd/{fd}")
+        if not str(pinned.readlink()).startswith("/memfd:"):
+            raise ValueError(f"{link} is not a memfd")
+        return pinned.read_bytes()
+    finally:
+        os.close(fd)
 
 
 def _identity(file: str) -> tuple[int, int] | None:

@@ -110,3 +110,17 @@ def test_a_container_with_another_file_at_the_same_path_is_not_selected(start, t
     file.write_text(f'[cluster]\nname = "host"\nrun_dir = "{tmp_path}"\n')
     assert locate(str(file), None, {}, None).socket == tmp_path / SOCKET
     assert locate(str(file), None, {}, str(socket)).socket == socket
+
+
+def test_the_log_pipe_of_a_forked_daemon_is_not_read():
+    """In a container, the sentinel has its log under the number that the plan had."""
+    log, writer = os.pipe()
+    os.write(writer, b"event=off\n")
+    os.close(writer)  # so that a faulty reader fails this test instead of blocking it
+    words = ["-c", "print(flush=True); input()", "-m", "watchdog.guardian", "--plan-fd", str(log)]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "pass_fds": [log]}
+    with os.fdopen(log) as unread, subprocess.Popen([sys.executable, *words], **pipes) as fork:
+        fork.stdout.readline()
+        clusters.daemons()
+        fork.communicate(b"\n")
+        assert unread.read() == "event=off\n"
