@@ -7,11 +7,11 @@ again. Standbys send each other fewer messages while they follow a coordinator
 """
 
 from collections.abc import Collection
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.departures import stop_limit_ms
-from watchdog.core.health.findings import Findings, own_findings
+from watchdog.core.health.findings import own_findings
 from watchdog.core.maintenance import split_for_0_2, with_short_texts
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry
@@ -28,42 +28,18 @@ GRACE_DIVISOR: Final = 8
 """A status message may be 1/8 of the heartbeat interval early or late, to save a wake-up."""
 
 
-class Announced(NamedTuple):
-    """The fields of the peer status message whose change is sent immediately."""
+class Snapshot(NamedTuple):
+    """The state whose change is sent to the peers at once. It is compared after each event."""
 
-    eligible: bool
-    standing_down: bool
-    quorum_connected: bool
-    state: str
-    leader: str | None
-    term: int
-    healthy: bool
-    verdicts: tuple[str, ...]
-    alarms: tuple[str, ...]
-    priority: int
-    vetoed: bool
-    vips_down: int
-    claimants: tuple[bytes, ...]
-    foreign: tuple[bytes, ...]
-    hook_runs: bool
+    fields: dict[str, Any]
+    """Fields of `Hello`, by name. The values below are converted only when a message is built."""
     payloads: tuple[str, str]
     work: tuple[MaintenanceEntry, ...]
-    successor: str | None
-    stored_for: str
-    can_succeed: bool
     membership: Membership | None
-    findings: Findings | None
     unreachable: tuple[str, ...]
-    stopping: bool
-    restarting: bool
     may_exit: tuple[str, ...]
-    two_node_stored: bool
-    deciding: bool
-    facts: tuple[tuple[str, bytes], ...]
 
 
-Snapshot = tuple[object, ...]
-"""The fields of `Announced` as a plain tuple, which is cheaper to build in every step."""
 Digests = tuple[tuple[str, bytes], ...]
 
 
@@ -85,53 +61,58 @@ class HelloSender:
         leader = parts.coordinator()
         dead, alarms = parts.verdicts.dead, parts.out.alarms
         findings = own_findings(parts, now)
-        return (
-            guardian.is_connected
+        fields = {
+            "eligible": guardian.is_connected
             and (guardian.is_off or parts.leadership is not None)
             and not eligibility.ineligibility_reason(now),
-            eligibility.is_standing_down(now),
-            parts.roster.is_quorum_connected(now),
-            parts.state.word,
-            leader,
-            parts.store.term,
-            eligibility.is_healthy,
-            _verdicts(dead, leader) if dead else (),
-            tuple(sorted(alarms)[:ALARMS_SENT_MAX]) if alarms else (),
-            eligibility.priority,
-            eligibility.is_vetoed,
-            eligibility.vip_links.down,
-            parts.vip_conflicts.others if guardian.is_on else (),
-            parts.vip_conflicts.foreign,
-            parts.leadership is not None and not parts.resources.is_ready(parts.leadership),
-            parts.resources.payloads,
-            parts.maintenance.announced,
-            parts.handover.votes.named,
-            parts.handover.votes.stored_for,
-            eligibility.is_waiting and eligibility.is_eligible_after_stop(now),
-            None if parts.store.old_members else parts.roster.membership,
-            findings,
-            () if findings is None else parts.roster.unreachable(now),
-            parts.departure.awaited is not None,
-            parts.departure.is_restart,
-            parts.departures.may_exit,
-            parts.deciding_vote.mode == (parts.ctx.settings.two_node or None),
-            parts.deciding_vote.is_held,
-            parts.facts,
+            "standing_down": eligibility.is_standing_down(now),
+            "quorum_connected": parts.roster.is_quorum_connected(now),
+            "state": parts.state.word,
+            "leader": leader,
+            "term": parts.store.term,
+            "healthy": eligibility.is_healthy,
+            "verdicts": _verdicts(dead, leader) if dead else (),
+            "alarms": tuple(sorted(alarms)[:ALARMS_SENT_MAX]) if alarms else (),
+            "priority": eligibility.priority,
+            "vetoed": eligibility.is_vetoed,
+            "vips_down": eligibility.vip_links.down,
+            "claimants": parts.vip_conflicts.others if guardian.is_on else (),
+            "foreign": parts.vip_conflicts.foreign,
+            "hook_runs": parts.leadership is not None
+            and not parts.resources.is_ready(parts.leadership),
+            "successor": parts.handover.votes.named,
+            "stored_for": parts.handover.votes.stored_for,
+            "can_succeed": eligibility.is_waiting and eligibility.is_eligible_after_stop(now),
+            "findings": findings,
+            "stopping": parts.departure.awaited is not None,
+            "restarting": parts.departure.is_restart,
+            "two_node_stored": parts.deciding_vote.mode == (parts.ctx.settings.two_node or None),
+            "deciding": parts.deciding_vote.is_held,
+            "facts": parts.facts,
+        }
+        return Snapshot(
+            fields,
+            payloads=parts.resources.payloads,
+            work=parts.maintenance.announced,
+            membership=None if parts.store.old_members else parts.roster.membership,
+            unreachable=() if findings is None else parts.roster.unreachable(now),
+            may_exit=parts.departures.may_exit,
         )
 
     def hello(self, now: Instant) -> Hello:
         """Return the current peer status message; the same object until its contents change."""
-        announced, seq = self._snapshot(now), self._parts.ctx.store.durable_seq
+        snapshot, seq = self._snapshot(now), self._parts.ctx.store.durable_seq
         unfit = self._parts.eligibility.ineligibility_reason(now) or NO_REASON
-        snapshot = announced, seq, unfit, self._parts.hook_digests
-        if self._hello is None or self._hello[0] != snapshot:
-            self._hello = snapshot, self._make(Announced._make(announced), seq, snapshot[2])
+        inputs = snapshot, seq, unfit, self._parts.hook_digests
+        if self._hello is None or self._hello[0] != inputs:
+            self._hello = inputs, self._make(snapshot, seq, unfit)
         return self._hello[1]
 
-    def _make(self, announced: Announced, seq: int, unfit: Reason) -> Hello:
-        ctx, membership = self._parts.ctx, announced.membership
-        work, commands = split_for_0_2(announced.work)
+    def _make(self, snapshot: Snapshot, seq: int, unfit: Reason) -> Hello:
+        ctx, membership = self._parts.ctx, snapshot.membership
+        work, commands = split_for_0_2(snapshot.work)
         return Hello(
+            **snapshot.fields,
             inc=ctx.inc,
             cluster_id=ctx.settings.cluster_id,
             proto=PROTOCOL,
@@ -139,53 +120,29 @@ class HelloSender:
             seq=seq,
             hard_ms=ctx.timing.hard_ms,
             promise_ms=ctx.voter.longest_ms,
-            priority=announced.priority,
             witness=ctx.roster.me.witness,
-            eligible=announced.eligible,
-            standing_down=announced.standing_down,
-            quorum_connected=announced.quorum_connected,
-            state=announced.state,
-            leader=announced.leader,
-            term=announced.term,
-            healthy=announced.healthy,
-            verdicts=announced.verdicts,
-            alarms=announced.alarms,
             config_digests=(*ctx.settings.config_digests, *self._parts.hook_digests),
             unfit=unfit.text[:UNFIT_SENT_MAX],
             unfit_code=unfit.code.value,
-            vetoed=announced.vetoed,
             # Otherwise older versions would treat missing heartbeats as a node failure.
             unwatched=True,
-            vips_down=announced.vips_down,
-            claimants=announced.claimants,
-            foreign=announced.foreign,
-            hook_runs=announced.hook_runs,
             left_out=ctx.roster.left_out,
             history=True,
             sets_checks=True,
             tickles=True,
             rotates=True,
-            payload=announced.payloads[0][:PAYLOAD_HEAD_SIZE],
-            payload_rest=pieces(announced.payloads[0][PAYLOAD_HEAD_SIZE:]),
-            runner_payload=pieces(announced.payloads[1]),
+            payload=snapshot.payloads[0][:PAYLOAD_HEAD_SIZE],
+            payload_rest=pieces(snapshot.payloads[0][PAYLOAD_HEAD_SIZE:]),
+            runner_payload=pieces(snapshot.payloads[1]),
             work=tuple(map(with_short_texts, work)),
             commands=commands,
-            successor=announced.successor,
-            stored_for=announced.stored_for,
-            can_succeed=announced.can_succeed,
             address=ctx.roster.me.endpoint,
             membership=membership if membership and membership.is_stored else None,
-            findings=announced.findings,
-            unreachable=announced.unreachable[:UNREACHABLE_SENT_MAX],
+            unreachable=snapshot.unreachable[:UNREACHABLE_SENT_MAX],
             stop_ms=stop_limit_ms(ctx),
-            stopping=announced.stopping,
-            restarting=announced.restarting,
-            may_exit=announced.may_exit[:UNREACHABLE_SENT_MAX],
+            may_exit=snapshot.may_exit[:UNREACHABLE_SENT_MAX],
             two_node=ctx.settings.two_node,
-            two_node_stored=announced.two_node_stored,
-            deciding=announced.deciding,
             standby_gap_ms=ctx.roster.standby_gap_ms,
-            facts=announced.facts,
         )
 
     def renew(self) -> None:
