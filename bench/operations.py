@@ -30,8 +30,7 @@ from watchdog.guardian.network.nft import tables
 from watchdog.guardian.network.nft.tables import NftSocket
 from watchdog.guardian.resources.database import ProcessKiller, identify
 from watchdog.guardian.rules.actions import Input
-from watchdog.log.history_format import pack
-from watchdog.log.history_page import HistoryQuery
+from watchdog.log.history_format import HistoryQuery, pack
 from watchdog.log.history_writer import HistoryFile
 from watchdog.plan.model import VipPlan
 from watchdog.timing.instant import MS

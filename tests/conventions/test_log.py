@@ -38,7 +38,7 @@ PASS_ON: Final = {
     "watchdog/shell/effect_executor.py": "performs the core's Note and StateChanged",
     "watchdog/core/resources.py": "raises the alarms that the service runner reports",
     "watchdog/core/node.py": "passes on the alarms that the shell reports",
-    "watchdog/core/effect_buffer.py": "raises the alarms that the shell reports",
+    "watchdog/core/effects.py": "raises the alarms that the shell reports",
     "watchdog/log/writer.py": "is the log",
     "watchdog/web/log.py": "is the log",
 }

@@ -8,8 +8,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from watchdog.log.history_format import HistoryEntry, read
-from watchdog.log.history_page import HistoryPage, HistoryQuery, unpacked
+from watchdog.log.history_format import (
+    HistoryEntry,
+    HistoryPage,
+    HistoryQuery,
+    decompress_page,
+    read,
+)
 from watchdog.log.history_sink import HistorySink, open_pair
 from watchdog.log.history_writer import HistoryFile, HistoryWriter
 from watchdog.shell.handlers.history import HistoryLink
@@ -42,7 +47,7 @@ class HistoryRig:
         """The entries of the newest page."""
         page, _ = self.ask()
         assert isinstance(page, HistoryPage), page
-        return list(unpacked(page.lines).entries)
+        return list(decompress_page(page.lines).entries)
 
     def end(self) -> None:
         """Close the sockets, as when all of the node's processes have exited."""

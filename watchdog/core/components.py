@@ -9,8 +9,7 @@ import random
 
 from watchdog.child.resource_api import KEEPER, RUNNER
 from watchdog.core.context import NodeContext
-from watchdog.core.effect_buffer import EffectBuffer
-from watchdog.core.effects import Exit, HardState
+from watchdog.core.effects import EffectBuffer, Exit, HardState
 from watchdog.core.election.bootstrap import Bootstrap
 from watchdog.core.election.departures import PROMOTION_WAIT_NS, OwnDeparture, PeerDepartures
 from watchdog.core.election.guardian_state import GuardianState

@@ -3,8 +3,7 @@
 import random
 from dataclasses import dataclass, field
 
-from watchdog.core.effect_buffer import EffectBuffer
-from watchdog.core.effects import Send
+from watchdog.core.effects import EffectBuffer, Send
 from watchdog.core.election.guardian_state import GuardianState
 from watchdog.core.election.voter import StableStore, Voter
 from watchdog.core.members.roster import Roster

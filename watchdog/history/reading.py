@@ -22,7 +22,7 @@ from watchdog.history.moves import (
     joined,
     without_foreign,
 )
-from watchdog.log.history_page import MOVES, PageError, unpacked
+from watchdog.log.history_format import MOVES, PageError, decompress_page
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing import clock
 
@@ -84,7 +84,7 @@ def _history(name: str, answer: object) -> NodeHistory:
     match answer:
         case {"page": str(page), "ahead_ms": int(ahead_ms)}:
             try:
-                found = unpacked(base64.b64decode(page, validate=True))
+                found = decompress_page(base64.b64decode(page, validate=True))
             except (PageError, ValueError) as error:
                 return NodeHistory(name, error=f"its answer cannot be read: {error}")
             ahead_ms = 0 if abs(ahead_ms) <= NOISE_MS else ahead_ms

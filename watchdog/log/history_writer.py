@@ -21,8 +21,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from watchdog import __version__
-from watchdog.log.history_format import SIZE_MAX, Value, head, line, pack
-from watchdog.log.history_page import (
+from watchdog.log.history_format import (
+    ENTRY_SIZE_MAX,
     MOVES,
     PACKET_MAX,
     STATE,
@@ -30,8 +30,12 @@ from watchdog.log.history_page import (
     HistoryQuery,
     PageReply,
     PageRequest,
+    Value,
+    compress_page,
+    head,
+    line,
+    pack,
     pack_reply,
-    packed,
     read_request,
 )
 from watchdog.log.history_sink import FLAGS, LOST
@@ -359,7 +363,7 @@ class HistoryWriter:
         found: list[bytes] = []
         while len(found) < BATCH_MAX and self._has_writers:
             try:
-                data = self._entries.recv(SIZE_MAX)
+                data = self._entries.recv(ENTRY_SIZE_MAX)
             except OSError:
                 break
             if data:
@@ -418,7 +422,7 @@ class HistoryWriter:
         if not query.size:
             return NO_PAGE, ""
         try:
-            return packed(self._file.page(query), query.packed_max), ""
+            return compress_page(self._file.page(query), query.packed_max), ""
         except OSError as error:
             return NO_PAGE, f"its history cannot be read: {error.strerror or error}"
 

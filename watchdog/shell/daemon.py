@@ -72,8 +72,7 @@ from watchdog.shell.probes.prober import LocalWorkloads, Prober
 from watchdog.shell.recorder import Recorder
 from watchdog.shell.settings import MembershipError, reconfigured, settings_for
 from watchdog.shell.storage.key_store import KeyStore
-from watchdog.shell.storage.maintenance_file import MaintenanceFile
-from watchdog.shell.storage.state_file import StateFileError, Storage
+from watchdog.shell.storage.state_file import MaintenanceFile, StateFileError, Storage
 from watchdog.shell.transport import identity
 from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.datagrams import Datagrams

@@ -9,8 +9,7 @@ from watchdog.core.members.membership import Membership
 from watchdog.log.writer import LogWriter
 from watchdog.shell.guardian_link import GuardianLink
 from watchdog.shell.handlers.control import ControlHandler
-from watchdog.shell.storage.maintenance_file import MaintenanceFile
-from watchdog.shell.storage.state_file import Storage
+from watchdog.shell.storage.state_file import MaintenanceFile, Storage
 from watchdog.shell.transport.peers import MessageRouter
 
 

@@ -14,8 +14,7 @@ from watchdog.history.findings import _DESCRIBERS, _TEMPLATES
 from watchdog.history.moves import CHANGED, WON, NodeHistory, find, in_order
 from watchdog.history.reading import event_json, why_json
 from watchdog.history.resignations import REASONS
-from watchdog.log.history_format import line, read
-from watchdog.log.history_page import MOVES, HistoryQuery, PageError, unpacked
+from watchdog.log.history_format import MOVES, HistoryQuery, PageError, decompress_page, line, read
 from watchdog.log.history_writer import HistoryFile
 
 EVENTS: Final = (
@@ -70,7 +69,7 @@ def pages() -> Target:
 
 def _judge_page(data: bytes) -> int:
     try:
-        entries, lost, newer = unpacked(data)
+        entries, lost, newer = decompress_page(data)
     except PageError:
         return REFUSED
     half = len(entries) // 2

@@ -15,7 +15,7 @@ from harness.deadlines import expect_in_time
 from tests.system.observers import scenario
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import run
-from watchdog.log.history_page import HistoryQuery
+from watchdog.log.history_format import HistoryQuery
 from watchdog.log.history_writer import HistoryFile
 
 pytestmark = pytest.mark.root

@@ -15,7 +15,7 @@ from ipc.client import UnreachableError
 from watchdog.cli.common.inherited import restart_in_utf8
 from watchdog.cli.common.local import DaemonSocket, find, printable
 from watchdog.history.reading import Fields
-from watchdog.log.history_page import LOCAL_SIZE, HistoryQuery, packed
+from watchdog.log.history_format import LOCAL_PAGE_SIZE, HistoryQuery, compress_page
 from watchdog.log.history_writer import NAME, HistoryFile
 
 NOT_QUERIED: Final = "not queried, because the local daemon is unreachable"
@@ -66,12 +66,12 @@ class HistoryFetcher:
         """Build a `history` reply from the local files, in the same format as the daemon's."""
         name, *others = self._nodes
         query = HistoryQuery(
-            LOCAL_SIZE,
+            LOCAL_PAGE_SIZE,
             int(str(fields.get("before", 0))),
             int(str(fields.get("until_ms", 0))),
             bool(fields.get("moves")),
         )
-        page = packed(file.page(query), query.packed_max)
+        page = compress_page(file.page(query), query.packed_max)
         data = base64.b64encode(page.lines).decode()
         found = {name: {"ahead_ms": 0, "before": page.before, "page": data}}
         silent = {other: {"fault": NOT_QUERIED} for other in others}

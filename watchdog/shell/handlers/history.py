@@ -16,10 +16,10 @@ from ipc.messages import History, Reply, bad, ok
 from watchdog.core.members.membership import unknown_node_error
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
 from watchdog.core.status import CoreStatus
-from watchdog.log.history_page import (
-    LOCAL_SIZE,
+from watchdog.log.history_format import (
+    LOCAL_PAGE_SIZE,
     PACKET_MAX,
-    SIZE,
+    PAGE_SIZE,
     HistoryPage,
     HistoryQuery,
     PageRequest,
@@ -141,7 +141,7 @@ class HistoryHandler:
         if error := unknown_node_error(wanted.node, known):
             return bad(error)
         names = known if wanted.node is None else (wanted.node,)
-        query = HistoryQuery(SIZE, wanted.before, wanted.until_ms, wanted.moves)
+        query = HistoryQuery(PAGE_SIZE, wanted.before, wanted.until_ms, wanted.moves)
         futures = {name: self._begin(name, query) for name in names}
         await asyncio.wait(futures.values(), timeout=ANSWER_S)
         answers = {name: _result(future) for name, future in futures.items()}
@@ -161,7 +161,7 @@ class HistoryHandler:
         if peer in self._answering:
             return
         self._answering.add(peer)
-        query = HistoryQuery(SIZE, message.before, message.until_ms, message.moves)
+        query = HistoryQuery(PAGE_SIZE, message.before, message.until_ms, message.moves)
         self._link.ask(query, partial(self._answer, peer, message.rid))
 
     # --- internals
@@ -170,7 +170,7 @@ class HistoryHandler:
         future: asyncio.Future[Found] = asyncio.get_running_loop().create_future()
         if name == self._node:
             # Larger pages are faster for a client that is paging backwards.
-            size = LOCAL_SIZE if query.before else SIZE
+            size = LOCAL_PAGE_SIZE if query.before else PAGE_SIZE
             self._link.ask(query._replace(size=size), partial(_settle, future))
         elif error := self._objection(name):
             future.set_result({"fault": error})

@@ -15,8 +15,7 @@ from typing import Final
 from watchdog.core.election.leadership import LeadershipPhase
 from watchdog.core.events import Stranded
 from watchdog.core.maintenance import PAUSE
-from watchdog.core.status import CoreNodeStatus, CoreStatus
-from watchdog.core.two_node.report import OFF
+from watchdog.core.status import TWO_NODE_OFF, CoreNodeStatus, CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.shell.inbox import Inbox
@@ -58,7 +57,7 @@ def is_stranded(
 
 
 def _is_pair(core: CoreStatus) -> bool:
-    return core["two_node"] is not None and core["two_node"]["mode"] != OFF
+    return core["two_node"] is not None and core["two_node"]["mode"] != TWO_NODE_OFF
 
 
 def _can_fail_over(core: CoreStatus, node: str) -> bool:

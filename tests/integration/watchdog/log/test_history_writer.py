@@ -12,8 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.history_rig import HistoryRig, started, stored
-from watchdog.log.history_format import pack, read
-from watchdog.log.history_page import HistoryPage, HistoryQuery
+from watchdog.log.history_format import HistoryPage, HistoryQuery, pack, read
 from watchdog.log.history_writer import LOCK_BUSY, HistoryFile
 from watchdog.shell.handlers.history import BUSY
 

@@ -5,8 +5,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from watchdog.history.moves import NodeHistory
-from watchdog.log.history_format import line, pack
-from watchdog.log.history_page import MOVES, HistoryPage, packed
+from watchdog.log.history_format import MOVES, HistoryPage, compress_page, line, pack
 
 
 class FakeDaemon:
@@ -39,6 +38,6 @@ class FakeDaemon:
         lines = b"".join(
             line(e.no, pack(e.part, e.level, e.event, e.fields, e.at_ms, e.boot_ms)) for e in page
         )
-        data = base64.b64encode(packed(HistoryPage(lines, 0)).lines).decode()
+        data = base64.b64encode(compress_page(HistoryPage(lines, 0)).lines).decode()
         older = page[0].no if len(wanted) > len(page) else 0
         return {"ahead_ms": history.ahead_ms, "before": older, "page": data}

@@ -1,9 +1,95 @@
-"""Entries of the history: what is written is read again, whatever else is in the file."""
+"""Entries of the history: what is written is read again, whatever else is in the file.
+
+Pages travel compressed, are never too long, and are unpacked within a limit.
+"""
 
 import json
+import random
+import zlib
+
+import pytest
 
 from watchdog.log import history_format
-from watchdog.log.history_format import SIZE_MAX, HistoryEntries, head, line, pack, read
+from watchdog.log.history_format import (
+    ENTRY_SIZE_MAX,
+    LOCAL_PAGE_SIZE,
+    PACKED_MAX,
+    HistoryEntries,
+    HistoryPage,
+    HistoryQuery,
+    PageError,
+    PageReply,
+    PageRequest,
+    compress_page,
+    decompress_page,
+    head,
+    line,
+    pack,
+    pack_reply,
+    pack_request,
+    read,
+    read_reply,
+    read_request,
+)
+
+
+def lines(count: int, text: str = "") -> bytes:
+    """So many entries; without `text` they cannot be compressed."""
+    rng = random.Random(1)
+    return b"".join(
+        line(no, pack("node", "info", "x", {"t": text or rng.randbytes(150).hex()}, 1, 1))
+        for no in range(1, count + 1)
+    )
+
+
+def test_a_page_is_read_as_it_was_packed() -> None:
+    """Ordinary entries are much alike, so 64 KiB of them fit."""
+    data, before = compress_page(HistoryPage(lines(800, "postgres: no process"), 7))
+    assert before == 7
+    assert len(decompress_page(data).entries) == 800
+    assert len(data) < PACKED_MAX
+
+
+def test_a_page_that_is_too_long_leaves_its_oldest_lines_for_the_next() -> None:
+    """Texts from outside may be anything."""
+    data, before = compress_page(HistoryPage(lines(170), 0))
+    found = decompress_page(data).entries
+    assert len(data) <= PACKED_MAX
+    assert (found[0].no, found[-1].no) == (before, 170)
+    assert 1 < before < 100
+
+
+def test_an_invalid_page_is_refused() -> None:
+    """It comes from another machine."""
+    for data, text in (
+        (b"garbage", "invalid compressed page"),
+        (zlib.compress(bytes(LOCAL_PAGE_SIZE + 1)), "more than"),
+        (zlib.compress(bytes(10 << 20)), "more than"),
+        (zlib.compress(bytes(100))[:-3], "is truncated"),
+    ):
+        with pytest.raises(PageError, match=text):
+            decompress_page(data)
+
+
+def test_a_page_request_survives_encoding() -> None:
+    """The history process gets it from the node process."""
+    question = PageRequest(7, 123, HistoryQuery(1024, 9, 1_700_000_000_000, moves=True))
+    assert read_request(pack_request(question)) == question
+
+
+@pytest.mark.parametrize("lines", [b"", b"x\n\0\n{}"])
+def test_a_page_reply_survives_encoding(lines: bytes) -> None:
+    """Its page may contain any bytes."""
+    answer = PageReply(7, HistoryPage(lines, 5), "", "No space left on device")
+    assert read_reply(pack_reply(answer)) == answer
+
+
+@pytest.mark.parametrize("data", [b"", b"\xff", b"{}", b"[1]", b'["a", 2, 3, 4, 5, true]'])
+def test_malformed_packets_are_rejected(data: bytes) -> None:
+    """Another version may run at the other end for a moment."""
+    assert read_request(data) is None
+    assert read_reply(data) is None
+
 
 PACKED = pack("node", "info", "elected", {"term": "7", "votes": "b"}, 1000, 20)
 
@@ -64,4 +150,4 @@ def test_an_entry_never_exceeds_its_size() -> None:
     """Control characters take six bytes each; in the worst case the fields are left out."""
     for count, text in ((1, "\0" * 9000), (20, "\0" * 9000), (500, "x" * 100)):
         fields = {f"field{number}": text for number in range(count)}
-        assert len(pack("node", "info", "x", fields, 1, 1)) <= SIZE_MAX
+        assert len(pack("node", "info", "x", fields, 1, 1)) <= ENTRY_SIZE_MAX

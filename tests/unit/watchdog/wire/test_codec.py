@@ -17,8 +17,12 @@ import pytest
 
 from ipc.requests import NOTE_MAX
 from tests.wire.samples import BARE, FULL, GROWN, INC, TENURE, largest_store
-from watchdog.core.election.hello_sender import ALARMS_SENT_MAX, UNFIT_SENT_MAX
-from watchdog.core.health.findings import FINDINGS_MAX, TEXT_BYTES_MAX
+from watchdog.core.election.hello_sender import (
+    ALARMS_SENT_MAX,
+    FINDINGS_MAX,
+    TEXT_BYTES_MAX,
+    UNFIT_SENT_MAX,
+)
 from watchdog.core.maintenance import split_for_0_2, with_short_texts
 from watchdog.core.members.membership import MemberEntry, Membership
 from watchdog.core.messages import Beacon, Hello, Message, StateRequest, Tenure, Transfer, Vote

@@ -12,14 +12,14 @@ from harness.deadlines import until
 from ipc.messages import History, Reply
 from tests.integration.history_rig import HistoryRig
 from watchdog.core.messages import HistoryReply, HistoryRequest, Message
-from watchdog.log.history_format import HistoryEntries
-from watchdog.log.history_page import (
+from watchdog.log.history_format import (
+    HistoryEntries,
     HistoryPage,
     HistoryQuery,
     PageReply,
+    decompress_page,
     pack_reply,
     read_request,
-    unpacked,
 )
 from watchdog.log.history_writer import HistoryFile
 from watchdog.shell.handlers.history import ANSWER_S, BUSY, NOT_THERE, HistoryHandler, HistoryLink
@@ -88,7 +88,7 @@ def ask(node: Node, wanted: History = ALL) -> dict[str, Any]:
 
 def entries(answer: dict[str, Any]) -> HistoryEntries:
     """The entries of a node's answer."""
-    return unpacked(base64.b64decode(answer["page"]))
+    return decompress_page(base64.b64decode(answer["page"]))
 
 
 def test_every_node_answers_with_its_own_history(tmp_path: Path) -> None:

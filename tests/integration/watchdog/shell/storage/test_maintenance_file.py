@@ -6,7 +6,7 @@ from pathlib import Path
 from tests.integration.disks import FakeDisk
 from tests.wire.samples import DRAIN
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.shell.storage.maintenance_file import FILE_NAME, FILE_NAME_0_2, MaintenanceFile
+from watchdog.shell.storage.state_file import COMMANDS_FILE_NAME, FILE_NAME_0_2, MaintenanceFile
 from watchdog.system import slot_format
 
 CLUSTER_ID = b"c" * 32
@@ -27,13 +27,13 @@ def test_the_newest_commands_are_loaded_again(tmp_path: Path) -> None:
     """The file does not exist before the first command."""
     file = at(tmp_path)
     assert file.load() == ()
-    assert not (tmp_path / FILE_NAME).exists()
+    assert not (tmp_path / COMMANDS_FILE_NAME).exists()
     file.save((DRAIN,))
     file.save((NEWER,))
     file.stop(5)
     assert found(tmp_path) == [NEWER.stamp]
     assert file.error == ""
-    status = (tmp_path / FILE_NAME).stat()
+    status = (tmp_path / COMMANDS_FILE_NAME).stat()
     assert (status.st_size, status.st_mode & 0o777) == (slot_format.FILE_SIZE, 0o600)
 
 
@@ -55,10 +55,10 @@ def test_a_power_cut_loses_at_most_the_last_command() -> None:
 
 def test_a_damaged_file_is_reported_and_replaced(tmp_path: Path) -> None:
     """The other nodes store the commands too."""
-    (tmp_path / FILE_NAME).write_bytes(os.urandom(slot_format.FILE_SIZE))
+    (tmp_path / COMMANDS_FILE_NAME).write_bytes(os.urandom(slot_format.FILE_SIZE))
     file = at(tmp_path)
     assert file.load() == ()
-    assert FILE_NAME in file.error
+    assert COMMANDS_FILE_NAME in file.error
     file.write((DRAIN,))
     assert found(tmp_path) == [DRAIN.stamp]
 
@@ -73,7 +73,7 @@ def test_the_file_of_another_node_is_ignored(tmp_path: Path) -> None:
 
 def test_a_path_that_is_not_a_file_is_a_warning(tmp_path: Path) -> None:
     """Neither start-up nor a command fails."""
-    (tmp_path / FILE_NAME).mkdir()
+    (tmp_path / COMMANDS_FILE_NAME).mkdir()
     file = at(tmp_path)
     assert file.load() == ()
     file.save((DRAIN,))
@@ -99,6 +99,6 @@ def test_the_file_of_0_2_alone_has_the_maintenance(tmp_path):
     stop = MaintenanceEntry("stop", "app", 5, "", 2**62, 0, "root", "")
     at(tmp_path).write((stop, DRAIN))
     assert stop in at(tmp_path).load()
-    (tmp_path / FILE_NAME).unlink()
+    (tmp_path / COMMANDS_FILE_NAME).unlink()
     assert [path.name for path in tmp_path.iterdir()] == [FILE_NAME_0_2]
     assert found(tmp_path) == [DRAIN.stamp]

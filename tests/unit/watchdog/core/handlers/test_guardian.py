@@ -15,8 +15,7 @@ from tests.unit.watchdog.core.support import (
 from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
-from watchdog.core.alarms import REPAIRED_NS, SELF_CLEARING_NS
-from watchdog.core.effects import BLOCKED
+from watchdog.core.effects import BLOCKED, REPAIRED_NS, SELF_CLEARING_NS
 from watchdog.core.handlers.guardian import GUARDIAN_SILENT, SELF_CHECK_GAP_NS
 from watchdog.core.messages import Beacon, Hello, PreVote, Release, Transfer
 from watchdog.status.reasons import ReasonCode
