@@ -8,6 +8,7 @@ that adds what moto lacks: IMDSv2, permissions, throttling, and DryRun for Repla
 import json
 import re
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -22,6 +23,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 from harness.hosts import Hosts
+from harness.processes import REPOSITORY
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, INTERFACE, SUBNET, run
 from watchdog.cli.demo.observer import inside
 
@@ -53,7 +55,9 @@ class Reply(NamedTuple):
 
 
 @contextmanager
-def serve(hosts: Hosts, respond: Callable[[HttpRequest], Reply]) -> Iterator[str]:
+def serve(
+    hosts: Hosts, respond: Callable[[HttpRequest], Reply], tls: ssl.SSLContext | None = None
+) -> Iterator[str]:
     """Serve HTTP on the lab's bridge from threads of this process, and yield the URL."""
     nodes = {hosts.address(name): name for name in hosts.names}
 
@@ -62,7 +66,7 @@ def serve(hosts: Hosts, respond: Callable[[HttpRequest], Reply]) -> Iterator[str
         disable_nagle_algorithm = True
 
         def handle(self) -> None:
-            with suppress(ConnectionError):  # the providers close connections with a reset
+            with suppress(OSError):  # the providers close connections with a reset
                 super().handle()
 
         def do_GET(self) -> None:
@@ -83,9 +87,12 @@ def serve(hosts: Hosts, respond: Callable[[HttpRequest], Reply]) -> Iterator[str
         # Not server_bind(), which would ask the host's resolver for the name of the address.
         server.socket.bind((CLIENT_ADDRESS, 0))
         server.socket.listen()
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        scheme = "https" if tls else "http"
         threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
         try:
-            yield f"http://{CLIENT_ADDRESS}:{server.socket.getsockname()[1]}"
+            yield f"{scheme}://{CLIENT_ADDRESS}:{server.socket.getsockname()[1]}"
         finally:
             server.shutdown()
 
@@ -233,6 +240,12 @@ class NetworkInterface(NamedTuple):
     address: str
 
 
+def example_policy() -> set[str]:
+    """Return the actions that the documented IAM policy allows."""
+    policy = json.loads((REPOSITORY / "examples/cloud-address/aws-policy.json").read_text())
+    return {action for statement in policy["Statement"] for action in statement["Action"]}
+
+
 def _element(xml: str, tag: str) -> str:
     found = re.search(f"<{tag}>([^<]*)", xml)
     return found[1] if found else ""
@@ -250,7 +263,7 @@ class AwsCloud:
         self.params: dict[str, str] = {}
         """The parameters that point a provider at this mock."""
         self.has_role = True
-        self.allowed: set[str] = set()
+        self.allowed = example_policy()
         """The actions in the role's policy, such as `ec2:ReplaceRoute`."""
         self.errors: dict[str, Reply] = {}
         """Injected replies, by operation."""

@@ -1,12 +1,13 @@
-"""All shipped providers run in the unit's sandbox, with the distribution's libraries."""
+"""All shipped providers run in the unit's sandbox, with HTTPS and the distribution's libraries."""
 
 import json
 import os
+import ssl
 from contextlib import ExitStack
 
 import pytest
 
-from harness.clouds import TOKEN, aws_cloud, hetzner_cloud
+from harness.clouds import TOKEN, aws_cloud, hetzner_cloud, serve
 from harness.hosts import create_hosts
 from harness.name_servers import name_server
 from tests.boot.machines import configure
@@ -16,6 +17,11 @@ from watchdog.cli.demo.lab import CLIENT_ADDRESS, run
 
 pytestmark = pytest.mark.root
 COMMAND = "/opt/quorumdog/bin/quorumdog"
+TRUST = f"""
+openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=api -keyout /run/api.key -out /run/api.crt \\
+    -addext subjectAltName=IP:{CLIENT_ADDRESS}
+cat /run/api.crt >> /etc/ssl/certs/ca-certificates.crt
+"""
 
 
 def test_an_installed_node_claims_an_address_from_each_provider(tmp_path, stage):
@@ -30,6 +36,11 @@ def test_an_installed_node_claims_an_address_from_each_provider(tmp_path, stage)
         run(["ip", "-n", place.namespace, "link", "set", "eth0", "netns", str(machine.pid)])
         machine.run("ip", "address", "add", f"{place.address}/24", "dev", "eth0")
         machine.run("ip", "link", "set", "eth0", "up")
+        machine.run("sh", "-ec", TRUST)
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(machine.root / "run/api.crt", machine.root / "run/api.key")
+        for cloud, path in ((hetzner, "/v1"), (aws, "")):
+            cloud.params["endpoint"] = stack.enter_context(serve(hosts, cloud.respond, tls)) + path
         secrets = {"authkey": os.urandom(32).hex(), "hetzner-token": TOKEN, "tsig.key": dns.key}
         for name, secret in secrets.items():
             (machine.root / "etc/quorumdog" / name).touch(0o600)
@@ -42,11 +53,11 @@ def test_an_installed_node_claims_an_address_from_each_provider(tmp_path, stage)
         head = '[cluster]\nname = "web"\nscheduling = "normal"\ntiming = "relaxed"\n'
         head += f'[nodes]\nalpha = {{ address = "{place.address}" }}\n'
         configure(machine, head + "".join(text[text.index("[external") :] for text in examples))
-        machine.run(COMMAND, "wait", "--ready", "--timeout", "90s")
+        machine.run(COMMAND, "wait", "--ready", "--timeout", "60s")
         status = json.loads(machine.run(COMMAND, "status", "--json", check=False))
         assert [one["state"] for one in status["external"]] == ["here"] * 5
         assert hetzner.holder() == "alpha"
         assert aws.elastic_ip_target() == aws.interfaces["alpha"][0].id
         assert dns.lookup() == [f"10 {place.address}"]
         assert "privileges_kept" not in machine.log()
-        print(machine.run(COMMAND, "check"))
+        machine.run(COMMAND, "check")

@@ -1,13 +1,19 @@
 """The providers for AWS, with the real botocore, against moto and the example's IAM actions."""
 
-import json
 from dataclasses import replace
 
 import pytest
 
-from harness.clouds import ELASTIC_IP, ROUTED_IP, ROUTED_IP6, Reply, aws_cloud, ec2_error
+from harness.clouds import (
+    ELASTIC_IP,
+    ROUTED_IP,
+    ROUTED_IP6,
+    Reply,
+    aws_cloud,
+    ec2_error,
+    example_policy,
+)
 from tests.system.providers.calls import (
-    EXAMPLES,
     PEER,
     Provider,
     example_cluster,
@@ -30,8 +36,7 @@ def shared_cloud(hosts):
 def cloud(shared_cloud):
     """The cloud without faults, and with the IPv4 addresses on gamma."""
     cloud = shared_cloud
-    policy = json.loads((EXAMPLES / "aws-policy.json").read_text())
-    cloud.allowed = {action for statement in policy["Statement"] for action in statement["Action"]}
+    cloud.allowed = example_policy()
     cloud.has_role, cloud.errors, cloud.operations = True, {}, []
     cloud.set_source_dest_check("alpha", enabled=False)
     gamma = {"NetworkInterfaceId": cloud.interfaces["gamma"][0].id}

@@ -176,6 +176,5 @@ def test_the_example_recovers_from_a_slow_move_to_a_node_that_has_failed(hosts, 
         assert FLOATING_IP not in hosts.lab.addresses(PEER[first])
         (hosts.folder / "credentials").write_text(READ_ONLY_TOKEN)
         check = quorumdog(cluster, first, "check")
-        print(check.stdout, check.stderr)
         assert check.returncode != 0
         assert "Read & Write" in check.stdout + check.stderr
