@@ -478,7 +478,7 @@ class GuardianProcess:
         self._answer_after_kill(act.ServerKilled(server))
 
     def _answer_after_kill(self, event: act.Input) -> None:
-        """The kernel needs a while to free the memory: less than `hard` allows for (`survey`)."""
+        """The kernel needs a while to free the memory: less than `hard` allows for."""
         policy = self._policy
         longest = max(2 * MS, (policy.hard_ns - policy.soft_ns - policy.slack_ns) // 2)
         self._answer(event, least=self.machine.rng.randrange(MS, longest))

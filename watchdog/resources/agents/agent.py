@@ -2,7 +2,8 @@
 
 Actions never raise: every error becomes an `AgentResult`. Callers run one action at a time.
 
-Runs an agent through all its actions and reports violations of the OCF and LSB conventions.
+`AgentTrial` runs an agent through all its actions for `quorumdog service test`, and reports
+violations of the OCF and LSB conventions.
 
 A service that is already running is left alone. A service that this test has started is always
 stopped again, even after a failed step or an interrupt.
@@ -42,7 +43,7 @@ ABSENT_CODES: Final = (2, 5)
 coordinator mounts, so a probe treats these codes as "stopped", as Pacemaker does.
 """
 FRESH_MS: Final = 5
-"""For how long the result of a unit's monitor also answers the question for its processes."""
+"""For how long after a monitor `processes` reuses its result instead of asking systemd again."""
 DEPTH_MAX: Final = 16
 """How many levels of a unit's dependencies one query discovers."""
 JOB_POLL_S: Final = 0.1
@@ -248,6 +249,8 @@ def unit_of(service: ServicePlan) -> str:
     is_delegated = SYSTEMD.is_dir() and ("init-functions" in script or "init-d-script" in script)
     return Path(service.target).name.removesuffix(".sh") + ".service" if is_delegated else ""
 
+
+# --- `quorumdog service test`
 
 NOT_STOPPED: Final = (
     "the service runs here, or the agent does not report that it is stopped. Stop it and test "

@@ -1,16 +1,15 @@
-"""Locates and reads the pid file of a service.
+"""The files that quorumdog shares with agents: pid files, manual starts and Pacemaker's tools.
 
-quorumdog may later kill the process as root. A pid is therefore accepted only if its process is
-older than the file, and if the file's owner would also be allowed to kill that process.
+quorumdog may kill the process in a pid file as root. A pid is therefore accepted only if its
+process is older than the file, and if the file's owner would also be allowed to kill that process.
 
-The file in /run that lets a service's unit start without quorumdog.
+The *manual start file* in /run lets a service's unit start without quorumdog.
 
 An administrator creates it empty. `quorumdog service test` writes its pid into it, which also
 suspends the regular probes that would stop the service under test.
 
-The files through which the service runner and the stand-ins for Pacemaker's tools communicate.
-
-All are in one root-owned directory below /run, and are replaced atomically:
+The service runner and the stand-ins for Pacemaker's tools communicate through files in one
+root-owned directory below /run, which are replaced atomically:
 
 - `tools/` has links to `pacemaker_tools.sh`, named like the tools.
 - `attributes/KEY` has the value of each attribute that this node can see.
@@ -32,7 +31,7 @@ from watchdog.system import procfs
 
 TEXT_MAX: Final = 256 << 10
 SLACK_S: Final = 2.0
-"""Some file systems round modification times to seconds."""
+"""How much younger than its pid file a process may seem, as file times can be rounded."""
 _is_pid_parameter: Final = re.compile(r"(\w+_)?pid(_?file)?").fullmatch
 _OF_NGINX: Final = re.compile(r"(?:^|;)[ \t]*pid\s+\"?(/[^\s;\"]+)", re.MULTILINE)
 _OF_SCRIPT: Final = re.compile(r"^(\w+)=[\"']?([\w/.${}-]+)[\"']?$", re.MULTILINE)
@@ -86,6 +85,9 @@ def text_of(file: str) -> str:
         return ""
 
 
+# --- the manual start file
+
+
 def manual_start_file(name: str) -> Path:
     return Path(f"/run/quorumdog.manual.{name}")
 
@@ -105,6 +107,8 @@ def under_test(name: str) -> Iterator[None]:
             stack.callback(undo)
         yield
 
+
+# --- the files of the stand-ins for Pacemaker's tools
 
 SCRIPT: Final = Path(__file__).with_name("pacemaker_tools.sh")
 TOOLS: Final = (
@@ -135,7 +139,7 @@ def provide_tools(directory: Path) -> None:
 
 
 class ToolFiles:
-    """The runner's side of the files in `directory`. Only `last_sent` never raises OSError."""
+    """Exchanges attributes with the agents' tools. Methods except `last_sent` raise OSError."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory

@@ -1,19 +1,16 @@
-"""Builds the command line and the environment for each agent action. No I/O.
+"""Builds the command for each agent action, and interprets its exit code and output. No I/O.
 
 Parameters are passed unchanged in the environment. No shell parses them, and they never appear in
 arguments, which every user can see. OCF agents also get the variables that Pacemaker sets.
 
-Interprets the exit code and the output of an agent action. No I/O.
-
 A service is `stopped` only if its agent reports that. After a timeout, a signal or an unknown exit
 code it is `failed`, which means that it may still be running. Secrets are masked in all texts.
 
-Interprets the `status` output of scripts that follow Heartbeat's convention. No I/O.
-
-Such a script always exits with 0, and prints "OK" or "running" only if the service runs. Other
-scripts exit with 0 and print nothing if the service runs. Exit code 0 without those words is
-therefore ambiguous. It means "stopped" only if the script is known to print the words, and has
-never reported "stopped" through its exit code. In case of doubt, the service counts as running.
+A script that follows Heartbeat's convention always exits with 0, and prints "OK" or "running" only
+if the service runs. Other scripts exit with 0 and print nothing if the service runs. Exit code 0
+without those words is therefore ambiguous. `StatusText` takes it as "stopped" only if the script is
+known to print the words, and has never reported "stopped" through its exit code. In case of doubt,
+the service counts as running.
 """
 
 import re
@@ -159,6 +156,8 @@ def _tools(context: AgentContext) -> dict[str, str]:
     }
 
 
+# --- results
+
 State = Literal["running", "promoted", "stopped", "failed"]
 OCF_STATES: Final[dict[int, State]] = {
     0: "running",
@@ -238,6 +237,8 @@ def describe_exit(exited: CallExit, secrets: Iterable[str], meaning: str = "") -
     end = f"{end} ({meaning})" if meaning else end
     return messages.clean(f"{end}: {detail}" if detail else end)
 
+
+# --- scripts that report their status as text
 
 STATUS_TEXT_MAX: Final = 4096
 LSB_STOPPED: Final = 3

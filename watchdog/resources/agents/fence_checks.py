@@ -1,14 +1,10 @@
-"""Recognises a standard fence agent, and parses its metadata and its arguments. No I/O.
+"""Checks that a fence agent would fence the right node, and that its success is proof. No I/O.
 
 A *standard* agent follows the API of the `fence-agents` package: it reads its action from standard
 input, and describes itself in XML. Any other program may fence a node whenever it is run.
 
-Decides whether a fence agent's report proves that a node is off. No I/O.
-
 Some agents and parameters of the `fence-agents` package report success for a node that still runs.
 They were written for use beside Pacemaker, or beside a second agent that cuts the power.
-
-Resolves a standard fence agent's parameters for each node, and finds unsafe ones. No I/O.
 
 An agent reports success if the device that its parameters select is off, whichever machine that is.
 So two nodes must never select the same device.
@@ -22,6 +18,8 @@ from typing import Final, NamedTuple
 from xml.etree import ElementTree as ET
 
 from watchdog.plan.services import FencePlan
+
+# --- metadata and arguments
 
 BEGIN: Final = "<resource-agent"
 END: Final = "</resource-agent>"
@@ -55,6 +53,7 @@ def is_standard_agent(content: bytes) -> bool:
 
 
 def uses_library(content: bytes) -> bool:
+    """Return True if the executable with this content uses the library of `fence-agents`."""
     return b"from fencing import" in content or b"import fencing" in content
 
 
@@ -114,6 +113,8 @@ def _parameter(row: ET.Element) -> FenceParameter:
     )
 
 
+# --- what proves that a node is off
+
 STATUS_OFF: Final = 2
 NON_FENCING_AGENTS: Final = (
     ("fence_sbd", "sbd_path", "only leaves a message for an sbd daemon that may not be running"),
@@ -123,14 +124,16 @@ NON_FENCING_AGENTS: Final = (
     ("fence_evacuate", "no_shared_storage", "only restarts the node's guests elsewhere"),
     ("fence_rcd_serial", "", "reports success even without a reset cable"),
 )
-"""Each name, a parameter that identifies a renamed copy, and what the agent does."""
+"""Agents whose success does not mean that a node is off. Each row has the name, a parameter that
+identifies a renamed copy, and what the agent does instead."""
 UNSAFE_FLAGS: Final = {
     "help": "only prints its usage",
     "version": "only prints its version",
     "missing_as_off": "reports a machine that it cannot find as off",
     "network_fencing": "reports success while the machine can still write to its disks",
 }
-"""Agents test only whether such a flag is present, so `false` does not turn it off."""
+"""Flags with which an agent succeeds without fencing. Agents test only whether a flag is present,
+so `false` does not turn it off."""
 OFF_IF_UNKNOWN: Final = ("fence_rhevm", "fence_zvmip")
 """These agents always report a machine that they cannot find as off."""
 _confirms_fence: Final = re.compile(r"Success: (Already OFF|Powered OFF|Rebooted)").search
@@ -183,7 +186,7 @@ def parameter_flaw(action: str, params: Mapping[str, str], meta: FenceMetadata) 
 
 
 def apparent_flaw(argv: Sequence[str], params: Mapping[str, str]) -> FenceFlaw | None:
-    """Like `parameter_flaw`, without metadata that explains the call, as behind a wrapper."""
+    """Look for unsafe options of an agent whose metadata is unknown, as behind `sudo`."""
     if not agent_name(argv).startswith("fence_"):
         return None
     words = [*argv[1:], *(f"--{name}={value}" for name, value in params.items())]
@@ -219,9 +222,11 @@ def reports_off(code: int | None, output: str, *, uses_library: bool) -> bool:
 
 
 def is_confirmed_by_library(output: str) -> bool:
-    """Return True if the library has seen the fence through, and the agent did not exit before."""
+    """Return True if `output` has the fence-agents library's message of a completed fence."""
     return bool(_confirms_fence(output))
 
+
+# --- the target of each node
 
 FENCING_ACTIONS: Final = ("off", "reboot", "disable")
 TRUE: Final = ("1", "yes", "on", "true")

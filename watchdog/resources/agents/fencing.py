@@ -1,6 +1,6 @@
 """Runs the fence agent, which cuts another node off from shared storage.
 
-A fence needs exit code 0, and `fence_proof` decides whether that is enough.
+A fence needs exit code 0, and `fence_checks` decides whether that is enough.
 
 Parameters are passed as lines on standard input, as the programs of the `fence-agents` package
 expect. A program that is not known to be such an agent may ignore its action, so it is run only to
@@ -32,7 +32,8 @@ STORAGE_AGENTS: Final = ("fence_scsi", "fence_mpath")
 CONTENT_MAX: Final = 4 << 20
 VERIFY_POLL_S: Final = 0.5
 NOT_SECRET: Final = ("key", "auth")
-"""A reservation key, which only names a node, and the name of an authentication method."""
+"""Parameters that look like credentials but are not: a SCSI reservation key, which only names a
+node, and the name of an authentication method."""
 _is_plain: Final = re.compile(r"[a-z0-9:][a-z0-9_.:-]*").fullmatch
 """Validates the target, which peers supply: it must not inject an input line or an option."""
 
@@ -49,11 +50,11 @@ class FenceAgent:
         self._is_described = False
         self._uses_library = False
         self._library_fences = False
-        """The library, which verifies the result, also carries out the fence."""
+        """The agent leaves the fence to the `fence-agents` library, which verifies the result."""
 
     @property
     def actions(self) -> frozenset[str]:
-        """The actions that the agent is known to tell apart."""
+        """The actions that the agent declares; empty if it might fence whatever action it gets."""
         return self.meta.actions if self.meta and self.targets else frozenset()
 
     @property
@@ -70,7 +71,7 @@ class FenceAgent:
 
     @property
     def power_error(self) -> str:
-        """Why a fenced node may keep running with its VIPs; "" if that is not known."""
+        """The error if this agent only blocks disks, so that its target keeps the VIPs; or ""."""
         name = fence_checks.agent_name(self.plan.argv)
         if self.needs_unfencing or name in STORAGE_AGENTS:
             return f'{name} does not power a node off, which two_node = "fence" requires'

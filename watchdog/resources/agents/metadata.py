@@ -1,9 +1,7 @@
-"""Parses the meta-data of an OCF agent or a fence agent. No I/O.
+"""Reads the parameters and timeouts that an OCF agent or a systemd unit declares. No I/O.
 
-Derives how long to wait for a unit's start and stop from the unit's own timeouts. No I/O.
-
-systemd enforces those timeouts itself. The limits here only guard against a systemd that hangs, so
-they exceed the longest time that systemd would allow.
+systemd enforces a unit's timeouts itself. The limits that are derived from them only guard against
+a systemd that hangs, so they exceed the longest time that systemd would allow.
 """
 
 import re
@@ -73,6 +71,8 @@ def _ms(row: ET.Element, key: str) -> int:
     return min(int(found[1]) * UNITS_MS.get(found[2], 1000), TIME_MAX_MS) if found else 0
 
 
+# --- the timeouts of a systemd unit
+
 START_COMMANDS: Final = ("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost")
 STOP_COMMANDS: Final = ("ExecStop", "ExecStopPost")
 TIMEOUT_PROPERTIES: Final = ",".join(
@@ -80,7 +80,7 @@ TIMEOUT_PROPERTIES: Final = ",".join(
 )
 MARGIN_MS: Final = 10_000
 LIMIT_MIN_MS: Final = 100_000
-"""A job may also wait for other units, however short the unit's own timeout is."""
+"""The lowest limit. A job may wait for other units, however short its own timeout is."""
 HOUR_MS: Final = 3_600_000
 UNLIMITED_MS: Final = 24 * HOUR_MS
 SYSTEMD_UNITS_MS: Final = {"us": 0, "ms": 1, "s": 1_000, "min": 60_000, "h": HOUR_MS}
@@ -88,7 +88,7 @@ SYSTEMD_UNITS_MS: Final = {"us": 0, "ms": 1, "s": 1_000, "min": 60_000, "h": HOU
 
 
 def unit_limits_ms(shown: str) -> dict[str, int]:
-    """Return the limits for `start` and `stop`, given the PROPERTIES from `systemctl show`.
+    """Return the limits for `start` and `stop`, from a unit's TIMEOUT_PROPERTIES.
 
     A timeout applies to each command, and to the exit after SIGTERM. A unit that may send
     notifications can extend it with EXTEND_TIMEOUT_USEC, as MariaDB does during crash recovery.

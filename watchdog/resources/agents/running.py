@@ -5,7 +5,7 @@ A call is complete when the command's own process exits. Any daemons that it sta
 a cancellation, the command's process group is killed. Killed processes are not waited for, since
 they may hang in the kernel.
 
-Runs an agent below a subreaper, which remains the ancestor of every process that it creates.
+An agent can run below a *subreaper*, which remains the ancestor of every process that it creates.
 
 A process can leave its cgroup, session and environment, but not its ancestors: the kernel gives an
 orphan to the nearest subreaper (prctl(2)). So the subreaper's descendants are exactly what the
@@ -33,6 +33,8 @@ from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, CallExit
 from watchdog.system import libc
 from watchdog.system.child_process import UNKNOWN_EXIT, ChildProcess, popen
 from watchdog.timing.duration import format_ms
+
+# --- the subreaper
 
 WAIT: Final = "import posix  # quorumdog: reaps a service\ntry: posix.wait()\nexcept OSError: pass"
 """The subreaper's program once the agent has exited. It frees the copy of the caller's memory."""
@@ -126,6 +128,8 @@ def _close_all_but(descriptor: int) -> None:
     os.closerange(0, descriptor)
     os.closerange(descriptor + 1, os.sysconf("SC_OPEN_MAX"))
 
+
+# --- running a command
 
 Run = Callable[[AgentCall], Awaitable[CallExit]]
 HEAD_MAX: Final = 256 << 10

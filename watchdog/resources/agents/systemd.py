@@ -1,6 +1,7 @@
-"""Interprets what `systemctl show` and `journalctl` print about a unit. No I/O.
+"""Interprets what systemd reports about a service's unit and its related units. No I/O.
 
-Finds the units that make up a service, and judges their combined state. No I/O.
+`UnitStatus` is the state of one unit, from `systemctl show`. `UnitFamily` finds the units that make
+up a service, and judges their combined state.
 
 A *part* is a unit that systemd both starts and stops with the service's unit, such as
 postfix@-.service with postfix.service, or nfs-mountd.service with nfs-server.service. It belongs to
@@ -163,6 +164,8 @@ def _number(shown: dict[str, str], name: str) -> int:
     return int(value) if value.isdecimal() else 0
 
 
+# --- the units that make up a service
+
 _PROGRAMS: Final = re.compile(r"^Exec(?:Start|Stop)\w*=\{ path=(\S+)", re.MULTILINE)
 _START_ARGV: Final = re.compile(r"^ExecStart\w*=.* argv\[\]=(.*) ; ignore_errors=", re.MULTILINE)
 
@@ -197,7 +200,7 @@ class ShownUnit:
         self.is_skipped = state == "inactive" and (is_skipped or is_absent)
         exit_code = shown.get("ExecMainCode", "0")
         self.has_known_exit = exit_code != "0" or self.has_failed
-        """Without a main process, a crash cannot be told from a requested stop."""
+        """systemd knows how the unit ended. Otherwise a crash looks like a requested stop."""
         has_returned = exit_code == str(CLD_EXITED) and not self.status.failure
         self.may_be_script = kind in ("simple", "exec", "idle") and has_returned
         self.text = f"{self.name} " + (
@@ -212,7 +215,7 @@ class UnitLinks(NamedTuple):
     owned: frozenset[str]
     """The unit and its parts."""
     required: frozenset[str] = frozenset()
-    """The units without which systemd does not start it."""
+    """The units without which systemd does not start `unit`."""
 
 
 @dataclass(frozen=True)
@@ -262,7 +265,7 @@ class UnitFamily:
 
     @cached_property
     def related(self) -> list[str]:
-        """The units that must be shown besides `unit`. Showing them may reveal more."""
+        """The other units to pass to `systemctl show`. Their properties may reveal more units."""
         if self.foreign:
             return replace(self, foreign=()).related
         return self.sidecars + self._watched[1:]
@@ -327,7 +330,7 @@ class UnitFamily:
 
     @property
     def unstarted(self) -> ShownUnit | None:
-        """A unit that a start, which has just finished, should have brought up."""
+        """A required unit that is not running although the start has finished; None if all are."""
         needed = (one for one in self.parts if one.name in self._essential)
         return next(filter(_is_missing, needed), self.culprit)
 

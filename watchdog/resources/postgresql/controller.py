@@ -1,9 +1,8 @@
 """Executes actions such as promote, follow and shut down on the local server, with time limits.
 
-Shuts the primary down cleanly, interrupting clients as briefly as possible.
-
-The checkpoint and the wait for open write transactions come first, while clients keep working. Only
-then is a fast shutdown requested, which completes when the standbys have received all WAL.
+A clean shutdown interrupts clients as briefly as possible. The checkpoint and the wait for open
+write transactions come first, while clients keep working. Only then is a fast shutdown requested,
+which completes when the standbys have received all WAL.
 """
 
 import asyncio
@@ -27,6 +26,8 @@ from watchdog.resources.postgresql.rules.server import ServerState
 from watchdog.resources.postgresql.rules.wal import SHUT_DOWN, ControlData
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 
+# --- stopping the server
+
 WRITERS: Final = """
 SELECT count(*), coalesce(max(extract(epoch FROM clock_timestamp() - xact_start)) * 1000, 0)::bigint
 FROM pg_stat_activity
@@ -48,9 +49,10 @@ LINGER_S: Final = 10.0
 """How long the server waits for standbys and its archive after the shutdown checkpoint. A standby
 that was cut off would hold it for a minute (`wal_sender_timeout`)."""
 STOP_S: Final = 300.0
-"""Time limit of the whole stop."""
+"""The time limit of a clean shutdown, after which the server is stopped in immediate mode."""
 IMMEDIATE_S: Final = 7.0
-"""The postmaster itself kills children that have not exited after 5 s."""
+"""How long an immediate shutdown may take before SIGKILL follows. The postmaster itself kills its
+remaining children after 5 s."""
 
 
 WANTED_POLL_S: Final = 0.02
@@ -180,6 +182,8 @@ async def while_wanted(work: Awaitable[Result], is_wanted: Callable[[], bool]) -
         timer.cancel()
 
 
+# --- executing actions
+
 SQL_ACTION_S: Final = 10.0
 PROMOTE_S: Final = 25.0
 """The time limit of a promotion. It is shorter than the election's own limit."""
@@ -192,6 +196,8 @@ for each ALTER SYSTEM, and more for each replication slot and for the new timeli
 
 
 class ServerController:
+    """Executes the keeper's actions: by SQL, by signals, or through the admin program."""
+
     def __init__(
         self,
         data: str,
@@ -321,7 +327,7 @@ class ServerController:
             timer.cancel()
 
     async def _await_archive(self, *, is_promoting: bool) -> None:
-        """Let replay use the archive if that responds, and otherwise free replay from it."""
+        """Wait for the probe of the WAL archive; restart replay if it hangs in the archive."""
         if not self._archive.was_suspended:
             return
         with contextlib.closing(
@@ -369,6 +375,7 @@ class ServerController:
         return None
 
     async def _promote(self, session: PgSession, server: Postmaster, names: str | None) -> None:
+        # The guardian has guaranteed to kill only the registered postmaster at lease expiry.
         if self._registered_pid not in (0, server.pid):
             raise ConnectionResetError("the server was restarted during the promotion")
         await self._registration.register(server.pid, is_primary=True)

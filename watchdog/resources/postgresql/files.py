@@ -1,6 +1,7 @@
-"""Inspects a data directory: its control file, with `pg_controldata`, and its layout.
+"""Inspects a data directory: its control file, its layout, and the WAL that was saved beside it.
 
-Locates and reports the diverged or unarchived WAL that was saved from a former primary.
+Before a former primary rejoins, its diverged or unarchived WAL is copied to a *workspace* next to
+the data directory. This module finds those copies, so that `status` and the log can report them.
 """
 
 import os
@@ -139,10 +140,12 @@ def timeline_at(data: Path, position: int, segment_size: int, lowest: int) -> in
     return lowest
 
 
+# --- the workspace and the WAL saved in it
+
 NODE_FILES: Final = "node-files"
 """A directory in the workspace that exists only during a rewind."""
 README: Final = "README"
-"""Written last, so it marks a complete set of saved segments."""
+"""The last file written to a directory of diverged WAL, so it marks the copy as complete."""
 
 
 def workspace(data: Path) -> Path:

@@ -2,10 +2,6 @@
 
 `PrimaryValidator` makes the decisions; this module does the I/O and the waiting. The record of
 which node is the primary is always on disk before it is announced to the peers.
-
-The PostgreSQL manager's state file. Writes alternate between two copies to survive a crash.
-
-The privileged guardian process opens the file, because the manager cannot access `data_dir`.
 """
 
 import asyncio
@@ -44,6 +40,11 @@ RECORD_KEY: Final = "line"
 
 
 class KeeperStateFile:
+    """The keeper's state file. Writes alternate between two copies to survive a crash.
+
+    The privileged guardian process opens the file, because the keeper cannot access `data_dir`.
+    """
+
     def __init__(self, descriptor: int, cluster_id: bytes, node: str) -> None:
         self._file = SlotFile(descriptor, cluster_id, node)
 
@@ -78,12 +79,14 @@ RETRY_S: Final = 0.2
 """The delay before an action is repeated. It doubles with each failure."""
 RETRY_MAX_S: Final = 30.0
 SAVE_RETRY_MAX_S: Final = 2.0
-"""Short, because the VIPs may be waiting for the record."""
+"""The longest delay before a failed write of the state file is repeated. It is short, because the
+VIPs may be waiting for that write."""
 LOG_REMEDY: Final = "it is retried; see the logs of quorumdog and PostgreSQL"
 ANSWER_S: Final = 2.0
 """How long a failover waits for a reachable node to report its WAL position."""
 ANSWER_SYNCS: Final = 25
-"""The same limit if a disk is slow, in syncs. A slow standby may have the most WAL."""
+"""On a slow disk, ANSWER_S is raised to the duration of this many syncs, because the slow standby
+may have the most WAL."""
 
 
 class Monitor(Protocol):
@@ -168,7 +171,8 @@ class Keeper:
         """The wait for the next poll, which an urgent change cuts short."""
         self._is_sleep_short = False
         self._requested_poll: asyncio.Event | None = None
-        """A request for an immediate poll. It is set by the first one that begins afterwards."""
+        """A pending request for an immediate poll. The event is set when a poll that began after
+        the request has finished."""
 
     async def run(self, node: NodeChannel) -> None:
         self._node = node
@@ -221,7 +225,7 @@ class Keeper:
         self._on_change()
 
     def apply_plan(self, plan: Plan) -> None:
-        """Follow the VIPs and the times of a takeover. `[postgresql]` needs a restart."""
+        """Apply reloaded VIPs, members and timing. A change of `[postgresql]` needs a restart."""
         self._state.vips = [vip.address for vip in plan.vips]
         self._state.configured = plan.node.file_members
         node, promise_ms = plan.node, plan.timing.promise_ns // MS

@@ -1,26 +1,21 @@
-"""Creates `standby.signal` for a server that is down, so that no start makes it a primary.
+"""The files in a data directory that decide whether, and in which role, its server may start.
 
-A running primary must not have this file: the crash of a backend would turn it into a standby.
+`standby.signal` is created for a server that is down, so that no start makes it a primary. A
+running primary must not have it: the crash of a backend would turn the server into a standby, and
+`pg_basebackup` would copy the file.
 
-The start lock, which keeps a primary that has exited from being started as a primary.
+The *start lock* covers the time until then. Every new postmaster rewrites `postmaster.opts` before
+it begins recovery, and exits if it cannot. So that file is made read-only while the server is a
+primary, and writable again once `standby.signal` is on disk. Nothing has to happen after a kill or
+a power loss. Crash recovery does not touch the file, and backup programs and `pg_rewind` omit it.
 
-Every new postmaster rewrites `postmaster.opts` before it begins recovery, and exits if it cannot.
-So that file is made read-only while the server is a primary, and writable again once
-`standby.signal` is on disk. Nothing has to happen after a kill or a power loss.
+`quorumdog.prepared` marks the cluster's database, and copies inherit it. Packages create and start
+an empty database on every machine. Without the mark, whichever node started first would make its
+own one the primary. `quorumdog postgresql prepare` cannot detect a mark on a machine that is down,
+so only a mark from the node that the configuration names as `first_primary` counts.
 
-`standby.signal` itself cannot be created in advance: crash recovery would turn the running primary
-into a standby, and `pg_basebackup` would copy the file. Crash recovery does not touch
-`postmaster.opts`, and backup programs and `pg_rewind` omit it.
-
-The file with which `quorumdog postgresql prepare` marks the cluster's database.
-
-Packages create and start an empty database on every machine. Without the mark, whichever node
-started first would make its own one the primary. Copies of the database inherit the file.
-
-`prepare` cannot detect a mark on a machine that is down. So only a mark from the node that the
-configuration names as `first_primary` counts.
-
-Reads the traces of a restore in a data directory. `rules.provenance` interprets them.
+`recovery.signal` and backup labels are the traces of a restore. `rules.recovery_policy` interprets
+them.
 """
 
 import os
@@ -53,12 +48,12 @@ from watchdog.resources.postgresql.rules.wal import (
 
 STANDBY_SIGNAL: Final = "standby.signal"
 START_S: Final = 60.0
-"""How long to wait for the role of a server that was started while the file was created."""
+"""How long to wait for the role of a server that started while `standby.signal` was written."""
 POLL_S: Final = 0.05
 
 
 def create_standby_signal(directory: int) -> bool:
-    """Create the file in an open data directory; False if it exists. Raises OSError."""
+    """Create `standby.signal` in an open data directory; False if it exists. Raises OSError."""
     mode = os.fstat(directory).st_mode & 0o640  # a backup tool with group access must read it
     try:
         file = os.open(STANDBY_SIGNAL, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode, dir_fd=directory)
@@ -72,7 +67,7 @@ def create_standby_signal(directory: int) -> bool:
 
 
 def confirm_standby_signal(data: Path, directory: int) -> bool:
-    """Flush a new file. Remove it and return False if a concurrent start has missed it.
+    """Flush a new `standby.signal`; remove it and return False if a primary started meanwhile.
 
     `pg_control` tells only once the server is up: after a crash it still says "in production".
     Raises OSError, ValueError.
@@ -90,6 +85,9 @@ def confirm_standby_signal(data: Path, directory: int) -> bool:
     with suppress(FileNotFoundError):  # it was promoted meanwhile
         os.unlink(STANDBY_SIGNAL, dir_fd=directory)
     return False
+
+
+# --- the start lock
 
 
 def is_start_locked(data: Path) -> bool:
@@ -128,11 +126,13 @@ def unlock_as_standby(data: Path) -> None:
     unlock_starts(data)
 
 
+# --- the mark of the prepared database
+
 PREPARED_FILE: Final = "quorumdog.prepared"
 
 
 def prepared_mark(data: Path, node: str) -> str:
-    """Return the text that identifies the primary in `data`. Raises OSError, ValueError."""
+    """Return the contents for PREPARED_FILE: node and timeline. Raises OSError, ValueError."""
     return f"{node} {files.control_of(data).timeline}\n"
 
 
@@ -146,7 +146,7 @@ def read_prepared_mark(data: Path, made_on: str | None) -> str:
 
 
 def setup_of(data: Path, node: str, first_primary: str | None) -> SetupState:
-    """Raises OSError."""
+    """Return whether `data` has the cluster's database, by its mark. Raises OSError."""
     if not (text := read_prepared_mark(data, first_primary)):
         # A standby is promoted only if it has the data of a recorded primary.
         is_standby = (data / STANDBY_SIGNAL).exists()
@@ -162,15 +162,18 @@ def setup_of(data: Path, node: str, first_primary: str | None) -> SetupState:
     return SetupState.PREPARED
 
 
+# --- the traces of a restore
+
 RECOVERY_SIGNAL: Final = "recovery.signal"
 _base_backup: Final = re.compile(
     r"START WAL LOCATION: ([0-9A-F]{1,8}/[0-9A-F]{1,8}) .*\nBACKUP METHOD: streamed\n", re.DOTALL
 )
-"""`pg_rewind`, and an exclusive backup of a running primary, write labels with other methods."""
+"""Matches the label of a streamed base backup. `pg_rewind`, and an exclusive backup of a running
+primary, write labels with other methods."""
 
 
 def origin_of(data: Path, server: ServerState) -> DataOrigin:
-    """Return what the files add to the poll `server`; nothing if they cannot be read."""
+    """Return the traces of a restore in `data`, given the poll `server`; none if unreadable."""
     with suppress(OSError):
         wal, was_primary = WalExtent(), False
         if server.role is ServerRole.ABSENT:
@@ -228,7 +231,10 @@ def _stopped(data: Path) -> tuple[WalExtent, bool]:
 
 
 def _is_standby(data: Path) -> bool:
-    """A rewind removes `standby.signal` for a while, and may begin or end during this check."""
+    """Return True if the data has `standby.signal`, or a rewind has removed it for a while.
+
+    The rewind is checked twice, because it may begin or end during this call.
+    """
     rewind = files.workspace(data) / files.NODE_FILES
     return rewind.exists() or (data / STANDBY_SIGNAL).exists() or rewind.exists()
 

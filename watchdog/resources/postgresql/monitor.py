@@ -77,8 +77,10 @@ ELSE json_build_object(
                    WHERE sync_priority > 0 AND state = 'streaming'
                    GROUP BY application_name, client_addr ORDER BY 1)) END
 """  # noqa: S608 only constants are inserted
-"""`received` is null until replay has first run out of local WAL, so it is read before `replayed`.
-A standby that has reconnected may still have its old WAL sender, so those are grouped.
+"""SQL: the server's settings, and the WAL positions for its role.
+
+`received` is null until replay has first run out of local WAL, so it is read before `replayed`. A
+standby that has reconnected may still have its old WAL sender, so those are grouped.
 """
 _reader: Final = ThreadPoolExecutor(1)
 Result = TypeVar("Result")
@@ -171,7 +173,11 @@ class ServerMonitor:
         return found._replace(why=self._refusal)
 
     async def _find(self) -> Postmaster | None:
-        """Return the postmaster. A primary counts as down only once it cannot return as one."""
+        """Return the postmaster, or None if the server is down.
+
+        If it is stopping or down, the role of its next start is settled first, so that a failover
+        cannot begin while the server could return as a primary.
+        """
         running = await in_thread(postmaster.find, self._data)
         if self._registration is None or (running is not None and not running.is_stopping):
             return running

@@ -1,10 +1,10 @@
-"""Finds the postmaster of a data directory, and where it listens.
+"""Finds the postmaster of a data directory, where it listens, and its binaries.
 
 The postmaster writes `postmaster.pid`: pid, data directory, start time, port, socket directory, TCP
 address, shared memory key and status. The file survives SIGKILL and the pid may be reused, so the
 process must also have the data directory as its working directory.
 
-Finds the PostgreSQL binaries of a data directory, also while its server is down.
+The binaries are found through `postmaster.opts` and PG_VERSION, also while the server is down.
 """
 
 import contextlib
@@ -88,7 +88,10 @@ def is_up(data: Path) -> bool:
 
 
 def has_recorded_options(data: Path) -> bool:
-    """Return True once the postmaster has a status, which it writes after `postmaster.opts`."""
+    """Return True once a starting postmaster has written `postmaster.opts`.
+
+    It adds the status line to `postmaster.pid` only after that.
+    """
     with contextlib.suppress(FileNotFoundError):
         return len((data / FILE).read_bytes().splitlines()) >= STATUS_LINE
     return False
@@ -152,6 +155,8 @@ def bound_addresses(server: Postmaster) -> list[str]:
                     found.add(str(ipaddress.ip_address(packed)))
     return sorted(found)
 
+
+# --- the binaries
 
 LAST_START: Final = "postmaster.opts"
 PACKAGED: Final = ("/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin", "/usr/local/pgsql/bin")

@@ -2,9 +2,9 @@
 
 PostgreSQL reports none of these changes as an event, so each is polled. The caller limits the wait.
 
-Regularly times `restore_command`, suspends it in a failover, and re-enables it if it responds.
-
-The server runs the command, so it has the environment that it would have in a failover.
+Recovery also reads the WAL archive, which may have died with the primary. `ArchiveProbe` regularly
+times `restore_command`, suspends it in a failover, and enables it again if it responds. The server
+runs the command, so it has the environment that it would have in a failover.
 """
 
 import asyncio
@@ -29,13 +29,14 @@ from watchdog.system import procfs
 
 POLL_S: Final = 0.005
 TERMINATE_EVERY_S: Final = 0.05
-"""The search for sessions that hold up a promotion competes with it for CPU time."""
+"""How often a promotion looks for sessions that hold it up. Searching more often would compete with
+the promotion for CPU time."""
 REPLAY_S: Final = 1.0
 """How long to wait for a restarted standby to find the end of its WAL before a failover."""
 STALL_S: Final = 3.0
 """How long a transfer between two standbys may make no progress."""
 STALL_SYNCS: Final = 8
-"""The same limit on a slow disk, in syncs. Creating a WAL segment takes several."""
+"""On a slow disk, STALL_S is raised to this many syncs. A new WAL segment takes several."""
 RECEIVER: Final = "SELECT pid FROM pg_stat_wal_receiver"
 IN_RECOVERY: Final = "SELECT pg_is_in_recovery()"
 STARTUP: Final = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"
@@ -45,16 +46,17 @@ SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
 WHERE backend_type = 'slotsync worker'
    OR (backend_type = 'client backend' AND lower(wait_event) LIKE 'libpqwalreceiver%')
 """
-"""A promotion waits for the worker, and for a session in `pg_sync_replication_slots()`. While they
-wait for a dead primary, they ignore a reload, and in some releases also the promotion."""
+"""SQL: terminates the slot synchronization worker, and sessions in `pg_sync_replication_slots()`. A
+promotion waits for them. While they wait for a dead primary, they ignore a reload, and in some
+releases also the promotion."""
 TERMINATE_CONFLICTS: Final = f"""
 SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND (xact_start IS NOT NULL OR backend_xmin IS NOT NULL)
   AND NOT (application_name = 'quorumdog' AND usename = session_user)
   AND EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND {IS_CONFLICT})
 """  # noqa: S608 only a constant is inserted
-"""PostgreSQL does not show which transaction conflicts, so all open ones are terminated. A cancel
-request would not end one that is idle."""
+"""SQL: terminates all open transactions if a query blocks replay. PostgreSQL does not show which
+one conflicts, and a cancel request would not end one that is idle."""
 
 
 async def stop_receiver(session: PgSession) -> None:
@@ -158,6 +160,8 @@ async def promote(session: PgSession) -> None:
     await session.begin("CHECKPOINT")
 
 
+# --- the WAL archive
+
 PROBE_POLL_S: Final = 2.0
 PROBE_INTERVAL_S: Final = 60.0
 PROBE_LIMIT_S: Final = 30.0
@@ -174,14 +178,16 @@ SELECT coalesce(
        current_setting('restore_command') = '{wal.SUSPENDED_RESTORE}',
        pg_try_advisory_lock(hashtextextended('quorumdog archive probe', 0))
 """  # noqa: S608 only a constant is inserted
-"""The lock keeps calls that cannot be killed from using up the server's connections."""
+"""SQL: the configured `restore_command`, whether it is suspended, and whether no other probe is
+running. The lock keeps probes that cannot be killed from using up the server's connections."""
 UNLOCK: Final = "SELECT pg_advisory_unlock_all()"
 SETTING: Final = "SHOW restore_command"
 RELOADS_SINCE: Final = 14
-"""Older versions read `restore_command` only at their start."""
+"""The first PostgreSQL version in which a reload changes `restore_command`."""
 URGENT_POLL_S: Final = 0.02
 CALLS_PER_SYNC: Final = 0.25
-"""Time limits are counted in syncs. This converts them into calls of a slow archive."""
+"""Converts the archive's response time into the time of a disk sync, by which the time limits of a
+failover are scaled."""
 
 
 class ArchiveProbe:
@@ -199,7 +205,7 @@ class ArchiveProbe:
         self._suspended_at: float | None = None
         """When a failover suspended the command; None once the archive has responded."""
         self.was_suspended = False
-        """`await_response` is needed before a promotion."""
+        """A failover has suspended the command, so a promotion must call `await_response` first."""
         self._is_due = asyncio.Event()
 
     async def run(self) -> None:
@@ -262,7 +268,7 @@ class ArchiveProbe:
         self._is_due.set()
 
     async def await_response(self, session: PgSession, *, is_promoting: bool) -> bool:
-        """Wait for the outcome of `suspend`. Return True if the server is stuck in an older call.
+        """Wait until the archive responds or times out. Return True if replay hangs in it.
 
         If the archive responds, a promotion that follows replays all WAL that it has.
         """

@@ -1,14 +1,16 @@
-"""Binds a primary to the lease: the guardian process kills it, and the start lock keeps it down.
+"""The keeper's requests to the privileged guardian process: admin jobs, and binding a primary.
+
+To start, rewind or re-clone the server, the guardian runs `watchdog.resources.postgresql.admin`,
+which reports its progress in a file.
+
+A primary is bound to the lease: the guardian kills it when the lease expires, and the start lock
+(`markers`) keeps it down.
 
 A primary must be registered before the VIPs may be added. So every poll that finds a primary also
 registers it, and the poll fails if the guardian does not reply.
 
 A running primary is locked even during a pause. Its operator may restart it then, so the lock is
 lifted when the server begins to stop, provided that the guardian still has the lease.
-
-Asks the privileged guardian process to start, rewind or re-clone the local server.
-
-The guardian runs `watchdog.resources.postgresql.admin`, which reports its progress in a file.
 """
 
 import asyncio
@@ -81,10 +83,13 @@ def _without_following(path: str, flags: int) -> int:
     return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
 
 
+# --- binding a primary to the lease
+
 PROC: Final = Path("/proc")
 CGROUP: Final = "0::"
 PAUSED_POLL_S: Final = 0.05
-"""Half of the time for which `pg_ctl restart` sleeps before it starts the server."""
+"""How often the server is checked during a pause. `pg_ctl restart` sleeps twice as long before it
+starts the server, so the start lock is lifted in time."""
 SOURCE: Final = "start_lock"
 NOT_LOCKED: Final = (
     "a manual start after a failover would cause two primaries: cannot make "
@@ -124,7 +129,7 @@ class PostmasterRegistration:
         self._is_unlocked_for_restart = False
 
     async def run(self) -> None:
-        """Follow a restart during a pause more closely than the regular polls do."""
+        """During a pause, lift and restore the start lock as an operator restarts the primary."""
         allowed = asyncio.Event()
         self._state.on_restart_allowed = allowed.set
         while True:
@@ -224,7 +229,7 @@ class PostmasterRegistration:
 
 
 class StartLock:
-    """The keeper's access to `start_lock`. One thread makes all changes, as a disk may hang.
+    """Sets and removes the start lock. One thread makes all changes, because a disk may hang.
 
     Under systemd the data directory is read-only for the keeper. So it is opened through the
     postmaster's working directory, which is in the server's mount namespace. It stays open only
@@ -236,9 +241,10 @@ class StartLock:
         self._state = state
         self._thread = ThreadPoolExecutor(1)
         self._directory: int | None = None
-        """Used only by that thread."""
+        """A descriptor of the locked data directory. Only `_thread` uses it."""
         self._locked_pid: int | None = None
-        """0 after its removal; None at first, as an earlier process may have left the lock."""
+        """The postmaster for which the lock was set; 0 once it is removed. None at first, because
+        an earlier keeper may have left a lock."""
         self._locking: Future[None] | None = None
 
     async def acquire(self, pid: int) -> None:

@@ -27,7 +27,7 @@ from watchdog.resources.postgresql.session import (
 
 APPLY_DELAY: Final = "recovery_min_apply_delay"
 SUSPENDED: Final = "0us"
-"""Zero, in a spelling that an operator would not choose."""
+"""A delay of zero, spelled unusually so that it can be told from an operator's own value."""
 TERMINATE: Final = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE pid = {} AND pid <> pg_backend_pid() AND application_name LIKE 'quorumdog%'

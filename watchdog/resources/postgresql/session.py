@@ -1,10 +1,10 @@
-"""A persistent connection to the local PostgreSQL server, whose loss is noticed immediately.
+"""A connection to the local PostgreSQL server, and changes of its settings through that.
 
-It uses plain non-blocking sockets because, unlike asyncio transports, they close synchronously.
+The loss of a connection is noticed immediately. It uses plain non-blocking sockets because, unlike
+asyncio transports, they close synchronously.
 
-Changes settings of the running server, without letting a secret appear in its log.
-
-Under systemd the data directory is read-only for the keeper, so the server writes all files.
+Settings are changed without letting a secret appear in the server's log. Under systemd the data
+directory is read-only for the keeper, so the server itself writes all files.
 """
 
 import asyncio
@@ -175,6 +175,8 @@ async def _connected(server: Postmaster) -> socket.socket:
     return connection
 
 
+# --- changing settings
+
 AUTO_CONF: Final = "postgresql.auto.conf"
 RELOAD_S: Final = 5.0
 POLL_S: Final = 0.002
@@ -187,7 +189,8 @@ SET track_activities = off;
 SELECT current_setting('allow_alter_system', true), current_setting('data_directory'),
        set_config('{conninfo.TOPOLOGY_SETTING}', '', true)
 """
-"""Before version 17, ALTER SYSTEM accepts a custom setting only if the session has seen it."""
+"""SQL: prepares a session for changing settings, and hides its statements from other users. Before
+version 17, ALTER SYSTEM accepts a custom setting only if the session has seen it."""
 
 
 async def alter_system(session: PgSession, values: Mapping[str, str | None]) -> None:
@@ -282,6 +285,7 @@ async def write_server_file(session: PgSession, name: str, text: str) -> None:
 
 
 async def reload_settings(session: PgSession, values: Mapping[str, str | None]) -> None:
+    """Reload the configuration, and wait until this session has the new `values`."""
     loaded_at = "extract(epoch FROM pg_conf_load_time())::text"
     before, _ = await session.ask(f"SELECT {loaded_at}, pg_reload_conf()")
     conditions = [f"{loaded_at} <> '{before}'"] + [

@@ -29,7 +29,7 @@ class FenceJob:
 
 
 class FenceDevice:
-    """The fence agent of a node that has one and is not a witness. It updates `fencing`."""
+    """Runs the fence agent for this node, and reports the results to the `Fencing` rules."""
 
     def __init__(
         self, node: NodePlan, context: AgentContext, fencing: Fencing, log: LogWriter
@@ -77,7 +77,10 @@ class FenceDevice:
         return {name: text for name, text in found.items() if text}
 
     def next_job(self, election: ElectionState, now: int) -> FenceJob | None:
-        """Return the job that should be running; the same object for as long as it should."""
+        """Return the agent call that should be running now, if any.
+
+        The caller cancels a running call as soon as this returns a different object.
+        """
         self._election, fencing, job = election, self._fencing, self._job
         self._polls.schedule(election, self._poll_targets(), now, is_idle=fencing.is_idle)
         if request := self.peer.pending:

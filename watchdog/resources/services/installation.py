@@ -2,7 +2,8 @@
 
 A standby does neither until it takes over, so a missing program or disk would go unnoticed.
 
-Derives from a unit or from an agent's parameters what a service needs in order to start.
+A service's *needs*, such as programs, files and users, are derived from its unit or from its
+agent's parameters.
 
 A standby legitimately lacks what an earlier step of a takeover provides, such as the files on a
 shared disk. So a need is dropped if it lies below a directory that an earlier service mounts. After
@@ -36,7 +37,7 @@ OTHER_ROOT: Final = (
     "RootDirectory", "RootImage", "BindPaths", "BindReadOnlyPaths", "MountImages",
     "ExtensionImages", "ExtensionDirectories", "ExecSearchPath",
 )  # fmt: skip
-"""With one of these, a unit finds other files than this process does."""
+"""Unit properties that give a unit its own view of the file system, which cannot be checked."""
 CREATED: Final = ("StateDirectory", "CacheDirectory", "LogsDirectory", "ConfigurationDirectory")
 REQUIRED: Final = ("Requires", "Requisite", "BindsTo")
 UNIT_PROPERTIES: Final = (
@@ -54,7 +55,7 @@ PARAMETERS: Final[dict[Kind, tuple[str, ...]]] = {
 """The parameters of the standard agents that name something on this machine."""
 PROVIDERS: Final = ("heartbeat", "linbit")
 OTHER_MEANINGS: Final = ("dhcpd", "VirtualDomain")
-"""These agents use a chroot, or can do without the file that they are given."""
+"""Agents whose parameters are not checked: they use a chroot, or tolerate a missing file."""
 PROGRAMS: Final = {
     "nginx": ("nginx",),
     "apache": ("apache2", "httpd", "httpd2", "apache", "/opt/IBMHTTPServer/bin/httpd"),
@@ -65,7 +66,7 @@ PROGRAMS: Final = {
     "exportfs": ("exportfs",),
     "ZFS": ("zpool",),
 }
-"""An agent needs one of these programs, or the one in its parameter `httpd`."""
+"""For each agent, the programs of which it needs one. Its parameter `httpd` may name another."""
 PATH_PROVIDERS: Final = {"Filesystem": "directory", "symlink": "link"}
 DEVICE_PROVIDERS: Final = ("LVM", "LVM-activate", "drbd", "crypt", "iscsi", "mdraid", "Raid1")
 PROVIDE_NOTHING: Final = (
@@ -124,7 +125,10 @@ def needs_of_agent(service: ServicePlan, provided: Provided) -> tuple[list[Need]
 
 
 def needs_of_unit(shown: str, provided: Provided) -> tuple[list[Need], Provided]:
-    """The same for a unit, of which `systemctl show` has printed UNIT_PROPERTIES."""
+    """Return the needs of a unit, and what is provided once it runs.
+
+    `shown` is the output of `systemctl show` for UNIT_PROPERTIES.
+    """
     unit = unit_properties(shown)
     required = [name for key in REQUIRED for name in _names(unit.get(key, ""))]
     needs = [Need("unit", x) for x in required if x.endswith(".service")]
@@ -216,15 +220,21 @@ def _may_appear(need: Need) -> bool:
     return provided.anything or (need.kind == "device" and provided.devices)
 
 
+# --- the periodic check
+
 ALARM: Final = "AGENT_UNUSABLE"
 PERIOD_S: Final = 5.0
 PROGRAMS_EVERY: Final = 6
-"""What a program has answered is reused for this many periods, unless something is wrong."""
+"""The output of `systemctl` and `findfs` is cached for this many periods, unless the alarm is
+raised."""
 FINDFS_NOT_FOUND: Final = 1
 
 
 class InstallationCheck:
-    """`inactive()` returns the services that a takeover would start, in that order."""
+    """Raises the alarm AGENT_UNUSABLE while something is missing that a takeover would need.
+
+    `inactive()` returns the services that a takeover would start, in that order.
+    """
 
     def __init__(
         self,

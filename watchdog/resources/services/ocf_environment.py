@@ -32,7 +32,7 @@ from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.timing import clock
 
 PAYLOAD_SIZE_MAX: Final = NOTE_MAX - 256
-"""Leaves space for the prefix that fencing adds."""
+"""The size limit of the state that is sent to peers, less the prefix that fencing adds."""
 SHORT_WHY: Final = 40
 
 
@@ -100,7 +100,7 @@ class OcfEnvironment:
         self._stepped.clear()
 
     def watch_replication(self) -> None:
-        """Have the services whose lag can be measured sampled as often as the planner needs."""
+        """Start or adjust the sampling of each Redis or MariaDB service, and log lag warnings."""
         for name, service in self._planner.services.items():
             if service.plan.lag_unit and name not in self._watches:
                 watch = ReplicationWatch(service, self._planner, self._log, self._wake)

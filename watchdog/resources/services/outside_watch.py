@@ -73,7 +73,7 @@ class OutsideWatch:
             self.waiting, self.ended_ms = "", clock.now_ms()
 
     async def evidence(self) -> OutsideEvidence:
-        """Return the evidence that concerns this service itself."""
+        """Return the signs that someone else is stopping or restarting this very service."""
         plan = self._agent.service
         if self._agent.unit:
             unit = await self._agent.show_unit()

@@ -1,15 +1,12 @@
-"""Reads the GTIDs of MariaDB, blocks its writes for a handover, and has its relay log applied.
+"""Measures the replication of Redis and MariaDB, and protects their writes in a role change.
 
-The server is reached with the client program, the socket and the account that the agent uses.
+Their OCF agents do neither. `MariadbServer` reads GTIDs, blocks writes for a handover, and has the
+relay log applied. `RedisServer` reads the replication offset and blocks writes. Both reach the
+local server with the socket and the account that its agent uses.
 
-Reads the replication offset of Redis, and blocks its writes for a handover.
-
-The server is reached through the Unix socket, and with the password, that the agent uses.
-
-Samples the local instance of Redis or MariaDB, and does for it what its agent omits.
-
-Every job ends with a sample. So a node that has answered the coordinator's probe, or has finished a
-demotion, has also published the position that it had afterwards.
+`ReplicationWatch` samples the server regularly, and at the end of every agent job. So a node that
+has answered the coordinator's probe, or has finished a demotion, has also published the position
+that it had afterwards.
 """
 
 import asyncio
@@ -42,6 +39,8 @@ from watchdog.resources.services.rules.state import (
 from watchdog.resources.services.worker import Outcome
 from watchdog.timing import clock
 
+# --- MariaDB
+
 LOCK_WAIT_S: Final = 4
 RETRY_MS: Final = 5_000
 """The interval at which an SQL thread that stops with an error is started again."""
@@ -60,11 +59,11 @@ KILL: Final = f"""BEGIN NOT ATOMIC
   DECLARE CONTINUE HANDLER FOR 1094 BEGIN END;
   FOR one IN (SELECT id {THREADS} id <> CONNECTION_ID() AND {{}}) DO KILL one.id; END FOR;
 END"""
-"""Error 1094 means that the thread has already exited."""
+"""SQL: kills the threads that match a condition. Error 1094 means that one has already exited."""
 
 
 class MariadbServer:
-    """The local server. All methods raise OSError, and the caller limits their time."""
+    """A client of the local MariaDB. All methods raise OSError; the caller limits their time."""
 
     def __init__(self, plan: ServicePlan) -> None:
         self.acknowledged: dict[str, Position] = {}
@@ -96,7 +95,7 @@ class MariadbServer:
         self.close()
 
     async def apply_relay_log(self) -> None:
-        """Take a step towards ending the replication with everything applied; do not wait for it.
+        """Stop receiving, and end replication once the relay log is applied. Call repeatedly.
 
         The agent ignores a stopped SQL thread, and does not wait for parallel workers.
         """
@@ -211,6 +210,8 @@ def _position(gtids: str) -> Position:
     return dict(sorted(found))  # the highest number of each stream comes last
 
 
+# --- Redis
+
 PAUSE_MS: Final = 3_000
 """How long the writes stay blocked if this process does not renew the pause."""
 REDIS_REPLY_SIZE_MAX: Final = 65_536
@@ -225,7 +226,7 @@ STREAM: Final = re.compile(r"^master_replid:([0-9a-f]{16})", re.MULTILINE)
 
 
 class RedisServer:
-    """The local server. All methods raise OSError, and the caller limits their time."""
+    """A client of the local Redis. All methods raise OSError; the caller limits their time."""
 
     def __init__(self, plan: ServicePlan) -> None:
         self.acknowledged: dict[str, Position] = {}
@@ -334,6 +335,8 @@ class RedisServer:
         return found[-1] if found else b""
 
 
+# --- sampling
+
 PERIOD_MS: Final = 1_000
 URGENT_PERIOD_MS: Final = 50
 """The period during a handover, and in the first `URGENT_MS` of a failover."""
@@ -377,7 +380,7 @@ class ReplicationWatch:
             self._server.close()
 
     def step(self) -> None:
-        """Adapt the period to the planner's latest decision."""
+        """Sample more often while a handover or a failover waits for this position."""
         planner, choice = self._planner, self._choice
         is_urgent = planner.catch_up.is_active or any(
             peer.payload and peer.payload.is_catching_up for peer in planner.election.peers
@@ -452,7 +455,7 @@ class ReplicationWatch:
         return service.followed if service.status == "running" and not is_notifying else ""
 
     async def _prepare_promotion(self) -> str:
-        """Discard what an operator has given up. Return the known loss as text, or ""."""
+        """Discard the relay log if the promotion is forced. Describe the lost writes, if any."""
         sample, choice = self._service.replication, self._choice
         if choice is None or not sample.is_known:
             return ""

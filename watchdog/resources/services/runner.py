@@ -1,16 +1,8 @@
 """The resource manager for services and fencing: runs the agent actions that are due.
 
-Stores the definitions of the services that may be running, for the next service runner.
-
-That process must stop a removed or changed service as it was started, although it receives only the
-new configuration. The file is below /run, because no service survives a reboot.
-
-Keeps the data ranks of the promotable services across restarts of the runner and the daemon.
-
-The state file survives a reboot, but is written in the background, so it never calls an instance
-live. A file below /run has the complete ranks, and is written before the next agent action begins.
-
-Connects the restarts outside quorumdog with the planner, the health checks and the log.
+`ServicePlanner` makes the decisions, and each service has a `ServiceWorker` that calls its agent.
+`ServiceRunner` connects them with the election, the state file and the log. Services outlive this
+process, so it leaves two files below /run from which its successor continues.
 """
 
 import asyncio
@@ -53,7 +45,12 @@ from watchdog.timing import clock
 
 
 class DefinitionFile:
-    """The definitions in use by the daemon with `data_dir`. Only root can read their parameters."""
+    """Stores the definitions of the services that may be running, for the next service runner.
+
+    That process must stop a removed or changed service as it was started, although it receives only
+    the new configuration. The file is below /run, because no service survives a reboot. It belongs
+    to the daemon with `data_dir`, and only root can read it, as parameters may be passwords.
+    """
 
     def __init__(self, directory: str, data_dir: str) -> None:
         self._path = Path(directory, "definitions.json")
@@ -90,7 +87,7 @@ class DefinitionFile:
 
 
 def ranks_after_reboot(ranks: Mapping[str, DataRank]) -> dict[str, DataRank]:
-    """Return `ranks` as they are after a reboot."""
+    """Return `ranks` without the flags that a reboot invalidates, for the state file."""
     return {
         name: rank._replace(is_live=False, is_syncing=False, is_forced=False)
         for name, rank in ranks.items()
@@ -98,6 +95,13 @@ def ranks_after_reboot(ranks: Mapping[str, DataRank]) -> dict[str, DataRank]:
 
 
 class RankFile:
+    """Remembers how recent each promotable service's data is, across restarts of the daemon.
+
+    The state file survives a reboot, but is written in the background, so it never calls an
+    instance live. This file below /run has the complete ranks, and is written before the next agent
+    action begins.
+    """
+
     def __init__(self, directory: str) -> None:
         self._path = Path(directory, "ranks")
         self._written: Mapping[str, DataRank] = {}
@@ -120,7 +124,8 @@ class RankFile:
 
 
 JOURNAL_DELAY_S: Final = 0.5
-"""Reading the journal must not delay the restart, and journald needs time to store the lines."""
+"""The delay before the journal of a failed unit is read. Reading must not hold up the restart, and
+journald needs time to store the lines."""
 
 
 class AdministrationTracker:
@@ -175,6 +180,8 @@ class AdministrationTracker:
         services = self._planner.services.items()
         return {name: x for name, x in services if x.can_adopt and x.is_up and not x.is_changing}
 
+
+# --- the main loop
 
 TICK_S: Final = 0.25
 SAVE_RETRY_S: Final = 5.0

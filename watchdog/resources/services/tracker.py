@@ -4,8 +4,6 @@ Before its start or promotion begins, a service is placed in a cgroup that the g
 kill. Processes that leave it are moved back. If a kill may still not stop the service, the node
 cannot release its lease before the agent's stop has succeeded, and needs fencing if it hangs.
 
-Finds the processes of a service that are outside its cgroups.
-
 A process belongs to the service only on evidence: it descends from one of the service's processes
 or subreapers, or it has the environment variable that the unit's drop-in sets. Work that a start
 hands to systemd or to another daemon leaves no such evidence. It can only be suspected, so it is
@@ -38,7 +36,10 @@ UNRELATED_UNITS: Final = ("session-", "user@", "user-", "systemd-", "dbus", "pol
 
 
 class EscapeFinder:
-    """Searches /proc for one service. `mark` is the NAME=VALUE that its unit sets, or ""."""
+    """Finds the processes of one service that are outside its cgroups.
+
+    `mark` is the environment entry (NAME=VALUE) that its unit sets, or "".
+    """
 
     def __init__(self, name: str, groups: ServiceGroups, mark: str) -> None:
         self._name = name
@@ -50,7 +51,7 @@ class EscapeFinder:
         self._suspects: list[str] = []
 
     def on_action(self) -> None:
-        """Note which processes exist before a start or promotion."""
+        """Remember which processes exist before a start or promotion."""
         self._before = set(procfs.pids())
 
     def forget_suspects(self) -> None:
@@ -166,8 +167,11 @@ def _own_ancestry() -> Iterator[int]:
         pid = stat.parent
 
 
+# --- tracking a service
+
 BINDINGS_MAX: Final = 3
-"""Loading a drop-in runs systemd's generators, which may add parts that need a drop-in too."""
+"""How often drop-ins are installed in a row. Loading one runs systemd's generators, which may add
+units that need a drop-in too."""
 
 
 class ProcessTracker:
@@ -296,7 +300,7 @@ class ProcessTracker:
         return groups.hold(plan.name, epoch)
 
     async def bind_units(self, *, is_starting: bool = False) -> None:
-        """Guard the unit and its parts and, under a lease, have them killed at its end.
+        """Install the drop-ins for the service's units, and have them killed at lease expiry.
 
         A part is registered before its drop-in lets it start. Raises OSError.
         """

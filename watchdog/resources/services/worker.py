@@ -72,7 +72,7 @@ class ServiceWorker:
         """The cgroup for the next agent call. Monitors use none: entering takes milliseconds."""
         self._is_stopping = False
         self._is_probing = False
-        """The job monitors a service that is not running. That needs no subreaper: two forks."""
+        """The job only monitors a stopped service, so the two forks for a subreaper are saved."""
         self._start_failed_harmlessly = False
         """The last start failed in a way that cannot have acquired shared storage."""
 
@@ -256,7 +256,7 @@ class ServiceWorker:
         self.outside.confirm(self.pid)
 
     def _settled_ms(self, until_ms: int) -> int:
-        """Limit the wait for the effect of an action that has returned."""
+        """Return until when to wait for an action's effect: `until_ms`, or sooner for a unit."""
         return min(until_ms, clock.now_ms() + UNIT_SETTLE_MS) if self.agent.unit else until_ms
 
     async def _probe_for_stray(self) -> Outcome:
@@ -337,6 +337,7 @@ class ServiceWorker:
         return result.state, ""
 
     async def _stop(self, epoch: int, pid: int, *, is_up: bool) -> Outcome:
+        """Stop the service through its agent, kill what is left, and confirm the result."""
         plan, groups = self._plan, self._groups
         groups.forbid_start(plan.name)  # or a socket could start its unit again
         cgroups = groups.all_of(plan.name)

@@ -171,7 +171,7 @@ def undo(state: AdoptionFile) -> None:
 
 
 def _remove_start_lock(data: Path) -> None:
-    """A primary that is down may have been replaced, so it becomes a standby."""
+    """Allow starts again. A stopped primary may have been replaced, so it becomes a standby."""
     if markers.is_start_locked(data):
         lifecycle.mark_standby(data)
         markers.unlock_starts(data)

@@ -6,13 +6,12 @@ they may be symlinks or mount points, and the node's keys and logs are never tou
 lists the renames, so that the next run can finish an interrupted swap without the primary. The old
 data stays in the staging directories until the server is consistent.
 
-The files in a data directory that belong to the node: configuration, keys, links and logs.
+*Node files* are the entries of a data directory that belong to the node: configuration, keys, links
+and logs. A clone skips them.
 
 `pg_rewind` replaces them with the primary's, so they are first backed up next to the data
 directory. The backup is created and removed by atomic renames. So if a backup exists, it is
 complete and must still be restored.
-
-Decides where a base backup puts the tablespaces, and checks the space on each file system.
 """
 
 import json
@@ -32,6 +31,8 @@ from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.rules import wal
+
+# --- node files
 
 SERVER_ENTRIES: Final = (
     *("base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify"),
@@ -160,6 +161,8 @@ def discard_node_files(data: Path) -> None:
         durable.remove(backup.with_suffix(".tmp"))
 
 
+# --- tablespaces and free space
+
 MIB: Final = 1 << 20
 SPARE: Final = 1.1
 """A clone needs this multiple of the primary's data size, because the primary keeps writing."""
@@ -170,7 +173,7 @@ RESERVE: Final = 48 * MIB
 class Tablespace(NamedTuple):
     oid: str
     origin: Path
-    """Its directory on the primary."""
+    """The tablespace's directory on the primary."""
     directory: Path
 
 
@@ -192,7 +195,7 @@ def nearest_existing(path: Path) -> Path:
 def place_tablespaces(
     instance: Installation, origins: Mapping[str, Path], places: Mapping[str, Path]
 ) -> list[Tablespace]:
-    """Place the primary's tablespaces (`origins`) as it does, except for the OIDs in `places`.
+    """Choose each tablespace's directory: that in `places`, or else the primary's (`origins`).
 
     Raises AdminError unless a clone can use those directories.
     """
@@ -244,12 +247,14 @@ def require_free(directory: Path, free: int, size: int) -> None:
         )
 
 
+# --- the base backup
+
 STAGE: Final = "pgsql_tmp.quorumdog"
-"""Base backups of this server skip names with this prefix."""
+"""The staging directory on each volume. Base backups skip names with this prefix."""
 NEW: Final = f"{STAGE}/new"
 OLD: Final = f"{STAGE}/old"
 FAILED: Final = f"{STAGE}/failed"
-"""For an installed copy that never became consistent, while OLD has the data before it."""
+"""Receives an installed copy that never became consistent, so that OLD keeps the original."""
 JOURNAL: Final = f"{STAGE}/renames"
 WRITES: Final = f"{STAGE}/writes"
 """The files to write after the renames."""
@@ -265,11 +270,12 @@ SHARED: Final = (
     "`quorumdog postgresql clone --tablespace-mapping`"
 )
 RENEW_S: Final = 30.0
-"""How often the slot is replaced, so that a long copy does not fill the primary's disk."""
+"""How often the temporary slot that retains the primary's WAL is replaced, so that a long copy does
+not fill the primary's disk."""
 _progress: Final = re.compile(r"(\d+)/(\d+) kB \(\d+%\)")
 
 CopyProgress = Callable[[int, int], None]
-"""Gets the copied and the total bytes."""
+"""A callback that gets the copied and the total bytes."""
 
 
 class BaseBackup:
@@ -291,7 +297,7 @@ class BaseBackup:
                 )
         sizes = source.sizes()
         self.size = sum(sizes.values())
-        """An estimate; 0 if the primary does not tell."""
+        """The estimated size of the copy in bytes; 0 if the primary does not report it."""
         self._needs = [(self._data, sizes.get("", 0)), (self._data / "pg_wal", 0)]
         self._needs += [(one.directory, sizes.get(one.oid, 0)) for one in self.tablespaces]
         self._free = require_space(self._needs)
@@ -331,9 +337,10 @@ class BaseBackup:
 
     @contextmanager
     def _finding_shared_storage(self) -> Iterator[None]:
-        """Mark the old tablespaces during the copy. A mark that arrives in it is the primary's too.
+        """Detect tablespaces whose storage is shared with the primary, during the copy.
 
-        The swap would delete the primary's tables there. Unlike the early test in `_make_stage`,
+        The swap would delete the primary's tables there. So each old tablespace gets a mark, and a
+        mark that arrives in the copy proves the sharing. Unlike the early test in `_make_stage`,
         this needs no privilege. The marks are empty directories, which PostgreSQL tolerates.
         """
         marks = [
@@ -356,7 +363,11 @@ class BaseBackup:
             raise AdminError(SHARED.format(min(used)))
 
     def _fetch(self, on_progress: CopyProgress, max_rate_kib: int) -> None:
-        """Run `pg_basebackup`. Its slot ends with it, so another one overlaps it if possible."""
+        """Run `pg_basebackup`, and make the primary retain the WAL that follows the backup.
+
+        The slot of `pg_basebackup` is dropped when it exits. So a second slot is created beforehand
+        if the primary has one to spare, and otherwise right afterwards.
+        """
         overlaps, retained_at = self._source.has_spare_slot(), time.monotonic()
         if overlaps:
             self._source.retain_wal()

@@ -1,8 +1,8 @@
-"""Runs programs under a deadline. When a call returns or raises, the program has exited.
+"""Runs programs under a deadline, and switches between root and the owner of the data directory.
 
-Switches between root and the user who owns the data directory.
+When a call returns or raises, its program has exited.
 
-All work that does not need root is done as that user. A symlink in the data directory therefore
+All work that does not need root is done as the owner. A symlink in the data directory therefore
 cannot trick root into accessing another user's files.
 """
 
@@ -84,6 +84,8 @@ def owner_of(data: Path) -> DataOwner:
             raise AdminError(f"{part} is a link to another user's data; set `data` to its target")
     return DataOwner(uid)
 
+
+# --- running programs
 
 MARK: Final = "QUORUMDOG_WORKS_ON"
 """An environment variable that marks the programs working on a data directory, so that orphans can

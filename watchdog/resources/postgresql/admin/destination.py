@@ -1,8 +1,8 @@
-"""Inspects and creates the data directory for `quorumdog postgresql clone`.
+"""Prepares the data directory and the configuration for `quorumdog postgresql clone`.
 
-Unlike that of a rejoin, it may be missing or empty, or hold an unrelated database.
+Unlike in a rejoin, the directory may be missing or empty, or hold an unrelated database.
 
-Derives a new standby's configuration files from the primary's. `clone.install` writes them.
+The configuration files are derived from the primary's, and `clone.install` writes them.
 
 The primary's files replace those of the same name, except for keys and certificates. Settings that
 belong to this node go into postgresql.auto.conf.
@@ -61,7 +61,7 @@ def is_owned(data: Path, owner: DataOwner) -> bool:
 
 
 def inspect(data: Path) -> LocalData:
-    """Raises AdminError if `data` is something other than a data directory, and OSError."""
+    """Describe the database in `data`. Raises AdminError if it holds other files, and OSError."""
     for path in (data, data / "pg_wal"):
         if path.is_symlink() and not path.exists():
             raise AdminError(
@@ -142,7 +142,11 @@ def create(data: Path, owner: DataOwner) -> None:
 
 
 def _create_as_root(data: Path, owner: DataOwner) -> None:
-    """Only root's links are followed, so the owner cannot choose the directory that it gets."""
+    """Create `data` and its parents as root, and give it to `owner`.
+
+    Only links that root controls are followed, so the owner cannot choose the directory that it
+    gets.
+    """
     with as_root():
         directory = os.open("/", os.O_RDONLY)
         try:
@@ -168,6 +172,8 @@ def _create_as_root(data: Path, owner: DataOwner) -> None:
             os.close(directory)
 
 
+# --- the configuration files
+
 LOCATIONS: Final = {"hba_file": "pg_hba.conf", "ident_file": "pg_ident.conf"}
 LOCAL_FILES: Final = (
     "start.conf",
@@ -178,17 +184,20 @@ LOCAL_FILES: Final = (
     "*.keytab",
     "*pgpass*",
 )
-"""These are copied only if this node lacks them."""
+"""Files that are copied from the primary only if this node lacks them."""
 DEPTH_MAX: Final = 10
 FILE_SIZE_MAX: Final = 1 << 20
 Writes = dict[Path, str | None]
 """The new content of each file; None for a directory."""
 NodeSettings = Callable[[Mapping[str, str]], Mapping[str, str | None]]
-"""Gets the inherited settings, and returns those that must differ."""
+"""A function from the primary's settings to those that must differ on this node."""
 
 
 def read_settings(instance: Installation, writes: Writes) -> dict[str, str]:
-    """Return what the files will set after `writes`, to which missing directories are added."""
+    """Return the settings that the configuration files will have once `writes` are applied.
+
+    A missing `include_dir` is added to `writes`, because the server would not start without it.
+    """
     return dict([*_entries(instance.config, writes), *_entries(instance.data / CHANGED, writes)])
 
 
@@ -217,7 +226,11 @@ def _entries(file: Path, writes: Writes, depth: int = 0) -> Iterator[tuple[str, 
 
 
 class StandbyConfiguration:
-    """`export` is None if the primary does not give its configuration. Methods raise AdminError."""
+    """Builds and checks the configuration of a new standby. Methods raise AdminError.
+
+    `export` is None if the primary's configuration cannot be read. `is_kept` is the option
+    `--keep-configuration`.
+    """
 
     def __init__(
         self,
@@ -317,7 +330,7 @@ class StandbyConfiguration:
         return re.sub(rf"(?<![\w/.-])({known})(?![\w.-])", lambda found: places[found[1]], text)
 
     def _with_locations(self, text: str, values: Mapping[str, str]) -> str:
-        """Debian's tools need these in postgresql.conf, also if the primary has another layout."""
+        """Add the paths of the data, pg_hba.conf and pg_ident.conf, which Debian's tools need."""
         data, home = self._instance.data, self._instance.config.parent
         wanted = {} if home == data else {x: str(home / file) for x, file in LOCATIONS.items()}
         wanted = {name: path for name, path in wanted.items() if name not in values}
@@ -326,7 +339,11 @@ class StandbyConfiguration:
         return settings.changed(text, wanted) if wanted else text
 
     def _check(self, values: Mapping[str, str], writes: Writes | None) -> None:
-        """Without `writes`, assume that the copy brings the files in the server's directories."""
+        """Raise AdminError if a server with the settings `values` could not start here.
+
+        Before the copy, `writes` is None, and files inside the server's directories are assumed to
+        arrive with it.
+        """
         instance = self._instance
         needed = {name: values[name] for name in LOCATIONS if name in values}
         for name, value in (needed | requirements.tls_files(values)).items():
@@ -393,7 +410,10 @@ class StandbyConfiguration:
 
 
 def _is_configuration(file: Path) -> bool:
-    """Files that pg_hba.conf or an `include` refers to can have any name, so only logs are out."""
+    """Return True if `file` may be configuration: any small file that is not a log.
+
+    Files that pg_hba.conf or an `include` refers to can have any name.
+    """
     if any(map(file.match, clone.CONFIGURATION_FILES)):
         return file.is_file()
     logs = "log", "logfile", "*log/*", "*.log", "*.log.*", "*.csv", "current_logfiles", "*-tmp"

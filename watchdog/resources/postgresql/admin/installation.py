@@ -1,9 +1,10 @@
-"""Locates the programs, configuration and settings of a server that may be down.
+"""Locates the programs and configuration of a server that may be down, and records our changes.
 
 Debian keeps the configuration in /etc/postgresql/VERSION/NAME, and calls this a cluster. On other
 systems it is in the data directory, and `postmaster.opts` has the last command line.
 
-Records what quorumdog changed on this host to control the server's starts, so it can be undone.
+`AdoptionFile` records what quorumdog has changed on this host to control the server's starts, so
+that it can be undone.
 
 Only root may write the file, because it names the unit to start. The file's lock keeps a second
 admin job from working on the server.
@@ -26,7 +27,7 @@ from watchdog.resources.postgresql.rules import settings
 from watchdog.system.file_checks import open_own
 
 ADOPTION_FILE: Final = "guardian.server"
-"""The name of the file, in quorumdog's `data_dir`."""
+"""The name of the `AdoptionFile`, in quorumdog's `data_dir`."""
 SIZE_MAX: Final = 1 << 20
 POLL_S: Final = 0.1
 
@@ -114,7 +115,7 @@ class AdoptionFile:
 
 
 def write_report(file: Path, text: str) -> None:
-    """Write the lock holder's progress or error for the daemon, atomically and symlink-safe."""
+    """Write a job's progress or error for the keeper, atomically and without following links."""
     new = file.with_name(f"{file.name}.{os.getpid()}")
     with as_root(), suppress(OSError):  # stopping quorumdog removes its directory
         new.unlink(missing_ok=True)
@@ -136,6 +137,8 @@ def _store(descriptor: int, values: dict[str, Any]) -> None:
         os.pwrite(descriptor, json.dumps(values).encode().ljust(os.fstat(descriptor).st_size), 0)
         os.fsync(descriptor)
 
+
+# --- programs and configuration
 
 DEBIAN: Final = Path("/etc/postgresql")
 CONFIGURATION: Final = "postgresql.conf"

@@ -1,13 +1,8 @@
-"""Prepares the files of a server that is down, so that no start makes it a primary.
+"""Starts and stops the local server, and keeps anything else from starting it as a primary.
 
-Stops a server, and proves that none of its processes is left.
-
-Controls the server's systemd unit. All functions raise AdminError.
-
-Starts the local server so that it outlives quorumdog.
-
-The methods, in order of preference: the systemd unit that last ran the server, Debian's
-`pg_ctlcluster`, a transient unit, `pg_ctl`.
+A started server must outlive quorumdog. The methods, in order of preference: the systemd unit that
+last ran the server, Debian's `pg_ctlcluster`, a transient unit, `pg_ctl`. A stop proves that none
+of the server's processes is left, and makes the next start that of a standby.
 """
 
 import os
@@ -36,6 +31,8 @@ from watchdog.resources.postgresql.admin.commands import (
 from watchdog.resources.postgresql.admin.installation import CHANGED, Installation
 from watchdog.resources.postgresql.rules import conninfo, settings, wal
 from watchdog.resources.postgresql.rules.wal import SHUT_DOWN
+
+# --- the files of a server that is down
 
 SIGNAL: Final = markers.STANDBY_SIGNAL
 BLOCKED: Final = stat.S_IWOTH
@@ -113,6 +110,8 @@ def set_archive_suspended(data: Path, *, is_suspended: bool) -> None:
             os.kill(server.pid, signal.SIGHUP)
 
 
+# --- stopping
+
 PATIENCE_S: Final = {signal.SIGINT: 20.0, signal.SIGQUIT: 10.0}
 """How long a fast and an immediate shutdown may take. Cutting one short loses no flushed WAL."""
 PROCESS_NAMES: Final = (b"postgres\n", b"postmaster\n")
@@ -145,6 +144,8 @@ def kill_remains(data: Path) -> None:
 
     commands.kill_all(is_server, "PostgreSQL")
 
+
+# --- the server's systemd unit. These functions raise AdminError.
 
 SYSTEMD: Final = Path("/run/systemd/system")
 PERSISTENT: Final = Path("/etc/systemd/system")
@@ -305,11 +306,13 @@ def own_unit_command(instance: Installation) -> list[str]:
     return ["systemd-run", *options, "--", instance.program("postgres"), *arguments]
 
 
+# --- starting
+
 LOG: Final = "startup.log"
 """The log in the data directory, used without systemd and without Debian's tools."""
 RLIMIT_LOCKS: Final = 10
 LAUNCH_S: Final = 60.0
-"""A start that has not produced a postmaster by then is cancelled."""
+"""How long a start may take to produce a postmaster before it is cancelled."""
 UP_S: Final = 15.0
 """After this time, a server that is still in recovery counts as started."""
 EXIT_S: Final = 5.0
@@ -330,6 +333,7 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
     _wait_for_last_server(instance, unit)
     try:
         override_settings(instance, overrides)
+        # A setting on the old command line would override the file, so it is repeated there.
         beaten = [f"--{name}={v}" for name, v in overrides.items() if instance.setting(name) != v]
         with _launch(instance._replace(options=(*instance.options, *beaten)), unit) as launcher:
             _wait_for_postmaster(instance, unit, launcher)

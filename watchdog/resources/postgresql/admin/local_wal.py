@@ -1,10 +1,10 @@
-"""The WAL of this node: in `pg_wal`, and in the archive that its `restore_command` reads.
+"""Compares this node's WAL with the primary's, and rescues what a rejoin would discard.
 
-Finds out why a server cannot follow the primary, from the WAL of both. It changes nothing.
+The WAL is in `pg_wal`, and in the archive that `restore_command` reads. The comparison changes
+nothing, and yields the reason why a server cannot follow (`RebuildCause`).
 
-Saves diverged WAL before a rejoin discards it: it may be the only copy of some commits.
-
-Archives the WAL that a former primary had not archived yet.
+Diverged WAL is saved, because it may be the only copy of some commits. The WAL that a former
+primary had not archived yet is archived.
 
 No other server archives that WAL: a standby marks what it has streamed as archived, and runs no
 archiver itself. A point-in-time recovery from an earlier base backup could not get past the gap.
@@ -47,7 +47,7 @@ from watchdog.resources.postgresql.rules.wal import (
 
 SEGMENT_S: Final = 120.0
 OPEN_MAX: Final = 512
-"""Well below the usual limit of open files."""
+"""How many segments are kept open during `pg_rewind`; well below the usual limit of files."""
 NOT_FOUND: Final = range(1, 126)
 """The exit statuses of a `restore_command` that PostgreSQL interprets as a missing file."""
 _segment: Final = re.compile(r"[0-9A-F]{24}")
@@ -166,6 +166,9 @@ class LocalWal:
             return file.read_bytes() if file.exists() else None
 
 
+# --- why a server cannot follow the primary
+
+
 class RebuildCause(NamedTuple):
     """Why the data must be rewound or re-cloned."""
 
@@ -266,6 +269,8 @@ def require_matching_archive(wal: LocalWal, source: SourceServer) -> None:
         )
 
 
+# --- saving diverged WAL
+
 SAVED_SIZE_MAX: Final = 1 << 30
 """The size limit of the WAL saved for one divergence, which also uses at most half of the free
 space."""
@@ -335,6 +340,8 @@ def update_copy(file: Path, copy: Path) -> None:
         durable.copy(file, unfinished)
         durable.rename(unfinished, copy)
 
+
+# --- archiving the WAL of a former primary
 
 BUDGET_S: Final = 20.0
 """No further file is archived after this time, because commits may be waiting for this standby."""

@@ -270,7 +270,7 @@ class NewStandby:
         return loss or f"has WAL that {self.source_node} never received", cause.diverged_at
 
     def check(self) -> None:
-        """Set `loss` and `backup`, and raise for everything that would make the clone fail."""
+        """Raise if the clone would fail. Set `loss` to the data at risk, and plan `backup`."""
         request = self._request
         self.loss, _ = self._judge()
         self._require_locales()
@@ -308,7 +308,7 @@ class NewStandby:
         return cloning.parse_export(self.source.query(*cloning.READ_EXPORT[method]))
 
     def _require_locales(self) -> None:
-        """A standby starts without the locale of a database, but refuses connections to it."""
+        """Raise AdminError if a database's locale is missing, which would make it refuse logins."""
         names: list[str] = []
         with suppress(ExitStatusError):
             names = self.source.query(LOCALES).splitlines()

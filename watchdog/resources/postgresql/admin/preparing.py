@@ -1,12 +1,11 @@
-"""Reads the facts for `rules.preparation` from the local primary, and applies its plan.
+"""The work of `quorumdog postgresql prepare`: creates or changes a primary, and restarts it.
 
-The server never gets the password in a statement, only its verifier, and in a session that neither
-logs nor tracks statements. Call everything as the data's owner. It raises AdminError and PG_ERRORS.
+The daemon never uses this module. Nothing here kills a server, or removes the start lock or
+`standby.signal`. Errors are raised as AdminError or one of PG_ERRORS.
 
-Creates, starts and restarts a primary for `quorumdog postgresql prepare`, never for the daemon.
-
-Nothing here kills a server, or removes the start lock or `standby.signal`. All functions raise
-AdminError and OSError.
+`Preparer` reads the facts for `rules.preparation` and applies its plan; call it as the data's
+owner. The server never gets the password in a statement, only its verifier, and in a session that
+neither logs nor tracks statements.
 """
 
 import asyncio
@@ -45,7 +44,7 @@ USER: Final = "postgres"
 DEBIAN_DATA: Final = Path("/var/lib/postgresql")
 INITDB: Final = ("--data-checksums", "--auth-local=peer", "--auth-host=scram-sha-256")
 SERVER_LIMIT_S: Final = 1800.0
-"""For a shutdown checkpoint, a crash recovery or initdb."""
+"""The time limit of a shutdown checkpoint, a crash recovery or initdb."""
 UNLOCK_S: Final = 10.0
 POLL_S: Final = 0.02
 
@@ -175,6 +174,8 @@ def start_primary(instance: Installation, unit: str) -> None:
         raise AdminError("the server is still in crash recovery\nwait until it accepts connections")
 
 
+# --- changing the running primary
+
 LIMIT_S: Final = 30.0
 PEER_S: Final = 2
 SALT_SIZE: Final = 16
@@ -183,7 +184,8 @@ GRANTS: Final = (
     *(("EXECUTE", "FUNCTION", name) for name in REWIND_FUNCTIONS),
 )
 SESSION: Final = "SET track_activities = off; SET synchronous_commit = local"
-"""A commit must not wait for a synchronous standby that does not exist yet."""
+"""SQL: hides the session's statements, and keeps its commits from waiting for a synchronous standby
+that does not exist yet."""
 FACTS: Final = f"""
 SELECT (SELECT json_object_agg(name, setting) FROM pg_settings
         WHERE name = ANY ('{{{",".join(preparation.SHOWN)}}}')),
@@ -276,7 +278,7 @@ class Preparer:
         return dict(json.loads(self.ask(PENDING)[0] or "{}"))
 
     def require_tls_files(self) -> None:
-        """A reload tolerates a missing certificate, but a start does not."""
+        """Raise AdminError if a TLS file is unreadable: a reload ignores that, a start fails."""
         values = {name: self._instance.setting(name) for name in ("ssl", *requirements.TLS_FILES)}
         for name, file in requirements.tls_files(values).items():
             if not os.access(self._instance.data / file, os.R_OK, effective_ids=True):
@@ -298,7 +300,10 @@ class Preparer:
             require_space(directory, size)
 
     def require_no_other_primary(self, peers: Mapping[str, str]) -> None:
-        """Fail if a primary on another node accepts the password. This only catches mistakes."""
+        """Raise AdminError if one of the `peers` already runs a prepared primary.
+
+        That is only a check for mistakes, because an unreachable peer passes it.
+        """
         own, options = "", {"user": self._user}
         with suppress(AdminError, FileNotFoundError):  # there may be no database yet
             own = self._instance.query(STARTED)
@@ -367,7 +372,7 @@ class Preparer:
 
 
 def copy_warnings(data: Path) -> Iterator[str]:
-    """Yield what a base backup of `data` fails on or omits. `clone` cannot see that from afar."""
+    """Yield what a later `clone` of `data` would fail on or omit; only this node can see it."""
     for problem in requirements.rejoin_problems(
         "copy", files.unreadable_entries(data), can_rewind=True
     ):

@@ -1,12 +1,13 @@
-"""Rebuilds the data of a server that cannot follow the primary, by `pg_rewind` or a re-clone.
+"""Makes the server a standby that can follow the primary, with the least destructive repair.
 
-If a job is interrupted, the next job finds enough on disk to finish or undo the interrupted step.
-At no moment can the server be started as a primary, or on half-written data.
-
-Runs the server as a standby that can follow the primary, with the least destructive repair.
+`StandbyStarter` decides whether a start is enough. Otherwise `DataRebuild` runs `pg_rewind`, or
+re-clones the data.
 
 Data is discarded only after comparison with a server that has just proved to be a primary of the
 same database cluster.
+
+If a job is interrupted, the next job finds enough on disk to finish or undo the interrupted step.
+At no moment can the server be started as a primary, or on half-written data.
 """
 
 import json
@@ -210,6 +211,7 @@ class DataRebuild:
         self._on_progress(
             RejoinStep.COPY.report("pg_rewind compares the data with that of the primary")
         )
+        # A failed dry run leaves the data intact, whereas a failed rewind forces a re-clone.
         source.transfer("pg_rewind", *args, "--dry-run")
         self._on_progress(RejoinStep.COPY.report("pg_rewind rewinds the data"))
         self._state.update(half_done=HALF_DONE)
@@ -236,6 +238,8 @@ class DataRebuild:
             self._state.update(half_done=HALF_DONE)
             raise AdminError("its WAL ends before the data is consistent")
 
+
+# --- choosing the repair, and starting the standby
 
 TARGET: Final = "recovery_target_timeline"
 TARGET_ACTION: Final = "recovery_target_action"
@@ -444,6 +448,8 @@ class StandbyStarter:
             overrides[TARGET_ACTION] = "pause"
         failure = None
         while True:
+            # A standby exits if its limits are below those in the WAL. Replay may reveal higher
+            # ones, so the start is repeated for as long as pg_control shows a new value.
             raised = {
                 name: str(value)
                 for name, value in files.control_of(instance.data).limits

@@ -1,6 +1,6 @@
 """Queries the primary that this node must follow, using the login in `primary_conninfo`.
 
-Derives the connection to the primary from the settings of a server that may be down.
+The login is derived from the configuration files, so it also works while the local server is down.
 """
 
 import os
@@ -105,8 +105,8 @@ WHERE NOT EXISTS (SELECT FROM entry init WHERE init.path = regexp_replace(e.path
                   || '_init')
 GROUP BY space
 """
-"""Unlike `pg_tablespace_size`, this needs only the privileges of `pg_rewind`, and omits unlogged
-tables, as a base backup does."""
+"""SQL: the bytes in each tablespace. Unlike `pg_tablespace_size`, this needs only the privileges of
+`pg_rewind`, and omits unlogged tables, as a base backup does."""
 
 
 class NotPrimaryError(AdminError):
@@ -222,7 +222,7 @@ class SourceServer:
         return False
 
     def has_spare_slot(self) -> bool:
-        """Return True if `retain_wal` is known to leave enough for `pg_basebackup`."""
+        """Return True if the primary has a slot and a WAL sender besides those for the backup."""
         with suppress(ExitStatusError):
             return self.query(HAS_SPARE_SLOT).strip() == "t"
         return False

@@ -1,10 +1,11 @@
-"""The actions that the PostgreSQL manager (keeper) can perform on the local server.
+"""The actions that the PostgreSQL manager (keeper) can perform, and how operators see them.
 
 The rules decide when an action is due, and `ServerController` executes it. An action may be
 repeated after a failure or a keeper restart, so each must be idempotent. A failed action raises an
 error whose text is shown to operators.
 
-Describes the local server for the node table of `status`.
+`describe_action` gives the text for the log. `summarize` describes the server and its running
+action for the node table of `quorumdog status`.
 """
 
 import re
@@ -121,7 +122,8 @@ class StartPrimary(NamedTuple):
     """Start the stopped server that an operator has declared the primary, as a primary."""
 
     epoch: int
-    """0 for the first start of a prepared database, which needs no lease: it has no rival."""
+    """0 for the very first start after `quorumdog postgresql prepare`. That start needs no lease,
+    because no other primary can exist yet."""
 
 
 class StartStandby(NamedTuple):
@@ -222,6 +224,8 @@ def describe_action(action: Action) -> str:
             return f"make the server a standby of {node} again"
 
 
+# --- the server's row in `status`
+
 DETAIL_SIZE_MAX: Final = 100
 LAG_POLLS: Final = 5
 ROLE_WORDS: Final = {
@@ -234,7 +238,7 @@ _report: Final = re.compile(r"step (\d): (.*)")
 
 
 class RejoinStep(IntEnum):
-    """A rejoin skips the steps that it does not need."""
+    """The steps of a rejoin, as `status` numbers them. Unnecessary ones are skipped."""
 
     STOP = 1
     SAVE_WAL = 2
@@ -255,7 +259,11 @@ def summarize(
     is_held: bool = False,
     has_successor: bool = False,
 ) -> ServerFact:
-    """Return what all nodes show of `server`, on which `action` is running."""
+    """Return the server's role, timeline and standbys, for `status` on all nodes.
+
+    `action` is the running action, if any. `is_held` means that restored data awaits an operator's
+    decision, and `has_successor` that a standby will take over unless the stalled disk recovers.
+    """
     role, detail = _activity(action, progress)
     standbys, stalled_ms = stats.get("standbys", ()), server.disk.stalled_ms
     waits = stats.get("synchronous_commit") not in ("local", "off")
@@ -273,7 +281,10 @@ def summarize(
 
 
 def with_paced_lags(fact: ServerFact, last: ServerFact | None, poll_count: int) -> ServerFact:
-    """Update the lags only at every few polls, because each change is sent to all nodes."""
+    """Return `fact`, but keep the standbys' `last` lags except at every LAG_POLLS-th poll.
+
+    Lags change constantly, and each change is sent to all nodes.
+    """
     if last and poll_count % LAG_POLLS and last["lags"].keys() == fact["lags"].keys():
         return {**fact, "lags": last["lags"]}
     return fact

@@ -38,8 +38,8 @@ WORTH_A_TRANSFER: Final = {
     Drawback.DELAYED: "is a delayed standby",
     Drawback.FAILED: "could not be promoted",
 }
-"""If another standby lacks such a drawback, it fetches this standby's WAL and is promoted
-instead."""
+"""The drawbacks that rule out the standby with the most WAL, each with its text for messages. A
+standby without the drawback fetches that WAL, and is promoted instead."""
 
 
 class CandidateProfile(NamedTuple):
@@ -125,6 +125,7 @@ def choose(
     on_timeline = [a for a in ours if a.timeline == record.timeline and not a.is_fork]
     end = max((answer.position for answer in on_timeline), default=0)
     own = next((answer for answer in on_timeline if answer.node == record.node), None)
+    # The last primary is back: it still runs, or it has restarted without losing WAL.
     if own and (not own.position or own.position + TORN_RECORD_MAX >= max(end, last.position)):
         # An unconfirmed primary in between may have accepted asynchronous commits.
         unpromoted = {a.node for a in ours if not (a.is_fork or _profile(a).promoted_in)}
@@ -162,7 +163,7 @@ def choose(
 
 
 def _doubt_after_outage(on_timeline: Sequence[Candidate], last: LastPrimary) -> str:
-    """Return why the last primary is needed if no node has been up since it ran; or ""."""
+    """After an outage of all nodes, return why the last primary must be awaited; else ""."""
     if any(answer.was_there for answer in on_timeline):
         return ""
     if last.is_stopped:

@@ -3,7 +3,7 @@
 A confirmation suffices for data that the primary has too, and for a database without tables.
 Anything that may exist nowhere else is a *loss*, which the operator must accept explicitly.
 
-The SQL with which a new standby reads the primary's configuration.
+The module also has the SQL with which a new standby reads the primary's configuration.
 
 A base backup omits files outside the data directory, and `pg_read_server_files` would expose every
 file of the server's user. So `prepare` creates a function without arguments that returns only the
@@ -31,12 +31,14 @@ LOOPBACK: Final = frozenset(("localhost", "127.0.0.1", "::1"))
 
 
 class LocalData(NamedTuple):
+    """What the data directory holds before the clone replaces it."""
+
     exists: bool = False
     system: int = 0
     """0 if `pg_control` cannot be read."""
     timeline: int = 0
     was_primary: bool = False
-    """It last ran as a primary, or still does."""
+    """The server last ran as a primary, or still does."""
     is_running: bool = False
     has_tables: bool = False
     is_prepared: bool = False
@@ -52,7 +54,10 @@ def is_primary(local: LocalData, record: PrimaryRecord | None, system: int = 0) 
 
 
 def loss(local: LocalData, source: PrimaryRecord, record: PrimaryRecord | None, node: str) -> str:
-    """Return why `local` may have commits that `source` lacks, short of comparing their WAL."""
+    """Return why replacing the `local` data with a copy of `source` may lose commits; or "".
+
+    `record` is the last primary that `node` has stored. The caller also compares the WAL of both.
+    """
     if not local.exists:
         return ""
     if not local.system:
@@ -131,6 +136,8 @@ def login_advice(error: str, node: str, source: str, port: str, password: str) -
     return f"cannot log in to {source}: {reason}\n{prepare}, or correct the login with --login"
 
 
+# --- reading the primary's configuration
+
 EXPORT_FUNCTION: Final = "quorumdog.configuration()"
 _CODE: Final = """
 DECLARE
@@ -192,7 +199,7 @@ READ_EXPORT: Final = {
         "SHOW quorumdog.export",
     ),
 }
-"""The statements for each result of METHOD."""
+"""The statements that read the configuration, for each result of the query EXPORT_METHOD."""
 
 
 class ExportedConfiguration(NamedTuple):
@@ -201,18 +208,19 @@ class ExportedConfiguration(NamedTuple):
     """The name of the main configuration file, which is in the directory `home`."""
     data: str
     settings: Mapping[str, str]
-    """What all its configuration files set."""
+    """The settings in all configuration files of the primary."""
     files: Mapping[str, str]
     """The files that a base backup omits, relative to `home`."""
 
 
 def parse_export(text: str) -> ExportedConfiguration:
-    """Raises ValueError."""
+    """Parse the JSON in which the primary exports its configuration. Raises ValueError."""
     found = json.loads(text)
     home, _, config = found["config"].rpartition("/")
     files = {}
     for path, content in found["files"].items():
         name = path.removeprefix(f"{home}/")
+        # A path from the primary must not lead out of the local configuration directory.
         if not {"", ".."} & {*name.split("/")}:
             files[name] = bytes.fromhex(content).decode(errors="surrogateescape")
     return ExportedConfiguration(home, config, found["data"], found["settings"] or {}, files)

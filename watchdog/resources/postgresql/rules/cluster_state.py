@@ -17,9 +17,12 @@ class PairState(NamedTuple):
 
     is_pair: bool = False
     falls_back: bool = False
+    """Synchronous commits stop waiting for a standby that is gone."""
     is_alone: bool = False
+    """The local primary has run without its standby, which has not caught up yet."""
     is_unbounded: bool = False
-    """The primary's promise is too short for a fence."""
+    """A failover could lose more than `lag_max_mib`: some commits cannot be made to wait for the
+    standby, and would continue while the primary is being fenced."""
 
 
 class ClusterState:
@@ -31,9 +34,11 @@ class ClusterState:
         """The epoch in which an operator may restart the local primary as a primary; 0: none."""
         self.on_restart_allowed: Callable[[], None] = lambda: None
         self.is_held = False
-        """The data is restored, or not yet known not to be, and must be left as it is."""
+        """Tasks must leave the data alone, because an operator has restored it. Also true before
+        the first poll, when that is still unknown."""
         self.is_unprepared = False
-        """The database is not the cluster's, or not yet known to be. Nothing may change it."""
+        """Tasks must leave the database alone, because it was not set up for this cluster. Also
+        true before the first poll, when that is still unknown."""
         self.restore_problem: ReadinessProblem | None = None
         self.peer_problems: Mapping[str, ReadinessProblem] = {}
         """The faults of other servers that only a login from here reveals, by node."""
@@ -49,10 +54,12 @@ class ClusterState:
         """When the local server last read its configuration; None while it does not answer."""
         self.restore_command = ""
         self.archive_sync_ms = 0
-        """The duration of a sync that would delay a promotion as much as the archive does."""
+        """The response time of the WAL archive, converted into the time of a disk sync, so that a
+        slow archive raises the same time limits as a slow disk."""
         self.disk = DiskState()
         self.sync_s = 0.0
-        """The duration of a sync for which time limits must allow; 0 if no disk is slow."""
+        """How long a sync takes on the slowest disk, which raises time limits; 0 if none is
+        slow."""
         self.peers: Mapping[str, Mapping[str, object]] = {}
         """The values that each reachable peer has published. They are not validated."""
         self.published: dict[str, object] = {}

@@ -1,8 +1,9 @@
-"""Parses and formats `primary_conninfo`, the connection string of a standby.
+"""Parses and builds `primary_conninfo`, the connection string of a standby.
 
 A connection URI is accepted too, and is written back in key=value form.
 
-The replication topology that each server stores: routes to its peers, and their slots.
+To build the string for any member, each server keeps a *topology*: the routes to its peers, and the
+names of their replication slots.
 
 It is stored as JSON in a custom setting of the server, so it survives a restart of all nodes and
 can be read while the server is down. Every database user can read it, so it holds no secret.
@@ -113,9 +114,12 @@ def password_source(text: str) -> str:
 
 
 def literal(text: str) -> str:
+    """Quote `text` as an SQL string, whatever `standard_conforming_strings` is."""
     escaped = text.replace("\\", "\\\\").replace("'", "''")
     return f"E'{escaped}'"
 
+
+# --- the stored topology
 
 TOPOLOGY_SETTING: Final = "quorumdog.replication"
 

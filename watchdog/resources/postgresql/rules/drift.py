@@ -1,18 +1,17 @@
-"""Compares a standby with the primary, as applications would after a failover.
+"""Finds the differences between a standby and the primary that applications would notice.
+
+The primary publishes an *inventory*: its settings, pg_hba.conf rules, extensions and locales. Each
+standby compares its own server with that (`findings`).
+
+Values are included by allow-list, so that no secret leaves a node, even as a digest. Of commands
+and of custom settings, which may contain one, only the presence is included.
 
 A finding has a code of `DRIFT_FAULTS` only if something that works on the primary would fail on the
 standby. All other findings are warnings.
 
-Finds the connections that the primary's pg_hba.conf admits, and a standby's treats differently.
-
-The effect of the files is compared, so order, spelling and additional access do not matter. Each
-rule is one bit. Every user, database, address and transport has the mask of the rules that match
-it, and the lowest bit that they share is the rule which the server would apply.
-
-What a server offers to applications, and the form in which the primary publishes that.
-
-Values are included by allow-list, so that no secret leaves a node, even as a digest. Of commands
-and of custom settings, which may contain one, only the presence is included.
+Two pg_hba.conf files are compared by their effect, so order, spelling and additional access do not
+matter. Each rule is one bit. Every user, database, address and transport has the mask of the rules
+that match it, and the lowest bit that they share is the rule which the server would apply.
 """
 
 import base64
@@ -35,6 +34,8 @@ from watchdog.resources.postgresql.rules.requirements import (
 )
 from watchdog.status.postgresql import NOT_COMPARED
 
+# --- comparing the effect of two pg_hba.conf files
+
 ALL: Final = "all"
 LOCAL: Final = "local"
 REJECT: Final = "reject"
@@ -54,17 +55,17 @@ class HbaRule(NamedTuple):
     kind: str
     databases: str
     users: str
-    """Both have one name per line, as a name may contain a comma."""
+    """Like `databases`, this has one name per line, because a name may contain a comma."""
     address: str
     method: str
-    """Followed by those of its options that cannot be secret."""
+    """The authentication method, followed by those of its options that cannot be secret."""
 
     def __str__(self) -> str:
         return " ".join(filter(None, self)).replace("\n", ",")
 
 
 class Clients(NamedTuple):
-    """Who could connect. Each existing name maps to the `+group` and `/regex` that match it."""
+    """The existing users and databases, each with the `+group` and `/regex` that match it."""
 
     users: Mapping[str, Sequence[str]] = {}
     databases: Mapping[str, Sequence[str]] = {}
@@ -74,6 +75,8 @@ class Clients(NamedTuple):
 
 
 class Mismatch(NamedTuple):
+    """A rule of the primary (`wanted`) whose clients the standby would treat differently."""
+
     wanted: HbaRule
     applied: HbaRule | None
     """The standby's rule for some of the clients of `wanted`; None if it has none."""
@@ -122,7 +125,7 @@ def _admits(rule: HbaRule | None) -> bool:
 
 
 def _is_equivalent(wanted: HbaRule, applied: HbaRule | None) -> bool:
-    """The method md5 uses SCRAM for everyone who has such a password."""
+    """Return True if `applied` authenticates like `wanted`. md5 also accepts SCRAM passwords."""
     same = wanted.method, wanted.method.replace("scram-sha-256", "md5")
     return applied is not None and applied.method in same
 
@@ -170,7 +173,11 @@ class _Masks:
         return self._rules[(mask & -mask).bit_length() - 1] if mask else None
 
     def connections(self, of_standby: int) -> set[tuple[int, bool]]:
-        """Return each group's mask, and whether it is real, remote and independent of DNS."""
+        """Return the mask of matching rules for each group of clients, with a flag.
+
+        The flag is true if a rejection would be certain to matter: the user and the database exist,
+        the client is remote, and no rule of the standby for them depends on DNS.
+        """
         logins, origins = set(self._logins()), set(self._origins())
         _limit(len(logins) * len(origins))
         unresolved = _union(self._addresses, self._hosts) & of_standby
@@ -243,16 +250,19 @@ class _Masks:
                 yield mask, True
 
 
+# --- the inventory and its encoding
+
 INVENTORY_KEY: Final = "inventory"
 ENCODED_SIZE_MAX: Final = 6000
-"""With a primary's problems and warnings, this leaves 4 KiB of its payload for everything else."""
+"""The size limit of a published inventory. Together with the primary's problems and warnings, it
+leaves 4 KiB of the keeper's message to its peers for everything else."""
 DECODED_SIZE_MAX: Final = 1 << 18
 SET: Final = "set"
 UNSET: Final = "unset"
 PRELOADS: Final = tuple(f"{kind}_preload_libraries" for kind in ("shared", "session", "local"))
 CAPACITIES: Final = ("max_replication_slots", "max_logical_replication_workers")
 COMMANDS: Final = ("archive_command", "archive_library", "ssl_ca_file")
-"""Only their presence is compared."""
+"""Settings that may contain a secret or a local path. Only their presence is compared."""
 _BEHAVIOUR: Final = """
     search_path timezone timezone_abbreviations datestyle intervalstyle extra_float_digits
     client_encoding bytea_output xmlbinary xmloption lc_messages lc_monetary lc_numeric lc_time
@@ -275,7 +285,7 @@ _quantity: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]+)?) *([a-zA-Z]*)")
 
 
 class Inventory(NamedTuple):
-    """A part is None if it is unknown, and is then not compared."""
+    """What a server offers to applications. An unknown part is None, and is not compared."""
 
     settings: Mapping[str, str] | None = None
     rules: Sequence[HbaRule] | None = None
@@ -290,7 +300,8 @@ class Inventory(NamedTuple):
     exempt: Sequence[str] | None = None
     """The rules that the operator has marked as node-specific."""
     surplus: Sequence[str] | None = None
-    """The rules, and "ssl", that the previous primary lacked. Clients have done without them."""
+    """The pg_hba.conf rules, and "ssl", that this primary has but the previous one lacked. Clients
+    have managed without them, so a standby that lacks them gets only a warning."""
 
     @property
     def has_tls(self) -> bool:
@@ -326,7 +337,7 @@ def encode_inventory(inventory: Inventory) -> tuple[str, list[str]]:
 
 
 def decode_inventory(text: object) -> Inventory:
-    """The sender may run another version, so whatever is absent or malformed is unknown."""
+    """Decode a peer's inventory. Missing or malformed parts, as from other versions, are None."""
     try:
         packed = base64.b64decode(text if isinstance(text, str) else "")
         parts = json.loads(zlib.decompressobj().decompress(packed, DECODED_SIZE_MAX))
@@ -361,6 +372,8 @@ def _rules(rows: object) -> list[HbaRule] | None:
     return None
 
 
+# --- the findings
+
 DETAILED_MAX: Final = 3
 LISTED_MAX: Final = 6
 SSL: Final = "ssl"
@@ -370,16 +383,16 @@ _utc: Final = re.compile(r"(etc/)?(utc|uct|gmt|universal|zulu|greenwich)[+-]?0?"
 class DatabaseLocale(NamedTuple):
     name: str
     database: str
-    """One of the databases that use it."""
+    """One of the databases that use this locale."""
     recorded: str = ""
     """The collation version for which that database's indexes were built; "" if it is unknown."""
 
 
 class DatabaseNeeds(NamedTuple):
     libraries: Mapping[str, str] = {}
-    """The libraries of its functions, each with its extension or ""."""
+    """The shared libraries that the database's functions use, each with its extension or ""."""
     outdated_collations: Sequence[str] = ()
-    """The collations of its indexes whose versions here are not the recorded ones."""
+    """The collations that have another version here than the database's indexes were built with."""
 
 
 class Survey(NamedTuple):
@@ -415,7 +428,10 @@ def surplus(own: Survey, primary: Inventory) -> list[str]:
 
 
 def suspects(own: Inventory, wanted: Inventory) -> set[str]:
-    """Return the differences that matter only if a database depends on them."""
+    """Return the missing libraries, and the collation providers whose versions differ.
+
+    They matter only if a database uses them, which the caller must then find out.
+    """
     return _lacking(own.libraries, wanted.libraries) | _other_providers(own, wanted)
 
 

@@ -1,7 +1,19 @@
-"""The steps of a promotion, and what happens when it is abandoned.
+"""The steps of a failover: selecting a standby, letting it replay its WAL, and promoting it.
 
-PostgreSQL cannot cancel `pg_promote()`: a request that has timed out may complete at any later
-time. So a server that was asked to promote counts as a primary until it has been seen stopped.
+`Selection`. The new coordinator stops streaming on its standby and publishes the standby's WAL
+position. It asks all other nodes to do so at the same time. Once all have answered, every node
+makes the same choice (`choice`). A planned switchover skips this, because the successor has proved
+that it has all WAL.
+
+`ReplayControl`. A standby must replay all WAL on its disk before it can be promoted or connect to
+another primary. After a restart, it must also do so to find the end of its WAL. Queries that block
+replay are therefore terminated whenever the primary changes. A replay pause or
+`recovery_min_apply_delay` is deliberate, so it is overridden only if the cluster cannot accept
+commits otherwise. The delay is saved before it is suspended, and restored afterwards.
+
+`Promotion`. PostgreSQL cannot cancel `pg_promote()`: a request that has timed out may complete at
+any later time. So a server that was asked to promote counts as a primary until it has been seen
+stopped.
 
 1. The PostgreSQL manager (keeper) stores the new timeline as unconfirmed (`KeeperRecord.fork`).
 2. It registers the server with the privileged guardian process, and lets the node request the VIPs.
@@ -11,20 +23,6 @@ time. So a server that was asked to promote counts as a primary until it has bee
 5. The keeper calls `pg_promote()`. The VIPs are added once a quorum has confirmed the new primary.
 
 The keeper stops the server if the call fails, or if the node steps down before the call completes.
-
-Selects the next primary: each node reports its WAL position and collects those of its peers.
-
-The new coordinator stops streaming on its standby and publishes the standby's WAL position. It asks
-all other nodes to do so at the same time. Once all have answered, every node makes the same choice
-(`choice`). A planned switchover skips this, because the successor has proved that it has all WAL.
-
-Decides when to override whatever holds up WAL replay on the local standby.
-
-A standby must replay all WAL on its disk before it can be promoted or connect to another primary.
-After a restart, it must also do so to find the end of its WAL. Queries that block replay are
-therefore terminated whenever the primary changes. A replay pause or `recovery_min_apply_delay` is
-deliberate, so it is overridden only if the cluster cannot accept commits otherwise. The delay is
-saved before it is suspended, and restored afterwards.
 """
 
 from collections.abc import Collection
@@ -85,7 +83,8 @@ class Promotion:
         self.requested_in = 0
         """The epoch of a pending `pg_promote()`; 0 once it is confirmed or the server is down."""
         self.registered_in = 0
-        """The last epoch in which the node may ask for the VIPs before there is a primary."""
+        """The last epoch in which a promotion was registered with the guardian. The node may then
+        request the VIPs although it has no primary yet, because the guardian holds them back."""
 
     def update(self, server: ServerState, stored: KeeperRecord, epoch: int, now_ms: int) -> None:
         if not self._is_initialized:  # the previous process may have called pg_promote()
@@ -159,7 +158,8 @@ class Selection:
         self._accepted: PrimaryRecord | None = None
         """The primary whose unreplicated commits an operator has agreed to lose."""
         self._restored: PrimaryRecord | None = None
-        """The primary whose node has last reported a restore, even if it is unreachable now."""
+        """The last primary, if its node has reported that its data was restored from a backup. This
+        is remembered while that node is unreachable."""
         self.seen_leading: PrimaryRecord | None = None
         """The last primary that this process saw running on the coordinator."""
 
@@ -234,7 +234,10 @@ class Selection:
 
     @property
     def asks_in(self) -> int:
-        """This coordinator's epoch while it needs the peers' positions but lacks its own; or 0."""
+        """The epoch in which this coordinator is still detaching its own standby; else 0.
+
+        It is sent to the peers, so that they detach their standbys at the same time.
+        """
         epoch, is_standby = self._view.cluster.epoch, self._view.server.role is ServerRole.STANDBY
         return epoch if is_standby and self.detached_in < epoch == self.asked else 0
 
@@ -253,6 +256,8 @@ class Selection:
     def detach(self) -> Detach | None:
         """The action that stops streaming so that the WAL position can be reported, if due."""
         asked = self.asked
+        # A restarted standby first reports only a lower bound. It is detached once more when replay
+        # has found the real end of its WAL.
         is_provisional = self._stopped is not None and not self._stopped.is_end_known
         is_due = asked and is_provisional and self._view.server.is_end_known
         return Detach(max(asked, self.detached_in)) if is_due or asked > self.detached_in else None
@@ -362,6 +367,7 @@ class Selection:
         return min((node for node in restored if is_restart or node == record.node), default="")
 
     def _is_restart(self, record: PrimaryRecord) -> bool:
+        """Return True if the primary was stopped on purpose, and we have not seen it run."""
         return self._view.is_stopped and record != self.seen_leading
 
     def _has_wal_of(self, record: PrimaryRecord, answers: list[Candidate]) -> bool:
@@ -373,7 +379,7 @@ class Selection:
         )
 
     def obstacle_without_peer(self, record: PrimaryRecord) -> str:
-        """Return why a node of a pair would not be chosen if it took over from its silent peer."""
+        """In a two-node cluster with an unreachable peer, return why not to promote; or ""."""
         view = self._view
         if not view.cluster.two_node or self.proof.can_ask_peer or record == self._accepted:
             return ""

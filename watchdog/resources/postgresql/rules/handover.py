@@ -25,7 +25,7 @@ from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole
 FOLLOW_MS: Final = 5_000
 """How long a standby may take to answer with a position: before the shutdown, and after it."""
 FOLLOW_SYNCS: Final = 8
-"""The same limit on a slow disk, in syncs."""
+"""On a slow disk, FOLLOW_MS is raised to the duration of this many syncs."""
 RESUME_MS: Final = 30_000
 """How long the server may take to run again after a failed switchover."""
 

@@ -1,20 +1,20 @@
-"""The primary's side of a two-node cluster: its promise to the standby, and running without it.
+"""The rules that limit the data loss of a failover in a two-node cluster (a *pair*).
 
-While the standby keeps up, the primary echoes each of its tokens with a promise: for so long, no
-commit is acknowledged that a failover may not lose. The primary goes beyond that only when it is
-*alone*, this is on its disk, and no promise can be used any more. The argument is in
-docs/internals/postgresql.md, "Two nodes".
+Either node of a pair can lead alone while it has the *deciding vote*. So two quorums need not
+intersect, and what a node has stored about the primary and its WAL may be outdated. Three rules
+close that gap; the argument is in docs/internals/postgresql.md, "Two nodes".
 
-Decides whether the server of one node of a pair may be promoted on what its keeper knows.
+`PairPrimary`. The standby sends a timestamp (*token*) every second. While it keeps up, the primary
+echoes each token with a *promise*: for so long, no commit is acknowledged that a failover may not
+lose. The primary goes beyond that only when it runs *alone*, this is on its disk, and no promise
+can be used any more.
 
-Two quorums of a pair need not intersect, so the stored record, policy and WAL position may all be
-outdated. The peer has accepted no writes since this node got the deciding vote. Each proof below
-covers the time before that (docs/internals/postgresql.md, "Two nodes").
+`PairProof`. The peer has accepted no writes since this node got the deciding vote. A standby is
+promoted only with a proof, such as a promise, that covers the time before that.
 
-Keeps a running primary of a pair from leading until it knows the primary record of its peer.
-
-The peer may have been promoted alone. Without this rule, the old primary would claim a record with
-a higher epoch, which replaces that of the peer. `pair_proof` does the same for a standby.
+`PeerRecord`. A running primary must not lead until it knows which primary its peer has recorded.
+The peer may have been promoted alone, and the old primary would replace that record with one of a
+higher epoch.
 """
 
 from typing import Final, NamedTuple
@@ -32,11 +32,12 @@ from watchdog.resources.postgresql.rules.server import (
 from watchdog.status.two_node import ISOLATED_HINT
 
 CLOCK_MARGIN: Final = 1.1
-"""The primary honours a promise for so much longer than the standby relies on it."""
+"""The primary honours each promise for this multiple of its length, as clocks drift."""
 LAG_MS: Final = 5_000
 """A standby that needs longer to confirm a WAL position, or to send a token, does not keep up."""
 GRACE_MS: Final = 900
-"""Two polls must find the primary without its standby, which is also the first sign of a crash."""
+"""How long the standby must be missing before synchronous commits may fall back. That takes two
+polls, because a lost standby is also the first sign of a crash of the primary."""
 SILENT_MS: Final = 3_000
 """After this time without a token, the standby is assumed not to learn how far it lags."""
 UNHELD_MS: Final = 5_000
@@ -49,11 +50,16 @@ class _Mark(NamedTuple):
     position: int
     since_ms: int
     is_barrier: bool
-    """Every commit after it waits for the standby, if the configuration requires that."""
+    """The configured `synchronous_standby_names` was in effect when the position was read. So a
+    standby that reaches it has all commits from the time when the primary ran alone."""
 
 
 class PairPrimary:
-    """Tracks the standby. `lag_max` is the WAL in bytes that a failover may lose, or None."""
+    """Decides what the primary promises to its standby, and when it may run without it.
+
+    `lag_max` is the WAL in bytes that a failover may lose, or None. `may_fall_back` is the option
+    `synchronous_fallback`.
+    """
 
     def __init__(self, view: KeeperView, lag_max: int | None, *, may_fall_back: bool) -> None:
         self._view = view
@@ -64,7 +70,8 @@ class PairPrimary:
         self._is_alone = False
         # the promise
         self._promised: tuple[Token, int] | None = None
-        """The standby's last token that was echoed with a promise, and the length of that."""
+        """The standby's last token that was echoed with a promise, and the promise's length in
+        ms."""
         self._promised_with: Token | None = None
         """This node's last token that was sent with a promise; None: any token so far."""
         self._expires_ms: int | None = 0
@@ -81,7 +88,10 @@ class PairPrimary:
         """No backend can still be acting on an override of `synchronous_standby_names`."""
 
     def update(self, view: KeeperView, seen: ServerState, token: Token) -> None:
-        """`seen` is the latest poll, even a failed one; `token` is the one that this node sends."""
+        """Track the standby, renew the promise, and decide whether to run alone.
+
+        `seen` is the latest poll, even a failed one. `token` is the one that this node sends.
+        """
         is_polled, self._view = view.now_ms != self._view.now_ms, view
         self._follow_record(view.stored.record)
         if self._record is None:
@@ -174,7 +184,7 @@ class PairPrimary:
 
     @property
     def _is_released(self) -> bool:
-        """True if commits may go beyond the promise."""
+        """True if no promise binds the primary, so that it may commit without its standby."""
         report, last = self._view.peer_report, self._promised_with
         is_told = report is not None and last is not None and report.echo.is_after(last)
         return self._is_alone and self._view.stored.is_alone and (self._is_expired or is_told)
@@ -186,7 +196,10 @@ class PairPrimary:
         return self._record is not None and (self._is_alone or self._view.stored.is_alone)
 
     def is_alone_under(self, record: PrimaryRecord | None) -> bool:
-        """Return what to store with `record`. Each new timeline begins without a standby."""
+        """Return the value of `KeeperRecord.is_alone` to store together with `record`.
+
+        A newly promoted primary always begins alone, because its peer does not follow it yet.
+        """
         if record is None or record.node != self._view.node:
             return False
         is_new = not is_same(record, self._record)
@@ -199,7 +212,11 @@ class PairPrimary:
 
     @property
     def is_promise_short(self) -> bool:
-        """True if only a short promise bounds the loss, because some commits cannot be held."""
+        """True if promises are limited to UNHELD_MS.
+
+        That applies if the loss is limited, but `synchronous_commit` lets some commits return
+        without a standby. Only a short promise then bounds the loss.
+        """
         return self._lag_max is not None and not self._view.policy.waits
 
     @property
@@ -263,8 +280,10 @@ class PairPrimary:
             self._is_restored = True
 
 
+# --- the standby's side
+
 SLACK_MS: Final = 5_000
-"""For the age of a token, and for the delays of both keepers."""
+"""Added to a promise to allow for the age of a token, and for delays in both keepers."""
 POLL_MS: Final = 1_000
 ACCEPT_LOSS: Final = "`quorumdog takeover --accept-loss`"
 
@@ -273,18 +292,18 @@ class TakeoverTimes(NamedTuple):
     """How long this node needs to get the deciding vote from a silent peer."""
 
     silence_ms: int = 0
-    """Until the peer's lease has certainly expired."""
+    """The time after which the lease of a silent peer has certainly expired."""
     fence_delay_ms: int = 0
     fence_timeout_ms: int = 0
 
     def promise_ms(self, mode: str) -> int:
-        """Return the promise that covers a takeover in `mode`."""
+        """Return how long a promise must last for a takeover in the two-node `mode`."""
         fence_ms = self.fence_delay_ms + self.fence_timeout_ms + SLACK_MS
         return self.silence_ms + SLACK_MS + (fence_ms if mode == "fence" else 0)
 
 
 def takeover_remedy(cluster: ClusterView, peer: str) -> str:
-    """Return how this node replaces `peer`, although commits may be lost."""
+    """Return the advice on how an operator replaces `peer`, accepting that commits may be lost."""
     if cluster.isolated:
         return ISOLATED_HINT.format(peer=peer)
     form = f"`quorumdog form --without {peer}`"
@@ -301,7 +320,10 @@ def loss_text(cluster: ClusterView, writer: str, amount: str) -> str:
 
 
 class PairProof:
-    """`lag_max` is the WAL in bytes that a failover may lose; None for no limit."""
+    """Decides whether the local standby is known to have enough of the primary's commits.
+
+    `lag_max` is the WAL in bytes that a failover may lose; None for no limit.
+    """
 
     def __init__(self, view: KeeperView, lag_max: int | None) -> None:
         self._view = view
@@ -310,7 +332,8 @@ class PairProof:
         self._promise: tuple[PrimaryRecord, PairReport] | None = None
         """The peer's last promise, unless the peer has withdrawn it."""
         self._latest_since_ms = 0
-        """Identifies the tenure of the deciding vote in which this node's record is the latest."""
+        """The `vote_since_ms` at which the local primary record was found to be the latest. It
+        stays the latest for as long as this node keeps the deciding vote."""
 
     def update(self, view: KeeperView) -> None:
         self._view, cluster, record = view, view.cluster, view.stored.record
@@ -401,7 +424,12 @@ class PairProof:
         return is_unlimited and self._report_for(record) is not None
 
 
+# --- a primary that returns
+
+
 class PeerRecord:
+    """Tracks whether this node can be sure that its peer has not been promoted."""
+
     def __init__(self, node: str) -> None:
         self._node = node
         self._cluster = ClusterView()
@@ -420,7 +448,7 @@ class PeerRecord:
 
     @property
     def obstacle(self) -> str:
-        """Why the last primary that this node has stored may not be the latest; "" if it is."""
+        """Why the local primary must wait for news from its peer; "" if it may lead."""
         cluster, peer = self._cluster, self._cluster.pair_peer
         if not cluster.two_node or self._is_known or self._is_accepted:
             return ""

@@ -1,15 +1,15 @@
-"""The text format of the state that each PostgreSQL manager (keeper) sends in every heartbeat.
+"""The state that the PostgreSQL managers (keepers) exchange, and what one of them knows from it.
 
-This *payload* names the latest primary that the sender knows. During a failover it also holds the
-state of the sender's server in the current epoch. The coordinator prompts the other nodes to send
-theirs with `asks_in`, and then with its own state. Versions up to 0.3.0 know only the latter.
+Each keeper sends a *payload* in every heartbeat. It names the latest primary that the sender knows.
+During a failover it also holds the state of the sender's server in the current epoch. The
+coordinator prompts the other nodes to send theirs with `asks_in`, and then with its own state.
+Versions up to 0.3.0 know only the latter.
 
-What the two keepers of a two-node cluster tell each other, besides the primary record.
+In a two-node cluster the payload includes a `PairReport`. Each keeper sends a new token once a
+second, and echoes its peer's. An echo proves that the report which carries it was written after
+that token, however long the report has been under way.
 
-Each keeper sends a new token once a second, and echoes its peer's. An echo proves that the report
-which carries it was written after that token, however long the report has been under way.
-
-A snapshot of everything that one PostgreSQL manager knows, with the facts derived from it.
+`KeeperView` combines the peers' payloads with the local state. The other rules decide on it.
 """
 
 import json
@@ -32,18 +32,26 @@ from watchdog.resources.postgresql.rules.server import (
 )
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, policy_of
 
+# --- the part for a two-node cluster
+
 TOKEN_MS: Final = 900
 """The least time between two tokens; a little less than that between two polls."""
 
 
 class Token(NamedTuple):
+    """A timestamp that the peer echoes, to prove that its report is more recent."""
+
     incarnation: str = ""
     """The sender's node process. A token is void once that process has exited."""
     at_ms: int = 0
-    """By the sender's clock, no later than the token was sent."""
+    """When the token was created, by the sender's clock. It cannot have been sent earlier."""
 
     def renewed(self, cluster: ClusterView, now_ms: int) -> "Token":
-        """Return the token to send: this one, unless it is old or precedes the deciding vote."""
+        """Return the token to send now.
+
+        It is a new one after TOKEN_MS, after a restart of the node process, and when this node has
+        just got the deciding vote.
+        """
         is_current = self.incarnation == cluster.incarnation and now_ms - self.at_ms < TOKEN_MS
         precedes_vote = self.at_ms < cluster.vote_since_ms <= now_ms
         return self if is_current and not precedes_vote else Token(cluster.incarnation, now_ms)
@@ -56,9 +64,9 @@ class PairReport(NamedTuple):
     token: Token = Token()
     echo: Token = Token()
     wanted_ms: int = 0
-    """The promise that the sender needs to complete a takeover."""
+    """The `promise_ms` that the sender would need from its peer to complete a takeover."""
     streamed: int = 0
-    """How far the sender's standby confirms the recorded primary's WAL; 0 unless it streams."""
+    """The WAL position that the sender's standby has confirmed; 0 unless it is streaming."""
     promise_ms: int = 0
     """For this long after `echo`, the recorded primary loses no more in a failover than its commit
     policy allows. 0 from any other node, and from a primary that is alone."""
@@ -82,6 +90,8 @@ def pair_report_of(value: object) -> PairReport | None:
             return PairReport(*tokens, wanted_ms, streamed, promise_ms, is_alone)
     return None
 
+
+# --- the payload and its text format
 
 _RECORD: Final = r"1 ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([a-z0-9][a-z0-9_.-]{0,62})"
 _ANSWER: Final = r"(?: ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([0-9a-f]{1,16}) ([0-3]))?"
@@ -118,7 +128,7 @@ class WalPosition(NamedTuple):
 
 
 class StandbyDisk(NamedTuple):
-    """Sent by a standby whose disk completes writes."""
+    """The disk speed and readiness of a standby. It is sent only while the disk works."""
 
     sync_ms: int
     """How long a sync takes; 0 if the disk is not slow."""
@@ -149,14 +159,17 @@ class KeeperPayload(NamedTuple):
     """Only in a two-node cluster."""
     disk: StandbyDisk | None = None
     is_restored: bool = False
-    """The sender's data conflicts with the record, and may be what the operator wants."""
+    """The sender's data conflicts with the recorded primary, for example after a restore from a
+    backup. An operator must decide which data to keep."""
     is_declared: bool = False
     """An operator has declared the sender's server the primary, which is not confirmed yet."""
     declared_in: int = 0
+    """The last epoch in which an operator declared a server the primary; 0 if unknown."""
     is_stopped: bool = False
-    """These two are as in `KeeperRecord`."""
+    """The recorded primary was last seen during a planned stop or a cluster pause."""
     extent: WalExtent | None = None
-    """The sender's WAL, with its latest branches. It is sent only while a peer is restored."""
+    """The end and the timeline history of the sender's WAL. It is sent only while a peer has
+    restored data, to show the operator what each choice would lose."""
     asks_in: int = 0
     """The epoch of a coordinator that is still detaching its own standby; otherwise 0."""
 
@@ -288,6 +301,9 @@ def read(text: str, node: str) -> KeeperPayload | None:
     )
 
 
+# --- what a keeper knows
+
+
 class WalProgress:
     """The primary's last known WAL position, as tracked on `node`.
 
@@ -330,9 +346,11 @@ class WalProgress:
 
 
 class KeeperView(NamedTuple):
+    """A snapshot of what one keeper knows: its server, its state file and its peers' payloads."""
+
     node: str
     server: ServerState = ServerState(ServerRole.STARTING)
-    """The last conclusive poll."""
+    """The last poll that showed the server's state. A brief failure to answer does not count."""
     stored: KeeperRecord = KeeperRecord()
     cluster: ClusterView = ClusterView()
     payloads: Mapping[str, KeeperPayload] = MappingProxyType({})
@@ -376,7 +394,10 @@ class KeeperView(NamedTuple):
 
     @property
     def is_superseded(self) -> bool:
-        """True if the local data predates a declared primary, so its timeline ID means nothing."""
+        """True if an operator has declared a primary since the local server last took part.
+
+        That primary may have been restored from a backup, so equal timeline IDs prove nothing.
+        """
         return 0 < max(self.stored.member_in, self.stored.promoted_in) < self.declared_in
 
     @property

@@ -2,7 +2,8 @@
 
 The plan has only the differences, so a repeated or interrupted run needs no record of its own.
 
-The replication role, and the block of pg_hba.conf that admits the members as that role.
+The plan includes the replication role, and a block of pg_hba.conf that admits the members as that
+role. The daemon later keeps the block current.
 
 `quorumdog postgresql prepare` stores its choices as settings of the role. They reach every server
 through the WAL, so all keepers derive the same block, also after a failover.
@@ -23,6 +24,8 @@ from watchdog.plan.model import MemberPlan
 from watchdog.resources.postgresql.rules import conninfo, settings, synchronous
 from watchdog.resources.postgresql.rules.cloning import EXPORT_FUNCTION
 from watchdog.resources.postgresql.rules.conninfo import literal
+
+# --- the replication role and its block in pg_hba.conf
 
 BLOCK_BEGIN: Final = "# BEGIN quorumdog"
 BLOCK_END: Final = "# END quorumdog"
@@ -51,6 +54,8 @@ Addresses = Mapping[str, Collection[str]]
 
 
 class RolePolicy(NamedTuple):
+    """The choices that `prepare` has stored as settings of the replication role."""
+
     scope: str = ""
     """EXCLUSIVE or SHARED; with any other value, pg_hba.conf is left alone."""
     standbys: int = 0
@@ -59,12 +64,12 @@ class RolePolicy(NamedTuple):
 
 
 def policy_query(user: str) -> str:
-    """Return an SQL expression whose value `policy_of` reads."""
+    """Return an SQL expression for the settings of the role `user`, as JSON."""
     return ROLE.format(literal(user))
 
 
 def role_policy_of(role: Mapping[str, Any] | None) -> RolePolicy:
-    """Raises ValueError."""
+    """Parse the result of `policy_query`, which is None for a missing role. Raises ValueError."""
     if role is None:
         return RolePolicy()
     values = dict(item.split("=", 1) for item in role["settings"] or ())
@@ -108,7 +113,7 @@ def member_addresses(
 
 
 def hba_rules(user: str, policy: RolePolicy, members: Addresses, *, has_tls: bool) -> list[str]:
-    """Return the lines of the block. `pg_rewind` needs the database `postgres`."""
+    """Return the pg_hba.conf lines that admit `members` for replication and for `pg_rewind`."""
     kind, role = "hostssl" if has_tls else "host", identifier(user)
     method = "md5" if policy.is_md5 else "scram-sha-256"
     lines = [
@@ -143,6 +148,8 @@ def admitted(text: str) -> dict[str, list[str]]:
     return found
 
 
+# --- the plan
+
 NEED_RESTART: Final = (
     "listen_addresses",
     "wal_level",
@@ -151,7 +158,8 @@ NEED_RESTART: Final = (
     "wal_log_hints",
 )
 CHECKED: Final = (*NEED_RESTART, "hot_standby", "full_page_writes", "wal_keep_size")
-"""`hot_standby` matters only after the next start."""
+"""The settings that the plan may change. `hot_standby` needs no restart now, because it matters
+only when the server next starts as a standby."""
 SHOWN: Final = (
     *CHECKED,
     "data_checksums",
@@ -179,7 +187,7 @@ class Request(NamedTuple):
     wal_keep_mib: int
     has_fallback: bool = False
     synchronous: int | None = None
-    """None keeps an earlier request."""
+    """The number of synchronous standbys; None keeps the number of an earlier run."""
     resets_password: bool = False
     is_standby: bool = False
 
@@ -187,10 +195,10 @@ class Request(NamedTuple):
 class Role(NamedTuple):
     policy: RolePolicy
     has_password: bool
-    """Its password is the configured one."""
+    """The role's password is the one in the configured password file."""
     is_superuser: bool = False
     lacks: Sequence[str] = ()
-    """The attributes that it needs, as options of ALTER ROLE."""
+    """The attributes that the role is missing, as options of ALTER ROLE."""
 
 
 class ServerFacts(NamedTuple):
@@ -222,7 +230,10 @@ class Preparation(NamedTuple):
 
 
 def plan(request: Request, facts: ServerFacts) -> Preparation:
-    """Raises ValueError with a problem and, on further lines, its remedy."""
+    """Return the changes that the server needs in order to satisfy `request`.
+
+    Raises ValueError, whose first line is the problem and whose further lines are the remedy.
+    """
     if request.is_standby:
         _check_replicated(request, facts)
     _check_role(request, facts.role)
@@ -249,7 +260,7 @@ def plan(request: Request, facts: ServerFacts) -> Preparation:
 
 
 def _check_replicated(request: Request, facts: ServerFacts) -> None:
-    """A standby can change only its own files; the rest must have come from the primary."""
+    """Raise ValueError unless this standby has replayed the role, which it cannot create."""
     role = facts.role
     if (
         not role

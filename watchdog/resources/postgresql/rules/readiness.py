@@ -1,10 +1,8 @@
-"""Finds what would prevent a failover, from one sample of the local server.
+"""Finds what would prevent a failover or keep clients out, from one sample of the local server.
 
 Each node checks its own server. The primary's node also checks `synchronous_standby_names`, and
 looks for standbys that are disconnected or far behind. Problem descriptions contain no changing
 numbers, because every change of a description is sent to all nodes and logged.
-
-Finds what keeps clients from using a server: now on the primary, after a promotion otherwise.
 
 Nothing is written to a database. The evidence is the server's settings, its listening sockets, and
 what its sessions wait for.
@@ -20,6 +18,8 @@ from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import STALLED_MS
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
 from watchdog.status.postgresql import NOT_PREPARED, OUTAGES, ConfirmingMembers
+
+# --- what keeps clients from using a server
 
 LISTENER_KEY: Final = "listener"
 ADDRESSES_MAX: Final = 32
@@ -114,7 +114,10 @@ def listener_problems(
 
 
 def read_only_problems(source: str, *, is_primary: bool) -> Iterator[ReadinessProblem]:
-    """`source` is the result of READ_ONLY."""
+    """Yield a problem if sessions are read-only by default. `source` is where that is set.
+
+    A default of a role or database is replicated, so only the primary reports it.
+    """
     if source in READ_ONLY_REMEDIES and (is_primary or source not in REPLICATED_SOURCES):
         effect = "it rejects writes" if is_primary else "it would reject writes after a promotion"
         cause = f"{effect}, because default_transaction_read_only is on"
@@ -137,6 +140,8 @@ def commits_wait(names: str, *, ends_by_itself: bool) -> ReadinessProblem:
         remedy = "bring that standby back, or correct the setting there; no failover follows"
     return ReadinessProblem("commits_wait", cause, remedy)
 
+
+# --- what would prevent a failover
 
 LIMITS_KEY: Final = "limits"
 NEXT_LIMITS_KEY: Final = "next_limits"
@@ -461,7 +466,11 @@ class ReadinessRules:
                 yield ObservedProblem(self._node, problem)
 
     def _commits(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
-        """Yield why clients cannot commit. A wait counts only if the same one persists."""
+        """Yield why clients cannot commit on the primary.
+
+        A busy server always has some commit waiting. So a wait is reported only if the same
+        transaction, or the same flush position, persists for the grace period.
+        """
         node, sessions = self._node, facts["sessions"]
         is_temporary = self._state.pair.falls_back or facts["names_overridden"]
         waiting = commits_wait(facts["synchronous"], ends_by_itself=is_temporary)

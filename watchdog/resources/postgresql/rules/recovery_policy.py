@@ -1,21 +1,21 @@
-"""Decides when to start a stopped server, and when to rebuild one that cannot follow the primary.
+"""Decides what happens to a server that is down, cannot follow the primary, or was restored.
 
-A server is only ever started as a standby, so starting quorumdog never creates a primary. An old
-primary becomes a standby of the new one. After an outage of all nodes, the old primary starts as a
-standby without an upstream, and an ordinary failover (`takeover`) promotes it.
+`RecoveryPolicy` starts servers only as standbys. An old primary becomes a standby of the new one.
+After an outage of all nodes, it starts as a standby without an upstream, and an ordinary failover
+promotes it. If cron or an operator starts an old primary, it is stopped and made a standby too.
+Otherwise clients that connect to it directly would make commits that are later lost. The keeper
+starts a server as a primary in just two cases: the first start of a prepared database (`takeover`),
+and after an operator's declaration (below).
 
-If cron or an operator starts an old primary, it is stopped and made a standby too. Otherwise
-clients that connect to it directly would make commits that are later lost. None of this applies to
-a server that `restore` holds.
-
-Recognizes data that was restored, replaced or promoted without quorumdog ("restored" for short).
+Data that was restored, replaced or promoted without quorumdog is called *restored*.
 
 Timeline IDs cannot tell such data from that of an old primary: a restore may keep its timeline, or
 get an ID that another server uses too. So each node stores on which timeline it has let its own
 server write, and from which base backup the data stems. Any other data that has been a primary's
 is an operator's work. The verdict is stored as well, because `standby.signal` hides the evidence.
 
-Holds a restored server until an operator has chosen between its data and the cluster's.
+`RestoreHold` *holds* a restored server until an operator has chosen between its data and the
+cluster's.
 
 A held server is never started, promoted, rewound or re-cloned, and does not count in a failover.
 Beside a confirmed primary it is stopped. `quorumdog rejoin` discards its data.
@@ -141,11 +141,13 @@ def is_rival(server: ServerState, stored: KeeperRecord, cluster: ClusterView) ->
     return is_other and is_ours and server.role is ServerRole.PRIMARY
 
 
+# --- recognizing restored data
+
 NOT_A_PRIMARY: Final = 0
 
 
 def trusted_provenance(known: Provenance, server: ServerState) -> Provenance:
-    """Return the provenance that accepts the running `server` as it is."""
+    """Return the provenance to store when the data of the running `server` is accepted."""
     timeline = server.timeline if server.role is ServerRole.PRIMARY else NOT_A_PRIMARY
     return Provenance(timeline, server.origin.backup or known.backup)
 
@@ -183,6 +185,7 @@ def _is_new_backup(known: Provenance, server: ServerState) -> bool:
 
 
 def _is_restored(known: Provenance, server: ServerState, stored: KeeperRecord, node: str) -> bool:
+    """Return True if the poll shows data that quorumdog's own actions cannot explain."""
     record, wal = stored.record, server.extent
     assert record is not None, "a restore before the first primary"
     if server.origin.is_restoring:
@@ -221,8 +224,11 @@ def describe_loss(node: str, lost: WalExtent | None, kept: WalExtent | None) -> 
     return f"{node} loses any commit that only its copy of timeline {lost.timeline} has: {at}"
 
 
+# --- holding restored data
+
 STREAMING_POLLS: Final = 5
-"""Polls that prove a manual re-clone. A diverged standby also streams, but only for a moment."""
+"""A held server that streams for this many polls was re-cloned manually, and is released. A
+diverged standby also streams, but only for a moment."""
 UNFINISHED: Final = ReadinessProblem(
     RESTORE_UNFINISHED,
     "a restore has not finished, so the server is left alone",
@@ -233,7 +239,10 @@ PAUSED: Final = "the cluster is paused: run `quorumdog resume` first"
 
 
 class RestoreHold:
-    """With `failover = "off"` (not `is_managed`) nothing is held, but a primary can be declared."""
+    """Protects restored data until an operator runs `quorumdog takeover` or `rejoin`.
+
+    With `failover = "off"` (not `is_managed`) nothing is held, but a primary can still be declared.
+    """
 
     def __init__(self, view: KeeperView, *, is_managed: bool) -> None:
         self._view = view
@@ -241,7 +250,8 @@ class RestoreHold:
         self.provenance = view.stored.provenance if is_managed else Provenance()
         self._seen = view.server
         self._flushed = 0
-        """The last WAL position of the local primary. Only older data has a lower one."""
+        """The last WAL position of the local primary. If it goes back, older data was put in
+        place."""
         self._was_standby = False
         """The running server has been an ordinary standby, so it was promoted and not restored."""
         self._rival_polls = self._streaming_polls = 0
@@ -285,7 +295,7 @@ class RestoreHold:
             self._rejoin_source = None
 
     def on_confirmed(self) -> None:
-        """A quorum has recorded the local server as the primary."""
+        """Accept the local data, because a quorum has recorded its server as the primary."""
         self._to_replace, self._was_standby = None, False
         if self._is_managed:
             self.provenance = trusted_provenance(self.provenance, self._seen)
@@ -326,7 +336,7 @@ class RestoreHold:
 
     @property
     def problem(self) -> ReadinessProblem | None:
-        """What the operator must do, if anything."""
+        """The problem that asks the operator for a decision; None if none is needed."""
         if not self.is_held or self.is_declared or self._rejoin_source or self.may_lead:
             return None
         if self._is_unfinished:

@@ -128,7 +128,7 @@ def tls_files(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def writable_directories(settings: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield each directory in which the server must write in order to start, after its setting."""
+    """Yield (setting, path) for each directory that the server must write to when it starts."""
     if settings.get("logging_collector", "off").lower() not in FALSE:
         yield "log_directory", settings.get("log_directory", "log")
     for name in ("unix_socket_directories", "stats_temp_directory"):

@@ -1,6 +1,7 @@
-"""The result of polling a PostgreSQL server, and conversions of WAL positions (LSNs).
+"""What the keeper knows about its server: the result of a poll, and the state that it stores.
 
-The primary record: which node accepts writes on which timeline, and since which epoch.
+`ServerState` is one poll. `KeeperRecord` is the stored state. Its main part is the *primary
+record*: which node accepts writes on which timeline, and since which epoch.
 
 Every node stores one. Before the VIPs are added, the coordinator proposes a record that names its
 own server (a *claim*). Every other node checks the claim against its stored record. A server with
@@ -51,14 +52,15 @@ class ReplayState(Enum):
 
 
 class SetupState(Enum):
-    """What `quorumdog postgresql prepare` has done to a database that has never been a member."""
+    """Whether `quorumdog postgresql prepare` has marked the local database as the cluster's."""
 
     PREPARED = "prepared"
-    """It is a copy of the prepared database, or the question does not arise."""
+    """The database is a copy of the prepared one, or needs no mark: it has been a member before, or
+    the cluster does not use `prepare`."""
     FIRST_PRIMARY = "first primary"
-    """It was prepared on this node, and has not run in any other role or timeline."""
+    """The database was prepared on this node, and has not changed its role or timeline since."""
     UNPREPARED = "unprepared"
-    """It is not quorumdog's to manage, and counts as ABSENT even if its server runs."""
+    """The database has no mark, so it is left alone. It counts as ABSENT even if it runs."""
 
 
 class DiskState(NamedTuple):
@@ -80,7 +82,10 @@ class DiskState(NamedTuple):
         return self.stalled_ms >= HUNG_MS
 
     def bars_promotion(self, *, is_elected: bool) -> bool:
-        """A standby whose node is already elected gets as much time as a primary."""
+        """Return True if the disk has stalled for too long to promote this standby.
+
+        A standby whose node is already elected gets as much time as a primary.
+        """
         return self.is_hung if is_elected else self.is_stalled
 
     @property
@@ -106,13 +111,13 @@ class DataOrigin(NamedTuple):
     needs_recovery: bool = False
     """The server is not a primary, and has `recovery.signal` or the label of a base backup."""
     is_restoring: bool = False
-    """It also lacks `standby.signal`, so that recovery ends with a new primary."""
+    """The server needs recovery and lacks `standby.signal`, so it will end up as a primary."""
     starts_as_primary: bool = False
     """The server is down, was last a primary, and lacks `standby.signal`."""
     is_incomplete: bool = False
     """`pg_control` is missing. Backup tools write it last."""
     wal: WalExtent = WalExtent()
-    """From `pg_control` if the server is down; otherwise only `branches` is set."""
+    """The WAL according to `pg_control`. While the server runs, only `branches` is set."""
 
 
 class ServerState(NamedTuple):
@@ -188,6 +193,9 @@ def text_of(position: int) -> str:
     return f"{position >> HALF:X}/{position & (1 << HALF) - 1:X}"
 
 
+# --- the stored state
+
+
 class PrimaryRecord(NamedTuple):
     """The primary on `node` writes on `timeline` of the database cluster `system`."""
 
@@ -200,20 +208,20 @@ class PrimaryRecord(NamedTuple):
 
 
 class Provenance(NamedTuple):
-    """What the local data was when quorumdog last accepted it (`provenance`)."""
+    """What the local data was when quorumdog last accepted it. A change reveals a restore."""
 
     timeline: int | None = None
     """The timeline on which the server was a primary; 0 for a standby; None if never seen."""
     backup: int = 0
-    """`DataOrigin.backup`."""
+    """The start position of the base backup from which the data stems; 0 if unknown."""
     stopped_at: int = 0
     """The end of the WAL, if that primary was shut down cleanly; else 0."""
     restored_in: int = 0
-    """The epoch of the primary record under which other data was found; 0 if none was."""
+    """The epoch of the stored primary record when the data was found restored; 0 if it was not."""
 
 
 class KeeperRecord(NamedTuple):
-    """The PostgreSQL manager's state on disk. It is written atomically, with these field names."""
+    """The state that the keeper writes to disk, atomically. Field names are keys in the file."""
 
     record: PrimaryRecord | None = None
     """The newest record of which node is the primary, by epoch, that this node has accepted."""
@@ -236,7 +244,8 @@ class KeeperRecord(NamedTuple):
     """In a pair: the local primary may have acknowledged any number of commits that its standby
     lacks."""
     promise_ms: int = 0
-    """In a pair: the longest promise that the standby may hold."""
+    """In a pair: the longest time for which the primary may have promised not to run without its
+    standby. A restarted keeper must honour that promise too."""
     provenance: Provenance = Provenance()
     declared_in: int = 0
     """The last epoch in which an operator declared a server the primary; 0 if unknown."""

@@ -1,13 +1,10 @@
-"""Parses and edits PostgreSQL configuration files such as postgresql.conf.
+"""Parses and edits PostgreSQL's settings: in its files, on its command line, and in sessions.
 
-Replaces `synchronous_standby_names` temporarily, without losing the configured value.
+`with_override` replaces `synchronous_standby_names` temporarily. The override and the configured
+value are written to postgresql.auto.conf together, so a crash leaves both or neither. A value that
+an operator sets meanwhile becomes the configured one.
 
-The override and the configured value are written to postgresql.auto.conf together, so a crash
-leaves both or neither. A value that an operator sets meanwhile becomes the configured one.
-
-The command line of a postmaster, as `postmaster.opts` records it.
-
-The settings of quorumdog's own database sessions.
+`for_session` returns the settings of quorumdog's own database sessions.
 
 They are sent in the start-up message, so they override the defaults of the server, the database and
 the role before the first statement, and survive a reload. `synchronous_commit` is left out on
@@ -54,6 +51,8 @@ def _quoted(value: str) -> str:
     return f"'{escaped}'"
 
 
+# --- a temporary `synchronous_standby_names`
+
 STANDBY_NAMES: Final = "synchronous_standby_names"
 SAVED_STANDBY_NAMES: Final = "quorumdog.synchronous_standby_names"
 
@@ -77,7 +76,10 @@ def _read_saved(text: str) -> _Saved | None:
 
 
 def split_override(names: str, saved_text: str) -> tuple[str, str | None]:
-    """From the running values of NAMES and SAVED, return the configured value and the override."""
+    """Return the configured `synchronous_standby_names`, and its override or None.
+
+    The arguments are the running values of STANDBY_NAMES and SAVED_STANDBY_NAMES.
+    """
     saved = _read_saved(saved_text)
     if saved is None:
         return names, None
@@ -85,7 +87,10 @@ def split_override(names: str, saved_text: str) -> tuple[str, str | None]:
 
 
 def with_override(auto_conf: str, running: str, override: str | None) -> str:
-    """Return postgresql.auto.conf with `override`, or for None with the configured value again."""
+    """Return postgresql.auto.conf with `override` as `synchronous_standby_names`.
+
+    None restores the configured value. `running` is the value that the server uses now.
+    """
     values = read(auto_conf)
     saved, written = _read_saved(values.get(SAVED_STANDBY_NAMES, "")), values.get(STANDBY_NAMES)
     if saved is not None and written == saved.override:
@@ -101,6 +106,8 @@ def with_override(auto_conf: str, running: str, override: str | None) -> str:
         auto_conf, {SAVED_STANDBY_NAMES: None, STANDBY_NAMES: None if is_inherited else configured}
     )
 
+
+# --- the command line in postmaster.opts
 
 POSTMASTER_FLAGS: Final = "B:bc:D:d:EeFf:h:ijk:lN:nOo:Pp:r:S:sTt:W:"
 
@@ -142,6 +149,8 @@ def options_of(arguments: Sequence[str], without: Collection[str] = ()) -> Start
     others = tuple(arg for option in last.values() for arg in option)
     return StartOptions(directory, config_file, others)
 
+
+# --- quorumdog's own sessions
 
 FOR_ANY_ROLE: Final = {
     "search_path": "pg_catalog,pg_temp",

@@ -90,10 +90,14 @@ class StandbyProgress:
 
     def __init__(self) -> None:
         self._waiting: dict[str, tuple[int, int]] = {}
-        """For each step that has WAL left to process: its position, and since when it is there."""
+        """For "receive" and "replay", while they lag: the position, and since when it is
+        unchanged."""
 
     def update(self, sample: Mapping[str, Any], reached: int | None, now_ms: int) -> dict[str, Any]:
-        """Return the lag and the stalls. `reached` is None while no primary is confirmed."""
+        """Return the standby's replay lag, and whether receiving or replay has stalled.
+
+        `reached` is the primary's WAL position; None while no primary is confirmed.
+        """
         if reached is None or not sample.get("replay_lsn"):
             self._waiting.clear()
             return {"replay_lag_bytes": None, "receive_stalled": False, "replay_stalled": False}

@@ -1,17 +1,16 @@
-"""The replication state of the local server, and the part of it that is sent to the peers.
+"""Decides how a standby streams from the primary: over which route, and with which slot.
 
-Decides which replication slots a server must have.
+Most functions take the server's replication settings (`LocalState`) and return the wanted ones, and
+the caller writes the difference. `MemberInfo` is the part that a node sends to its peers.
 
 A *member slot* is the `primary_slot_name` of a member. It exists only on the primary. Other slots
 are not quorumdog's, so they are reported but not dropped. The exception is a logical failover slot
 left on a former primary: PostgreSQL cannot synchronize that slot until the old copy is dropped.
 
-Derives how to connect to each node's server from the operator's one `primary_conninfo`.
+The route to each member is derived from the one `primary_conninfo` that the operator wrote.
 
 A route always ends at an address of that member, never at a VIP, a proxy or a host list: a standby
 must stream from the node that the cluster has chosen, and only from that one.
-
-Explains a failed replication login, and decides which of the two nodes has the fault.
 """
 
 import ipaddress
@@ -154,6 +153,8 @@ def member_info(published: Mapping[str, object]) -> MemberInfo | None:
     return info if is_valid else None
 
 
+# --- replication slots
+
 AWAITED_SLOTS: Final = "synchronized_standby_slots"
 ABANDONED_S: Final = 15.0
 """A slot that is inactive for this long is not merely between two connections."""
@@ -273,6 +274,8 @@ def with_awaited_slots(
     return local.after({AWAITED_SLOTS: ",".join(wanted)})
 
 
+# --- routes
+
 NAMES_MAX: Final = 12
 COMMON_BITS_MIN: Final = 8
 """Addresses that share a shorter prefix are not on one network."""
@@ -348,11 +351,13 @@ def following(
     return pointed_at(local if is_there else using_free_slot(local, primary), route)
 
 
+# --- explaining a failed replication login
+
 LOGIN_FAILED: Final = "replication_login_failed"
-"""A fault of the node that logs in."""
+"""The problem code for a fault of the node that logs in."""
 REFUSED: Final = "replication_refused"
 UNREACHABLE: Final = "server_unreachable"
-"""These two are faults of the server that it logs in to."""
+"""The problem codes for faults of the server that is logged in to."""
 NOT_COPIED: Final = "synchronous_standby_names is not copied"
 NETWORK_ERRORS: Final = ("Connection refused", "No route to host", "timeout expired", "timed out")
 REFUSALS: Final = {
@@ -394,7 +399,7 @@ def login_problem(
 def attribute_login_problems(
     found: Sequence[tuple[str, ReadinessProblem]], peers: Mapping[str, Mapping[str, object]]
 ) -> tuple[list[ReadinessProblem], dict[str, ReadinessProblem]]:
-    """Split the problems of the logins to other nodes into the local ones and theirs.
+    """Split the failed logins into this node's problems, and those of each other node.
 
     If only this node fails to reach several servers, the fault is in its own network.
     """

@@ -4,7 +4,7 @@
 the first ones, but takes any two while others are disconnected. `a, b` means `FIRST 1 (a, b)`, and
 `*` matches any standby. Names are node names and, as in PostgreSQL, case-insensitive.
 
-The primary's synchronous replication settings, which determine what a failover can lose.
+`CommitPolicy` adds the primary's other settings that determine what a failover can lose.
 """
 
 import re
@@ -93,7 +93,7 @@ def is_managed(text: str) -> bool:
 
 
 class StandbyList:
-    """Decides when the primary's list follows the members and the requested number of standbys.
+    """Keeps `synchronous_standby_names` in line with the members and the requested number.
 
     A failover looks for acknowledged commits only on the listed standbys. So a new list takes
     effect only after its standbys have flushed a position that was read when every standby that it
@@ -103,7 +103,8 @@ class StandbyList:
 
     def __init__(self) -> None:
         self.barrier: tuple[str, int] | None = None
-        """The next value, and the position that its standbys must flush first."""
+        """The next `synchronous_standby_names`, and the WAL position that its standbys must flush
+        before it takes effect; None if no change is pending."""
 
     def step(
         self,
@@ -146,6 +147,8 @@ def member_names(text: str, nodes: Iterable[str], published: Mapping[str, str]) 
     return {name.lower() for name in published.values() if name} | (absent & listed)
 
 
+# --- the primary's commit policy
+
 COMMITS_WAIT: Final = """(
   current_setting('synchronous_commit') IN ('on', 'remote_apply')
   AND NOT EXISTS (
@@ -168,8 +171,10 @@ NAMES_SIZE_MAX: Final = 1500
 
 
 class CommitPolicy(NamedTuple):
+    """The primary's synchronous replication settings. Every node stores a copy."""
+
     names: str = ""
-    """`synchronous_standby_names`."""
+    """The configured `synchronous_standby_names`."""
     waits: bool = True
     """Commits wait for a standby's flush by default. False while non-members can confirm a commit
     alone."""

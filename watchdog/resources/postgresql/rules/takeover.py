@@ -1,10 +1,7 @@
 """Decides the next action on a server with `failover = "auto"`, and whether its node is eligible.
 
-It combines `selection` and `promotion` for a failover, `handover` for a planned switchover,
-`replay` for a standby whose replay is held up, `recovery_policy` for a server that is down or
-cannot follow, and `pair_primary` for the primary of a two-node cluster.
-
-Decides what follows from a hung or slow disk of a PostgreSQL server.
+`Takeover` combines the rules in `failover` for a lost primary, `handover` for a planned switchover,
+`recovery_policy` for a server that is down or cannot follow, and `pair` for a two-node cluster.
 
 A primary whose disk hangs is given up like one that does not respond, but only if a standby could
 replace it. The servers may share a storage system, and a kill would then add crash recovery to the
@@ -48,7 +45,8 @@ from watchdog.resources.postgresql.rules.server import (
 from watchdog.status import postgresql
 
 SUCCESSOR_MS: Final = 5_000
-"""How long a successor must have been available. Shared storage returns to one node first."""
+"""How long a standby must have been able to take over before a primary with a hung disk is given
+up. After an outage of shared storage, one node's disk returns a little earlier."""
 SYNC_STEPS_MS: Final = (500, 1000, 2000, 4000, 8000)
 """Durations of a sync are rounded up to these, so that reports rarely change."""
 SLOW_SYNC_MS: Final = 250
@@ -58,7 +56,10 @@ DISK_STALLED: Final = "a standby whose disk completes no write"
 
 
 class DiskPolicy:
-    """`members` are the nodes with a server. `lag_max` is the WAL that a failover may lose."""
+    """Decides when a hung disk causes a failover, and how far slow disks raise time limits.
+
+    `members` are the nodes with a server. `lag_max` is the WAL in bytes that a failover may lose.
+    """
 
     def __init__(self, view: KeeperView, members: Collection[str], lag_max: int | None) -> None:
         self._view = view
@@ -68,9 +69,9 @@ class DiskPolicy:
         self._successor_ms: int | None = None
         """Since when a standby could have replaced the local primary, whose disk has stalled."""
         self._assumed_ms = 0
-        """The duration of a sync that would explain the recent timeouts."""
+        """A sync duration that is assumed after timeouts, and doubles with each of them."""
         self.sync_ms = 0
-        """The duration of a sync for which time limits must allow; 0 if no disk is slow."""
+        """How long a sync takes on the slowest server, rounded up; 0 if no disk is slow."""
 
     def update(self, view: KeeperView, disk: DiskState) -> None:
         self._view, self._disk = view, disk
@@ -84,7 +85,11 @@ class DiskPolicy:
         self.sync_ms = _rounded(max(0 if is_settled else self.sync_ms, self._own_ms, *peers))
 
     def timed_out(self, action: actions.Action) -> None:
-        """Allow more time for the next attempt. A throttle may apply only to the server."""
+        """Allow more time for the next attempt of `action`.
+
+        The disk probe may not show the cause, because an I/O throttle can apply to the server
+        alone.
+        """
         if isinstance(action, actions.Detach | actions.Follow | actions.Promote):
             self._assumed_ms = _rounded(2 * max(self.sync_ms, SYNC_STEPS_MS[0]))
 
@@ -111,7 +116,7 @@ class DiskPolicy:
 
     @property
     def published(self) -> StandbyDisk | None:
-        """What to tell the peers; None unless this is a standby whose disk is known to work."""
+        """The state of the disk for the peers; None unless this is a standby whose disk works."""
         view, record = self._view, self._view.stored.record
         if record is None or view.server.role is not ServerRole.STANDBY or not self._disk.works:
             return None
@@ -240,6 +245,7 @@ class Takeover:
     # --- actions and their results
 
     def next_action(self, hold: RestoreHold | None = None) -> Action | None:
+        """Return the most urgent action that is due on the local server, if any."""
         view = self._view
         _, server, stored, cluster, *_ = view
         if cluster == NO_VIEW:
@@ -275,6 +281,8 @@ class Takeover:
         if (detach := self.selection.detach) is not None:
             return detach
         if (promote := self._promotion()) is not None:
+            # The new timeline must be on disk first, so that a restarted keeper knows that the
+            # server may have been promoted.
             is_stored = view.stored.fork > 0 and view.stored.promoted_in == view.cluster.epoch
             is_ready = is_stored and view.server.has_caught_up
             step = self.promotion.next_step(promote) if is_ready else None
@@ -322,7 +330,10 @@ class Takeover:
 
     @property
     def pair_report(self) -> PairReport | None:
-        """What to tell the other node; also in a former pair, until its standby has caught up."""
+        """The report for the peer in a two-node cluster; None in other clusters.
+
+        After the cluster has left two-node mode, it is still sent until the standby has caught up.
+        """
         view, pair, proof = self._view, self.pair, self.selection.proof
         server, record, mode = view.server, view.stored.record, view.cluster.two_node
         is_alone = pair.is_alone or view.stored.is_alone
@@ -394,6 +405,8 @@ class Takeover:
             return None
         if payload.record != view.stored.record or view.is_fork:
             return None
+        # Before the shutdown the replay position counts, so that a slow standby is refused in time.
+        # Afterwards it is enough to have received the WAL.
         backlog = 0 if payload.wal_position.is_final else server.backlog
         return WalPosition(server.timeline, server.position - backlog)
 

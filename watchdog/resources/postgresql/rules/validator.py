@@ -4,7 +4,7 @@ In its heartbeats, the coordinator claims that its server is the primary. Every 
 and echoes the claim, unless it conflicts with the primary that the node has already recorded. The
 coordinator reports the epoch as ready once a quorum echoes the claim. Because quorums intersect,
 every later claim is checked by at least one voter that has stored this one. In a two-node cluster
-they need not intersect, and `pair_proof` decides instead whether a standby may be promoted.
+they need not intersect, and `pair.PairProof` decides instead whether a standby may be promoted.
 """
 
 from collections.abc import Mapping
@@ -79,7 +79,8 @@ class PrimaryValidator:
         self._progress = WalProgress(node)
         self._peer_record = PeerRecord(node)
         self._is_rejoined = False
-        """The server was rewound or re-cloned, but its unconfirmed timeline is still on disk."""
+        """The server was rewound or re-cloned, but the state file still has its unconfirmed
+        timeline. No action runs until that is cleared."""
         self._rejoined_in = self._action_in = 0
         """The epochs of the stored record when the last rejoin, and the last action, began."""
         self._view = KeeperView(node, stored=stored)
@@ -97,6 +98,8 @@ class PrimaryValidator:
         is_silent &= not (disks and disks.must_keep_primary(server))
         self._silent_ms = (self._silent_ms or now_ms) if is_silent else None
         is_late = self._silent_ms is not None and now_ms - self._silent_ms >= HUNG_MS
+        # A server that is briefly unresponsive keeps its last known role, so that crash recovery or
+        # a refused login causes no failover.
         is_conclusive = server.is_known or server.role is ServerRole.ABSENT or is_late
         if is_conclusive or server != polled or not self._server.is_known:
             self._server = server
@@ -210,7 +213,7 @@ class PrimaryValidator:
 
     @property
     def sync_ms(self) -> int:
-        """The duration of a sync on the servers' disks for which time limits must allow."""
+        """How long a sync takes on the slowest server's disk; 0 if no disk is slow."""
         return self._takeover.disks.sync_ms if self._takeover else 0
 
     @property
@@ -381,7 +384,7 @@ class PrimaryValidator:
                 return newest(claim, known)
             is_backed = payload and (payload.is_manual or payload.has_primary(payload.record))
             if payload and not known and not is_backed:
-                return None  # a copied stale record would count toward the quorum in `selection`
+                return None  # a copied stale record would count toward the quorum in a failover
         if claim is None or claim.node != cluster.coordinator or conflict(claim, known):
             return known
         return newest(claim, known)
@@ -420,7 +423,11 @@ class PrimaryValidator:
         return is_planned or cluster.paused or (was_stopped and not is_running)
 
     def _unshared_timeline(self, record: PrimaryRecord | None) -> int:
-        """Return the local timeline if the peer, which `record` names, may have reused its ID."""
+        """Return the timeline that this primary wrote alone before its peer replaced it; or 0.
+
+        The peer may never have seen that timeline, and may have reused its ID. So it is stored as
+        unconfirmed, which forces a comparison of the WAL before the server follows.
+        """
         known = self._stored.record
         is_replaced = record is not None and record.node != self._node and self._stored.is_alone
         return known.timeline if is_replaced and known and known.timeline > 1 else 0
@@ -495,6 +502,7 @@ class PrimaryValidator:
         return is_waiting and server.policy.lacks_standbys(server.senders, held_back)
 
     def _member_in(self, record: PrimaryRecord | None) -> int:
+        """Return the last epoch in which the local server was the primary or its standby."""
         known, server = self._stored, self._server
         if record is None:
             return 0
@@ -557,7 +565,7 @@ class PrimaryValidator:
 
     @property
     def _is_contested(self) -> bool:
-        """True if the local server is held, or is a primary that the record rules out."""
+        """True if the local data was restored, or is a primary's that the record rules out."""
         own = self._own_record()
         return self.hold.is_held or bool(own and self._conflict(own))
 
@@ -596,6 +604,7 @@ class PrimaryValidator:
         """Return True if a quorum has stored that the local server is this epoch's primary."""
         own = self._own_record()
         agreeing = {node for node, payload in self._payloads.items() if payload.record == own}
+        # Like any other node, this one counts only once the record is on its disk.
         if own == self._stored.record:
             agreeing.add(self._node)
         return self.cluster.has_quorum(agreeing, self._node)

@@ -1,8 +1,6 @@
-"""Interprets the output of `pg_controldata` in the C locale.
+"""Interprets what describes a server's WAL: `pg_controldata`, timelines and the WAL archive.
 
-Parses timeline histories and WAL segment names, to find where two servers have diverged.
-
-How quorumdog deals with a WAL archive that is slow or hangs.
+Timeline histories and segment names show where two servers have diverged.
 
 A standby runs `restore_command` several times during a promotion and before it connects to a new
 primary, and a call cannot be cancelled without stopping the server. The archive may have died with
@@ -16,6 +14,8 @@ from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import position_of
+
+# --- the output of `pg_controldata` in the C locale
 
 CONTROL_FILE: Final = "global/pg_control"
 STATES: Final = (
@@ -105,6 +105,8 @@ def _end_of(checkpoint: int, page: int, file: int) -> int:
     return end + (PAGE_HEAD if border % file else FILE_HEAD)
 
 
+# --- timelines and segment names
+
 _entry: Final = re.compile(r"^\s*(\d+)\s+([0-9A-Fa-f]+/[0-9A-Fa-f]+)", re.MULTILINE)
 
 
@@ -179,6 +181,8 @@ def segment_number(name: str, size: int) -> int:
 def history_name(timeline: int) -> str:
     return f"{timeline:08X}.history"
 
+
+# --- a WAL archive that is slow or hangs
 
 ARCHIVE_SLOW_S: Final = 3.0
 """A slower `restore_command` is reported, because a promotion calls it about ten times."""

@@ -22,7 +22,7 @@ from watchdog.resources.postgresql.rules.server import HUNG_MS, DiskState
 from watchdog.system import procfs
 
 FILE: Final = "pgsql_tmp.quorumdog-disk"
-"""Backups skip names with this prefix."""
+"""The file that the probe writes. Backups skip names with this prefix."""
 BLOCK_SIZE: Final = 4096
 TICK_MS: Final = 1000
 INTERVAL_S: Final = 2.0
@@ -38,7 +38,7 @@ REMEDY: Final = "check that disk (`dmesg`, `mount`)"
 
 
 class _Access(NamedTuple):
-    """What the thread is waiting for."""
+    """The file access that the probing thread is waiting for."""
 
     directory: Path
     began_s: float
@@ -74,7 +74,10 @@ class DiskProbe:
             is_cancelled.set()
 
     def tick(self) -> None:
-        """Look for progress. Ticks are counted, so a pause of this process is not a stall."""
+        """Update the state of the disk, and report a problem if no write completes.
+
+        Stalls are counted in ticks, not by the clock, so a freeze of this process is not one.
+        """
         access, before = self._access, self._progress
         self._progress = access and (
             access,
@@ -157,7 +160,7 @@ def _as_seen_by(pid: int, directory: Path) -> Path:
 
 
 def _completed_writes(device: int) -> list[bytes]:
-    """Return the kernel's counter for a block device; nothing for NFS, ZFS or Btrfs."""
+    """Return a block device's count of completed writes; [] for NFS, ZFS or Btrfs."""
     return procfs.read(f"{DEVICES}/{os.major(device)}:{os.minor(device)}/stat", 256).split()[4:5]
 
 

@@ -1,14 +1,13 @@
-"""Regularly compares a standby with the inventory that the primary's node publishes.
+"""Regularly compares a standby's settings, access rules and software with those of the primary.
+
+The primary's node publishes them as an *inventory*, and `rules.drift` compares. Files and locales
+are examined by the server, because this process's sandbox may hide them. The queries write nothing
+and load no library. Every function that takes a session can raise PG_ERRORS.
 
 The probe has its own short sessions, takes none of the keeper's locks, and starts nothing while
 there is no confirmed primary. On a primary it uses only the database postgres, so it cannot block
 DROP DATABASE or the copy of a template. A standby visits the other databases only if it has to know
 whether they use something that it lacks.
-
-Reads what the local server offers to applications, for a comparison with the other servers.
-
-Files and locales are examined by the server, because this process's sandbox may hide them. The
-queries write nothing and load no library. Every function can raise PG_ERRORS.
 """
 
 import asyncio
@@ -43,7 +42,7 @@ from watchdog.status.postgresql import DRIFT_FAULTS, NodeProblem
 PREPARE: Final = (
     "SET statement_timeout = 2000; SET lock_timeout = 100; SET log_min_messages = fatal"
 )
-"""A query must not hold up WAL replay, and an expected error must not fill the server's log."""
+"""SQL: keeps the session from holding up WAL replay, and from logging expected errors."""
 TRANSIENT: Final = ("40", "53", "55", "57")
 """The SQLSTATE classes of recovery conflicts, exhausted resources, locks and timeouts."""
 UNCOMPARED: Final = ("quorumdog.", "auto_explain.", "pg_stat_statements.", "pg_prewarm.")
@@ -55,7 +54,8 @@ SELECT lower(name), setting, boot_val, vartype, unit, context, source, pending_r
 FROM pg_settings WHERE pending_restart OR name LIKE '%.%' OR lower(name) = ANY ({})
 """
 SESSION_SOURCES: Final = ("client", "session", "user", "database", "database user")
-"""These hide the value that other sessions get."""
+"""The values of `pg_settings.source` with which this session sees another value than the server's
+default."""
 RULES: Final = r"""
 SELECT type, array_to_string(database, E'\n'), array_to_string(user_name, E'\n'), address, netmask,
        array_to_string(auth_method || ARRAY(
@@ -106,7 +106,8 @@ SELECT datname FROM pg_database
 WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 AND oid NOT IN (
   SELECT database FROM pg_locks WHERE relation < 16384 AND mode = 'AccessExclusiveLock')
 """
-"""A login would wait for a locked catalog, and no timeout applies to that."""
+"""SQL: the databases to examine. Those with a locked catalog are left out, because a login would
+wait for the lock without a timeout."""
 USED_LIBRARIES: Final = """
 SELECT probin, min(extname::text) FROM pg_proc p
 LEFT JOIN pg_depend ON classid = p.tableoid AND objid = p.oid AND deptype = 'e'
@@ -162,7 +163,7 @@ async def read_names(session: PgSession, query: str) -> list[str] | None:
 
 
 async def _optional(session: PgSession, query: str) -> list[tuple[str, ...]] | None:
-    """Return None after a lasting error, such as a damaged file, which must not hide the rest."""
+    """Return the rows of `query`; None after a lasting error, so that the survey continues."""
     try:
         return await session.rows(query)
     except PgRefusedError as refused:
@@ -258,10 +259,12 @@ async def _can_load(session: PgSession, locale: str) -> bool:
     return await _optional(session, query) is not None
 
 
+# --- the background task
+
 POLL_S: Final = 1.0
 INTERVAL_S: Final = 25.0
 RETRY_S: Final = 5.0
-"""The interval while a fault awaits its repair, or databases their first visit."""
+"""The shorter interval while there is a fault, or a database that has not been examined yet."""
 SESSION_S: Final = 10.0
 VISITS_MAX: Final = 20
 WARNINGS_SIZE_MAX: Final = 3000
@@ -269,7 +272,11 @@ SOURCE: Final = "drift"
 
 
 class DriftProbe:
-    """`servers` maps nodes to addresses. Unless the node `promotes`, faults are only warnings."""
+    """Publishes the inventory on the primary, and the differences from it on a standby.
+
+    `servers` maps nodes to addresses. Without automatic failover (`promotes`), faults are only
+    warnings.
+    """
 
     def __init__(
         self,
@@ -288,7 +295,7 @@ class DriftProbe:
         self._state = state
         self._promotes = promotes
         self._needs: dict[str, DatabaseNeeds] = {}
-        """By database, the least recently visited first."""
+        """The libraries and collations that each database uses, least recently examined first."""
         self._suspects: set[str] = set()
         self._surplus: list[str] = []
         self._compared: tuple[Survey, Inventory, str] | None = None
@@ -353,7 +360,7 @@ class DriftProbe:
         return is_complete and not any(one.code in DRIFT_FAULTS for one in self._found)
 
     async def _visit(self, server: Postmaster, databases: Collection[str], primary: str) -> bool:
-        """Read what new databases need, or refresh a few. Return True once all are known."""
+        """Examine new databases, or else two known ones. Return True once all are known."""
         known = self._needs = {x: needs for x, needs in self._needs.items() if x in databases}
         new = [name for name in databases if name not in known]
         for name in new[:VISITS_MAX] or [*known][:2]:

@@ -196,7 +196,7 @@ class LoginProbe:
         return False
 
     async def _store_conninfo(self, server: Postmaster, probed: LocalState, wanted: str) -> bool:
-        """Return False, and store nothing, in a pause or if the setting has changed meanwhile."""
+        """Set `primary_conninfo`; return False instead in a pause, or if it has changed."""
         async with self._session(server) as session, self._replication.locked(session) as local:
             # The file differs if the operator has made a change and not reloaded it yet.
             stored = (await stored_values(session)).get("primary_conninfo")

@@ -1,6 +1,6 @@
 """Collects what `status` shows of the local server, and publishes its problems.
 
-Samples the local server for `status`, on a separate connection so as not to delay a failover.
+The server is sampled on a separate connection, so as not to delay a failover.
 
 An open connection does not prove that a new login would work, so the sampler reconnects regularly
 and after every reload. The settings are read only on reconnecting, which keeps other polls cheap.
@@ -45,10 +45,13 @@ SELECT (SELECT concat_ws(': ', name, error) FROM pg_file_settings f
         WHERE error NOT LIKE '%cannot match%' LIMIT 1),
        (SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR')
 """
-"""A valid value that needs a restart has the same error as an invalid one. An earlier read of
+"""SQL: the first error in the configuration files and in pg_hba.conf, and the library path.
+
+A valid value that needs a restart has the same error as an invalid one. An earlier read of
 pg_file_settings in the session has set `pending_restart` for it. The three excluded settings name
 objects that need not exist in this database. An unknown setting of an extension and a rule that
-cannot match are only warnings."""
+cannot match are only warnings.
+"""
 IS_READABLE: Final = "SELECT pg_read_binary_file({}, 0, 0, true) IS NOT NULL"
 
 
@@ -198,6 +201,8 @@ def _invalid(cause: str, remedy: str) -> ReadinessProblem:
     cause = f"the server could not restart: {cause}"
     return ReadinessProblem("configuration_invalid", cause, remedy)
 
+
+# --- statistics and problems for `status`
 
 INSPECT_EVERY_MS: Final = 10_000
 INSPECT_S: Final = 5.0

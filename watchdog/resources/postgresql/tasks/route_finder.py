@@ -1,8 +1,7 @@
 """Finds a host name, address and port at which a replication login to another member works.
 
-Finds addresses and host names. These functions block: call them in a thread.
-
-Queries another member with `psql`, which supports every authentication method of a standby.
+Candidates come from DNS, the password file and the servers' certificates. Each is tried with
+`psql`, which supports every authentication method that a standby can use.
 """
 
 import asyncio
@@ -26,6 +25,8 @@ from watchdog.resources.postgresql.rules import conninfo, streaming
 from watchdog.resources.postgresql.rules.conninfo import ServerRoute
 from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
 from watchdog.system.child_process import ChildProcess, popen
+
+# --- addresses and host names. These functions block, so call them in a thread.
 
 WILDCARDS: Final = ("*", "0.0.0.0", "::")  # noqa: S104 compared, never listened at
 PUBLISHED_MAX: Final = 16
@@ -108,6 +109,8 @@ def own_names(certificate: Path) -> tuple[str, ...]:
     return tuple(dict.fromkeys([*names, machine]))
 
 
+# --- queries on another member
+
 PATH: Final = "/usr/local/bin:/usr/bin:/bin"
 OUTPUT_MAX: Final = 300
 RESULT_MAX: Final = 1 << 20
@@ -153,6 +156,8 @@ def _libpq_environment(server: Postmaster) -> dict[str, str]:
 def _psql_of(server: Postmaster) -> Path:
     return Path(f"/proc/{server.pid}/exe").readlink().with_name("psql")
 
+
+# --- the search
 
 CONNECT_S: Final = 3
 NAMES: Final = "SHOW synchronous_standby_names"

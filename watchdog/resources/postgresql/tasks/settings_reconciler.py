@@ -1,12 +1,10 @@
-"""Maintains the settings that every server needs. None of them requires a restart.
+"""Maintains the settings and slots that every server needs. None of them requires a restart.
 
 - A stopped server starts as a standby, and only quorumdog starts it.
-- The server keeps old WAL and replication slots for the other members, up to a limit.
+- The server keeps old WAL and replication slots for the other members, up to a limit. Harmful slots
+  of other programs are reported.
 - A primary has the replication user that it would need as a standby, and no recovery target.
-
-Creates and drops the members' replication slots, and reports harmful slots of other programs.
-
-Makes pg_hba.conf and `synchronous_standby_names` of a prepared database follow the members.
+- In a prepared database, pg_hba.conf and `synchronous_standby_names` follow the members.
 """
 
 import asyncio
@@ -55,6 +53,8 @@ from watchdog.resources.postgresql.session import (
 )
 from watchdog.resources.postgresql.tasks import route_finder
 
+# --- replication slots
+
 SLOTS: Final = """
 SELECT coalesce(json_agg(json_build_array(
            slot_name, slot_type = 'physical', active,
@@ -69,7 +69,8 @@ SELECT coalesce(json_agg(json_build_array(
        current_setting('hot_standby_feedback')
 FROM pg_replication_slots s WHERE NOT temporary
 """
-"""Columns that older versions lack are read through `to_json`."""
+"""SQL: the replication slots, and the settings that limit them. Columns that older versions lack
+are read through `to_json`."""
 DROP_SLOT: Final = """
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 WHERE slot_name = {} AND NOT active
@@ -77,7 +78,8 @@ WHERE slot_name = {} AND NOT active
 SUSPEND_S: Final = 3.0
 """How long a standby may fail to stream before it tries without its slot."""
 SYNC_S: Final = 60.0
-"""PostgreSQL's slot synchronization worker sleeps for up to 30 s."""
+"""How long a failover slot may be missing on a standby before that is reported. PostgreSQL's slot
+synchronization worker sleeps for up to 30 s."""
 DEFAULT_LIMIT_MIB: Final = 1024
 PUBLISHED_MAX: Final = 100
 
@@ -235,6 +237,8 @@ class SlotMaintainer:
                 )
 
 
+# --- admitting the members
+
 FACTS: Final = "SELECT {}, current_setting('hba_file'), current_setting('ssl')"
 SENDERS: Final = """
 SELECT coalesce(json_agg(json_build_object(
@@ -252,6 +256,8 @@ WHERE usename = {} AND host(client_addr) IN ({})
 
 
 class MemberAdmission:
+    """Updates pg_hba.conf and `synchronous_standby_names` when members are added or removed."""
+
     def __init__(
         self, replication: Replication, role: str, hosts: Mapping[str, str], log: LogWriter
     ) -> None:
@@ -370,6 +376,8 @@ async def _senders(session: PgSession) -> list[dict[str, Any]]:
     return list(json.loads(rows or "[]"))
 
 
+# --- the background task
+
 POLL_S: Final = 0.25
 RETRY_S: Final = 5.0
 SETTINGS_S: Final = 5.0
@@ -418,6 +426,7 @@ class SettingsReconciler:
         self._failures[task] = str(error)
 
     async def _adopt(self) -> None:
+        """Run the admin job "adopt" after each start or stop, to keep control of later starts."""
         adopted: tuple[int, str] | None = None
         """The last postmaster that was adopted, or 0, and the label of its exclusive backup."""
         streamed = 0

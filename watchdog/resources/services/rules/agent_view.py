@@ -1,13 +1,15 @@
 """What OCF agents see of the cluster, and what their attributes mean for the planner.
 
-Keeps the replicas of the agent ocf:heartbeat:mysql from applying transactions twice.
+Two agents assume behaviour of Pacemaker that quorumdog does not have, and get an adapter.
+
+`BinlogSource` keeps the replicas of ocf:heartbeat:mysql from applying transactions twice.
 
 That agent replicates by binary log position. `post-promote` sets the position to that of the
 promotion, and a `start` that finds no promoted instance erases it. Both are correct only once per
 promotion, but quorumdog repeats `post-promote` after each restart or network interruption. So each
 node records, in a permanent attribute, the promotion for which its replica is already configured.
 
-Adapts the election of the agent ocf:heartbeat:mariadb to a cluster that has a coordinator.
+`GtidElection` adapts the election of ocf:heartbeat:mariadb to a cluster that has a coordinator.
 
 While no node has a promotion score, each monitor of that agent publishes its GTID in an attribute.
 Once enough nodes have done so, it gives a score to the first node with the newest GTID. The agent
@@ -38,6 +40,8 @@ from watchdog.resources.services.rules.ocf_exchange import (
 from watchdog.resources.services.rules.payload import ServiceRow, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState, merged, total
+
+# --- ocf:heartbeat:mysql
 
 MYSQL_AGENT: Final = "mysql"
 
@@ -70,6 +74,8 @@ class BinlogSource(NamedTuple):
         is_hidden = self.primary and {"promoted", "demoting"}.isdisjoint(states.values())
         return {**states, self.primary: "promoted"} if is_hidden else states
 
+
+# --- ocf:heartbeat:mariadb
 
 MARIADB_AGENT: Final = "mariadb"
 NEWEST: Final = 100
@@ -196,6 +202,8 @@ class GtidElection(NamedTuple):
         return transient_key(node, f"master-{self.service}")
 
 
+# --- all agents
+
 NODE_ID_MASK: Final = 0x7FFF_FFFF
 
 
@@ -206,7 +214,7 @@ class AgentView:
         self._planner = planner
         self.store = store
         self.notifiers: dict[str, Notifier] = {}
-        """For the services whose agents get notifications."""
+        """The notification state of each service whose agent has the action `notify`."""
         self._monitored: dict[str, object] = {}
         """For each open GTID election, its state when the last monitor began."""
         self._expects_gtid: set[str] = set()
@@ -277,7 +285,10 @@ class AgentView:
                 self._expects_gtid.add(name)
 
     def monitor_succeeded(self, service: ServiceState, wall_ms: int) -> None:
-        """Note the end of a monitor. Call `update` with its writes first."""
+        """Publish the empty GTID of a new MariaDB server, which its agent's monitor omits.
+
+        Call `update` with the monitor's attribute writes first.
+        """
         vote = self._gtid_election(service)
         is_expected = service.plan.name in self._expects_gtid
         if vote and is_expected and vote.is_open and vote.gtid_key not in vote.attributes:

@@ -27,7 +27,8 @@ from watchdog.resources.services.rules.state import (
 
 Phase = Literal["serving", "blocked", "demoted"]
 OVERDUE_BLOCK_MS: Final = 500
-"""How long a stop blocks the writes for a replica that has not caught up while they went on."""
+"""How long a daemon stop blocks writes for a replica that has already failed to catch up in the
+phase `serving`."""
 NOT_RUNNING: Final = ReplicationSample(why="it is not running")
 
 
@@ -42,14 +43,18 @@ class _Progress:
     is_overdue: bool = False
     """A stop has used up its time for the phase `serving`."""
     acknowledged: dict[str, Position] = field(default_factory=dict)
-    """`ServiceState.acknowledged`, including replicas that have disconnected since."""
+    """The position that each replica has acknowledged, by address, even if it has disconnected."""
 
     def begin(self, phase: Phase, now: int) -> None:
         self.phase, self.since_ms, self.mark, self.is_passed = phase, now, None, False
 
 
 class CatchUp:
-    """The coordinator's side of a handover. With `has_database`, no standby is eligible yet."""
+    """Decides when the coordinator may demote its replicated services in a handover.
+
+    With managed PostgreSQL (`has_database`), no standby is eligible before the primary has stopped,
+    so ineligible peers count as successors too.
+    """
 
     def __init__(self, *, has_database: bool) -> None:
         self.failure = ""

@@ -13,18 +13,6 @@ the modes `manual` and `fence` it is not needed: a node leads only after its pee
 released, which that does only when it has stopped everything, or was confirmed to be off. So such a
 coordinator never fences its peer, and the two nodes cannot fence each other. A takeover in the mode
 `gateway` proves nothing, so the peer then counts as a holder.
-
-Schedules the harmless polls of the fence devices, and interprets their results.
-
-Each standby polls the device of the coordinator, which it would have to fence. The coordinator
-polls those of the standbys. A BMC allows few sessions, so the standbys poll at different times, and
-no node polls while one may have to be fenced.
-
-Tracks the election's request to power off the peer of a two-node cluster, and its answer.
-
-The election decides when to ask (`watchdog.core.two_node.takeover`). A withdrawn request
-kills the agent. The device may have received the command by then, so it counts as busy until the
-agent would have timed out.
 """
 
 import hashlib
@@ -41,7 +29,8 @@ BAN_MS: Final = 600_000
 """After ATTEMPTS_MAX failures, another coordinator is preferred for this long: it may be able to
 reach the fence device."""
 BAN_WITH_DATABASE_MS: Final = 30_000
-"""Shorter, because with PostgreSQL the node steps down without knowing that another is eligible."""
+"""BAN_MS in a cluster with PostgreSQL. It is shorter, because the node then steps down without
+knowing that another one is eligible."""
 
 
 class Fencing:
@@ -71,7 +60,8 @@ class Fencing:
         self.needs_unfencing: bool | None = False
         """Whether this node must run the agent's `on` action for itself; None if not known yet."""
         self.unfencing: tuple[str, int] | None = None
-        """This machine and its epoch, while it must run that action as the coordinator."""
+        """This machine and its epoch, while the coordinator must run the agent's `on` for
+        itself."""
         self.is_idle = False
         """This node is not the coordinator, and has stopped everything."""
         self.has_leftovers = False
@@ -193,7 +183,7 @@ class Fencing:
             self._missing_ms.clear()
 
     def _infer_peer_record(self, election: ElectionState) -> None:
-        """Derive from the way in which this node of a pair was elected whether its peer is off."""
+        """In a pair, record the peer as stopped, unless this node took over in `gateway` mode."""
         peer = election.pair_peer
         if election.vote_source != "gateway":
             for machine, epoch in _unreleased(self.holders):
@@ -328,6 +318,8 @@ def _unreleased(holders: Mapping[str, StorageHolder]) -> list[tuple[str, int]]:
     return sorted((machine, one.epoch) for machine, one in holders.items() if not one.is_over)
 
 
+# --- polling the fence devices
+
 STAGGER_MS: Final = 2_000
 CONFIRM_MS: Final = 5_000
 """A bad result counts only if the next poll, this much later, repeats it. A device may be busy, and
@@ -342,6 +334,13 @@ class PollFailure(NamedTuple):
 
 
 class FencePolls:
+    """Schedules the harmless polls of the fence devices, and interprets their results.
+
+    Each standby polls the device of the coordinator, which it would have to fence. The coordinator
+    polls those of the standbys. A BMC allows few sessions, so the standbys poll at different times,
+    and no node polls while one may have to be fenced.
+    """
+
     def __init__(self) -> None:
         self._due_ms: dict[str, int] = {}
         self._failures: dict[str, PollFailure] = {}
@@ -402,7 +401,7 @@ class FencePolls:
         return {name: x.text for name, x in found if x.is_confirmed and name in self._due_ms}
 
     def doubt(self, node: str, *, needs_unfencing: bool, is_off_if_unknown: bool = False) -> str:
-        """Return why it proves nothing if the device reports `node` as already off; or ""."""
+        """Return why the device cannot be trusted if it reports `node` as already off; or ""."""
         failure = self._failures.get(node)
         if failure and failure.is_off and failure.is_confirmed:
             return f"the fence device reported {node} as off even while it was running"
@@ -413,7 +412,17 @@ class FencePolls:
         return ""
 
 
+# --- the takeover in a two-node cluster
+
+
 class PeerFencing:
+    """Tracks the election's request to power off the peer of a two-node cluster.
+
+    The election decides when to ask (`watchdog.core.two_node.takeover`). A withdrawn request kills
+    the agent. The device may have received the command by then, so it counts as busy until the
+    agent would have timed out.
+    """
+
     def __init__(self) -> None:
         self.pending: PeerFence | None = None
         """The request for which the agent must run."""
@@ -426,7 +435,7 @@ class PeerFencing:
 
     @property
     def answer(self) -> tuple[int, PeerFenceOutcome, str, int]:
-        """The fields of `PeerFenceReported`."""
+        """The request's number, its outcome, the reason, and until when the device is busy."""
         busy_until_ms = max(self._running_until_ms, self._killed_until_ms)
         return self._no, self._outcome, self._why, busy_until_ms
 

@@ -1,4 +1,6 @@
-"""Replicates the node attributes and cluster properties that OCF agents write.
+"""What the OCF agents of different nodes exchange: attributes and notifications.
+
+`AttributeStore` replicates the node attributes and cluster properties that agents write.
 
 An attribute's key is LIFETIME:NODE:NAME; a cluster property has no NODE. Of two values, the one
 with the greater (epoch, time, text) wins. A write always outranks the value that its node knew.
@@ -7,7 +9,7 @@ Every node sends and stores all attributes with the lifetime `forever`. An attri
 lifetime `reboot` belongs to its node, and is visible only while that node is reachable. Another
 node that writes it sends the value until the owner has adopted it.
 
-Decides which OCF notifications the instances of one service get, and when they are complete.
+`Notifier` decides which notifications the instances of a service get, and when they are complete.
 
 A node *announces* an event in its payload. Every node, including that one, queues it, runs the
 agent's `notify` if its instance is up, and then lists the announcement as handled. The announcement
@@ -35,7 +37,8 @@ _is_key: Final = re.compile(
     r"(reboot:(?!:)|forever:)([a-z0-9][a-z0-9_.-]{0,62})?:[A-Za-z0-9_.:#@+-]{1,128}"
 ).fullmatch
 _is_value: Final = re.compile(r"[A-Za-z0-9 _.,:/@+=|()%#~^-]{0,256}").fullmatch
-"""Agents put values into `eval` and SQL strings, so quotes, `$`, `;` and wildcards are excluded."""
+"""Matches a valid attribute value. Agents put values into `eval` and SQL strings, so quotes, `$`,
+`;` and wildcards are excluded."""
 _number: Final = re.compile(r"[+-]?(\d+|INFINITY)").match
 
 
@@ -172,6 +175,8 @@ def _size(key: str, value: AttributeValue) -> int:
     return len(key) + len(value.text) + ENTRY_OVERHEAD
 
 
+# --- notifications
+
 ANNOUNCED_MAX: Final = 4
 QUEUED_MAX: Final = 64
 SERIAL_LIMIT: Final = 2**53
@@ -188,7 +193,7 @@ class NotifyRow(NamedTuple):
 
     announced: tuple[Announcement, ...] = ()
     handled: tuple[tuple[str, int], ...] = ()
-    """The node and the serial of each current announcement that needs no more waiting."""
+    """The peers' announcements, as (node, serial), for which they need not wait for this node."""
 
 
 class QueuedEvent(NamedTuple):
@@ -271,7 +276,7 @@ class Notifier:
         return next((f"waiting for the notification post-demote of {x}" for x in nodes), "")
 
     def ends_replication(self, event: CloneEvent) -> bool:
-        """Return True for the event on which agents apply what their replica has received."""
+        """Return True for a peer's `post-demote`, on which agents apply their relay log."""
         return event[:2] == ("post", "demote") and event.node != self._me
 
     def finish(self, failure: str, now: int) -> None:
@@ -281,7 +286,7 @@ class Notifier:
             self.failed = FailedEvent(event, failure, now + RETRY_MS) if failure else None
 
     def repeat_failed(self, now: int, *, is_needed: bool) -> None:
-        """Queue a failed `post-demote` again. Monitors run in the pause, and detect a hang."""
+        """Queue a failed `post-demote` again after a delay, in which monitors can run."""
         if not is_needed:
             self.failed = None
         elif self.failed and now >= self.failed.repeat_ms and not self.queue:

@@ -1,8 +1,6 @@
 """This process's copy of the replicated `quorumdog service` commands (stop, restart, reset).
 
-Converts `quorumdog service` commands to and from the format of version 0.2.0.
-
-In that version, the service runners themselves exchange the commands in heartbeats and store them
+In version 0.2.0, the service runners themselves exchange the commands in heartbeats and store them
 in `guardian.services`. The current runner does so too, to support old peers, an old node process
 and a downgrade.
 """
@@ -32,7 +30,8 @@ from watchdog.resources.services.rules.state import ServiceState
 
 BY_SIZE_MAX: Final = 32
 REASON_SIZE_MAX: Final = 100
-"""With longer texts, the commands for 16 services would not fit into a slot of the state file."""
+"""The limits of a command's author and reason. With longer texts, the commands for 16 services
+would not fit into a slot of the state file."""
 
 
 class OperatorCommands:
@@ -82,6 +81,9 @@ class OperatorCommands:
         """Return the operator commands that the replicated `store` does not have yet."""
         stored = {subject_of(entry): entry for entry in store}
         return [one for key, one in self.known.items() if supersedes(one, stored.get(key))]
+
+
+# --- the format of version 0.2.0
 
 
 def entries_in(payload: ServicesPayload | None) -> list[MaintenanceEntry]:

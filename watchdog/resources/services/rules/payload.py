@@ -39,7 +39,10 @@ class ServiceRow(NamedTuple):
 
 
 class DataRank(NamedTuple):
-    """How recent the data of an instance of a promotable service is; see `data_rank`."""
+    """How recent the data of one instance of a promotable service is.
+
+    Data is numbered in generations; each promotion begins a new one (see `promotion`).
+    """
 
     generation: int = 0
     """The last generation that the instance had completely; 0: none."""
@@ -60,7 +63,7 @@ class DataRank(NamedTuple):
 
 
 class LegacyOrder(NamedTuple):
-    """An operator command in the format of version 0.2.0; see `legacy_orders`."""
+    """A `quorumdog service` command in the format of version 0.2.0."""
 
     stamp: int = 0
     value: str = ""
@@ -103,7 +106,7 @@ class ServicesPayload(NamedTuple):
     attributes: Mapping[str, AttributeValue] = {}
     """The node attributes and cluster properties of OCF agents."""
     notifications: Mapping[str, NotifyRow] = {}
-    """For each service whose agent gets notifications."""
+    """The announced and handled OCF notifications, by service."""
     ranks: Mapping[str, DataRank] = {}
     """The rank of the sender's instance of each promotable service. Version 0.2.0 sends none."""
     active: tuple[str, ...] | None = None
@@ -111,7 +114,7 @@ class ServicesPayload(NamedTuple):
     is_cut_off: bool = False
     """The sender was fenced, so the services that it cannot stop may start elsewhere."""
     replication: Mapping[str, ReplicationSample] = {}
-    """For each service whose lag can be measured. Versions before 0.4.0 send none."""
+    """The replication position of each Redis or MariaDB service. Not sent before 0.4.0."""
     is_catching_up: bool = False
     """The sender is handing over, and waits for the positions of the replicas."""
 
@@ -167,7 +170,8 @@ class ElectionState(NamedTuple):
     servers: Mapping[str, str] = {}
     """The addresses of the members, without witnesses."""
     configured: Mapping[str, str] = {}
-    """The same addresses according to the configuration file, which only root can write."""
+    """The members' addresses according to the configuration file. Only root can write that, so only
+    these addresses are fenced."""
     two_node: str = ""
     """This and the following fields are those of `ClusterView`."""
     pair_peer: str = ""

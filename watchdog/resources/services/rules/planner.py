@@ -5,7 +5,7 @@ only the coordinator may run or promote. Exclusive services start and stop one a
 for partners. Each is started or promoted only after every reachable node has confirmed by a probe
 that it is not active on that node.
 
-Decides whether a node on which services have failed should leave the lead to another node.
+A service that keeps failing is *banned* on its node, which then leaves the lead to a better node.
 
 A ban expires, but that does not show that the fault is repaired. So a node remembers a failure
 (`ServiceState.has_failed`) until the service has run well on some node, or an operator resets it.
@@ -24,6 +24,8 @@ from watchdog.resources.services.rules.payload import ElectionState, ServiceRow,
 from watchdog.resources.services.rules.promotion import PromotionPolicy
 from watchdog.resources.services.rules.state import AgentJob, ServiceState, Verb
 from watchdog.status.reasons import Reason, ReasonCode
+
+# --- failures, and which node is better
 
 REPAIRED_MS: Final = 10_000
 """How long a service that could not start must run on the same node to count as repaired."""
@@ -111,6 +113,8 @@ def _unavailable(failed: set[str], needed: Collection[ServiceState]) -> set[str]
     return found
 
 
+# --- scheduling
+
 SILENT_MS: Final = 10_000
 """How long to wait for a reachable node to report its services; longer than its process takes to
 restart."""
@@ -159,8 +163,8 @@ class ServicePlanner:
         """The last epoch in which all needed services have started."""
         self._silent_ms: dict[str, int] = {}
         self._informed_ms: int | None = None
-        """The time from which the stored commands count as current; None before the first election
-        state."""
+        """From when the services that run on every node may start: at once with a quorum, otherwise
+        after QUORUM_WAIT_MS. None before the first election state."""
         self._probe_count = 0
         self._failures = FailureMemory()
         for name, service in self.services.items():
@@ -211,6 +215,7 @@ class ServicePlanner:
             service.is_unmanaged &= election.is_paused or service.can_adopt  # one more probe
 
     def decide(self) -> None:
+        """Set the next `job` of each service: stops first, then starts, then monitors."""
         services = self.services.values()
         self._failures.update(self.services, self._wanted, self.election, self.now)
         self.promotion.update(services, self._wanted, self.election, self.now)
@@ -316,7 +321,10 @@ class ServicePlanner:
 
     @property
     def unsuitable(self) -> str:
-        """The service failure that makes other nodes preferable; "" if none or no PostgreSQL."""
+        """With PostgreSQL: why the services would do better on another node; otherwise "".
+
+        That is only a preference, because the database decides which nodes are eligible.
+        """
         objection = self.promotion.objection and f"service {self.promotion.objection}"
         return (self._failure or objection) if self._has_database else ""
 
@@ -356,7 +364,7 @@ class ServicePlanner:
         return any(self.commands.stop_of(name) for name in names)
 
     def in_place_blocker(self, service: ServiceState) -> str:
-        """Return what a service that `wants_start` must wait for; "" if it may start.
+        """Return why a service that was stopped outside quorumdog cannot restart yet; or "".
 
         It may have been started on another node while it was down, so the usual probes apply.
         """

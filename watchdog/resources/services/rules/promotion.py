@@ -5,22 +5,15 @@ of the promoted instance"). An *objection* keeps a node from promoting. A *prefe
 among nodes without an objection. A coordinator gives up the lead only to an eligible node without
 an objection, so the lead cannot move in circles. If there is no such node, it waits.
 
-Tracks how recent the data of this node's instance of a promotable service is.
+No agent reports how recent its data is, so `RankTracker` derives that from what happened to the
+instance. Data is numbered in *generations*. Every promotion begins a new one. The promoted instance
+also begins one when it loses a replica, so that this replica ranks behind those that stayed. A
+replica has the generation of the promoted instance from the time that its post-promote notification
+returns successfully.
 
-No agent reports that, so it is derived from what happened to the instance. Data is numbered in
-*generations*. Every promotion begins a new one. The promoted instance also begins one when it
-loses a replica, so that this replica ranks behind those that stayed. A replica has the generation
-of the promoted instance from the time that its post-promote notification returns successfully.
-
-An instance is *live* until it stops. After a restart it has only what it had saved, which for
-Redis may be an old snapshot.
-A generation counts as *saved* after a clean stop, or after one to two minutes.
-
-Tracks whether the peer of a two-node cluster can have accepted writes unknown to this node.
-
-With three voters, a node that may promote has heard a quorum, and so knows of the newest data. In a
-pair each node can run alone. Its ranks are current only while it sees those of its peer, and stay
-so while it has the deciding vote. Between the two, the peer may run alone for a bounded time.
+An instance is *live* until it stops. After a restart it has only what it had saved, which for Redis
+may be an old snapshot. A generation counts as *saved* after a clean stop, or after one to two
+minutes.
 """
 
 from collections.abc import Collection, Mapping
@@ -38,6 +31,8 @@ from watchdog.resources.services.rules.state import (
     ServiceState,
     is_ahead,
 )
+
+# --- the rank of the local data
 
 GENERATIONS_PER_PROMOTION: Final = 1_000_000
 PROMOTIONS_PER_EPOCH: Final = 1_000
@@ -78,7 +73,7 @@ class RankTracker:
         self._source: tuple[str, int] | None = None
         """The node and the promotion that the instance follows, or is about to follow."""
         self._replicas: set[str] | None = None
-        """While promoted: the complete replicas. None if an earlier process knew them."""
+        """While promoted: the replicas with complete data. None after a restart of the runner."""
         self._unsaved: tuple[int, int] | None = None
         """A generation that the instance may not have saved yet, and since when it has had it."""
 
@@ -202,10 +197,19 @@ class RankTracker:
 
 
 UNSEEN_MAX_MS: Final = 60_000
-"""How long, besides `fence_delay`, the peer may be unseen before this node has the vote."""
+"""If a node of a pair gets the deciding vote later than this (plus `fence_delay`) after it last saw
+its peer, its data counts as outdated."""
 
 
 class PeerContact:
+    """Tracks whether the peer of a two-node cluster can have accepted writes unknown here.
+
+    With three voters, a node that may promote has heard a quorum, and so knows of the newest data.
+    In a pair each node can run alone. Its ranks are current only while it sees those of its peer,
+    and stay so while it has the deciding vote. Between the two, the peer may run alone for a
+    bounded time.
+    """
+
     def __init__(self) -> None:
         self.delay_ms = 0
         self.is_current = False
@@ -221,6 +225,8 @@ class PeerContact:
             self._seen_ms = now
         self.is_current = self._seen_ms is not None
 
+
+# --- the choice of the node
 
 ABSENT_MS: Final = 30_000
 """How long a restarted instance waits for an unreachable node, which may have better data."""
@@ -258,7 +264,8 @@ class PromotionChoice:
         self._unranked: set[str] = set()
         """The peers of version 0.2.0, which send no rank."""
         self._unranked_starts: dict[str, int] = {}
-        """The start count of each of those when it last ran beside a promoted instance."""
+        """For each peer of version 0.2.0: its start count when it last ran beside a promoted
+        instance. An unchanged count shows that it has not restarted since."""
         self._scores: dict[str, int | None] = {}
         """The scores that are unchanged since the service was last promoted."""
         self._was_demoted = False
@@ -455,7 +462,7 @@ class PromotionChoice:
 
     @property
     def undecided(self) -> str:
-        """Why positions or scores are not final, and how to stop waiting; "" if they are."""
+        """The message while a promotion waits for the peers' positions or scores; else ""."""
         unknown = (
             f"waiting for the position of {self._name} on {node} ({x.why or 'not read yet'})"
             for node, x in self._comparable_with(self._me).items()
@@ -465,7 +472,7 @@ class PromotionChoice:
 
     @property
     def unapplied(self) -> str:
-        """What the local instance must finish first, and how to stop waiting; "" if nothing."""
+        """The message while a promotion waits for a local backlog or notification; else ""."""
         sample, why = self.service.replication, self.service.notify_wait
         if sample.backlog and self.service.status == "running":
             amount, cause = (

@@ -83,7 +83,10 @@ def allow_adoption(service: ServiceState) -> None:
 def review_adoption(
     service: ServiceState, needs: Sequence[ServiceState], now: int, *, may_start: bool
 ) -> None:
-    """End the adoption at the start of `service`, or if that cannot begin: then it is a stray."""
+    """Stop tolerating a new service that was found running, once it starts or cannot.
+
+    If it cannot be started here, it is probed again, and then stopped as a stray instance.
+    """
     if not service.may_adopt:
         return
     found_ms = None if service.epoch else service.found_ms

@@ -1,14 +1,13 @@
-"""The state of one service on this node, its failure history and its monitor schedule.
+"""The state of one service on this node: its role, failures, monitors and replication position.
 
 An exclusive service is *active* while it does what only the coordinator may do: while it runs or,
 if it is promotable, while it is promoted. In case of doubt it counts as active. Times are
 milliseconds of CLOCK_BOOTTIME.
 
-Replication positions of Redis and MariaDB, and the lag that follows from them.
-
-A position has a counter for each *stream*. In MariaDB that is the DOMAIN-SERVER of a GTID. All
-servers of a domain share one sequence, but a number that another server has assigned belongs to
-another transaction. Redis has one domain, counts bytes, and has a replication ID for the server.
+A replication position has a counter for each *stream*. In MariaDB that is the DOMAIN-SERVER of a
+GTID. All servers of a domain share one sequence, but a number that another server has assigned
+belongs to another transaction. Redis has one domain, counts bytes, and has a replication ID for the
+server.
 """
 
 import operator
@@ -18,6 +17,8 @@ from typing import Final, Literal, NamedTuple
 
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.timing.instant import RestartBudget
+
+# --- replication positions of Redis and MariaDB
 
 Position = Mapping[str, int]
 DIVERGED: Final = "its data has another history than that of the primary"
@@ -33,13 +34,13 @@ class ReplicationSample(NamedTuple):
     is_known: bool = False
     """The server has answered. Otherwise the positions are empty."""
     why: str = ""
-    """Why it has not answered, or what holds up its replication."""
+    """Why the server has not answered, or what holds up its replication."""
     is_receiving: bool = False
     """Redis has its link to a primary, or MariaDB runs its I/O thread."""
     has_relay_log: bool = False
     """MariaDB is read-only, and still replicates or has transactions to apply."""
     is_final: bool = False
-    """No instance was promoted when the server was asked."""
+    """No instance was promoted when the sample was taken, so it can be compared with others."""
     is_stopped: bool = False
     """MariaDB's SQL thread does not run."""
     lag: int = 0
@@ -119,6 +120,8 @@ class LagMeter:
         return sample._replace(lag=lag, lag_s=(now - self._marks[0][0]) // 1000 if lag else 0)
 
 
+# --- the state of a service
+
 State = Literal["unknown", "stopped", "running", "promoted", "failed", "stop_failed"]
 Verb = Literal["monitor", "start", "stop", "promote", "demote", "follow"]
 TRANSITIONS: Final = {
@@ -147,8 +150,8 @@ class AgentJob:
     probe_request: str = ""
     """The coordinator's probe request that was pending when the job began."""
     suspicion: str | None = None
-    """For `monitor`: look for a restart outside quorumdog. Without one, this text is the failure;
-    with "" the agent's monitor decides."""
+    """For `monitor`: if set, first check whether someone else is restarting the service. If not,
+    this text is the reason of its failure, or with "" the agent's monitor decides."""
     is_stray_probe: bool = False
     """For `monitor`: a routine check that a stopped service has not been started by someone."""
 
@@ -186,16 +189,19 @@ class ServiceState:
         self.acknowledged: dict[str, Position] = {}
         """The positions of the replicas according to this server, by address."""
         self.must_block = self.is_blocked = False
-        """A handover needs the writes blocked; they were blocked when `replication` was read."""
+        """`must_block`: a handover needs the server's writes blocked. `is_blocked`: they were
+        blocked when `replication` was read."""
         self.must_restart = False
         self.outside = ""
         """What is awaited during a restart outside quorumdog; "" if there is none."""
         self.wants_start = False
-        """That restart has left the service down, so its current job is about to start it."""
+        """A restart outside quorumdog has left the service down, and its current job will start
+        it."""
         self.is_outgoing = False
         """A reload has removed or replaced `plan`, so the service must stop and not start again."""
         self.may_adopt = False
-        """It was added by a reload. If it already runs, it counts as stopped until its start."""
+        """A reload has added the service. If it is already running, it is left running, and counts
+        as stopped until its regular start."""
         self.found_ms: int | None = None
         """With `may_adopt`: when it was found running."""
         self.is_unmanaged = False
@@ -207,7 +213,7 @@ class ServiceState:
         self.banned_until_ms = 0
         """Until this time, another node is preferred as coordinator."""
         self.has_failed = False
-        """It was banned here, and has not run well on any node since. This outlasts the ban."""
+        """The service was banned here, and has not run well on any node since."""
         self.retry_ms = 0
         """Until this time, the service is not started on this node."""
         self.repeat_ms = 0

@@ -21,9 +21,10 @@ STRAY_MS: Final = 60_000
 BROKEN_MS: Final = 30_000
 """How long replication must be broken before the alarm SERVICE_REPLICATION is raised."""
 DIVERGED_MS: Final = 5_000
-"""The same for another history, which a replica also has for a moment after a promotion."""
+"""How long a replica must have diverged from its primary before SERVICE_REPLICATION is raised.
+Every replica appears so for a moment after a promotion."""
 REASONS_SIZE: Final = 640
-"""The room that the reasons of all services share, so that a few are sent in full."""
+"""The characters that the failure reasons of all services share in the state sent to peers."""
 WAITING_SIZE_MAX: Final = 300
 
 
