@@ -11,9 +11,9 @@ import pytest
 
 from tests.system.postgresql.servers import PATIENCE_S, Servers
 from watchdog.resources.postgresql import markers, monitor, postmaster
-from watchdog.resources.postgresql.admin.lifecycle import SIGNAL
 from watchdog.resources.postgresql.admin.rejoin import NEW, OLD
 from watchdog.resources.postgresql.files import control_of
+from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
 from watchdog.resources.postgresql.rules.synchronous import COMMITS_WAIT
 
 pytestmark = pytest.mark.root
@@ -39,10 +39,12 @@ def test_a_killed_primary_becomes_a_standby_again(make_servers: Make) -> None:
     servers = make_servers()
     servers.copy()
     assert servers.work("adopt", "a") == ""
-    assert not (servers.data("a") / SIGNAL).exists(), "it runs, and would be one after a crash"
+    assert not (servers.data("a") / STANDBY_SIGNAL).exists(), (
+        "it runs, and would be one after a crash"
+    )
     servers.stop("a", "immediate")
     assert servers.work("adopt", "a") == ""
-    assert (servers.data("a") / SIGNAL).exists()
+    assert (servers.data("a") / STANDBY_SIGNAL).exists()
     servers.ask("b", "select pg_promote()")
     servers.ask("b", "create table rows (n int); insert into rows values (1)")
     assert servers.work("start", "a", "b") == ""
@@ -59,7 +61,7 @@ def test_a_concurrent_start_keeps_standby_signal_only_if_it_has_read_it(is_in_ti
     if is_in_time:
         servers.stop("a", "immediate")
     assert markers.create_standby_signal(directory)
-    shutil.chown(data / SIGNAL, "postgres")
+    shutil.chown(data / STANDBY_SIGNAL, "postgres")
     with ThreadPoolExecutor() as pool:
         if is_in_time:
             pool.submit(servers.start, "a")
@@ -68,7 +70,7 @@ def test_a_concurrent_start_keeps_standby_signal_only_if_it_has_read_it(is_in_ti
             assert time.monotonic() < deadline
         assert markers.confirm_standby_signal(data, directory) == is_in_time
     os.close(directory)
-    assert (data / SIGNAL).exists() == is_in_time
+    assert (data / STANDBY_SIGNAL).exists() == is_in_time
     assert servers.ask("a", "select pg_is_in_recovery()") == ("t" if is_in_time else "f")
 
 
@@ -95,8 +97,8 @@ def test_a_server_on_a_different_timeline_with_the_same_number_is_cloned(
     servers.copy()
     servers.wait("b", ROWS, "1")
     servers.stop("a")
-    (servers.data("a") / SIGNAL).touch()
-    servers.data("a").joinpath(SIGNAL).chmod(0o644)
+    (servers.data("a") / STANDBY_SIGNAL).touch()
+    servers.data("a").joinpath(STANDBY_SIGNAL).chmod(0o644)
     servers.start("a")
     for name in ("a", "b"):
         servers.ask(name, "select pg_promote()")
@@ -145,7 +147,7 @@ def test_another_database_cluster_is_never_replaced(make_servers: Make) -> None:
     servers.run("initdb", "-D", str(servers.data("b")), "-A", "trust", "--no-sync")
     servers.configure("b")
     assert "another database cluster" in servers.work("rejoin", "b", "a")
-    assert not (servers.data("b") / SIGNAL).exists()
+    assert not (servers.data("b") / STANDBY_SIGNAL).exists()
 
 
 def test_a_link_to_a_root_owned_directory_runs_no_program_as_root(make_servers: Make) -> None:

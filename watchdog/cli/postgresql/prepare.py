@@ -132,7 +132,7 @@ def _request(local: ServerNode, choices: Choices) -> Request:
 def _require_standby(data: Path, choices: Choices) -> None:
     if choices.synchronous is not None or choices.initdb or choices.reset_password:
         raise click.UsageError("--synchronous, --initdb and --reset-password are for the primary")
-    if not (data / lifecycle.SIGNAL).exists() or postmaster.find(data) is None:
+    if not (data / markers.STANDBY_SIGNAL).exists() or postmaster.find(data) is None:
         raise AdminError(
             f"no standby runs in {data}\nstart it, or create one with `quorumdog postgresql clone`;"
             " on the primary, omit --standby"

@@ -18,11 +18,10 @@ from typing import Final, NamedTuple
 from xml.etree import ElementTree as ET
 
 from watchdog.plan.services import FencePlan
+from watchdog.resources.agents.metadata import BEGIN, parse_xml
 
 # --- metadata and arguments
 
-BEGIN: Final = "<resource-agent"
-END: Final = "</resource-agent>"
 _option: Final = re.compile(r"(?:-(\w),? *)?--([\w-]+)(=?)").match
 
 
@@ -69,9 +68,8 @@ def with_node_name(meta: FenceMetadata, content: bytes) -> FenceMetadata:
 def read_metadata(output: str) -> FenceMetadata | None:
     """Parse the output of the `metadata` action; None if it has no valid XML."""
     try:
-        text = output[output.index(BEGIN) : output.rindex(END)] + END
-        root = ET.fromstring(text)  # noqa: S314 without DTD, so no entities
-    except (ValueError, ET.ParseError):
+        root = parse_xml(output)
+    except ValueError:
         return None
     rows = {row.get("name", ""): row for row in root.findall("parameters/parameter")}
     aliases = {old: name for name, row in rows.items() if (old := row.get("obsoletes"))}

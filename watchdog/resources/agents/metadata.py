@@ -14,6 +14,7 @@ from watchdog.plan.services import MonitorPlan
 UNITS_MS: Final = {"ms": 1, "msec": 1, "m": 60_000, "min": 60_000, "h": 3_600_000, "hr": 3_600_000}
 TIME_MAX_MS: Final = 86_400_000
 """The longest time that the configuration file accepts."""
+BEGIN: Final = "<resource-agent"
 END: Final = "</resource-agent>"
 _time: Final = re.compile(r"\s*(\d{1,9})\s*([a-z]*)").match
 
@@ -34,15 +35,20 @@ class AgentMetadata(NamedTuple):
     """The monitor of each check level; if there are several, the most frequent one."""
 
 
-def read(output: str) -> AgentMetadata:
-    """Parse the XML in the output of an agent's `meta-data` action. Raises ValueError."""
-    begin, end = output.find("<resource-agent"), output.rfind(END)
+def parse_xml(output: str) -> ET.Element:
+    """Return the <resource-agent> element in the output of an agent. Raises ValueError."""
+    begin, end = output.find(BEGIN), output.rfind(END)
     if not 0 <= begin < end:
         raise ValueError("it has no <resource-agent> element")
     try:
-        root = ET.fromstring(output[begin:end] + END)  # noqa: S314 without DTD, so no entities
+        return ET.fromstring(output[begin:end] + END)  # noqa: S314 without DTD, so no entities
     except ET.ParseError as error:
         raise ValueError(f"its XML is invalid: {error}") from None
+
+
+def read(output: str) -> AgentMetadata:
+    """Parse the XML in the output of an agent's `meta-data` action. Raises ValueError."""
+    root = parse_xml(output)
     actions = root.findall("actions/action")
     monitors = [
         MonitorPlan(int(row.get("depth") or 0), _ms(row, "interval"), _ms(row, "timeout"))

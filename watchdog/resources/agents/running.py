@@ -134,6 +134,7 @@ def _close_all_but(descriptor: int) -> None:
 Run = Callable[[AgentCall], Awaitable[CallExit]]
 HEAD_MAX: Final = 256 << 10
 """Bytes kept from the start of an agent's output; enough for the longest OCF meta-data."""
+COMMAND_TIMEOUT_MS: Final = 30_000
 TAIL_MAX: Final = 16 << 10
 SIGNALS: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 
@@ -162,6 +163,14 @@ async def run(call: AgentCall, cgroup: str = "", readers: str = "", reapers: str
     finally:
         child.release(partial(_discard_output, readers) if call.leaves_daemons else None)
     return CallExit(code, child.output(), round((loop.time() - began) * 1000), failure)
+
+
+async def output_of(*argv: str) -> str:
+    """Run a command and return its output. Raises OSError if it fails."""
+    exited = await run(AgentCall(argv, ENVIRONMENT, COMMAND_TIMEOUT_MS))
+    if exited.code:
+        raise OSError(f"{argv[0]} {argv[1]}: {exited.error or exited.output.strip()}")
+    return exited.output.strip()
 
 
 def _has_default_settings() -> bool:

@@ -102,6 +102,11 @@ def unit_properties(output: str) -> dict[str, str]:
     return dict(line.split("=", 1) for line in output.splitlines() if "=" in line)
 
 
+def unit_names(value: str) -> list[str]:
+    """Split a list of units. Newer versions of systemd quote a name that has an escape."""
+    return [name.strip('"').replace("\\\\", "\\") for name in value.split()]
+
+
 def unit_cgroup(properties: dict[str, str]) -> str:
     """Return the cgroup in which a unit runs, or will run; "" if it has none."""
     if properties.get("ControlGroup") or not properties.get("Slice") or "Id" not in properties:
@@ -395,7 +400,6 @@ def _is_missing(one: ShownUnit) -> bool:
 
 def _names(shown: Mapping[str, str], *properties: str) -> set[str]:
     """Return the units that the `properties` list, except triggers and quorumdog's own units."""
-    words = " ".join(shown.get(name, "") for name in properties).split()
-    names = (word.strip('"').replace("\\\\", "\\") for word in words)
+    names = unit_names(" ".join(shown.get(name, "") for name in properties))
     kinds, own = (".service", ".target"), ("quorumdog.", "quorumdog@")
     return {name for name in names if name.endswith(kinds) and not name.startswith(own)}

@@ -87,8 +87,7 @@ async def _prepare(
     server: Postmaster, user: str, drain_s: float, on_progress: Callable[[str], None]
 ) -> list[int]:
     """Run CHECKPOINT and wait for open write transactions. Return the logical WAL senders' pids."""
-    session = await PgSession.log_in(server, user)
-    try:
+    with contextlib.closing(await PgSession.log_in(server, user)) as session:
         on_progress("it writes a checkpoint")
         await session.ask("CHECKPOINT")
         on_progress("it waits for open write transactions")
@@ -96,8 +95,6 @@ async def _prepare(
             await session.ask("CHECKPOINT")
         (pids,) = await session.ask(LOGICAL_SENDERS)
         return [int(pid) for pid in (pids or "").split()]
-    finally:
-        session.close()
 
 
 async def _drain(session: PgSession, limit_s: float) -> float:
@@ -339,7 +336,7 @@ class ServerController:
         while True:
             await asyncio.sleep(RESTART_POLL_S)
             server = await self._running()
-            with contextlib.suppress(PgRefusedError, ConnectionError):
+            with suppress(PgRefusedError, ConnectionError):
                 (await PgSession.log_in(server, self._user)).close()
                 return
 

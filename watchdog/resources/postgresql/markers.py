@@ -28,7 +28,6 @@ from typing import Final
 
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.postmaster import LAST_START
-from watchdog.resources.postgresql.rules import wal
 from watchdog.resources.postgresql.rules.server import (
     DataOrigin,
     ServerRole,
@@ -40,7 +39,6 @@ from watchdog.resources.postgresql.rules.server import (
 from watchdog.resources.postgresql.rules.wal import (
     CONTROL_FILE,
     IN_PRODUCTION,
-    SHUT_DOWN,
     history_name,
     parse_lineage,
     replayed_up_to,
@@ -152,7 +150,7 @@ def setup_of(data: Path, node: str, first_primary: str | None) -> SetupState:
         is_standby = (data / STANDBY_SIGNAL).exists()
         return SetupState.PREPARED if is_standby else SetupState.UNPREPARED
     with suppress(OSError, ValueError):
-        was_primary = files.control_of(data).state in (wal.SHUT_DOWN, wal.IN_PRODUCTION)
+        was_primary = files.control_of(data).was_primary
         if (
             was_primary
             and text == prepared_mark(data, node)
@@ -226,8 +224,7 @@ def _stopped(data: Path) -> tuple[WalExtent, bool]:
         found = files.control_of(data)
     except (OSError, ValueError):
         return WalExtent(), False
-    was_primary = found.state in (SHUT_DOWN, IN_PRODUCTION)
-    return WalExtent(found.system, *replayed_up_to(found)), was_primary
+    return WalExtent(found.system, *replayed_up_to(found)), found.was_primary
 
 
 def _is_standby(data: Path) -> bool:

@@ -21,7 +21,7 @@ from watchdog.resources.postgresql.postmaster import ABSTRACT, Postmaster
 from watchdog.resources.postgresql.rules import conninfo, protocol, settings
 from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.rules.protocol import PgErrorResponse, PgProtocolError
-from watchdog.resources.postgresql.rules.settings import for_session
+from watchdog.resources.postgresql.rules.settings import AUTO_CONF, for_session
 
 DATABASE: Final = "postgres"
 CHUNK: Final = 4096
@@ -177,7 +177,6 @@ async def _connected(server: Postmaster) -> socket.socket:
 
 # --- changing settings
 
-AUTO_CONF: Final = "postgresql.auto.conf"
 RELOAD_S: Final = 5.0
 POLL_S: Final = 0.002
 VERBATIM: Final = ("primary_conninfo", "primary_slot_name", "synchronous_standby_names")

@@ -44,13 +44,15 @@ class FenceDevice:
     def apply_plan(self, node: NodePlan) -> None:
         before, self._node = self._node, node
         self._fencing.delay_ms = node.fence_delay_ms
-        if before.fence != node.fence or _addresses(before) != _addresses(node):
+        if before.fence != node.fence or configured_addresses(before) != configured_addresses(node):
             self._reset()
 
     def _reset(self) -> None:
         node = self._node
         assert node.fence is not None, "a reload cannot remove the fence agent"
-        self._agent = FenceAgent(node.fence, self._context._replace(addresses=_addresses(node)))
+        self._agent = FenceAgent(
+            node.fence, self._context._replace(addresses=configured_addresses(node))
+        )
         self._polls = FencePolls()
         self._job: FenceJob | None = None
         self._errors: dict[str, str] = {}
@@ -167,7 +169,7 @@ class FenceDevice:
                 )
             return
         election = self._election
-        if self._fencing.is_idle and election.is_quorum([x.name for x in election.peers]):
+        if self._fencing.is_idle and election.has_quorum:
             await self._unfence(job, agent)
 
     async def _unfence(self, job: FenceJob, agent: FenceAgent) -> None:
@@ -256,5 +258,6 @@ class FenceDevice:
         return doubt if result.ok else result.text
 
 
-def _addresses(node: NodePlan) -> dict[str, str]:
+def configured_addresses(node: NodePlan) -> dict[str, str]:
+    """Return the address of each node that can run services, from the configuration file."""
     return {one.name: one.address for one in node.file_members if not one.is_witness}

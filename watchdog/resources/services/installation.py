@@ -27,7 +27,7 @@ from watchdog.plan.model import Plan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import calls, running
 from watchdog.resources.agents.calls import PATH, CallExit
-from watchdog.resources.agents.systemd import unit_properties
+from watchdog.resources.agents.systemd import unit_names, unit_properties
 from watchdog.resources.services.replication_watch import RedisServer
 from watchdog.system import executables, tcp_sockets
 
@@ -130,9 +130,9 @@ def needs_of_unit(shown: str, provided: Provided) -> tuple[list[Need], Provided]
     `shown` is the output of `systemctl show` for UNIT_PROPERTIES.
     """
     unit = unit_properties(shown)
-    required = [name for key in REQUIRED for name in _names(unit.get(key, ""))]
+    required = [name for key in REQUIRED for name in unit_names(unit.get(key, ""))]
     needs = [Need("unit", x) for x in required if x.endswith(".service")]
-    for name in (*required, *_names(unit.get("Wants", ""))):
+    for name in (*required, *unit_names(unit.get("Wants", ""))):
         if name.endswith(".service"):
             provided = provided._replace(anything=True)
         elif name.endswith(".mount") and not os.path.ismount(where := _mount_point(name)):
@@ -160,11 +160,6 @@ def _of_process(shown: str, provided: Provided) -> Iterator[Need]:
             if script := _script.match(arguments):
                 yield Need("file", script[1], provided)
         provided = provided._replace(anything=True)
-
-
-def _names(value: str) -> list[str]:
-    """Split a list of units. Newer versions of systemd quote a name that has an escape."""
-    return [name.strip('"').replace("\\\\", "\\") for name in value.split()]
 
 
 def _mount_point(unit: str) -> str:

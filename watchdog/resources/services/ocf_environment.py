@@ -143,7 +143,7 @@ class OcfEnvironment:
     def added_to_stored(self, stored: ServicesPayload) -> ServicesPayload:
         """Return the contents of the state file with the permanent attributes, if they fit."""
         wanted = stored._replace(attributes=self.view.store.permanent)
-        if wanted.attributes and _compressed_size(wanted.text) > RECORD_SIZE_MAX:
+        if wanted.attributes and not fits_state_file(wanted.text):
             self._report({"forever": "the state file is full, so a reboot of all nodes loses them"})
             return stored
         return wanted
@@ -277,5 +277,5 @@ class OcfEnvironment:
 
 
 @lru_cache(maxsize=1)
-def _compressed_size(text: str) -> int:
-    return len(zlib.compress(text.encode()))
+def fits_state_file(text: str) -> bool:
+    return len(zlib.compress(text.encode())) <= RECORD_SIZE_MAX

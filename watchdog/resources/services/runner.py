@@ -26,9 +26,9 @@ from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.systemd import UnitLinks
 from watchdog.resources.process import ManagerContext
-from watchdog.resources.services.fence_device import FenceDevice
+from watchdog.resources.services.fence_device import FenceDevice, configured_addresses
 from watchdog.resources.services.installation import InstallationCheck
-from watchdog.resources.services.ocf_environment import OcfEnvironment
+from watchdog.resources.services.ocf_environment import OcfEnvironment, fits_state_file
 from watchdog.resources.services.rules import commands, payload, reloading, summary
 from watchdog.resources.services.rules.operator_commands import orders_of
 from watchdog.resources.services.rules.outside_restart import OutsideEvidence
@@ -40,7 +40,6 @@ from watchdog.resources.services.system_shutdown import ShutdownBarrier
 from watchdog.resources.services.units import UnitDropIns
 from watchdog.resources.services.worker import ServiceWorker
 from watchdog.system.slot_file import SlotFile
-from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.timing import clock
 
 
@@ -395,7 +394,7 @@ class ServiceRunner:
 
     def _observe(self) -> None:
         """Pass the election state to the planner, with the epoch set to 0 if the lease is over."""
-        configured = {x.name: x.address for x in self._node.file_members if not x.is_witness}
+        configured = configured_addresses(self._node)
         election = self._election._replace(servers=self._addresses, configured=configured)
         if not self._groups.is_permitted(election.epoch):
             election = election._replace(epoch=0, has_vips=False)
@@ -501,7 +500,7 @@ class ServiceRunner:
                 failed=planner.failed,
                 ranks=ranks_after_reboot(planner.promotion.ranks),
             )
-            if wanted.failed and len(zlib.compress(wanted.text.encode())) > RECORD_SIZE_MAX:
+            if wanted.failed and not fits_state_file(wanted.text):
                 wanted = wanted._replace(failed={})  # losing these costs only another attempt
             wanted = self._ocf.added_to_stored(wanted)
             if wanted == self._stored:

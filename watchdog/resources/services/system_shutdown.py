@@ -21,8 +21,8 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan import codec
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.agent import SYSTEMD, Agent, unit_of
-from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, AgentContext
-from watchdog.resources.agents.running import run
+from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.agents.running import output_of
 from watchdog.resources.services.rules.state import AgentJob
 from watchdog.resources.services.tracker import wait_for_exit
 
@@ -111,7 +111,9 @@ class ShutdownBarrier:
         daemons = [line.split()[0] for line in listed.splitlines()] or [DAEMONS[0]]
         units = set().union(*self._units.values())
         for directory in filter(None, map(_mount_point, services)):
-            units.add(await _output("systemd-escape", "--path", "--suffix=mount", "--", directory))
+            units.add(
+                await output_of("systemd-escape", "--path", "--suffix=mount", "--", directory)
+            )
         later = await _ordered_after(daemons)
         for unit in sorted(units):
             # `later` lacks the units that systemd has not loaded.
@@ -247,15 +249,7 @@ async def _system_state() -> str:
 
 
 async def _systemctl(*args: str) -> str:
-    return await _output("systemctl", *args)
-
-
-async def _output(*argv: str) -> str:
-    """Run a command and return its output. Raises OSError if it fails."""
-    exited = await run(AgentCall(argv, ENVIRONMENT, TIMEOUT_MS))
-    if exited.code:
-        raise OSError(f"{argv[0]} {argv[1]}: {exited.error or exited.output.strip()}")
-    return exited.output.strip()
+    return await output_of("systemctl", *args)
 
 
 if __name__ == "__main__":

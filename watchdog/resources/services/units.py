@@ -17,17 +17,15 @@ from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Final
 
-from watchdog.guardian.programs.children import ENVIRONMENT
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import agent_files
-from watchdog.resources.agents.calls import NO_LOGIN_SESSION, AgentCall
-from watchdog.resources.agents.running import run
+from watchdog.resources.agents.calls import NO_LOGIN_SESSION
+from watchdog.resources.agents.running import output_of
 from watchdog.resources.agents.systemd import unit_properties
 
 UNIT_DIRECTORY: Final = Path("/run/systemd/system")
 PERSISTENT_DIRECTORY: Final = Path("/etc/systemd/system")
-TIMEOUT_MS: Final = 30_000
 TRIGGERS: Final = (".socket", ".timer", ".path")
 ENABLED: Final = ("enabled", "enabled-runtime")
 HEADER: Final = "# quorumdog starts and stops {unit}, as the service {name}.\n"
@@ -261,7 +259,4 @@ async def _show(unit: str, properties: str) -> dict[str, str]:
 
 
 async def _systemctl(*args: str) -> str:
-    exited = await run(AgentCall(("systemctl", *args), ENVIRONMENT, TIMEOUT_MS))
-    if exited.code:
-        raise OSError(f"systemctl {args[0]}: {exited.error or exited.output.strip()}")
-    return exited.output.strip()
+    return await output_of("systemctl", *args)

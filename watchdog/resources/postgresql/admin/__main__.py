@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql import markers, postmaster
 from watchdog.resources.postgresql.admin import adoption, lifecycle, local_wal, rejoin
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import (
@@ -91,21 +91,21 @@ class AdminJob:
         self.write_report("the declared primary is being started")
         if postmaster.find(instance.data) is None:
             lifecycle.mark_standby(instance.data)  # this lifts the lock on starts
-            (instance.data / lifecycle.SIGNAL).unlink()
-            try:
-                lifecycle.start(instance, self._state.changes.unit, {})
-            finally:
-                lifecycle.mark_standby(instance.data)
+            (instance.data / markers.STANDBY_SIGNAL).unlink()
+            self._start_as_primary(instance)
 
     def _resume(self, instance: Installation) -> None:
         """Restart a cleanly stopped primary as a primary; used only by version 0.2.0."""
         self.write_report("starts the server again")
         if postmaster.find(instance.data) is None:
             lifecycle.unmark_standby(instance.data)
-            try:
-                lifecycle.start(instance, self._state.changes.unit, {})
-            finally:
-                lifecycle.mark_standby(instance.data)
+            self._start_as_primary(instance)
+
+    def _start_as_primary(self, instance: Installation) -> None:
+        try:
+            lifecycle.start(instance, self._state.changes.unit, {})
+        finally:  # after a failed start, the next one must not create a primary
+            lifecycle.mark_standby(instance.data)
 
 
 def main() -> int:

@@ -25,7 +25,7 @@ from fnmatch import fnmatch
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql import files
+from watchdog.resources.postgresql import files, markers
 from watchdog.resources.postgresql.admin import durable, lifecycle
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import Installation
@@ -261,7 +261,7 @@ WRITES: Final = f"{STAGE}/writes"
 TABLESPACES: Final = f"{STAGE}/tablespaces"
 """Lists the tablespace directories that may have a staging directory."""
 UNTOUCHED: Final = frozenset(
-    (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", lifecycle.SIGNAL)
+    (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", markers.STANDBY_SIGNAL)
 )
 INSTALLED: Final = f"{STAGE}/installed"
 """Exists while OLD has data that an operator's clone has replaced."""

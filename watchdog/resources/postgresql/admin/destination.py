@@ -20,7 +20,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from watchdog.resources.postgresql import files, markers, postmaster
-from watchdog.resources.postgresql.admin import clone, commands, durable, installation, lifecycle
+from watchdog.resources.postgresql.admin import clone, commands, durable, installation
 from watchdog.resources.postgresql.admin.commands import (
     AdminError,
     DataOwner,
@@ -29,13 +29,13 @@ from watchdog.resources.postgresql.admin.commands import (
     owner_of,
 )
 from watchdog.resources.postgresql.admin.installation import (
-    CHANGED,
     CONFIGURATION,
     AdoptionFile,
     Installation,
 )
 from watchdog.resources.postgresql.rules import conninfo, requirements, settings, wal
 from watchdog.resources.postgresql.rules.cloning import ExportedConfiguration, LocalData
+from watchdog.resources.postgresql.rules.settings import AUTO_CONF
 
 FIRST_USER_OID: Final = 16384
 _version: Final = re.compile(r"\(PostgreSQL\) (\d+)")
@@ -85,7 +85,7 @@ def inspect(data: Path) -> LocalData:
     )
     local = LocalData(
         exists=True,
-        was_primary=not (data / lifecycle.SIGNAL).exists(),
+        was_primary=not (data / markers.STANDBY_SIGNAL).exists(),
         is_running=postmaster.find(data) is not None,
         is_prepared=(data / markers.PREPARED_FILE).exists(),
         has_tables=any(name.isdecimal() and int(name) >= FIRST_USER_OID for name in names),
@@ -198,7 +198,7 @@ def read_settings(instance: Installation, writes: Writes) -> dict[str, str]:
 
     A missing `include_dir` is added to `writes`, because the server would not start without it.
     """
-    return dict([*_entries(instance.config, writes), *_entries(instance.data / CHANGED, writes)])
+    return dict([*_entries(instance.config, writes), *_entries(instance.data / AUTO_CONF, writes)])
 
 
 def _text(file: Path, writes: Writes) -> str:
@@ -261,7 +261,7 @@ class StandbyConfiguration:
 
     def files(self, backup: Path) -> Writes:
         """Return the files to install with the base backup in the directory `backup`."""
-        instance, auto = self._instance, self._instance.data / CHANGED
+        instance, auto = self._instance, self._instance.data / AUTO_CONF
         writes: Writes = {} if self._is_kept else self._inherited(backup)
         if mark := durable.read(backup / markers.PREPARED_FILE):
             writes[instance.data / markers.PREPARED_FILE] = mark
@@ -307,7 +307,7 @@ class StandbyConfiguration:
         is_inside = not (export and export.files) and (backup / CONFIGURATION).exists()
         for entry in filter(clone.is_node_file, backup.iterdir()):
             for file in filter(_is_configuration, (entry, *entry.rglob("*"))):
-                is_moved = is_inside and file.suffix == ".conf" and file.name != CHANGED
+                is_moved = is_inside and file.suffix == ".conf" and file.name != AUTO_CONF
                 name = file.relative_to(backup)
                 found[(home if is_moved else instance.data) / name] = os.fsdecode(file.read_bytes())
         if export:
@@ -383,7 +383,7 @@ class StandbyConfiguration:
         with TemporaryDirectory(prefix="quorumdog-") as scratch:
             flat = settings.changed("", {**values, "data_directory": None})
             Path(scratch, CONFIGURATION).write_text(flat, "utf-8", "surrogateescape")
-            Path(scratch, CHANGED).touch()
+            Path(scratch, AUTO_CONF).touch()
             try:
                 self._instance.run("postgres", "-D", scratch, "-C", "port")
             except ExitStatusError as error:

@@ -142,8 +142,6 @@ def _store(descriptor: int, values: dict[str, Any]) -> None:
 
 DEBIAN: Final = Path("/etc/postgresql")
 CONFIGURATION: Final = "postgresql.conf"
-CHANGED: Final = "postgresql.auto.conf"
-"""The file that `ALTER SYSTEM` writes. It overrides postgresql.conf."""
 PATRONI_HEADER: Final = "# It will be overwritten by Patroni!"
 QUERY_S: Final = 10.0
 

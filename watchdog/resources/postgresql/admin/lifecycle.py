@@ -28,13 +28,13 @@ from watchdog.resources.postgresql.admin.commands import (
     as_root,
     run,
 )
-from watchdog.resources.postgresql.admin.installation import CHANGED, Installation
+from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.rules import conninfo, settings, wal
+from watchdog.resources.postgresql.rules.settings import AUTO_CONF
 from watchdog.resources.postgresql.rules.wal import SHUT_DOWN
 
 # --- the files of a server that is down
 
-SIGNAL: Final = markers.STANDBY_SIGNAL
 BLOCKED: Final = stat.S_IWOTH
 """PostgreSQL refuses to start on a data directory with this mode bit, which grants no access."""
 ONE_START: Final = "  # quorumdog: for one start\n"
@@ -59,7 +59,7 @@ def unmark_standby(data: Path) -> None:
     """Remove `standby.signal`. Raises AdminError unless the server shut down cleanly as primary."""
     if files.control_of(data).state != SHUT_DOWN:
         raise AdminError("it was not shut down cleanly as a primary")
-    (data / SIGNAL).unlink(missing_ok=True)
+    (data / markers.STANDBY_SIGNAL).unlink(missing_ok=True)
 
 
 def block_starts(data: Path) -> None:
@@ -86,13 +86,13 @@ def change_settings(instance: Installation, values: Mapping[str, str | None]) ->
     if passfile:
         durable.write(instance.data / conninfo.PASSFILE, passfile, 0o600)
         values = {**values, "primary_conninfo": public}
-    file = instance.data / CHANGED
+    file = instance.data / AUTO_CONF
     durable.write(file, settings.changed(durable.read(file), values))
 
 
 def override_settings(instance: Installation, values: Mapping[str, str]) -> None:
     """Write temporary settings for the next start to `postgresql.auto.conf`; drop earlier ones."""
-    file = instance.data / CHANGED
+    file = instance.data / AUTO_CONF
     lines = [f"{line}\n" for line in durable.read(file).splitlines()]
     kept = [line for line in lines if not line.endswith(ONE_START)]
     if values or kept != lines:
@@ -102,7 +102,7 @@ def override_settings(instance: Installation, values: Mapping[str, str]) -> None
 
 def set_archive_suspended(data: Path, *, is_suspended: bool) -> None:
     """Suspend `restore_command`, or undo that. Raises OSError."""
-    file = data / CHANGED
+    file = data / AUTO_CONF
     before = durable.read(file)
     if is_suspended or wal.SUSPENDED_RESTORE in before:
         durable.write(file, wal.with_suspension(before, is_suspended=is_suspended))
@@ -123,7 +123,7 @@ def stop(data: Path) -> None:
 
     A primary is stopped in immediate mode: a checkpoint would recycle or archive its diverged WAL.
     """
-    is_standby = (data / SIGNAL).exists()
+    is_standby = (data / markers.STANDBY_SIGNAL).exists()
     for number in (signal.SIGINT, signal.SIGQUIT) if is_standby else (signal.SIGQUIT,):
         if found := postmaster.find(data):
             with suppress(ProcessLookupError):
@@ -237,7 +237,7 @@ def guard_unit(unit: str, data: Path) -> None:
     It requires `standby.signal`, or a marker file that each call creates and a reboot removes.
     """
     file, adopted = _guard_files(unit)
-    signal = str(data / SIGNAL).replace("%", "%%")
+    signal = str(data / markers.STANDBY_SIGNAL).replace("%", "%%")
     text = f"[Unit]\nConditionPathExists=|{signal}\nConditionPathExists=|{adopted}\n"
     with as_root():
         adopted.touch()

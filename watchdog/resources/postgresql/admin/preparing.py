@@ -36,7 +36,8 @@ from watchdog.resources.postgresql.rules import (
 )
 from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.rules.preparation import Preparation, Role, ServerFacts
-from watchdog.resources.postgresql.rules.synchronous import COMMITS_WAIT
+from watchdog.resources.postgresql.rules.settings import listed_hosts
+from watchdog.resources.postgresql.rules.synchronous import COMMITS_WAIT, identifier
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession, alter_system
 from watchdog.resources.postgresql.tasks import route_finder
 
@@ -152,13 +153,13 @@ def stop_primary(instance: Installation, unit: str) -> None:
 
 def require_primary(data: Path) -> None:
     """Raise AdminError unless the server is a primary, or may be started as one."""
-    if (data / lifecycle.SIGNAL).exists():
+    if (data / markers.STANDBY_SIGNAL).exists():
         raise AdminError(
             f"the server in {data} is a standby\nrun this on the primary's node; "
             "`quorumdog postgresql clone` sets up a standby,\n"
             "and `quorumdog postgresql prepare --standby` keeps one that already streams"
         )
-    if (data / "recovery.signal").exists():
+    if (data / markers.RECOVERY_SIGNAL).exists():
         raise AdminError(f"a backup is being restored in {data}\nfinish the recovery first")
     if markers.is_start_locked(data) and postmaster.find(data) is None:
         raise AdminError(
@@ -234,7 +235,7 @@ class Preparer:
             ) from None
         role = self._role()
         listed = f"{running['listen_addresses']},{configured['listen_addresses']}"
-        hosts = {*preparation.listed_hosts(listed)} - {"*"}
+        hosts = {*listed_hosts(listed)} - {"*"}
         return ServerFacts(
             running=running,
             configured=configured,
@@ -269,7 +270,7 @@ class Preparer:
         return ["{} ON {} {}".format(*grant) for grant, has in granted if has != "t"]
 
     def _has_export(self) -> bool:
-        as_role = f"SET ROLE {preparation.identifier(self._user)}; {cloning.EXPORT_METHOD}"
+        as_role = f"SET ROLE {identifier(self._user)}; {cloning.EXPORT_METHOD}"
         is_current = self.ask(cloning.IS_EXPORT_CURRENT) == ("t",)
         return is_current and self.ask(as_role) == ("function",)
 
@@ -324,7 +325,7 @@ class Preparer:
 
     def apply(self, steps: Preparation, facts: ServerFacts) -> None:
         """Make the changes that precede the restart, and reload the configuration."""
-        statements, role = list(steps.statements), preparation.identifier(self._user)
+        statements, role = list(steps.statements), identifier(self._user)
         if steps.creates_export:
             statements += cloning.CREATE_EXPORT
             statements += [f"GRANT {grant} TO {role}" for grant in cloning.EXPORT_GRANTS]

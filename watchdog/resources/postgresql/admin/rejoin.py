@@ -229,7 +229,10 @@ class DataRebuild:
         lifecycle.change_settings(
             instance, NO_POSTMASTER
         )  # undone when the node's files are restored
-        for name in (lifecycle.SIGNAL, "recovery.signal"):  # single-user mode is for primaries
+        for name in (
+            markers.STANDBY_SIGNAL,
+            markers.RECOVERY_SIGNAL,
+        ):  # single-user mode is for primaries
             (instance.data / name).unlink(missing_ok=True)
         args = ["--single", *instance.location_args, "-c", f"wal_keep_size={ALL_WAL}", "template1"]
         postgres = instance.program("postgres")
@@ -325,7 +328,7 @@ class StandbyStarter:
         return SourceServer(instance, source.connection_settings(instance), self._primary, system)
 
     def _is_standby(self) -> bool:
-        return (self._instance.data / lifecycle.SIGNAL).exists()
+        return (self._instance.data / markers.STANDBY_SIGNAL).exists()
 
     def _replace_half_rewound(self) -> None:
         why = self._state.changes.half_done
@@ -344,7 +347,7 @@ class StandbyStarter:
         lifecycle.mark_standby(self._instance.data)
         wal, source = LocalWal(self._instance), None
         is_backup = (self._instance.data / BACKUP_LABEL).exists()
-        if wal.control.state in (IN_PRODUCTION, SHUT_DOWN) and not is_backup:
+        if wal.control.was_primary and not is_backup:
             self._forget_recovery_target()
         if self._primary:
             with suppress(AdminError):  # a failover may need this server's WAL

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql import files, markers, postmaster
 from watchdog.resources.postgresql.admin import adoption, installation, lifecycle, source
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import AdoptionFile, Installation
@@ -43,7 +43,7 @@ def release(path: Path, addresses: list[str]) -> None:
         finally:
             adoption.undo(file)
         _print(f"PostgreSQL in {data} is no longer managed, and starts at boot if it did before.")
-        if (data / lifecycle.SIGNAL).exists():
+        if (data / markers.STANDBY_SIGNAL).exists():
             _print(
                 "It runs as a standby; check its primary_conninfo. If no primary is left, run "
                 "`SELECT pg_promote()` on the server that was the primary last."

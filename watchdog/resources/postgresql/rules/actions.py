@@ -14,7 +14,7 @@ from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
 from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState, SetupState
-from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
+from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys, waits_for_standbys
 from watchdog.status.postgresql import STANDBY, ServerFact
 
 
@@ -266,7 +266,7 @@ def summarize(
     """
     role, detail = _activity(action, progress)
     standbys, stalled_ms = stats.get("standbys", ()), server.disk.stalled_ms
-    waits = stats.get("synchronous_commit") not in ("local", "off")
+    waits = waits_for_standbys(stats.get("synchronous_commit"))
     is_stalled = server.disk.is_stalled
     left_s = max(1, (HUNG_MS - stalled_ms) // 1000)
     return {

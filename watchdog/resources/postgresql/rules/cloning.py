@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql.rules import conninfo, requirements
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
+from watchdog.resources.postgresql.rules.settings import listed_hosts
 
 OF_THE_MACHINE: Final = (
     "cluster_name",
@@ -105,7 +106,7 @@ def node_settings(
 
 
 def _hosts(listen_addresses: str) -> set[str]:
-    return {host.strip(' \t"') for host in listen_addresses.split(",")} - {""}
+    return {*listed_hosts(listen_addresses)} - {""}
 
 
 def login_advice(error: str, node: str, source: str, port: str, password: str) -> str:

@@ -20,7 +20,12 @@ from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import Action, ShutDown
 from watchdog.resources.postgresql.rules.choice import Drawback, rank_of
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalPosition
-from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import (
+    PrimaryRecord,
+    ServerRole,
+    ServerState,
+    is_own_claim,
+)
 
 FOLLOW_MS: Final = 5_000
 """How long a standby may take to answer with a position: before the shutdown, and after it."""
@@ -80,7 +85,7 @@ class PrimaryHandover:
     @property
     def _is_coordinator(self) -> bool:
         """True if this node is the coordinator and has recorded itself as this epoch's primary."""
-        return self._record is not None and 0 < self._cluster.epoch == self._record.epoch
+        return is_own_claim(self._record, self._cluster.epoch)
 
     @property
     def _is_down(self) -> bool:

@@ -267,8 +267,7 @@ class PairPrimary:
         if is_too_late or not (is_silent and is_far):
             return None
         peer = view.cluster.pair_peer
-        name = dict(view.policy.aliases).get(peer, peer).replace('"', '""')
-        return f'"{name}"'
+        return synchronous.identifier(dict(view.policy.aliases).get(peer, peer))
 
     def begun(self, action: Action) -> None:
         if isinstance(action, OverrideStandbys) and action.names == "":

@@ -24,6 +24,8 @@ from watchdog.plan.model import MemberPlan
 from watchdog.resources.postgresql.rules import conninfo, settings, synchronous
 from watchdog.resources.postgresql.rules.cloning import EXPORT_FUNCTION
 from watchdog.resources.postgresql.rules.conninfo import literal
+from watchdog.resources.postgresql.rules.settings import listed_hosts
+from watchdog.resources.postgresql.rules.synchronous import identifier
 
 # --- the replication role and its block in pg_hba.conf
 
@@ -74,11 +76,6 @@ def role_policy_of(role: Mapping[str, Any] | None) -> RolePolicy:
         return RolePolicy()
     values = dict(item.split("=", 1) for item in role["settings"] or ())
     return RolePolicy(values.get(SCOPE, ""), int(values.get(STANDBYS, 0)), bool(role["is_md5"]))
-
-
-def identifier(name: str) -> str:
-    """Quote a name for SQL or pg_hba.conf."""
-    return '"' + name.replace('"', '""') + '"'
 
 
 def scram_verifier(password: str, salt: bytes, iterations: int = ITERATIONS) -> str:
@@ -306,10 +303,6 @@ def _statements(name: str, facts: ServerFacts, policy: RolePolicy) -> Iterator[s
         yield f"ALTER ROLE {name} SET {SCOPE} = '{policy.scope}'"
     if policy.standbys != before.standbys:
         yield f"ALTER ROLE {name} SET {STANDBYS} = {policy.standbys}"
-
-
-def listed_hosts(listen_addresses: str) -> list[str]:
-    return [host.strip(' \t"') for host in listen_addresses.split(",")]
 
 
 def unserved(wanted: Collection[str], listening: Collection[str]) -> list[str]:

@@ -16,7 +16,7 @@ from watchdog.resources.postgresql.rules import conninfo, requirements, synchron
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import STALLED_MS
-from watchdog.resources.postgresql.rules.synchronous import ANY_NAME
+from watchdog.resources.postgresql.rules.synchronous import ANY_NAME, waits_for_standbys
 from watchdog.status.postgresql import NOT_PREPARED, OUTAGES, ConfirmingMembers
 
 # --- what keeps clients from using a server
@@ -128,7 +128,7 @@ def lacks_standbys(facts: Mapping[str, Any]) -> bool:
     """Return True if too few synchronous standbys are connected for any commit to return."""
     rows = (row for row in facts["standbys"] if row["state"] == "streaming")
     present = sum(row["sync"] != "async" for row in rows) + len(facts["outsiders"])
-    waits = facts["synchronous_commit"] not in ("local", "off")
+    waits = waits_for_standbys(facts["synchronous_commit"])
     return waits and present < synchronous.read(facts["synchronous"]).need
 
 
@@ -394,9 +394,8 @@ class ReadinessRules:
         if not need or facts["role"] != "primary":
             return None
         listed, names = {name.lower() for name in written}, self._known_names(facts)
-        strangers = listed - {ANY_NAME, *self._members, *names.values()}
-        if strangers and self._members.keys() - names.keys() - listed:
-            return None  # a member whose name is still unknown may be one of them
+        if (strangers := self._non_members(listed, names)) is None:
+            return None
         nodes = [
             node
             for node in self._members
@@ -405,11 +404,17 @@ class ReadinessRules:
         waits = self._always_waits(facts)
         return ConfirmingMembers(max(1, need - len(strangers)), tuple(nodes), need if waits else 0)
 
+    def _non_members(self, listed: set[str], names: Mapping[str, str]) -> set[str] | None:
+        """Return the `listed` standby names that belong to no member, given the members' `names`.
+
+        Return None if a member whose name is still unknown may be one of them.
+        """
+        strangers = listed - {ANY_NAME, *self._members, *names.values()}
+        return None if strangers and self._members.keys() - names.keys() - listed else strangers
+
     def _always_waits(self, facts: Mapping[str, Any]) -> bool:
         """Return True if commits hang while too few synchronous standbys are connected."""
-        return (
-            facts["synchronous_commit"] not in ("local", "off") and not self._state.pair.falls_back
-        )
+        return waits_for_standbys(facts["synchronous_commit"]) and not self._state.pair.falls_back
 
     def advice(self, settings: ServerSettings) -> Iterator[str]:
         """Yield warnings about settings that are deliberate or not yet harmful."""
@@ -526,9 +531,8 @@ class ReadinessRules:
             return
         listed = {name.lower() for name in written}
         names = self._known_names(facts)
-        strangers = listed - {ANY_NAME, *self._members, *names.values()}
-        if strangers and self._members.keys() - names.keys() - listed:
-            return  # a member whose name is still unknown may be one of them
+        if (strangers := self._non_members(listed, names)) is None:
+            return
         standbys = [node for node in self._members if node != self._node]
         eligible = [node for node in standbys if listed & {ANY_NAME, names.get(node, node)}]
         example = ", ".join(f'"{names.get(node, node)}"' for node in self._members)

@@ -17,6 +17,8 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
+AUTO_CONF: Final = "postgresql.auto.conf"
+"""The file that `ALTER SYSTEM` writes. It overrides postgresql.conf."""
 _line: Final = re.compile(
     r"^[ \t]*([A-Za-z_][\w.]*)[ \t]*=?[ \t]*(?:'((?:[^'\\\n]|''|\\.)*)'|([^\s'#]+))", re.MULTILINE
 )
@@ -44,6 +46,10 @@ def changed(text: str, values: Mapping[str, str | None]) -> str:
     ]
     added = [f"{name} = {_quoted(value)}" for name, value in values.items() if value is not None]
     return "\n".join([*kept, *added, ""])
+
+
+def listed_hosts(listen_addresses: str) -> list[str]:
+    return [host.strip(' \t"') for host in listen_addresses.split(",")]
 
 
 def _quoted(value: str) -> str:

@@ -82,9 +82,19 @@ def read(text: str) -> SynchronousStandbys:
     return SynchronousStandbys(count, tuple(names))
 
 
+def identifier(name: str) -> str:
+    """Quote a name for SQL, pg_hba.conf or `synchronous_standby_names`."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def waits_for_standbys(synchronous_commit: str | None) -> bool:
+    """Return True if commits at this level hang while the synchronous standbys are missing."""
+    return synchronous_commit not in ("local", "off")
+
+
 def managed(need: int, names: Iterable[str]) -> str:
     """Format the setting in the spelling by which quorumdog recognizes its own list."""
-    quoted = sorted('"' + name.replace('"', '""') + '"' for name in names)
+    quoted = sorted(map(identifier, names))
     return f"Any {need} ({', '.join(quoted)})"
 
 

@@ -41,6 +41,7 @@ from watchdog.resources.postgresql.rules.server import (
     ServerState,
     SetupState,
     is_fork,
+    is_own_claim,
 )
 from watchdog.status import postgresql
 
@@ -130,8 +131,7 @@ class DiskPolicy:
 
     @property
     def _leads(self) -> bool:
-        record = self._view.stored.record
-        return record is not None and 0 < self._view.cluster.epoch == record.epoch
+        return is_own_claim(self._view.stored.record, self._view.cluster.epoch)
 
     def _has_successor(self) -> bool:
         """Return True if the standbys with working disks would suffice for a failover."""

@@ -33,6 +33,7 @@ from watchdog.resources.postgresql.rules.server import (
     SetupState,
     conflict,
     is_fork,
+    is_own_claim,
     is_same,
     newest,
     record_of,
@@ -246,7 +247,7 @@ class PrimaryValidator:
     def may_restart(self) -> bool:
         """True if a pause lets an operator restart the local primary, as no other is promoted."""
         cluster, record = self.cluster, self._stored.record
-        leads = record is not None and 0 < cluster.epoch == record.epoch
+        leads = is_own_claim(record, cluster.epoch)
         return leads and cluster.paused and not (cluster.preparation or self._stored.fork)
 
     @property
@@ -578,7 +579,7 @@ class PrimaryValidator:
     def _is_excused(self) -> bool:
         """True if a cluster pause or a switchover allows the coordinator's server to be down."""
         cluster, record = self.cluster, self._stored.record
-        leads = record is not None and 0 < cluster.epoch == record.epoch
+        leads = is_own_claim(record, cluster.epoch)
         is_paused = cluster.paused or self._was_paused
         if (
             is_paused

@@ -66,6 +66,11 @@ class ControlData(NamedTuple):
     limits: tuple[tuple[str, int], ...] = ()
     """The primary's `max_connections` and similar limits, as of the last replayed record."""
 
+    @property
+    def was_primary(self) -> bool:
+        """True if the server runs as a primary, or did so until it stopped or crashed."""
+        return self.state in (SHUT_DOWN, IN_PRODUCTION)
+
 
 def parse_control_data(output: str) -> ControlData:
     """Parse the output of `pg_controldata`. Raises ValueError."""
@@ -150,7 +155,7 @@ def replayed_up_to(control: ControlData) -> tuple[int, int]:
 def newest_reachable(control: ControlData, on_disk: Iterable[Lineage]) -> int:
     """Return the newest timeline in `on_disk` that replay can reach from the current data."""
     timeline, position = replayed_up_to(control)
-    if control.state in (SHUT_DOWN, IN_PRODUCTION):
+    if control.was_primary:
         return timeline  # a primary has received nothing that it has yet to replay
     descendants = (
         spans[-1].timeline

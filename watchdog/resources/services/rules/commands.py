@@ -26,7 +26,7 @@ def execute(
         for one in [name] if name else planner.services:
             planner.commands.issue(entry._replace(node=one))
         return True, f"the failures of {name or 'all services'} are reset"
-    if not planner.election.is_quorum({peer.name for peer in planner.election.peers}):
+    if not planner.election.has_quorum:
         return False, "this node has no quorum; run this command on a node that has"
     if action == "promote":
         why = planner.promotion.force(name, planner.election.epoch)

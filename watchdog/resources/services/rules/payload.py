@@ -182,6 +182,11 @@ class ElectionState(NamedTuple):
     successor: str = ""
     must_leave: bool = False
 
+    @property
+    def has_quorum(self) -> bool:
+        """True if this node and its reachable peers form a quorum."""
+        return self.is_quorum([peer.name for peer in self.peers])
+
     def is_quorum(self, names: Collection[str]) -> bool:
         """Return True if these peers and this node together form a quorum."""
         return self.voters.has_quorum({self.me, *names})

@@ -205,7 +205,7 @@ class ServicePlanner:
         self.commands.merge(election.commands)
         for peer in election.peers:
             self.commands.merge(entries_in(peer.payload))
-        if election.is_quorum([peer.name for peer in election.peers]):
+        if election.has_quorum:
             self._informed_ms = 0
         elif self._informed_ms is None:
             self._informed_ms = now + QUORUM_WAIT_MS

@@ -303,7 +303,7 @@ class PromotionChoice:
         promoted = coordinator if state in ("promoting", "promoted") else ""
         if service.epoch and service.status in ("unknown", "promoting", "promoted"):
             promoted = self._me
-        self._has_quorum = election.is_quorum([peer.name for peer in election.peers])
+        self._has_quorum = election.has_quorum
         if promoted != self.promoted or not (self._has_quorum and self._since_ms) or is_disabled:
             self._since_ms = now
         self.promoted, self.age_ms = promoted, now - self._since_ms
@@ -614,8 +614,7 @@ class PromotionPolicy:
             self._judge(election)
 
     def _count_absence(self, election: ElectionState, now: int) -> None:
-        has_quorum = election.is_quorum([peer.name for peer in election.peers])
-        passed_ms = now - self._now if has_quorum and self._now else 0
+        passed_ms = now - self._now if election.has_quorum and self._now else 0
         present = {self._me, *(x.name for x in election.peers if x.payload or x.is_witness)}
         absent = sorted(set(election.servers) - present)
         self._absent = {name: self._absent.get(name, -passed_ms) + passed_ms for name in absent}
