@@ -24,7 +24,7 @@ def link(*addresses, **changes):
 def survey(own, *, prefix=24, witness=False, vips=("10.0.0.100",), targets=(), **offered):
     planned = [VipPlan("web", address, prefix, 4, "eth0") for address in vips]
     node = SimpleNamespace(name="b", is_witness=witness)
-    plan = SimpleNamespace(node=node, vip_probes={"web": targets})
+    plan = SimpleNamespace(node=node, routed=(), vip_probes={"web": targets})
     offer = dict.fromkeys(("postgresql_port", "in_maintenance", "has_stopped_service"), 0)
     offer |= {"macs": {HOLDER: "1", ITS_OTHER: "0"}, "on_link": "0", "logs_connections": True}
     attached = network.attachments(planned, lambda _: own, NODE)
