@@ -13,6 +13,11 @@ from watchdog.cli.demo.lab import VIP, VIP6, run
 
 pytestmark = pytest.mark.root
 CLEAR_VIPS = Path(__file__).parents[3] / "packaging" / "clear_vips.py"
+PROBE_SOURCE = """
+import socket
+from watchdog.guardian.network.holders import source_for
+print(socket.inet_ntoa(source_for("eth0", bytes([10, 77, 0, 1]), 0, is_routed=True).packed))
+"""
 OWN = (
     "default via 10.77.0.1",
     "192.0.2.0/24 via 10.77.0.1",
@@ -76,6 +81,8 @@ def test_routes_follow_the_vip_whatever_ends_the_lease():
         assert len(held) == len(ROUTES)
         assert VIP in ip(cluster, leader, "address show label eth0:web")
         assert f"src {VIP} " in ip(cluster, leader, "route get 10.77.0.1")
+        source = run(cluster.lab.command(leader, [sys.executable, "-c", PROBE_SOURCE]))
+        assert source.strip() == cluster.address(leader), "probes do not depend on the VIP"
         assert "via 10.77.0.2 " in ip(cluster, leader, "route get 10.200.0.1")
         assert "via fe80::2 " in ip(cluster, leader, "route get 2001:db8:9::1")
 

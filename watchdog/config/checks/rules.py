@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 from watchdog.config.checks.schema import (
     CheckConfig,
     CheckOptions,
+    CommandOptions,
     HttpProbeOptions,
     PingOptions,
     ProbeConfig,
@@ -100,6 +101,13 @@ def _probe_timing(probe: ProbeConfig) -> Iterator[OptionProblem]:
 
 def _options(probe: ProbeConfig) -> Iterator[OptionProblem]:
     options, path = probe.options, probe.path
+    if isinstance(options, CommandOptions) and not (options.sandbox or options.user):
+        yield OptionProblem(
+            (*path, "sandbox"),
+            f"`{dotted(path)}.sandbox` = false needs `user`",
+            "without it, the command is started by the unprivileged health-check process",
+            'add user = "root", or another user',
+        )
     clear, most = getattr(options, "clear", None), threshold(probe)
     if clear is not None and most is not None and clear >= most:
         yield OptionProblem(

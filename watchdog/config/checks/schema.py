@@ -105,29 +105,18 @@ def _user(value: object) -> str:
     return " ".join(words)
 
 
-def _has_user(info: ValidationInfo) -> bool:
-    """An invalid `user` is missing from `info`. It counts, so that it causes no further errors."""
-    return info.data.get("user", "") is not None
-
-
-def _sandbox(value: object, info: ValidationInfo) -> object:
-    if value is False and not _has_user(info):
-        why = "without it, the command is started by the unprivileged health-check process"
-        refuse("needs `user`", why, 'add user = "root", or another user')
-    return value
-
-
 def _command(value: object, info: ValidationInfo) -> tuple[str, ...]:
-    return read_script(value) if _has_user(info) else read_command(value)
+    """An invalid `user` is missing from `info`. It counts as set, to cause no second error."""
+    return read_command(value) if info.data.get("user", "") is None else read_script(value)
 
 
 class CommandOptions(BaseModel):
     """Options of a `command` probe: a program exits successfully."""
 
     model_config = STRICT
-    # `user` comes first, because the next two are validated against it.
+    # `user` comes first, because it decides which forms `command` may have.
     user: Annotated[str, ValueKind("string"), BeforeValidator(_user)] | None = None
-    sandbox: Annotated[Flag, BeforeValidator(_sandbox)] = True
+    sandbox: Flag = True
     command: Annotated[tuple[str, ...], ValueKind("command"), BeforeValidator(_command)]
     style: Literal["exit", "nagios", "lsb", "ocf", "heartbeat"] = "exit"
     output: Regex | None = None

@@ -28,6 +28,11 @@ from watchdog.timing import clock
 ROUNDS: Final = 4
 """Copies of each decoy and of each direct request, because frames may be lost."""
 ROUND_S: Final = 0.09
+ALL_HOSTS: Final = {
+    socket.AF_INET: socket.inet_aton("224.0.0.1"),
+    socket.AF_INET6: socket.inet_pton(socket.AF_INET6, "ff02::1"),
+}
+"""Destinations for which the kernel selects an address of the interface, whatever the routes."""
 FRAMES_MAX: Final = 8192
 FRAMES_PER_SUSPECT: Final = 16 * ROUNDS
 """Added to FRAMES_MAX: in each round, a host and a cache may each answer four requests."""
@@ -67,14 +72,18 @@ def source_for(interface: str, packed: bytes, port: int, *, is_routed: bool) -> 
     """
     family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
     target = socket.inet_ntop(family, packed)
-    if is_routed and dictates_source(target, interface):
-        target = "224.0.0.1" if family == socket.AF_INET else "ff02::1"  # these need no route
     with socket.socket(family, socket.SOCK_DGRAM) as udp:
         udp.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, interface.encode())
         is_routed = is_routed and not udp.connect_ex((target, 9))
         if not is_routed and family == socket.AF_INET6:
             udp.connect(("ff02::1", 9))  # selects the link-local address
         address = socket.inet_pton(family, udp.getsockname()[0].partition("%")[0])
+        if (
+            is_routed
+            and packed != ALL_HOSTS[family]
+            and dictates_source(target, interface, address)
+        ):
+            return source_for(interface, ALL_HOSTS[family], port, is_routed=True)
         return ChallengeSource(hardware_address(udp, interface), address, port)
 
 

@@ -17,6 +17,7 @@ import errno
 import socket
 import struct
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from watchdog.guardian.network.addresses import AddressSocket
@@ -208,11 +209,19 @@ def predict(routes: tuple[RoutePlan, ...], vips: tuple[VipPlan, ...]) -> list[Ro
         return list(planned.problems(vips))
 
 
-def dictates_source(address: str, interface: str) -> bool:
-    """Return True if packets to `address` get their source from a VIP's route. Raises OSError."""
+@lru_cache(maxsize=1024)
+def dictates_source(address: str, interface: str, source: bytes) -> bool:
+    """Return True if packets to `address` get their `source` from a VIP's route. Raises OSError.
+
+    Gateways are probed several times a second, so the kernel is asked only about a new source.
+    """
     with contextlib.closing(AddressSocket()) as kernel:
         match = _look_up(kernel, address, _index_of(interface))
-    return match is not None and match.protocol == VIP_PROTOCOL and RTA_PREFSRC in match.attributes
+    return (
+        match is not None
+        and match.protocol == VIP_PROTOCOL
+        and match.attributes.get(RTA_PREFSRC) == source
+    )
 
 
 def _look_up(kernel: AddressSocket, address: str, interface: int = 0) -> _Match | None:
