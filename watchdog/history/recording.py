@@ -173,7 +173,7 @@ def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
     if name == "bytes":
         return bytes.fromhex(value["value"])
     kind = _TYPES[name]
-    names = {key: _FIELD_NAMES.get((kind.__name__, key), key) for key in value if key != _TYPE}
+    names = {key: _FIELD_NAMES.get((kind.__name__, key), str(key)) for key in value if key != _TYPE}
     return kind(**{field: decode(value[key]) for key, field in names.items()})
 
 

@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 
 from ipc.messages import Answer, Inform, NodeHealth, Preparation, Report, Verdict
-from tests.integration.health_registry_stage import (
+from tests.integration.health_registry_rig import (
     EXPECTED,
     ONE_SHOT,
-    ControlRig,
+    HealthRig,
     play,
     pushed,
     report,
@@ -26,7 +26,7 @@ from watchdog.shell.inbox import CROWDED
 def test_each_verdict_of_a_report_reaches_the_core_with_its_source() -> None:
     """The built-in lifecheck is called `lifecheck`; other sources have a name and a number."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         ours, other = rig.join("lifecheck", 1), rig.join("mine", 2)
         assert rig.registry.report(ours, report("dead", epoch=7)).kind == "7"
         assert rig.events() == [
@@ -44,7 +44,7 @@ def test_each_verdict_of_a_report_reaches_the_core_with_its_source() -> None:
 def test_the_built_in_lifecheck_reports_only_on_its_own_node() -> None:
     """One from before an upgrade expects heartbeats that newer nodes do not send."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         rig.registry.report(rig.join("lifecheck", 1), report(beta="dead"))
         assert {event.subject for event in rig.events() if hasattr(event, "subject")} == {"alpha"}
         rig.registry.report(rig.join("mine", 2), report(beta="dead"))
@@ -56,7 +56,7 @@ def test_the_built_in_lifecheck_reports_only_on_its_own_node() -> None:
 def test_a_verdict_that_a_report_leaves_out_is_unknown_again() -> None:
     """A report contains everything that the client has found."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("mine", 1)
         rig.registry.report(client, report(beta="dead", gamma="alive"))
         rig.events()
@@ -75,7 +75,7 @@ def test_a_verdict_that_a_report_leaves_out_is_unknown_again() -> None:
 def test_a_repeated_report_does_not_reach_the_core() -> None:
     """A lifecheck repeats its report constantly. It is forwarded again only after an `inform`."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("mine", 1)
         for _ in range(3):
             assert rig.registry.report(client, report(beta="dead")).kind == "7"
@@ -89,7 +89,7 @@ def test_a_repeated_report_does_not_reach_the_core() -> None:
 
 def test_a_priority_penalty_and_a_veto_are_forwarded() -> None:
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         own = NodeHealth("alive", "", 0, veto="no gateway answers", handicap=5)
         rig.registry.report(rig.join("lifecheck", 1), Report(own, {}, 1000))
         assert rig.events()[1] == StandingReported("lifecheck", 5, "no gateway answers")
@@ -99,7 +99,7 @@ def test_a_priority_penalty_and_a_veto_are_forwarded() -> None:
 
 def test_verdicts_are_withdrawn_on_disconnect() -> None:
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("mine", 1)
         rig.registry.report(client, report(beta="dead"))
         rig.events()
@@ -116,7 +116,7 @@ def test_verdicts_are_withdrawn_on_disconnect() -> None:
 def test_a_client_that_never_reported_is_not_logged_as_lost() -> None:
     """For example `quorumdog wait`, which registers too."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("wait", 1, native=False)
         assert client.channel is not None
         rig.registry.gone(client.channel)
@@ -128,7 +128,7 @@ def test_a_client_that_never_reported_is_not_logged_as_lost() -> None:
 def test_verdicts_expire_without_reports_and_return_with_the_next_one() -> None:
     """A hung lifecheck is treated like one that has exited."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("lifecheck", 1)
         rig.registry.report(client, report(valid_ms=20))
         rig.registry.report(client, report(valid_ms=30))
@@ -147,7 +147,7 @@ def test_verdicts_expire_without_reports_and_return_with_the_next_one() -> None:
 def test_informs_of_unregistered_clients_share_one_source_and_persist() -> None:
     """For example those of `wd_cli`."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         assert rig.registry.inform(ONE_SHOT, Inform("beta", "dead", "smoke")).kind == "7"
         assert rig.registry.inform(ONE_SHOT, Inform("alpha", "alive", "")).kind == "7"
         assert rig.events() == [
@@ -162,7 +162,7 @@ def test_informs_of_unregistered_clients_share_one_source_and_persist() -> None:
 def test_an_inform_of_a_registered_client_is_withdrawn_on_disconnect() -> None:
     """For example of a short script that keeps its connection open."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("script", 3, native=False)
         rig.registry.inform(client, Inform("beta", "dead", "smoke"))
         assert rig.events() == [
@@ -178,7 +178,7 @@ def test_an_inform_of_a_registered_client_is_withdrawn_on_disconnect() -> None:
 def test_invalid_verdicts_are_refused_and_do_not_reach_the_core() -> None:
     """The refusal contains the valid names."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         names = "the nodes are: alpha, beta, gamma"
         client = rig.join("mine", 1)
         assert text(rig.registry.inform(ONE_SHOT, Inform("betta", "dead", ""))) == (
@@ -194,7 +194,7 @@ def test_invalid_verdicts_are_refused_and_do_not_reach_the_core() -> None:
 def test_a_verdict_on_an_unknown_node_does_not_affect_the_others() -> None:
     """A lifecheck with a newer list of nodes still checks the service of this one."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("mine", 1)
         for _ in range(2):
             reply = rig.registry.report(client, report("dead", beta="dead", delta="unknown"))
@@ -218,7 +218,7 @@ def test_a_verdict_on_an_unknown_node_does_not_affect_the_others() -> None:
 def test_clients_must_retry_while_the_inbox_is_crowded() -> None:
     """Local events are never dropped, so their number must be limited here."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("mine", 1)
         words: list[Verdict] = ["dead", "alive"]
         replies = [
@@ -236,7 +236,7 @@ def test_clients_must_retry_while_the_inbox_is_crowded() -> None:
 def test_a_replaced_lifecheck_counts_again_when_the_other_has_gone() -> None:
     """A root script used the name briefly, and the real lifecheck kept reporting."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         ours = rig.join("lifecheck", 1)
         rig.registry.report(ours, report("dead"))
         script = rig.join("lifecheck", 2)
@@ -256,7 +256,7 @@ def test_a_replaced_lifecheck_counts_again_when_the_other_has_gone() -> None:
 def test_the_newest_built_in_lifecheck_wins() -> None:
     """After a restart, the old lifecheck's exit may not have been noticed yet."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         old = rig.join("lifecheck", 1)
         rig.registry.report(old, report("dead"))
         rig.events()
@@ -290,7 +290,7 @@ def test_a_missing_lifecheck_is_a_warning(
     """The VIP does not move because of it, but an operator must know that checks are missing."""
     monkeypatch.setattr(health, "START_S", 0.0)
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         found = rig.registry.warnings()
         assert len(found) == (warning is not None)
         assert warning is None or warning in found[0]
@@ -304,7 +304,7 @@ def test_a_missing_lifecheck_is_a_warning(
 def test_a_lifecheck_that_has_just_been_started_is_not_missing() -> None:
     """It starts seconds after the node process, and this needs no warning."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         assert rig.registry.warnings() == []
         assert rig.registry.health().is_starting
         channel = rig.join("lifecheck", 1)
@@ -326,7 +326,7 @@ SERVER = PostgresqlPlan("/srv/pg", uid=26)
 def test_the_payload_and_ready_epoch_of_the_keeper_reach_the_core() -> None:
     """Only the keeper can allow this node to take the VIPs."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         ended = Preparation(needed=True, done=3, successor="beta")
         own = NodeHealth("alive", "", 0, "", 0, "", "line 2", 7, ended)
         said = Report(own, {}, 1000)
@@ -348,7 +348,7 @@ def test_only_the_owner_of_the_data_can_be_the_keeper(
 ) -> None:
     """Other users may also have permission to report."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         rig.registry.report(rig.join("keeper", 2, uid=uid), report())
         assert rig.registry.health().clients[0]["name"] == "keeper"
         rig.events()
@@ -359,7 +359,7 @@ def test_only_the_owner_of_the_data_can_be_the_keeper(
 
 
 def test_a_lifecheck_that_comes_or_goes_does_not_cancel_a_request_to_a_manager() -> None:
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         keeper = rig.join("keeper", 1, uid=26)
         rig.registry.report(keeper, report())
         async with asyncio.TaskGroup() as tasks:
@@ -376,7 +376,7 @@ def test_a_lifecheck_that_comes_or_goes_does_not_cancel_a_request_to_a_manager()
 def test_a_new_keeper_replaces_the_old_one() -> None:
     """The old keeper may be hung, with a stale view of the server."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         old = rig.join("keeper", 1, uid=26)
         rig.registry.report(old, report())
         rig.events()
@@ -391,7 +391,7 @@ def test_a_missing_keeper_and_its_warning_are_shown(monkeypatch: pytest.MonkeyPa
     """The VIP stays where it is, so nobody would notice."""
     monkeypatch.setattr(health, "START_S", 0)
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         assert "PostgreSQL is not monitored" in " ".join(rig.registry.warnings())
         keeper = rig.join("keeper", 1, uid=26)
         own = NodeHealth("alive", "", 0, "", 0, elsewhere="")
@@ -408,7 +408,7 @@ def test_a_keeper_that_never_starts_is_published(monkeypatch: pytest.MonkeyPatch
     """It cannot report that itself."""
     monkeypatch.setattr(health, "START_S", 0)
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         rig.registry.start()
         await asyncio.sleep(0.01)
         (event,) = rig.events()

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from ipc.messages import Answer, Client, ServiceOrder
-from tests.integration.health_registry_stage import ONE_SHOT, ControlRig, play, pushed, report, text
+from tests.integration.health_registry_rig import ONE_SHOT, HealthRig, play, pushed, report, text
 from watchdog.plan.model import NO_LIFECHECK
 from watchdog.plan.services import ServicePlan
 from watchdog.shell.handlers import health as lifecheck_desk
@@ -14,7 +14,7 @@ from watchdog.shell.handlers import health as lifecheck_desk
 def test_details_are_asked_for_and_kept() -> None:
     """One question at a time. Without a new answer the last one is used."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         await rig.registry.refresh()  # there is no lifecheck to ask
         client = rig.join("lifecheck", 1)
         async with asyncio.TaskGroup() as tasks:
@@ -38,13 +38,13 @@ def test_recent_details_are_reused_unless_a_check_was_changed(
     """Many `status` requests must not become many questions to the lifecheck."""
     monkeypatch.setattr(lifecheck_desk, "FRESH_S", 60.0)
 
-    async def look(rig: ControlRig, client: Client) -> None:
+    async def look(rig: HealthRig, client: Client) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(rig.registry.refresh())
             await asyncio.sleep(0)
             rig.registry.answer(client, Answer(pushed(client)[-1][1]["rid"], True, {}))
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("lifecheck", 1)
         await look(rig, client)
         await rig.registry.refresh()
@@ -66,7 +66,7 @@ def test_recent_details_are_reused_unless_a_check_was_changed(
 def test_a_lifecheck_that_hangs_delays_a_status_a_little_and_is_asked_once() -> None:
     """The cached details are shown. A flood of requests would close the connection."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("lifecheck", 1)
         for _ in range(2):
             await rig.registry.refresh()
@@ -81,7 +81,7 @@ def test_a_lifecheck_that_hangs_delays_a_status_a_little_and_is_asked_once() -> 
 def test_check_changes_are_forwarded_with_their_reply() -> None:
     """Only lifecheck knows the checks."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         client = rig.join("lifecheck", 1)
         answers: list[tuple[bool, dict[str, object], str]] = [
             (True, {}, "7"),
@@ -106,7 +106,7 @@ def test_a_change_without_an_answer_fails_with_a_reason(
     """Lifecheck is not running, does not reply, or has exited."""
     monkeypatch.setattr(lifecheck_desk, "CHANGE_S", 0.01)
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         assert "does not run here" in text(await rig.registry.change("check_reset", {"name": "x"}))
         client = rig.join("lifecheck", 1)
         late = await rig.registry.change("check_reset", {"name": "x"})
@@ -125,7 +125,7 @@ def test_a_change_without_an_answer_fails_with_a_reason(
 def test_only_the_built_in_lifecheck_answers() -> None:
     """Another client could guess a request ID."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         rig.join("lifecheck", 1)
         other = rig.join("mine", 2)
         assert "only the built-in" in text(rig.registry.answer(other, Answer(1, True, {})))
@@ -136,7 +136,7 @@ def test_only_the_built_in_lifecheck_answers() -> None:
 def test_a_change_on_a_node_without_checks_is_refused_with_a_remedy() -> None:
     """Without a check no lifecheck is started, which is no error."""
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         answer = text(await rig.registry.change("check_set", {"name": "x", "settings": {}}))
         assert "this node has no check" in answer
         assert "add a [check.NAME]" in answer
@@ -148,7 +148,7 @@ APP = (ServicePlan("app", "systemd:app.service", "systemd", "app.service"),)
 
 
 def test_a_service_command_waits_for_a_runner_that_is_still_starting() -> None:
-    async def start_runner(rig: ControlRig) -> None:
+    async def start_runner(rig: HealthRig) -> None:
         await asyncio.sleep(0)
         runner = rig.join("keeper", 1)
         rig.registry.report(runner, report())
@@ -157,7 +157,7 @@ def test_a_service_command_waits_for_a_runner_that_is_still_starting() -> None:
         (request,) = (body for _, body in pushed(runner) if body.get("verb") == "service")
         rig.registry.answer(runner, Answer(request["rid"], True, {"MESSAGE": "done"}))
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         command = rig.registry.order_service(ONE_SHOT, ServiceOrder("reset", ""))
         reply, _ = await asyncio.gather(command, start_runner(rig))
         assert reply.body == {"MESSAGE": "done"}
@@ -168,7 +168,7 @@ def test_a_service_command_waits_for_a_runner_that_is_still_starting() -> None:
 def test_a_service_command_is_refused_if_no_runner_reports(monkeypatch) -> None:
     monkeypatch.setattr("watchdog.shell.handlers.health.RUNNER_WAIT_S", 0)
 
-    async def story(rig: ControlRig) -> None:
+    async def story(rig: HealthRig) -> None:
         reply = await rig.registry.order_service(ONE_SHOT, ServiceOrder("reset", ""))
         assert "the service runner does not answer" in text(reply)
 

@@ -6,12 +6,12 @@ import pytest
 
 from lifecheck.probes import ProbeOutcome
 from tests.integration.lifecheck_node import eventually
-from tests.integration.lifecheck_stage import FINE, ControlRig, play
+from tests.integration.lifecheck_rig import FINE, LifecheckRig, play
 from tests.unit.lifecheck.checks import plan, probe, process
 
 
 def test_details_contain_checks_and_accelerators(tmp_path: Path) -> None:
-    rig = ControlRig(tmp_path, (plan("db", process()), plan("web", probe())))
+    rig = LifecheckRig(tmp_path, (plan("db", process()), plan("web", probe())))
 
     async def story() -> None:
         answer = await rig.ask(verb="details")
@@ -24,7 +24,7 @@ def test_details_contain_checks_and_accelerators(tmp_path: Path) -> None:
 
 def test_a_running_check_can_be_changed(tmp_path: Path) -> None:
     """`check set`: interval and timeout change at once, the counts from the next outcome on."""
-    rig = ControlRig(tmp_path, (plan("db", process()), plan("web", probe(every_ms=60_000))))
+    rig = LifecheckRig(tmp_path, (plan("db", process()), plan("web", probe(every_ms=60_000))))
 
     async def story() -> None:
         await eventually(lambda: rig.runs == 1)
@@ -50,7 +50,7 @@ def test_a_running_check_can_be_changed(tmp_path: Path) -> None:
 def test_an_impossible_request_is_refused(
     tmp_path: Path, request_: dict[str, object], words: str
 ) -> None:
-    rig = ControlRig(tmp_path, (plan("web", probe()),))
+    rig = LifecheckRig(tmp_path, (plan("web", probe()),))
 
     async def story() -> None:
         answer = await rig.ask(**request_)
@@ -62,7 +62,7 @@ def test_an_impossible_request_is_refused(
 
 def test_a_reset_probes_again_immediately(tmp_path: Path) -> None:
     """The operator has repaired the service and is waiting."""
-    rig = ControlRig(tmp_path, (plan("web", probe(fails=1, every_ms=60_000)),))
+    rig = LifecheckRig(tmp_path, (plan("web", probe(fails=1, every_ms=60_000)),))
     rig.outcome = ProbeOutcome(ok=False, detail="refused")
 
     async def story() -> None:
@@ -76,7 +76,7 @@ def test_a_reset_probes_again_immediately(tmp_path: Path) -> None:
 
 def test_a_change_expires(tmp_path: Path) -> None:
     """A limit that was raised for a restart must not stay raised."""
-    rig = ControlRig(tmp_path, (plan("web", probe(fails=1, every_ms=60_000)),))
+    rig = LifecheckRig(tmp_path, (plan("web", probe(fails=1, every_ms=60_000)),))
     rig.outcome = ProbeOutcome(ok=False, detail="refused")
 
     async def story() -> None:

@@ -26,13 +26,13 @@ FAST: dict[str, Any] = {"every_ms": 50, "timeout_ms": 40}
 class FakeProbe:
     """Returns the outcome that the test has set."""
 
-    def __init__(self, stage: "Stage") -> None:
+    def __init__(self, rig: "LifecheckRig") -> None:
         self.doing = "asking"
-        self._stage = stage
+        self._rig = rig
 
     async def run(self) -> ProbeOutcome:
-        self._stage.runs += 1
-        return self._stage.outcome
+        self._rig.runs += 1
+        return self._rig.outcome
 
     def close(self) -> None:
         """There is nothing to close."""
@@ -87,7 +87,7 @@ class FakeWatch:
 
 
 @dataclass
-class Stage:
+class LifecheckRig:
     """A runner with everything that it needs, all controlled by the test."""
 
     folder: Path
@@ -152,22 +152,22 @@ class Stage:
         return unpack_from_lifecheck(data).ticket
 
 
-def play(stage: Stage, story: Callable[[], Awaitable[None]]) -> None:
+def play(rig: LifecheckRig, story: Callable[[], Awaitable[None]]) -> None:
     """Run `story` while a registered runner is active, then stop the runner with SIGTERM."""
 
     async def run() -> None:
-        await stage.node.start()
+        await rig.node.start()
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(stage.runner().run(stage))
-                await stage.node.until(lambda: len(stage.node.said("report")) > 0)
+                group.create_task(rig.runner().run(rig))
+                await rig.node.until(lambda: len(rig.node.said("report")) > 0)
                 await story()
                 os.kill(os.getpid(), signal.SIGTERM)
         finally:
-            await stage.node.stop()
+            await rig.node.stop()
 
     try:
         asyncio.run(run())
     finally:
-        stage.ours.close()
-        stage.guardian.close()
+        rig.ours.close()
+        rig.guardian.close()

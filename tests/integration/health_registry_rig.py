@@ -19,7 +19,7 @@ ONE_SHOT = Client(7, 0, 0)
 EXPECTED = LifecheckPlan(is_expected=True, method="heartbeat", on_loss="ignore", deadtime_ms=10_000)
 
 
-class Stage:
+class HealthRig:
     """A HealthRegistry with its inbox and log."""
 
     def __init__(self, **plan: Any) -> None:
@@ -57,7 +57,7 @@ class Stage:
 
 
 def play(
-    story: Callable[[Stage], Awaitable[None]],
+    story: Callable[[HealthRig], Awaitable[None]],
     lifecheck: LifecheckPlan = EXPECTED,
     postgresql: PostgresqlPlan | None = None,
     **plan: Any,
@@ -65,12 +65,12 @@ def play(
     """Run the coroutine `story` against a new Stage."""
 
     async def run() -> None:
-        stage = Stage(lifecheck=lifecheck, postgresql=postgresql, **plan)
+        rig = HealthRig(lifecheck=lifecheck, postgresql=postgresql, **plan)
         try:
             async with asyncio.timeout(10):
-                await story(stage)
+                await story(rig)
         finally:
-            stage.close()
+            rig.close()
 
     asyncio.run(run())
 
