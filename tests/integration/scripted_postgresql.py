@@ -11,7 +11,11 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.unit.watchdog.resources.postgresql.speech import AUTHENTICATION_OK, READY, row_of
+from tests.unit.watchdog.resources.postgresql.server_messages import (
+    AUTHENTICATION_OK,
+    READY,
+    row_of,
+)
 
 PORT = 5432
 

@@ -13,7 +13,7 @@ from tests.fuzz.texts import JsonMutator, pieces_sample
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
 from tests.unit.watchdog.resources.postgresql.rules.test_drift import APP, CLIENTS, server
 from tests.unit.watchdog.resources.postgresql.rules.test_wal import HISTORY, pg_control
-from tests.unit.watchdog.resources.postgresql.speech import (
+from tests.unit.watchdog.resources.postgresql.server_messages import (
     AUTHENTICATION_OK,
     READY,
     error,

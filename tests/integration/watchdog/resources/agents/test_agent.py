@@ -46,7 +46,7 @@ def test_a_missing_agent_gives_a_failed_result(tmp_path) -> None:
     assert (result.state, "No such file" in result.text) == ("failed", True)
 
 
-def test_what_is_not_installed_is_stopped_for_a_probe_only(tmp_path) -> None:
+def test_not_installed_counts_as_stopped_only_in_a_one_time_probe(tmp_path) -> None:
     """Its program may be on the shared disk."""
     agent = agent_of(tmp_path, "exit 5")
     assert asyncio.run(agent.monitor()).state == "stopped"
@@ -60,7 +60,7 @@ def test_an_agent_that_refuses_to_stop_while_promoted_is_demoted(tmp_path) -> No
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "expected"),
     [
         ("crm_master -Q -l reboot -v 5; $HA_SBIN_DIR/crm_attribute -p -G -q", "0: 5"),
         ("crm_master -v 5; crm_master -D; crm_master -G", "105"),
@@ -71,10 +71,10 @@ def test_an_agent_that_refuses_to_stop_while_promoted_is_demoted(tmp_path) -> No
         ("crm_resource --ban", "needs Pacemaker for this command: crm_resource --ban"),
     ],
 )
-def test_pacemaker_tools_have_stubs(line, said, tmp_path) -> None:
+def test_pacemaker_tools_have_stubs(line, expected, tmp_path) -> None:
     """Agents that can be promoted call them."""
     agent = agent_of(tmp_path, line, where="promoted", notify_timeout_ms=60_000)
-    assert asyncio.run(agent.follow("beta")).text.endswith(said)
+    assert asyncio.run(agent.follow("beta")).text.endswith(expected)
 
 
 def test_a_unit_that_appeared_during_a_start_is_monitored_only_if_the_start_names_it(tmp_path):

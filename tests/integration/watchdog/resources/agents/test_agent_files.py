@@ -7,7 +7,7 @@ import pytest
 from watchdog.resources.agents import agent_files
 
 
-def test_a_file_that_is_older_than_its_process_is_stale(tmp_path) -> None:
+def test_a_pid_file_that_is_older_than_its_process_is_stale(tmp_path) -> None:
     """The number belongs to another process by now."""
     (file := tmp_path / "pid").write_text(f"{os.getpid()}\n")
     assert agent_files.pid_in(str(file)) == os.getpid()
@@ -22,7 +22,7 @@ def test_an_invalid_pid_file_yields_no_pid(text, tmp_path) -> None:
     assert agent_files.pid_in(f"{tmp_path}/pid") == 0
 
 
-def test_the_usual_agents_need_no_option(tmp_path) -> None:
+def test_the_pid_files_of_the_standard_agents_are_found_automatically(tmp_path) -> None:
     """The pid file is derived from the agent's parameters or configuration."""
     (file := tmp_path / "app").write_text("N=a\nPIDFILE=/run/${N}/$N.pid\n# pid /x;\npid /n.pid;")
     assert agent_files.init_script_pid_file(str(file)) == "/run/a/a.pid"

@@ -53,7 +53,7 @@ def test_a_daemon_can_write_after_its_parent_has_exited(tmp_path) -> None:
     assert fifo.read_text() == "0\n"
 
 
-def test_nothing_runs_outside_of_its_cgroup(tmp_path) -> None:
+def test_a_command_is_not_run_if_it_cannot_enter_its_cgroup(tmp_path) -> None:
     """It could not be killed there."""
     assert "in the cgroup" in shell(f"touch {tmp_path}/ran", cgroup=f"{tmp_path}/none").error
     assert not (tmp_path / "ran").exists()

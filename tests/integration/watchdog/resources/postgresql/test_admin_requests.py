@@ -24,7 +24,9 @@ class FakeGuard:
 
 
 @pytest.mark.parametrize("report", ["no space for a copy", ""])
-def test_a_failure_has_the_reason_that_the_program_left(report: str, tmp_path: Path) -> None:
+def test_a_failed_admin_job_raises_the_reason_in_its_report_file(
+    report: str, tmp_path: Path
+) -> None:
     """Operators see it in `status`."""
     admin = AdminRequests(FakeGuard("exit code 1"), str(tmp_path))
     if report:
@@ -43,7 +45,7 @@ def test_a_successful_job_reports_no_progress(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("make", [os.symlink, os.link, lambda _, report: os.mkfifo(report)])
-def test_only_a_regular_report_is_read(make, tmp_path):
+def test_a_report_that_is_not_a_regular_file_is_ignored(make, tmp_path):
     """The node's user owns the directory, and must neither read our files nor block us."""
     (tmp_path / "password").write_text("secret")
     make(tmp_path / "password", tmp_path / "server.report")

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from tests.integration.scripted_postgresql import play, standby_row
-from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
+from tests.unit.watchdog.resources.postgresql.server_messages import READY, row_of
 from watchdog.core.election.voter import MANAGER_SYNCS
 from watchdog.resources.postgresql import controller
 from watchdog.resources.postgresql.controller import ServerController
@@ -99,7 +99,7 @@ def test_a_promotion_that_takes_too_long_or_outlasts_the_tenure_has_failed(tmp_p
     play(tmp_path, story)
 
 
-def test_a_server_that_does_not_run_obeys_nothing(tmp_path):
+def test_an_action_on_a_stopped_server_fails(tmp_path):
     """The action is retried later."""
 
     async def story(server):
@@ -140,7 +140,7 @@ def test_a_slow_disk_raises_the_time_limit_of_a_promotion(tmp_path, monkeypatch)
     assert controller.PROMOTE_SYNCS < MANAGER_SYNCS, "the election must wait longer"
 
 
-def test_waiting_for_the_guardians_disk_stays_below_its_packet_limit(tmp_path):
+def test_polling_for_the_lease_stays_below_the_guardians_packet_limit(tmp_path):
     """The guardian kills a child that sends more than 100 packets in a second."""
     asked_s = []
 

@@ -1,4 +1,7 @@
-"""The keeper as a whole, between a node process and a server that a test plays."""
+"""The keeper as a whole, between a node process and a server that a test plays.
+
+The file in which the keeper stores the primary record.
+"""
 
 import asyncio
 import os
@@ -22,6 +25,7 @@ from watchdog.resources.postgresql.rules.server import (
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.process import ManagerLink
+from watchdog.system import slot_format
 
 PRIMARY = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
 A_CLAIMS = PrimaryRecord(9, 7, 1, "a")
@@ -80,7 +84,7 @@ class KeeperHarness:
 @pytest.fixture
 def descriptor(tmp_path: Path) -> Iterator[int]:
     """The descriptor of the keeper's state file."""
-    found = os.open(tmp_path / "memory", os.O_RDWR | os.O_CREAT)
+    found = os.open(tmp_path / "stored", os.O_RDWR | os.O_CREAT)
     yield found
     os.close(found)
 
@@ -191,7 +195,7 @@ def test_a_failed_write_of_the_record_is_retried_without_another_event(descripto
     play(descriptor, story)
 
 
-class SleepingEyes:
+class SleepingMonitor:
     """Reports a standby, and sleeps until it is woken."""
 
     def __init__(self) -> None:
@@ -212,7 +216,7 @@ def test_nothing_is_reported_before_the_first_poll(descriptor: int) -> None:
     """A coordinator would resign for such a report, and kill a primary that is well."""
 
     async def story(harness: KeeperHarness) -> None:
-        monitor = SleepingEyes()
+        monitor = SleepingMonitor()
         keeper = Keeper(harness.validator, harness.file, monitor, harness.keeper._log)
         node = harness.connect(keeper)
         node.pushed(VIEW)
@@ -234,7 +238,7 @@ def test_a_successor_polls_immediately_when_its_position_is_requested(descriptor
             "a", KeeperRecord(record), has_server=True, takeover=Takeover("a", ["a", "b"])
         )
         harness.keeper._validator = harness.validator
-        monitor = SleepingEyes()
+        monitor = SleepingMonitor()
         watching = asyncio.get_running_loop().create_task(harness.keeper._poll_loop(monitor))
         await monitor.has_looked.wait()
         monitor.has_looked.clear()
@@ -256,7 +260,7 @@ def test_a_successor_polls_immediately_when_its_position_is_requested(descriptor
     play(descriptor, story)
 
 
-class FakeHand:
+class FakeController:
     """A controller whose actions fail."""
 
     progress = "step 3: copies the data: 7% of 900 MiB"
@@ -280,7 +284,7 @@ def test_a_long_action_reports_its_progress_and_its_failure(
     """An operator sees it in `status`."""
 
     async def story(harness: KeeperHarness) -> None:
-        controller = harness.keeper._controller = FakeHand()
+        controller = harness.keeper._controller = FakeController()
         monkeypatch.setattr(harness.validator, "next_action", lambda: Rejoin("b"))
         async with asyncio.TaskGroup() as group:
             work = group.create_task(harness.keeper._action_loop(controller))
@@ -292,8 +296,8 @@ def test_a_long_action_reports_its_progress_and_its_failure(
             controller.may_fail.set()
             await asyncio.sleep(0)
             await asyncio.sleep(0)
-            said = "cannot make the server a standby of b again: no space for a copy"
-            assert [problem.cause for problem in harness.keeper._state.problems] == [said]
+            cause = "cannot make the server a standby of b again: no space for a copy"
+            assert [problem.cause for problem in harness.keeper._state.problems] == [cause]
             work.cancel()
 
     play(descriptor, story)
@@ -304,7 +308,7 @@ def test_the_backoff_of_a_failing_action_does_not_delay_another_one(descriptor, 
     monkeypatch.setattr("watchdog.resources.postgresql.keeper.RETRY_S", 3600.0)
 
     async def story(harness):
-        controller, begun = FakeHand(), []
+        controller, begun = FakeController(), []
         controller.may_fail.set()
         monkeypatch.setattr(harness.validator, "begun", begun.append)
         async with asyncio.TaskGroup() as group:
@@ -317,3 +321,56 @@ def test_the_backoff_of_a_failing_action_does_not_delay_another_one(descriptor, 
         assert list(map(type, begun)) == [Rejoin, StartStandby]
 
     play(descriptor, story)
+
+
+CLUSTER = b"c" * 32
+KNOWN = KeeperRecord(PrimaryRecord(9, 7, 2, "b"), 3, 9, 8)
+
+
+def opened(descriptor: int) -> KeeperStateFile:
+    """The file as the next process sees it."""
+    return KeeperStateFile(descriptor, CLUSTER, "a")
+
+
+def test_a_new_file_is_empty(descriptor: int) -> None:
+    """An empty file is not an error."""
+    assert opened(descriptor).load() == (KeeperRecord(), "")
+
+
+@pytest.mark.parametrize(
+    "stored", [KNOWN, KeeperRecord(PrimaryRecord(9, 7, 2, "b")), KeeperRecord()]
+)
+def test_the_last_record_is_read_again(stored: KeeperRecord, descriptor: int) -> None:
+    """By the next process."""
+    file = opened(descriptor)
+    file.load()
+    file.save(KeeperRecord(PrimaryRecord(8, 7, 1, "a")))
+    file.save(stored)
+    assert opened(descriptor).load() == (stored, "")
+
+
+def test_a_state_file_of_an_older_version_is_read(descriptor: int) -> None:
+    """An older version wrote it."""
+    payload = b'{"line": [9, 7, 2, "b"], "fork": 3}'
+    os.pwrite(descriptor, slot_format.encode(1, payload, CLUSTER, "a"), slot_format.offset(0))
+    assert opened(descriptor).load()[0] == KeeperRecord(PrimaryRecord(9, 7, 2, "b"), 3)
+
+
+def test_a_damaged_slot_is_reported_and_rewritten(descriptor: int) -> None:
+    """The other slot has an older record, which is better than none."""
+    file = opened(descriptor)
+    file.load()
+    file.save(KeeperRecord(PrimaryRecord(8, 7, 1, "a")))
+    file.save(KNOWN)
+    newest = (
+        0
+        if os.pread(descriptor, slot_format.FILE_SIZE, 0).find(b'"b"') < slot_format.SLOT_SIZE
+        else 1
+    )
+    os.pwrite(descriptor, b"x" * 99, slot_format.offset(newest))
+    again = opened(descriptor)
+    stored, why = again.load()
+    assert stored == KeeperRecord(PrimaryRecord(8, 7, 1, "a"))
+    assert f"slot {newest}" in why
+    again.save(KNOWN)
+    assert opened(descriptor).load() == (KNOWN, "")

@@ -64,7 +64,7 @@ def test_standby_signal_replaces_the_lock(of_directory, of_file, lock, server, t
     assert not is_start_locked(tmp_path)
 
 
-def test_a_release_for_a_restart_leaves_a_primary_and_closes_its_directory(lock, tmp_path):
+def test_unlocking_for_a_restart_writes_no_standby_signal_and_closes_the_directory(lock, tmp_path):
     """An operator may restart the primary, or unmount its file system."""
     lock.remove(as_standby=False)
     lock.remove(as_standby=True)

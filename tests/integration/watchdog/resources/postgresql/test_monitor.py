@@ -7,7 +7,12 @@ from pathlib import Path
 import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play, primary_row, standby_row
-from tests.unit.watchdog.resources.postgresql.speech import AUTHENTICATION_OK, READY, error, message
+from tests.unit.watchdog.resources.postgresql.server_messages import (
+    AUTHENTICATION_OK,
+    READY,
+    error,
+    message,
+)
 from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.rules.server import DataOrigin, ServerRole, ServerState
@@ -15,7 +20,7 @@ from watchdog.resources.postgresql.rules.server import DataOrigin, ServerRole, S
 PRIMARY, STANDBY = primary_row(), standby_row()
 
 
-def test_a_primary_and_a_standby_are_told_apart(tmp_path: Path) -> None:
+def test_a_poll_distinguishes_a_primary_from_a_standby(tmp_path: Path) -> None:
     """Over one connection. The timeline of a primary is hexadecimal."""
 
     async def story(server: FakeServer) -> None:
@@ -138,10 +143,10 @@ def test_a_server_that_is_being_stopped_is_left_alone(tmp_path: Path) -> None:
 
 def test_a_missing_data_directory_is_named(tmp_path: Path) -> None:
     """Its volume may not be mounted."""
-    place = tmp_path / "none"
-    found = asyncio.run(ServerMonitor(str(place), "postgres").poll())
+    missing = tmp_path / "none"
+    found = asyncio.run(ServerMonitor(str(missing), "postgres").poll())
     assert found == ServerState(
-        ServerRole.ABSENT, f"there is no {place}", origin=DataOrigin(is_incomplete=True)
+        ServerRole.ABSENT, f"there is no {missing}", origin=DataOrigin(is_incomplete=True)
     )
 
 
@@ -180,7 +185,7 @@ def test_an_open_session_does_not_hide_a_hung_or_refusing_postmaster(tmp_path, m
     play(tmp_path, story)
 
 
-def test_a_server_is_let_in_without_a_password() -> None:
+def test_the_scripted_server_asks_for_no_password() -> None:
     """As `peer` and `trust` do."""
     assert message(b"R", bytes(4)) == AUTHENTICATION_OK
 

@@ -26,13 +26,13 @@ def test_another_process_with_the_same_pid_is_no_server(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "12\n/x\n", "a\nb\nc\nd\ne\nf\n"])
-def test_a_file_that_is_being_written_names_no_server_yet(text: str, tmp_path: Path) -> None:
+def test_an_incomplete_pid_file_counts_as_no_server(text: str, tmp_path: Path) -> None:
     """The next poll reads the complete file."""
     (tmp_path / "postmaster.pid").write_text(text, encoding="ascii")
     assert find(tmp_path) is None
 
 
-def test_without_the_file_there_is_no_server(tmp_path: Path) -> None:
+def test_without_a_pid_file_no_server_is_found(tmp_path: Path) -> None:
     """A missing directory, however, is an error."""
     assert find(tmp_path) is None
     with pytest.raises(FileNotFoundError):
@@ -47,7 +47,7 @@ def test_a_server_without_a_unix_socket_is_asked_by_tcp(tmp_path: Path) -> None:
         assert find(tmp_path) == Postmaster(os.getpid(), 5433, "", "10.0.0.7")
 
 
-def test_a_zombie_is_gone(tmp_path: Path) -> None:
+def test_a_zombie_postmaster_counts_as_stopped(tmp_path: Path) -> None:
     """Its parent may never reap it."""
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=tmp_path) as process:
         FakeServer(tmp_path).write_pid_file(process.pid)
@@ -57,7 +57,9 @@ def test_a_zombie_is_gone(tmp_path: Path) -> None:
         assert find(tmp_path) is None
 
 
-def test_an_exiting_server_is_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_exiting_postmaster_counts_as_stopped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """It keeps its working directory until the kernel has freed its memory."""
     FakeServer(tmp_path).write_pid_file()
     exiting = procfs.ProcStat("R", 1, 1, 0, procfs.PF_EXITING, 0, threads=1, start=0, rss=0)

@@ -43,7 +43,7 @@ def registration_with(guard):
     return PostmasterRegistration(Path(), guard, None, ClusterState())
 
 
-def test_a_server_is_named_once_and_again_when_it_was_restarted(server) -> None:
+def test_a_server_is_registered_again_only_after_a_promotion_or_restart(server) -> None:
     """A primary stays registered as one: a poll during its promotion may still see a standby."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
@@ -51,14 +51,14 @@ def test_a_server_is_named_once_and_again_when_it_was_restarted(server) -> None:
         for pid, is_primary in ((70, False), (70, True), (70, True), (70, False), (71, False)):
             server.pid = pid
             await registration.register(pid, is_primary=is_primary)
-        said = [(found.ticket, found.pid, found.is_primary) for found in guardian.asked]
-        assert said == [(1, 70, False), (2, 70, True), (3, 71, False)]
+        registered = [(found.ticket, found.pid, found.is_primary) for found in guardian.asked]
+        assert registered == [(1, 70, False), (2, 70, True), (3, 71, False)]
         assert server.changes == [70, 70, 70]
 
     play(story)
 
 
-def test_a_server_that_shall_run_on_is_not_named_again(server) -> None:
+def test_a_released_server_is_not_registered_again(server) -> None:
     """The next poll still shows a primary."""
 
     async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
@@ -86,7 +86,7 @@ def test_a_primary_that_the_guardian_cannot_kill_is_rejected() -> None:
     play(story)
 
 
-def test_a_process_in_the_cgroup_of_others_has_none_of_its_own() -> None:
+def test_a_shared_cgroup_does_not_count_as_the_servers_own() -> None:
     """Killing that cgroup would kill this test."""
     with subprocess.Popen(["/bin/sleep", "60"]) as sleeper:
         try:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play
-from tests.unit.watchdog.resources.postgresql.speech import (
+from tests.unit.watchdog.resources.postgresql.server_messages import (
     AUTHENTICATION_OK,
     READY,
     error,
@@ -25,7 +25,7 @@ def test_a_starting_server_has_no_address_yet() -> None:
         asyncio.run(PgSession.log_in(Postmaster(1, 5432, "", ""), "postgres"))
 
 
-def test_a_server_is_asked_by_tcp() -> None:
+def test_a_session_can_connect_over_tcp() -> None:
     """It may have no Unix socket."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play
 from tests.unit.watchdog.resources.postgresql.rules.test_wal import pg_control
-from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
+from tests.unit.watchdog.resources.postgresql.server_messages import READY, row_of
 from watchdog.resources.postgresql import controller
 from watchdog.resources.postgresql.controller import shut_down
 
@@ -34,18 +34,18 @@ def test_long_transactions_are_waited_for_and_short_ones_not(
         old, young = row_of("2", "5000") + READY, row_of("2", "1") + READY
         server.answers = {"pg_stat_activity": [old] * 30 + [young], "CHECKPOINT": [READY]}
         server.answers["pg_replication_slots"] = [row_of(None) + READY]
-        said: list[str] = []
-        found = await shut_down(tmp_path, "postgres", 10, said.append, lambda: True)
+        progress: list[str] = []
+        found = await shut_down(tmp_path, "postgres", 10, progress.append, lambda: True)
         assert found.end == 0x28 + 120
         assert signals == [signal.SIGINT]
         assert server.asked[0] == "CHECKPOINT"
         assert sum("pg_stat_activity" in text for text in server.asked) > 30
-        assert said[:2] == ["it writes a checkpoint", "it waits for open write transactions"]
+        assert progress[:2] == ["it writes a checkpoint", "it waits for open write transactions"]
 
     play(tmp_path, story)
 
 
-def test_a_server_that_was_killed_was_not_shut_down(tmp_path: Path) -> None:
+def test_a_shutdown_fails_if_the_server_exits_without_its_checkpoint(tmp_path: Path) -> None:
     """The successor could lack commits."""
     (tmp_path / "global").mkdir()
     (tmp_path / "global/pg_control").write_bytes(pg_control(state=6))
@@ -53,9 +53,7 @@ def test_a_server_that_was_killed_was_not_shut_down(tmp_path: Path) -> None:
         asyncio.run(shut_down(tmp_path, "postgres", 0, print, lambda: True))
 
 
-def test_a_stop_that_hangs_is_a_failure_with_its_time(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_shutdown_that_hangs_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is stopped in immediate mode first, so that it cannot complete later."""
     (tmp_path / "global").mkdir()
     (tmp_path / "global/pg_control").write_bytes(pg_control(state=6))
@@ -78,13 +76,13 @@ def test_a_switchover_that_is_cancelled_during_its_checkpoint_stops_nothing(tmp_
     """The checkpoint may take longer than the election waits."""
     (tmp_path / "global").mkdir()
     (tmp_path / "global/pg_control").write_bytes(pg_control(state=6))
-    signals, said = [], []
+    signals, progress = [], []
     monkeypatch.setattr(os, "kill", lambda _, number: signals.append(number))
 
     async def story(server):
         server.is_silent = True
         with pytest.raises(InterruptedError):
-            await shut_down(tmp_path, "postgres", 0, said.append, lambda: not said)
+            await shut_down(tmp_path, "postgres", 0, progress.append, lambda: not progress)
         assert signals == []
 
     play(tmp_path, story)

@@ -79,7 +79,7 @@ class Standby:
 
 
 @pytest.mark.parametrize("target", ["$nodename", "$QUORUMDOG_FENCE_NODE"])
-def test_an_own_agent_need_not_declare_that_it_selects_the_node_by_name(target, tmp_path):
+def test_a_custom_agent_need_not_declare_that_it_selects_the_node_by_name(target, tmp_path):
     put_script(tmp_path / "agent", READ_INPUT + BY_NAME.replace("TARGET", target))
     standby = Standby(tmp_path / "agent", {})
     standby.fencing.target = ("a@::1", 1)
@@ -88,7 +88,7 @@ def test_an_own_agent_need_not_declare_that_it_selects_the_node_by_name(target, 
     assert (tmp_path / "fenced").read_text() == "a\n"
 
 
-def test_an_own_program_among_the_packaged_agents_fences_without_metadata(tmp_path, monkeypatch):
+def test_a_custom_program_among_the_packaged_agents_fences_without_metadata(tmp_path, monkeypatch):
     monkeypatch.setattr(agents, "FENCE_AGENTS", (str(tmp_path),))
     put_script(tmp_path / "agent", READ_INPUT + '[ -n "$nodename" ] || kill -9 $$')
     standby = Standby(tmp_path / "agent", {"": {"host": "x"}})
@@ -217,6 +217,6 @@ def test_a_success_that_the_status_never_confirms_is_a_failure(status, tmp_path)
     assert Standby(tmp_path / "agent", {}, timeout_ms=300).take_over("off")[0] == "failed"
 
 
-def test_an_own_program_is_not_refused_for_a_similar_name(tmp_path):
+def test_a_custom_program_is_not_refused_for_a_similar_name(tmp_path):
     put_script(tmp_path / "fence_compute_node", "exit 0")
     assert Standby(tmp_path / "fence_compute_node", {}).take_over("off") == ("off", "")

@@ -1,6 +1,7 @@
 """The stand-ins for Pacemaker's tools and the notifications, on two nodes with a shell agent."""
 
 import asyncio
+import random
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,7 @@ from watchdog.resources.services.rules.payload import (
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import AgentJob, ServiceState
+from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.timing import clock
 
 SERVERS = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
@@ -144,7 +146,7 @@ def with_pair(directory, test):
         ),
     ],
 )
-def test_the_tools_answer_for_the_whole_cluster(on_a, on_b, printed, tmp_path) -> None:
+def test_the_pacemaker_tools_report_on_all_nodes(on_a, on_b, printed, tmp_path) -> None:
     async def test(pair):
         await pair.shell("a", on_a)
         return await pair.shell("b", on_b)
@@ -181,6 +183,18 @@ def test_the_writes_of_a_notification_are_sent_as_soon_as_it_counts_as_handled(t
         assert "reboot:b:notified" in own.attributes
 
     with_pair(tmp_path, test)
+
+
+def test_permanent_attributes_are_stored_only_if_they_fit_into_the_state_file(tmp_path) -> None:
+    full = ServicesPayload(waiting=random.Random(0).randbytes(RECORD_SIZE_MAX).hex())
+
+    async def test(pair):
+        await pair.shell("a", "crm_attribute -n last -v promote")
+        return [pair.nodes["a"].added_to_stored(x) for x in (ServicesPayload(), full)]
+
+    with_room, without_room = with_pair(tmp_path, test)
+    assert [value.text for value in with_room.attributes.values()] == ["promote"]
+    assert without_room == full
 
 
 def test_long_reasons_are_shortened_before_the_attributes_are_dropped(tmp_path) -> None:

@@ -59,5 +59,5 @@ def test_a_link_that_drops_for_one_poll_or_a_silent_server_changes_nothing(tmp_p
     assert followed_after(tmp_path, [b"down", b"up", b"down"]) == "beta"
 
 
-def test_other_agents_are_not_asked(tmp_path):
+def test_the_replication_link_is_checked_only_for_redis(tmp_path):
     assert followed_after(tmp_path, [b"down", b"down"], agent="mariadb") == "beta"

@@ -20,7 +20,7 @@ SCRIPT = ServicePlan("db", "/db", "program", "/db", {"PORT": "1"})
 UNIT = ServicePlan("db", "systemd:db", "systemd", "db.service")
 
 
-def test_each_kind_is_monitored_in_its_own_way() -> None:
+def test_each_kind_of_agent_has_its_own_monitor_command() -> None:
     """Only OCF calls it `monitor`."""
     words = [call_for(service, SITE, "monitor").argv[1] for service in (OCF, SCRIPT, UNIT)]
     assert words == ["monitor", "status", "show"]

@@ -30,6 +30,6 @@ def test_times_and_parameters_are_read() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "usage: T", XML[:200], XML.replace("block", "&a;")])
-def test_other_output_is_refused(text: str) -> None:
+def test_output_that_is_not_agent_metadata_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"element|invalid"):
         read(text)

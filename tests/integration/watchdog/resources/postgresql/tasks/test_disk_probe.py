@@ -43,7 +43,7 @@ def test_a_long_sync_is_a_hang_only_if_no_other_write_completes(data, monkeypatc
     assert not state.problems
 
 
-def test_a_file_that_cannot_be_written_is_a_warning_and_proves_nothing(data):
+def test_an_unwritable_probe_file_gives_a_warning_and_leaves_the_disk_untested(data):
     (data / FILE).symlink_to("other")
     state = ClusterState()
     probe = DiskProbe(str(data), state)

@@ -6,7 +6,7 @@ from typing import cast
 
 from tests.integration.scripted_postgresql import FakeServer, play
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
-from tests.unit.watchdog.resources.postgresql.speech import READY, row_of
+from tests.unit.watchdog.resources.postgresql.server_messages import READY, row_of
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
@@ -75,7 +75,7 @@ def test_a_server_that_does_not_answer_gives_no_facts(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-def test_a_server_that_is_being_stopped_does_not_wait_for_us(tmp_path: Path) -> None:
+def test_the_sampler_disconnects_from_a_server_that_is_shutting_down(tmp_path: Path) -> None:
     """A smart shutdown waits until all clients have disconnected."""
 
     async def story(server: FakeServer) -> None:

@@ -29,11 +29,11 @@ def test_the_password_is_in_the_environment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Other users see the command line."""
-    said = ask(tmp_path, 'echo "$PGPASSWORD $*"', monkeypatch)
-    assert said.startswith("se cret -XAtqw -c SHOW port -d ")
-    assert "host='10.0.0.1'" in said
-    assert "search_path=pg_catalog" in said
-    assert said.count("se cret") == 1
+    output = ask(tmp_path, 'echo "$PGPASSWORD $*"', monkeypatch)
+    assert output.startswith("se cret -XAtqw -c SHOW port -d ")
+    assert "host='10.0.0.1'" in output
+    assert "search_path=pg_catalog" in output
+    assert output.count("se cret") == 1
 
 
 def test_the_password_of_the_key_is_in_a_private_temporary_file(

@@ -11,7 +11,7 @@ from watchdog.resources.postgresql.tasks import settings_reconciler
 from watchdog.resources.postgresql.tasks.settings_reconciler import SettingsReconciler
 
 
-class FakeErrands:
+class FakeAdminRequests:
     """Counts what is ordered."""
 
     def __init__(self) -> None:
@@ -49,7 +49,7 @@ def test_a_running_server_is_adopted_once(tmp_path: Path) -> None:
     """Even if its settings cannot be read."""
 
     async def story(_: FakeServer) -> None:
-        admin = FakeErrands()
+        admin = FakeAdminRequests()
         work = SettingsReconciler(
             str(tmp_path), "postgres", Replication("a", {}), 1024, admin, FakeLog()
         )
@@ -64,7 +64,7 @@ def test_a_failure_is_logged_once_and_tried_again(
 ) -> None:
     """A server that is down gets its file as soon as that is possible."""
     monkeypatch.setattr(settings_reconciler, "RETRY_S", 0.01)
-    admin, log = FakeErrands(), FakeLog()
+    admin, log = FakeAdminRequests(), FakeLog()
     admin.failures = 3
     work = SettingsReconciler(str(tmp_path), "postgres", Replication("a", {}), 1024, admin, log)
     asyncio.run(run_for(work, 0.2))

@@ -171,8 +171,8 @@ class Cluster:
                     node.validator.on_saved(wanted)
                 elif (action := node.validator.next_action()) is not None:
                     self.obey(node, action)
-            said = [(n.validator.decide(), n.stored) for n in self.reachable]
-            now = (self.leader, self.holder, self.preparation, said)
+            reports = [(n.validator.decide(), n.stored) for n in self.reachable]
+            now = (self.leader, self.holder, self.preparation, reports)
             if now == before:
                 return
             before = now
@@ -226,19 +226,19 @@ class Cluster:
         """
         before = self.leader
         assert before is not None
-        said = self.nodes[before].validator.decide().handover
-        if said.done != self.preparation:
+        progress = self.nodes[before].validator.decide().handover
+        if progress.done != self.preparation:
             return
-        if said.successor in fit:
-            self.nodes[said.successor].inherited = self.epoch
+        if progress.successor in fit:
+            self.nodes[progress.successor].inherited = self.epoch
             self._end_tenure()
-            self.leader, self.epoch = said.successor, next(self._epochs)
+            self.leader, self.epoch = progress.successor, next(self._epochs)
             if self.must:
                 self.lose(before)
-        elif self.must and not said.successor:
+        elif self.must and not progress.successor:
             self.lose(before)
-        elif said.failure:
-            self.failures.append(said.failure)
+        elif progress.failure:
+            self.failures.append(progress.failure)
             self.preparation = 0
 
     def _convene(self) -> None:

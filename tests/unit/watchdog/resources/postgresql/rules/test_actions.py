@@ -43,7 +43,9 @@ STANDBY = ServerState(ServerRole.STANDBY, timeline=3, is_streaming=True)
         (STANDBY._replace(apply_delay="1h"), sample(sender("b")), "delayed standby", 0),
     ],
 )
-def test_the_primary_supplies_the_kind_and_the_lag_of_a_standby(server, seen, role, lag):
+def test_the_summary_of_the_primary_has_the_sync_state_and_lag_of_each_standby(
+    server, seen, role, lag
+):
     primary = summarize(PRIMARY, stats.facts(seen, {"b": "10.0.0.2"}, {}))
     shown = node_status("b", summarize(server, {}), primary)
     assert shown == {"role": role, "timeline": 3, "lag_bytes": lag}
@@ -56,7 +58,7 @@ def test_a_rejoin_shows_its_step_but_not_the_error_of_an_earlier_attempt():
     assert summarize(down, {}, rejoin, "no space")["role"] == "stopped"
 
 
-def test_a_new_lag_waits_for_its_turn_but_a_lost_standby_does_not():
+def test_lag_updates_are_rate_limited_but_a_lost_standby_shows_at_once():
     alone = summarize(PRIMARY, {})
     last, busy = alone | {"lags": {"b": 0}}, alone | {"lags": {"b": 9}}
     assert [

@@ -107,7 +107,7 @@ def test_a_failed_login_has_a_remedy_for_its_cause(error, remedy):
     assert remedy in login_advice(error, "b", "a", "5432", "/secret").splitlines()[1]
 
 
-def test_a_start_needs_the_directories_in_use_that_no_unit_creates():
+def test_a_start_needs_the_configured_directories_outside_run():
     settings = {
         "log_directory": "/unused",
         "unix_socket_directories": '/var/run/postgresql, @abstract, "/srv/sockets"',

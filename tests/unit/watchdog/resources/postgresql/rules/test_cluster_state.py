@@ -4,7 +4,7 @@ from tests.unit.watchdog.shell import samples
 from watchdog.resources.postgresql.rules.cluster_state import ServerMembers
 
 
-def test_all_parts_see_a_change_and_the_guardian_gets_the_addresses_that_it_lacks() -> None:
+def test_a_member_change_is_shared_and_the_guardian_is_sent_new_addresses() -> None:
     """By the name of a replaced node the guardian would find the former machine."""
     servers = ServerMembers(samples.plan().node.members)
     shared = servers.addresses

@@ -80,7 +80,7 @@ def test_a_uri_that_postgresql_refuses_is_refused(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["mysql://rep@a/", "host", "=a"])
-def test_another_form_is_refused(text: str) -> None:
+def test_a_malformed_connection_string_is_refused(text: str) -> None:
     """A wrong guess could lose the password."""
     with pytest.raises(ValueError, match="key=value"):
         read(text)
@@ -111,7 +111,9 @@ def test_a_standby_with_the_right_target_is_recognised(text: str, expected: bool
         ("host=a application_name=mine", "15/main", True),
     ],
 )
-def test_a_name_that_commits_wait_for_is_kept(text: str, cluster_name: str, expected: bool) -> None:
+def test_an_application_name_in_synchronous_standby_names_is_kept(
+    text: str, cluster_name: str, expected: bool
+) -> None:
     """`old` is in `synchronous_standby_names`."""
     settings = {"primary_conninfo": text, "cluster_name": cluster_name}
     assert (application_name(settings, "b", "b, old") == effective_name(settings)) is expected

@@ -34,20 +34,20 @@ def test_the_successor_stays_eligible_while_the_old_primary_resigns() -> None:
     record = successor.stored.record
     assert record is not None
 
-    def said(answer: Candidate | None, place: WalPosition | None) -> str:
+    def reason_after(answer: Candidate | None, wal_position: WalPosition | None) -> str:
         sent = payload_format.write(
-            KeeperPayload(record, DetachedState(record.epoch, answer), place)
+            KeeperPayload(record, DetachedState(record.epoch, answer), wal_position)
         )
         successor.validator.on_cluster_view(ClusterView(0, "a", 3, (PeerView("a", 1, sent),), 1))
         return successor.validator.decide().ineligible_text
 
-    assert said(None, WalPosition(record.timeline, 100, is_final=True)) == ""
-    assert said(None, None) == ""
+    assert reason_after(None, WalPosition(record.timeline, 100, is_final=True)) == ""
+    assert reason_after(None, None) == ""
     runs_again = Candidate("a", record.system, record.timeline, 0)
-    assert said(runs_again, None) == "PostgreSQL: a standby of a"
+    assert reason_after(runs_again, None) == "PostgreSQL: a standby of a"
 
 
-def test_without_a_name_a_standby_that_has_everything_is_chosen() -> None:
+def test_a_switchover_without_a_target_chooses_a_standby_with_all_wal() -> None:
     """`b` comes first in the file, but it does not follow."""
     cluster = settled()
     cluster.change("b", role=ServerRole.ABSENT)

@@ -185,7 +185,7 @@ def test_promises_resume_when_the_standby_has_all_commits_of_the_fallback() -> N
     assert primary.rules.promise_ms == PROMISE_MS
 
 
-def test_without_the_option_synchronous_commits_keep_waiting() -> None:
+def test_without_synchronous_fallback_commits_keep_waiting() -> None:
     primary = Primary(may_fall_back=False)
     primary.run(60)
     assert (primary.actions, primary.stored.is_alone) == ([], True)
@@ -270,6 +270,6 @@ def test_a_former_primary_needs_an_echo_from_after_its_vote(source: str) -> None
     assert "b may have been promoted" in why
 
 
-def test_the_note_travels_in_the_payload_and_an_invalid_one_is_ignored() -> None:
+def test_the_pair_report_travels_in_the_payload_and_an_invalid_one_is_ignored() -> None:
     assert payload.read(payload.write(KeeperPayload(RECORD, pair=PROMISE)), "a").pair == PROMISE
     assert pair_report_of([["A", 1], ["B", "1"], 0, 0, 0, False]) is None

@@ -30,15 +30,16 @@ RECORD = PrimaryRecord(1_797_000_000_123, 7_300_000_000_000_000_001, 3, "alpha")
     ],
 )
 @pytest.mark.parametrize(
-    "place", [None, WalPosition(3, 0x16B374D848), WalPosition(3, 0x16B374D8C0, is_final=True)]
+    "wal_position",
+    [None, WalPosition(3, 0x16B374D848), WalPosition(3, 0x16B374D8C0, is_final=True)],
 )
 def test_a_payload_survives_a_round_trip(
-    answered: DetachedState | None, place: WalPosition | None
+    answered: DetachedState | None, wal_position: WalPosition | None
 ) -> None:
     """Even if a later version appends fields."""
-    text = write(KeeperPayload(RECORD, answered, place))
-    assert read(text, "beta") == KeeperPayload(RECORD, answered, place)
-    assert read(f"{text} and more", "beta") == KeeperPayload(RECORD, answered, place)
+    text = write(KeeperPayload(RECORD, answered, wal_position))
+    assert read(text, "beta") == KeeperPayload(RECORD, answered, wal_position)
+    assert read(f"{text} and more", "beta") == KeeperPayload(RECORD, answered, wal_position)
 
 
 def test_the_position_of_the_primary_is_read_with_and_without_other_parts() -> None:
@@ -56,8 +57,11 @@ def test_the_longest_payload_fits_into_a_heartbeat() -> None:
     big = 2**64 - 1
     record = PrimaryRecord(2**63 - 1, big, 2**32 - 1, "n" * 63)
     answer = Candidate("b", big, 2**32 - 1, big, is_fork=True)
-    place = WalPosition(2**32 - 1, big, is_final=True)
-    assert len(write(KeeperPayload(record, DetachedState(2**63 - 1, answer), place, big))) <= 256
+    wal_position = WalPosition(2**32 - 1, big, is_final=True)
+    assert (
+        len(write(KeeperPayload(record, DetachedState(2**63 - 1, answer), wal_position, big)))
+        <= 256
+    )
 
 
 @pytest.mark.parametrize("text", ["", "2 1 7 3 alpha", "1 1 7 x alpha", "1 1 7 3", "1 1 7 3 A/b"])
@@ -77,11 +81,11 @@ def primary(position: int) -> ServerState:
 
 def test_the_primary_reports_its_position_at_most_once_a_second() -> None:
     """Each change is sent to all nodes."""
-    own, said = WalProgress("a"), []
+    own, reported = WalProgress("a"), []
     for now_ms, position in ((0, 100), (400, 200), (999, 300), (1000, 400)):
         own.update(primary(position), PRIMARY, (), now_ms)
-        said.append(own.to_report(primary(position), is_asked=False))
-    assert said == [100, 100, 100, 400]
+        reported.append(own.to_report(primary(position), is_asked=False))
+    assert reported == [100, 100, 100, 400]
 
 
 def test_in_a_takeover_the_highest_known_position_is_repeated() -> None:
@@ -93,7 +97,7 @@ def test_in_a_takeover_the_highest_known_position_is_repeated() -> None:
     assert other.to_report(STANDBY, is_asked=True) == 300
 
 
-def test_the_position_belongs_to_one_primary() -> None:
+def test_the_known_position_is_reset_when_the_primary_changes() -> None:
     """A new timeline begins where the last one was left. A new epoch changes nothing."""
     other = WalProgress("b")
     other.update(STANDBY, PRIMARY, [KeeperPayload(PRIMARY, reached=300)], 0)

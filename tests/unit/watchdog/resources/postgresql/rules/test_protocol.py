@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.watchdog.resources.postgresql.speech import error, message, row_of
+from tests.unit.watchdog.resources.postgresql.server_messages import error, message, row_of
 from watchdog.resources.postgresql.rules import protocol
 from watchdog.resources.postgresql.rules.protocol import (
     PgErrorResponse,
@@ -50,8 +50,8 @@ def test_a_damaged_row_is_refused(body: bytes) -> None:
 
 def test_an_error_has_its_code_and_its_text() -> None:
     """The code is the same in every language of the server."""
-    said = error("57P03", "the database system\nis starting up")
-    assert protocol.error_response(said[5:]) == PgErrorResponse(
+    response = error("57P03", "the database system\nis starting up")
+    assert protocol.error_response(response[5:]) == PgErrorResponse(
         "57P03", "the database system is starting up"
     )
     assert protocol.error_response(b"") == PgErrorResponse("", "no reason")

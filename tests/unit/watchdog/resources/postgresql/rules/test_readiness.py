@@ -156,7 +156,7 @@ def test_a_primary_needs_no_restart_after_a_recovery_target_was_removed() -> Non
         ),
     ],
 )
-def test_the_primary_reports_what_a_standby_cannot(
+def test_the_primary_reports_standby_problems_that_only_it_can_see(
     senders: list[dict[str, Any]], published: dict[str, object], expected: list[str]
 ) -> None:
     """Also for a keeper of version 0.2.0, which publishes nothing."""

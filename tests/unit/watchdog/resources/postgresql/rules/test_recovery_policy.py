@@ -30,7 +30,7 @@ def test_a_killed_primary_comes_back_as_a_standby() -> None:
     )
 
 
-def test_a_server_with_wal_of_its_own_is_rebuilt() -> None:
+def test_a_server_with_diverged_wal_is_rebuilt() -> None:
     """The old primary has commits that no standby received."""
     cluster = settled()
     cluster.change("a", position=150)
@@ -86,7 +86,7 @@ def test_an_old_primary_that_was_started_at_boot_is_stopped_and_rejoined() -> No
     assert cluster.settle() == "b"
     cluster.bring_back("a")
     assert cluster.settle() == "b"
-    assert cluster.nodes["a"].server.role is ServerRole.PRIMARY, "one look is not enough"
+    assert cluster.nodes["a"].server.role is ServerRole.PRIMARY, "one poll is not enough"
     assert settle_often(cluster) == "b"
     assert (cluster.nodes["a"].server.role, cluster.nodes["a"].upstream) == (
         ServerRole.STANDBY,
@@ -346,7 +346,7 @@ def test_an_old_primary_with_the_state_of_an_earlier_release_rejoins():
         (None, "unknown"),
     ],
 )
-def test_the_loss_is_counted_from_where_the_histories_part(lost, text):
+def test_the_loss_is_counted_from_where_the_timelines_diverge(lost, text):
     assert text in describe_loss("b", lost, WalExtent(7, 2, 30, ((2, 16),)))
 
 

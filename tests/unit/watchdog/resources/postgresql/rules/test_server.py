@@ -73,7 +73,7 @@ def test_a_position_is_a_number_of_bytes(text: str, position: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "12", "x/y"])
-def test_another_text_is_no_position(text: str) -> None:
+def test_a_malformed_lsn_is_refused(text: str) -> None:
     """An empty value must not count as the beginning."""
     with pytest.raises(ValueError, match=r"position|invalid literal"):
         position_of(text)

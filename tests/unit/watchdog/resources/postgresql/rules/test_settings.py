@@ -70,7 +70,7 @@ def test_each_way_to_write_a_setting_is_read(name: str, value: str) -> None:
     assert settings.read(TEXT)[name] == value
 
 
-def test_a_changed_setting_stands_once_and_all_others_stay() -> None:
+def test_a_change_replaces_one_setting_and_keeps_all_others() -> None:
     """As after ALTER SYSTEM."""
     value = "host='a' password='it\\'s'"
     changed = settings.changed(TEXT, {"primary_conninfo": value})

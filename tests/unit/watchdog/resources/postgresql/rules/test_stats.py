@@ -56,7 +56,7 @@ def test_without_a_standby_nothing_is_known_of_a_loss(role: str) -> None:
     assert advice_for(found) == [], "a missing standby is reported on its own node"
 
 
-def test_a_large_server_needs_a_longer_hard() -> None:
+def test_large_shared_memory_needs_a_longer_hard_deadline() -> None:
     """80 ms for each GiB, after `soft`, with the margin of the guardian."""
     assert hard_needed(2 * GIB, LIMITS) == 1200
     assert hard_needed(16 * GIB, LIMITS) == 2300

@@ -46,7 +46,7 @@ def test_an_unknown_form_is_refused(text: str) -> None:
         ("b", "c", ("b",)),
     ],
 )
-def test_one_of_every_set_that_could_have_confirmed_must_answer(
+def test_absent_standbys_are_awaited_if_they_alone_could_confirm_a_commit(
     text: str, answering: str, missing: tuple[str, ...]
 ) -> None:
     """`missing` is awaited then."""
@@ -65,6 +65,8 @@ def test_one_of_every_set_that_could_have_confirmed_must_answer(
         ("", ""),
     ],
 )
-def test_a_new_primary_waits_for_the_old_one_instead_of_itself(setting: str, changed: str) -> None:
+def test_a_promoted_standby_lists_the_old_primary_in_place_of_itself(
+    setting: str, changed: str
+) -> None:
     """It takes over the rule of the last primary, a."""
     assert turned(setting, "a", "b") == changed

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster, Node
-from tests.unit.watchdog.resources.postgresql.rules.stories import run_story
+from tests.unit.watchdog.resources.postgresql.rules.random_faults import run_story
 from watchdog.child.resource_api import ClusterView
 from watchdog.resources.postgresql.rules import actions, failover, payload, validator, wal
 from watchdog.resources.postgresql.rules.actions import Action, Promote, ReleaseServer, StopServer
@@ -111,7 +111,7 @@ def test_an_archive_gets_more_time_if_it_is_slow_or_needed(usual_s, may_lack_wal
 
 
 @pytest.mark.parametrize("payloads", [{"b": FIT}, {}], ids=["successor", "none"])
-def test_a_stall_excuses_a_silent_primary_only_without_a_successor(payloads):
+def test_an_unresponsive_primary_on_a_stalled_disk_is_kept_only_without_a_successor(payloads):
     """Otherwise a disk that completes one write every 20 s would prevent any failover."""
     view = LEADING._replace(payloads=payloads)
     policy = policy_at(view, WORKING._replace(stalled_ms=1000))
@@ -192,7 +192,7 @@ def test_an_old_primary_stays_out_until_it_is_a_standby_again() -> None:
     assert cluster.nodes["a"].upstream == "b"
 
 
-def test_a_standby_that_never_saw_the_last_timeline_waits_for_its_owner() -> None:
+def test_a_standby_without_the_last_timeline_waits_for_the_last_primary() -> None:
     """The commits of that timeline would be lost."""
     cluster = Cluster()
     cluster.settle()
@@ -467,7 +467,7 @@ def test_an_operator_cannot_accept_a_loss_where_nothing_is_lost() -> None:
     assert (done, 'failover = "auto"' in why) == (False, True)
 
 
-def test_a_server_that_was_promoted_in_vain_is_rebuilt() -> None:
+def test_a_server_whose_promotion_was_never_confirmed_is_rebuilt() -> None:
     """Another one has begun a timeline with the same number, so it cannot follow as it is."""
     cluster = Cluster()
     cluster.settle()

@@ -176,7 +176,7 @@ def test_a_server_that_became_a_second_primary_is_never_eligible() -> None:
     assert settle(validator).ineligible_text == ""
 
 
-def test_a_moment_with_two_primaries_is_no_fork() -> None:
+def test_a_brief_overlap_of_two_primaries_is_not_stored_as_a_fork() -> None:
     """The election notices the death of a coordinator later than an operator may act."""
     promoted, record = PRIMARY._replace(timeline=2), B_WRITES
     validator = make_validator(
@@ -208,7 +208,7 @@ def test_a_recovering_server_is_not_ready_in_a_new_epoch() -> None:
     assert settle(validator).ready_epoch == 0
 
 
-def test_a_primary_that_does_not_let_the_keeper_in_only_alarms() -> None:
+def test_a_primary_that_refuses_the_keepers_login_only_raises_a_warning() -> None:
     """Used-up connections and a wrong pg_hba.conf move nothing, however long."""
     validator = make_validator(
         PRIMARY, *[ServerState(ServerRole.REFUSING, "too many clients")] * 99

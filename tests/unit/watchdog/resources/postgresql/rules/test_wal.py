@@ -57,19 +57,19 @@ def test_a_cleanly_stopped_server_reports_the_end_of_its_wal(layout: int) -> Non
         (FILE - 8, FILE + 40 + 112),
     ],
 )
-def test_a_record_may_continue_on_the_next_page(checkpoint: int, end: int) -> None:
+def test_a_checkpoint_record_may_continue_on_the_next_wal_page(checkpoint: int, end: int) -> None:
     """Each page begins with a head, and that of a new file is longer."""
     assert wal.parse_control_data(pg_control(checkpoint).decode()).end == end
 
 
 @pytest.mark.parametrize(("hints", "sums"), [(1, 0), (0, 1)])
-def test_either_setting_is_enough_to_rewind(hints: int, sums: int) -> None:
+def test_checksums_or_wal_log_hints_suffice_for_a_rewind(hints: int, sums: int) -> None:
     """Checksums write the same records as `wal_log_hints`."""
     assert wal.parse_control_data(pg_control(hints=hints, sums=sums).decode()).can_rewind
 
 
 @pytest.mark.parametrize("data", [b"", b"WARNING: Calculated CRC checksum\n" + pg_control()])
-def test_a_file_of_another_version_is_not_guessed(data: bytes) -> None:
+def test_control_data_of_another_version_is_refused(data: bytes) -> None:
     """Its fields may be elsewhere."""
     with pytest.raises(ValueError, match="pg_control"):
         wal.parse_control_data(data.decode())

@@ -1,6 +1,6 @@
 """A small world of three database servers that crash, are cut off and come back.
 
-Two witnesses are always there, so one server is enough for a quorum. One seed is one story. A
+Two witnesses are always there, so one server is enough for a quorum. One seed is one scenario. A
 server is its WAL: a list of rows, each with the timeline on which it was written.
 """
 
@@ -142,7 +142,7 @@ class World:
         return None
 
 
-class Story(NamedTuple):
+class Outcome(NamedTuple):
     """The outcome of a scenario."""
 
     broken: str
@@ -151,12 +151,12 @@ class Story(NamedTuple):
     """How often another server was promoted."""
 
 
-def play(seed: int, synchronous: SynchronousStandbys, chooser: Chooser = product) -> Story:
+def play(seed: int, synchronous: SynchronousStandbys, chooser: Chooser = product) -> Outcome:
     """Run one random scenario."""
     world = World(seed, synchronous, chooser)
     moves = [world.write] * 6 + [world.crash, world.cut, world.rejoin]
     for _ in range(STEPS):
         world.rng.choice(moves)()
         if broken := world.fail_over():
-            return Story(broken)
-    return Story("", world.record.timeline - 1)
+            return Outcome(broken)
+    return Outcome("", world.record.timeline - 1)

@@ -66,7 +66,9 @@ def test_a_choice_without_all_running_instances_is_dropped() -> None:
         (0, FIRST_START, {}, False),
     ],
 )
-def test_only_new_servers_and_the_last_primary_need_no_choice(number, more, options, is_decided):
+def test_only_empty_servers_and_the_last_primary_skip_the_agents_election(
+    number, more, options, is_decided
+):
     vote = election({"b": number, "c": number}, more, RUNNING | {"a": "stopped"}, **options)
     assert (not vote.promotion_wait({})) == is_decided
 

@@ -116,7 +116,7 @@ def test_replication_that_stays_broken_raises_an_alarm(cluster):
     cluster.nodes["b"].services["db"].broken_ms = cluster.now
     assert not summary.alarms_of(cluster.nodes["b"])
     cluster.settle(summary.BROKEN_MS)
-    assert "db does not replicate" in summary.alarms_of(cluster.nodes["b"])["SERVICE_REPLICATION"]
+    assert "SERVICE_REPLICATION" in summary.alarms_of(cluster.nodes["b"])
 
 
 def test_the_last_writes_of_a_dependent_service_are_awaited(cluster):

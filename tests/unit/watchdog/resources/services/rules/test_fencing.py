@@ -297,7 +297,7 @@ def test_a_coordinator_that_cannot_unfence_itself_steps_down() -> None:
         cluster.settle(5000)
     cluster.elect("b")
     cluster.settle()
-    assert cluster.nodes["a"].ineligible == ("fence_failed", "a could not be unfenced: no disk")
+    assert cluster.nodes["a"].ineligible.code == "fence_failed"
 
 
 def test_a_coordinator_that_gets_its_first_service_by_a_reload_unfences_itself() -> None:

@@ -83,7 +83,7 @@ def test_conflicts_are_decided_by_epoch_time_and_value(of_a, of_b, winner) -> No
     assert a.visible == b.visible == c.visible == {"forever::x": winner}
 
 
-def test_repeating_a_value_counts_only_while_a_node_is_unreachable() -> None:
+def test_an_unchanged_attribute_is_written_again_only_while_a_node_is_unreachable() -> None:
     a, b, c = stores()
     a.write("forever::primary", "a", 1, 1)
     before = dict(a.sent)

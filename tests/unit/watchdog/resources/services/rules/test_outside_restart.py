@@ -45,7 +45,7 @@ def unit(state, result="success", *, started=10, left=50, exited=60, more="") ->
         (unit("active", more="MainPID=8"), BACK),
     ],
 )
-def test_only_evidence_of_a_request_delays_the_recovery(status, evidence) -> None:
+def test_recovery_waits_only_if_someone_has_requested_the_stop(status, evidence) -> None:
     assert evidence_of(status, BEFORE) is evidence
 
 
@@ -62,7 +62,7 @@ def test_only_evidence_of_a_request_delays_the_recovery(status, evidence) -> Non
         [(0, DEPENDENCY, "upgrade", WAIT), (1, NONE, "upgrade", START)],
     ],
 )
-def test_every_wait_is_limited(steps) -> None:
+def test_every_wait_for_an_outside_restart_has_a_time_limit(steps) -> None:
     wait = OutsideWait(PLAN, 0)
     for now, evidence, during, step in steps:
         found = wait.decide(

@@ -73,7 +73,7 @@ def test_a_failure_is_forgotten_when_the_service_has_run_well_on_another_node() 
     assert follow(cluster) == "a"
 
 
-def test_a_service_that_dies_soon_after_each_start_stays_too() -> None:
+def test_a_service_that_dies_soon_after_each_start_does_not_keep_moving() -> None:
     cluster, tour = Cluster(service("db"), service("app", restarts=0)), ""
     for _ in range(12):
         is_waiting = cluster.nodes[cluster.election.coordinator].waiting
@@ -136,7 +136,7 @@ def test_the_vips_come_between_the_early_services_and_the_others() -> None:
     assert cluster.settle() == ["a start app"]
 
 
-def test_a_restart_includes_what_comes_after_the_service() -> None:
+def test_a_restart_includes_the_dependent_services() -> None:
     """Only the one that has failed counts a failure."""
     cluster = running()
     cluster.crash("a", "data")
@@ -236,7 +236,7 @@ def test_a_failed_clone_moves_the_vip_only_if_another_service_needs_it(*, is_nee
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
-def test_after_random_faults_everything_runs_once(seed: int) -> None:
+def test_after_random_faults_each_service_runs_exactly_where_it_should(seed: int) -> None:
     """And never twice in between."""
     rng, cluster = Random(seed), running(*ALL_KINDS)
     for _ in range(40):

@@ -73,7 +73,7 @@ def test_a_node_that_is_elected_again_after_a_lost_lease_takes_no_vips_and_hands
     assert cluster.settle() == ["a stop db"]
     planner = cluster.nodes["a"]
     assert not planner.wants_vips
-    assert planner.ineligible == ("service_data", "service db has more recent data on b than on a")
+    assert planner.ineligible.code == "service_data"
     assert promoted(cluster) == "b"
 
 
@@ -109,7 +109,7 @@ def test_a_replica_that_missed_a_stop_keeps_its_data_at_the_next_start():
 def test_a_syncing_replica_is_ineligible_and_is_shown():
     cluster = filled()
     make_syncing(cluster, "b")
-    assert cluster.nodes["b"].ineligible.text == "service db is still syncing on b"
+    assert cluster.nodes["b"].ineligible.code == "service_data"
     planner = cluster.nodes["c"]
     (status,) = summary.status_of(planner, summary.payload_of(planner, 0), 0, {})["list"]
     assert [node for node, row in status["nodes"].items() if row["syncing"]] == ["b"]

@@ -66,7 +66,7 @@ def test_a_payload_with_an_invalid_position_is_ignored(position):
         ({"0-1": 6}, {"0-1": 5, "0-2": 8}, False, True),
     ],
 )
-def test_another_history_is_told_from_lag(source, present, is_redis, expected):
+def test_a_diverged_history_is_distinguished_from_lag(source, present, is_redis, expected):
     assert has_diverged(source, present, is_redis=is_redis) is expected
 
 

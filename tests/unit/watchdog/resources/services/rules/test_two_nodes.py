@@ -104,7 +104,7 @@ def test_a_replica_that_may_have_missed_writes_waits_for_the_operator_and_does_n
     assert cluster.settle() == ["b promote db"]
 
 
-def test_a_command_that_the_absent_peer_misses_says_so():
+def test_the_reply_warns_that_the_absent_peer_has_missed_a_command():
     cluster = pair()
     assert "unreachable" not in cluster.order("a", "stop", "app")[1]
     cluster.away = {"b", "c"}
@@ -116,7 +116,7 @@ def asked(no, action=""):
     return ElectionState(pair_peer="a", peer_fence=PeerFence(no, action))
 
 
-def test_a_killed_agent_stays_busy_even_if_a_later_one_returns():
+def test_the_device_counts_as_busy_until_a_killed_fence_agent_would_have_timed_out():
     fencing = PeerFencing()
     fencing.observe(asked(1, "off"), "")
     fencing.agent_started(500)

@@ -1,6 +1,6 @@
 """Random fault scenarios for keepers that run the real rules, with a client that writes.
 
-One seed is one story. The WAL of a server is a list of rows; the end of a shutdown is a row, too.
+A seed is a scenario. The WAL of a server is a list of rows; the end of a shutdown is a row, too.
 Faults also come between two steps of the keepers. A machine that comes back has its server down, or
 running as it was, as if the system had started it.
 """
@@ -15,7 +15,7 @@ from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 STEPS = 40
 
 
-class Story(NamedTuple):
+class Outcome(NamedTuple):
     """The outcome of a scenario."""
 
     broken: str
@@ -26,7 +26,7 @@ class Story(NamedTuple):
     """How many planned ones have moved them."""
 
 
-class Written(Cluster):
+class ClusterWithClient(Cluster):
     """The cluster, with the rows on its servers."""
 
     def __init__(self, synchronous: SynchronousStandbys, rng: random.Random) -> None:
@@ -93,13 +93,13 @@ class Written(Cluster):
             node.start()
 
 
-class Teller:
+class FaultInjector:
     """The cluster, and the rows that the client has seen confirmed."""
 
     def __init__(self, seed: int, synchronous: SynchronousStandbys) -> None:
         self.rng = random.Random(seed)
         self.synchronous = synchronous
-        self.cluster = Written(synchronous, self.rng)
+        self.cluster = ClusterWithClient(synchronous, self.rng)
         self.confirmed: set[int] = set()
         self.rows = 0
         self.timeline = 1
@@ -204,18 +204,18 @@ class Teller:
         return ""
 
 
-def run_story(seed: int, synchronous: SynchronousStandbys, *, only_losses: bool = False) -> Story:
+def run_story(seed: int, synchronous: SynchronousStandbys, *, only_losses: bool = False) -> Outcome:
     """Run one scenario. With `only_losses`, lost machines return with their servers running."""
-    teller = Teller(seed, synchronous)
-    cluster = teller.cluster
-    moves = [teller.write] * 9 + [cluster.break_or_mend] * 4 + [teller.copy] * 2
-    moves.append(teller.restart_as_standby)
+    injector = FaultInjector(seed, synchronous)
+    cluster = injector.cluster
+    moves = [injector.write] * 9 + [cluster.break_or_mend] * 4 + [injector.copy] * 2
+    moves.append(injector.restart_as_standby)
     cluster.down_rate = 0.0 if only_losses else 0.3
     if not only_losses:
-        moves += [teller.switch_over] * 3 + [cluster.kill_server] * 2
-        moves += [cluster.restart_keeper, teller.outage]
+        moves += [injector.switch_over] * 3 + [cluster.kill_server] * 2
+        moves += [cluster.restart_keeper, injector.outage]
     for _ in range(STEPS):
-        if broken := teller.broken():
-            return Story(broken, 0)
-        teller.rng.choice(moves)()
-    return Story("", len(set(cluster.holders)) - 1, teller.switchovers)
+        if broken := injector.broken():
+            return Outcome(broken, 0)
+        injector.rng.choice(moves)()
+    return Outcome("", len(set(cluster.holders)) - 1, injector.switchovers)
