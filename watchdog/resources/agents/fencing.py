@@ -45,7 +45,8 @@ class FenceAgent:
         self.plan = plan
         self.meta: FenceMetadata | None = None
         self.targets: dict[str, FenceTarget] = {}
-        """Empty unless `describe` has found a standard agent whose parameters are known."""
+        """The parameters for fencing each node. Empty unless `describe` has found a standard
+        agent."""
         self._context = context
         self._is_described = False
         self._uses_library = False
@@ -162,6 +163,8 @@ class FenceAgent:
         result = await fence(
             self.plan, node, self._context, params, uses_library=self._library_fences
         )
+        # The library has already verified the power state. Any other agent's success is confirmed
+        # with `status`, if it has that action.
         if not result.ok or self._library_fences or not target or "status" not in self.actions:
             return result
         return await self._await_off(node, result) if self._action(node) == "off" else result

@@ -225,7 +225,7 @@ class UnitLinks(NamedTuple):
 
 @dataclass(frozen=True)
 class UnitFamily:
-    """A service's `unit` with its parts and dependencies, as far as they are among `shown`."""
+    """A service's systemd `unit` with its parts and dependencies; `shown` has their states."""
 
     unit: str
     shown: Mapping[str, ShownUnit] = field(default_factory=dict)

@@ -143,7 +143,7 @@ def timeline_at(data: Path, position: int, segment_size: int, lowest: int) -> in
 # --- the workspace and the WAL saved in it
 
 NODE_FILES: Final = "node-files"
-"""A directory in the workspace that exists only during a rewind."""
+"""The backup of the node's configuration, keys and logs. It exists only during a rewind."""
 README: Final = "README"
 """The last file written to a directory of diverged WAL, so it marks the copy as complete."""
 

@@ -95,6 +95,8 @@ async def in_thread(inspect: Callable[[Path], Result], data: Path) -> Result:
 
 
 class ServerMonitor:
+    """Polls the local server over one session, whose loss reveals a crash at once."""
+
     def __init__(
         self,
         data: str,

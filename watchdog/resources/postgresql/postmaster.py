@@ -36,7 +36,7 @@ class Postmaster(NamedTuple):
     pid: int
     port: int
     socket_path: str
-    """Empty if the server has no Unix socket."""
+    """The path of the server's Unix socket; "" if it has none."""
     host: str
     """The TCP address to use if there is no Unix socket."""
     is_stopping: bool = False

@@ -147,6 +147,7 @@ class Replication:
 
     async def change(self, session: PgSession, local: LocalState, wanted: LocalState) -> None:
         """Write the settings in which `wanted` differs from `local`. Call within `locked`."""
+        # The topology goes first, because it saves values that the other changes overwrite.
         names = sorted(wanted.settings, key=lambda name: name != conninfo.TOPOLOGY_SETTING)
         changed = [name for name in names if wanted.settings[name] != local.settings[name]]
         if changed:

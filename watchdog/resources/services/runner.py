@@ -417,6 +417,7 @@ class ServiceRunner:
         self._administration.step()
         planner.decide()
         self._ocf.watch_replication()
+        # The ranks must be stored before an agent acts on them, in case this process then dies.
         self._ranks.write(planner.promotion.ranks)
         for name, service in planner.services.items():
             self._sync_task(name, service.job, partial(self._run_job, service))

@@ -300,6 +300,8 @@ class StandbyStarter:
         try:
             self._source()
         except AdminError as error:
+            # An old primary must stop even if the new one is unreachable. A server of another
+            # database cluster is not ours to stop.
             if not isinstance(error, ForeignClusterError) and not self._is_standby():
                 lifecycle.stop(instance.data)
             raise

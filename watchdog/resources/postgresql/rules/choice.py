@@ -47,7 +47,7 @@ class CandidateProfile(NamedTuple):
 
     drawbacks: Drawback = Drawback.NONE
     application_name: str = ""
-    """Empty while the server is down."""
+    """The server's name in `synchronous_standby_names`; "" while it is down."""
     promoted_in: int = 0
     """The epoch of a promotion that no quorum has confirmed; 0 if there is none."""
     has_fetched: bool = False
@@ -69,7 +69,7 @@ class Candidate(NamedTuple):
     was_there: bool = True
     """The node saw the last primary running, and so knows how far its WAL advanced."""
     profile: CandidateProfile | None = None
-    """None if the node runs version 0.2.0."""
+    """What else affects the server's rank; None from a node of version 0.2.0."""
 
 
 class LastPrimary(NamedTuple):
@@ -158,6 +158,8 @@ def choose(
             f"(`quorumdog takeover --accept-loss` on {best} accepts that)"
         )
         return CandidateChoice(None, f"waits for {record.node}: {what}")
+    # Without synchronous commits, a lag of 0 proves nothing: the primary's last report of its
+    # position may be a second old.
     is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)
     return _best_of(on_timeline, lag if is_known else None)
 

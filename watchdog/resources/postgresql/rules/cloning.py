@@ -36,7 +36,7 @@ class LocalData(NamedTuple):
 
     exists: bool = False
     system: int = 0
-    """0 if `pg_control` cannot be read."""
+    """The system identifier of the database; 0 if `pg_control` cannot be read."""
     timeline: int = 0
     was_primary: bool = False
     """The server last ran as a primary, or still does."""

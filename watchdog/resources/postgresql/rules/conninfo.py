@@ -152,7 +152,8 @@ class Topology(NamedTuple):
     suspended_slot: str = ""
     """`primary_slot_name`, while this standby must stream without it."""
     is_limit_checked: bool = False
-    """`max_slot_wal_keep_size` is known to be set by the operator, not by version 0.2.0."""
+    """The `max_slot_wal_keep_size` that version 0.2.0 used to set has been looked for and removed,
+    so any present value is the operator's."""
 
     def route_to(self, address: str, port: str, present: str) -> ServerRoute:
         """Return the stored route to `address`, or derive one from `present`, a conninfo string."""

@@ -405,6 +405,8 @@ class Selection:
             if payload is None and name != view.node:
                 continue  # the node or its PostgreSQL manager is unreachable
             if answered is None or answered.epoch < self.detached_in:
+                # A silent node is treated like an unreachable one, so `choose` still waits for it
+                # if it may have an acknowledged commit. The coordinator is always awaited.
                 if self._timed_out_in == self.detached_in and not (payload and payload.asks_in):
                     continue
                 return None

@@ -47,11 +47,12 @@ class PrimaryHandover:
         self._cluster = ClusterView()
         self._payloads: Mapping[str, KeeperPayload] = {}
         self._now_ms = self._since_ms = 0
-        """`_since_ms` is when the current step began."""
+        """The current time, and when the current step of the switchover began."""
         self._asked = 0
         """The position that a standby must have before the server is shut down."""
         self._is_asked_stale = False
-        """`_asked` was polled before the switchover began, up to a second earlier."""
+        """The required position (`_asked`) stems from a poll before the switchover began, so the
+        next poll must raise it before the server is shut down."""
         self._stopped_in = 0
         """The epoch in which this process began to stop the server; 0 once it is a primary
         again."""
@@ -105,6 +106,7 @@ class PrimaryHandover:
             return known
         if following:
             return HandoverProgress(done=cluster.preparation, successor=following[0])
+        # This node must step down anyway, so it names no successor, and a failover follows.
         if cluster.must and (self._is_late or not self._may_answer):
             return HandoverProgress(done=cluster.preparation)
         if self._is_late:

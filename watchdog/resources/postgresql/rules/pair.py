@@ -186,6 +186,8 @@ class PairPrimary:
     def _is_released(self) -> bool:
         """True if no promise binds the primary, so that it may commit without its standby."""
         report, last = self._view.peer_report, self._promised_with
+        # The standby has echoed a token that was sent without a promise, so it knows of the
+        # withdrawal, and the expiry need not be awaited.
         is_told = report is not None and last is not None and report.echo.is_after(last)
         return self._is_alone and self._view.stored.is_alone and (self._is_expired or is_told)
 

@@ -68,8 +68,8 @@ class PairReport(NamedTuple):
     streamed: int = 0
     """The WAL position that the sender's standby has confirmed; 0 unless it is streaming."""
     promise_ms: int = 0
-    """For this long after `echo`, the recorded primary loses no more in a failover than its commit
-    policy allows. 0 from any other node, and from a primary that is alone."""
+    """The primary's promise: for this long after the token `echo` was created, it acknowledges no
+    commit that a failover may not lose. 0 from a standby, or a primary that runs alone."""
     is_alone: bool = False
     """The sender has the recorded primary, and its standby may lack any number of commits."""
 
@@ -115,7 +115,7 @@ class DetachedState(NamedTuple):
 
     epoch: int
     answer: Candidate | None
-    """None: the node has no server that could be promoted."""
+    """The server as a candidate for promotion; None if it cannot be promoted."""
 
 
 class WalPosition(NamedTuple):
@@ -156,7 +156,7 @@ class KeeperPayload(NamedTuple):
     lacks_standbys: bool = False
     """The sender's commits wait, because too few synchronous standbys confirm them."""
     pair: PairReport | None = None
-    """Only in a two-node cluster."""
+    """The tokens and the promise of a two-node cluster; None in other clusters."""
     disk: StandbyDisk | None = None
     is_restored: bool = False
     """The sender's data conflicts with the recorded primary, for example after a restore from a

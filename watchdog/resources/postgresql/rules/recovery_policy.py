@@ -111,6 +111,7 @@ class RecoveryPolicy:
         if self._alone_ms is None:
             self._alone_ms = now_ms
         is_alone = now_ms - self._alone_ms >= ALONE_MS
+        # There is no primary to follow, but a failover can consider only a running server.
         return StartStandby("") if is_alone and server.role is ServerRole.ABSENT else None
 
     def _is_stuck(self, server: ServerState, now_ms: int, *, is_led: bool) -> bool:

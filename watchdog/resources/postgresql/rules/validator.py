@@ -158,6 +158,7 @@ class PrimaryValidator:
 
     def next_action(self) -> Action | None:
         is_unsaved = self._is_rejoined or self._rejoined_in > self._stored.member_in
+        # Until a finished rejoin is on disk, the stored state would ask for the same rejoin again.
         if self._takeover is None or is_unsaved or self.is_unprepared:
             return None
         action = self._takeover.next_action(self.hold)
@@ -378,6 +379,7 @@ class PrimaryValidator:
         else:
             payload = self._payloads.get(cluster.coordinator or "")
             claim = None if payload is None else payload.record
+            # An operator's declaration overrules the stored record, even if the two conflict.
             if payload and known and payload.record.epoch >= payload.declared_in > known.epoch:
                 return claim
             if payload and payload.is_confirmed and known and known.system == payload.record.system:

@@ -119,7 +119,7 @@ class TimelineSpan(NamedTuple):
     timeline: int
     begin: int
     end: int | None
-    """None for the newest timeline."""
+    """Where the next timeline branches off; None for the newest one."""
 
 
 Lineage = tuple[TimelineSpan, ...]
@@ -190,7 +190,7 @@ def history_name(timeline: int) -> str:
 # --- a WAL archive that is slow or hangs
 
 ARCHIVE_SLOW_S: Final = 3.0
-"""A slower `restore_command` is reported, because a promotion calls it about ten times."""
+"""A `restore_command` that takes longer is reported: a promotion calls it about ten times."""
 ARCHIVE_HUNG_S: Final = 10.0
 RESPONSE_MIN_S: Final = 1.0
 RESPONSE_FACTOR: Final = 3

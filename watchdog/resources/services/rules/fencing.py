@@ -169,6 +169,7 @@ class Fencing:
             self.banned = ""
         if self.target not in unreleased:
             self.target = None
+        # A running workload shows that this node was unfenced, perhaps by an earlier runner.
         if election.epoch and (has_started or (self._has_database and election.has_vips)):
             self._unfenced = election.epoch
         if self.unfencing != (self._me, election.epoch) or has_active:
@@ -291,6 +292,7 @@ class Fencing:
                 return f"waiting until {name} has stopped its services"
             remedy = f"if you are sure that it is powered off: quorumdog service fenced {name}"
             is_replaced = self._is_replaced(machine, election)
+            # The agent's parameters for this name may select another machine than the holder.
             if is_replaced or election.configured.get(name) != address:
                 self.target = None
                 why = "was replaced" if is_replaced else "is not in the coordinator's configuration"

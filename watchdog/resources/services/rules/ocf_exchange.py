@@ -47,7 +47,7 @@ class AttributeValue(NamedTuple):
     """The greatest epoch in which a coordinator has written the attribute."""
     stamp: int = 0
     text: str = ""
-    """Empty if the attribute was deleted."""
+    """The attribute's value; "" if it was deleted."""
 
 
 Attributes = Mapping[str, AttributeValue]

@@ -16,15 +16,17 @@ UPGRADE_MS: Final = 15 * 60_000
 
 
 class OutsideEvidence(Enum):
+    """What shows that someone other than quorumdog is stopping or restarting a service."""
+
     NONE = auto()
     BUSY = auto()
     """systemd or the service's script is stopping, starting or reloading it."""
     STOPPED = auto()
-    """It has stopped on request."""
+    """The service has stopped because someone asked it to."""
     BACK = auto()
     """A new instance runs."""
     DEPENDENCY = auto()
-    """It is down while a service that it needs is being restarted."""
+    """The service is down while another one that it needs is being restarted."""
 
 
 class OutsideStep(Enum):

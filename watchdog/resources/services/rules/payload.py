@@ -55,7 +55,7 @@ class DataRank(NamedTuple):
     is_source: bool = False
     """The instance was promoted in `generation`."""
     is_syncing: bool = False
-    """It was told to follow a promoted instance, and has not finished copying its data."""
+    """The instance was told to follow a promoted one, and has not finished copying its data."""
     has_scores: bool = False
     """The agent has set a promotion score on some node."""
     is_forced: bool = False
@@ -136,7 +136,7 @@ class ServicesPayload(NamedTuple):
 class RunnerPeer(NamedTuple):
     name: str
     payload: ServicesPayload | None
-    """None if no service runner reports on that member."""
+    """The peer's service state; None if its service runner does not report."""
     is_eligible: bool = True
     is_witness: bool = False
     has_store: bool = False

@@ -484,6 +484,8 @@ class ServicePlanner:
                 in_use.update(service.plan.after)
         for name, verb in reversed(self._surplus().items()):
             service = self.services[name]
+            # A cancelled action may have done any part of its work, so the service counts as
+            # failed.
             if service.status in ("starting", "promoting"):
                 service.job, service.state = None, "failed"
             is_stuck = service.state == "stop_failed"

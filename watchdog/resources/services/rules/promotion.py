@@ -49,7 +49,7 @@ class Instance(NamedTuple):
     row: ServiceRow
     rank: DataRank
     sample: ReplicationSample | None = None
-    """None if the lag of this instance is not measured."""
+    """The replication position; None unless the service is Redis or MariaDB."""
 
     def follows(self, source: "Instance") -> bool:
         """Return True if this is a complete, running replica of the promoted instance `source`."""

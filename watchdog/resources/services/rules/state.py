@@ -203,7 +203,7 @@ class ServiceState:
         """A reload has added the service. If it is already running, it is left running, and counts
         as stopped until its regular start."""
         self.found_ms: int | None = None
-        """With `may_adopt`: when it was found running."""
+        """When a service that a reload has added was found already running; None if it was not."""
         self.is_unmanaged = False
         """The service failed while the cluster was paused, and is not recovered yet."""
         self.stray_ms: int | None = None
