@@ -53,7 +53,14 @@ def summary(config: Config) -> str:
         return "after a silent failure, the standby waits for an operator"
     fencing = " plus fencing" if config.cluster.fence is not None else ""
     outcome = "another node leads" if config.postgresql and not config.vip else "the VIP is back"
-    return f"after a silent failure, {outcome} in {_seconds(times[2])} at worst{fencing}"
+    more = fencing + _routing(config)
+    return f"after a silent failure, {outcome} in {_seconds(times[2])} at worst{more}"
+
+
+def _routing(config: Config) -> str:
+    """Clients reach a VIP on `lo` only once the routers have dropped the former holder's route."""
+    is_routed = any(vip.interface == "lo" for vip in config.vip.values())
+    return " plus route convergence" if is_routed else ""
 
 
 def _seconds(ms: int) -> str:
@@ -80,7 +87,8 @@ def _silent_death(config: Config, promise_ms: int) -> str:
         return f"the standby waits for `quorumdog form --without NODE`, which takes {seconds:.0f} s"
     best, median, worst = map(_seconds, times)
     fencing = ", plus the fencing" if active_mode(config.cluster, config.nodes) == "fence" else ""
-    return f"the VIP is back after {best} at best, {median} typically, {worst} at worst{fencing}"
+    more = _routing(config) + fencing
+    return f"the VIP is back after {best} at best, {median} typically, {worst} at worst{more}"
 
 
 def _fencing(config: Config) -> str:

@@ -350,7 +350,10 @@ def gaps(
         yield f"{missing[0]}{more} on {name}, which no other node can probe"
     if body["vips"][VIPS_MAX:]:
         yield f"unnamed ports beyond the first {VIPS_MAX} VIPs"
-    if all(endpoint.target != ROUTER for endpoint in working(baseline)):
+    routed = describe_outcome(ProbeOutcome.ROUTED)
+    if all(any(row["detail"] == routed for row in vip["probes"]) for vip in body["vips"]):
+        yield "the route to the VIP on routers that are not between the nodes"
+    elif all(endpoint.target != ROUTER for endpoint in working(baseline)):
         yield "clients behind a router, because no router on the VIP's network answered"
     if {endpoint.target for endpoint in reached} - NETWORK_TARGETS:
         yield UNTESTED

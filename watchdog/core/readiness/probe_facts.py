@@ -28,6 +28,8 @@ class ProbeOutcome(StrEnum):
     """A failure or a recovery that the other observers may not have seen yet."""
 
     SILENT = "silent"
+    UNDELIVERED = "undelivered"
+    """Silence at a routed VIP."""
     OTHER_INTERFACE = "other_interface"
     OTHER_MACHINE = "other_machine"
     REFUSED = "refused"
@@ -36,6 +38,7 @@ class ProbeOutcome(StrEnum):
     EXPIRED = "expired"
 
     NO_LINK = "no_link"
+    ROUTED = "routed"
     NO_PATH = "no_path"
     PROXIED = "proxied"
     UNUSED = "unused"
@@ -46,6 +49,7 @@ class ProbeOutcome(StrEnum):
 
 FAILURES: Final[Mapping[str, str]] = {
     ProbeOutcome.SILENT: "does not answer",
+    ProbeOutcome.UNDELIVERED: "does not answer",
     ProbeOutcome.OTHER_INTERFACE: "answers only from another interface of the coordinator",
     ProbeOutcome.OTHER_MACHINE: "is answered only by another machine",
     ProbeOutcome.REFUSED: "refuses connections",
@@ -55,6 +59,7 @@ FAILURES: Final[Mapping[str, str]] = {
 }
 UNVERIFIED: Final[Mapping[str, str]] = {
     ProbeOutcome.NO_LINK: "the interface is missing, is down or does not use ARP",
+    ProbeOutcome.ROUTED: "it is routed, so only its services can be probed",
     ProbeOutcome.NO_PATH: "it has never answered there, and may be on another network",
     ProbeOutcome.PROXIED: "a router or proxy answers for it",
     ProbeOutcome.UNUSED: "PostgreSQL has never answered at this VIP",

@@ -193,6 +193,11 @@ def _service_outage(finding: Finding, service: str, leader: str) -> Problem:
         remedy = f"check the firewall and the routes of {leader}"
         if len(finding.observers) == 1:
             remedy += f"; if clients do get through, those of {observers}"
+    elif outcome == ProbeOutcome.UNDELIVERED:
+        remedy = (
+            f"check that {leader} announces the VIP, that the routers accept it and have no other "
+            "route to it, and the firewalls"
+        )
     elif outcome == ProbeOutcome.REFUSED and finding.target == POSTGRESQL:
         remedy = f"check listen_addresses and the firewall on {leader}"
     elif outcome == ProbeOutcome.REFUSED:

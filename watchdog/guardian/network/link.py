@@ -30,6 +30,8 @@ FRAME_MAX: Final = 2048
 BURST: Final = 3
 """Copies of each announcement, because a frame may be lost."""
 NEIGHBOURS_MAX: Final = 32
+LOOPBACK_MAC: Final = bytes(6)
+"""`lo` returns every frame to its sender, which is no sign of a cache."""
 MACS_MAX: Final = 8
 """Number of previous hardware addresses remembered, since frames sent with them may return."""
 
@@ -127,7 +129,7 @@ class PacketSocket:
                 continue
             if claim and is_for_us and claim.mac not in self._macs:
                 found.append(claim)
-            elif claim and is_for_us and claim.mac == self._macs[-1]:
+            elif claim and is_for_us and claim.mac == self._macs[-1] != LOOPBACK_MAC:
                 self.own_claims.add(claim)
         own = _macs_of_machine(self._socket) if found else ()
         return [claim for claim in found if claim.mac not in own]

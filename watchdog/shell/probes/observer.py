@@ -1,8 +1,8 @@
 """Probes VIPs once, and decides whether a missing answer means anything on this node.
 
 It does if the same probe has succeeded before, or if the addresses show that this node should be
-on the VIP's network. Otherwise the VIP may be routed, or this node may be elsewhere by design, and
-the outcome is one of `UNVERIFIED`.
+on the VIP's network or have a route to it. Otherwise this node may be elsewhere by design, and the
+outcome is one of `UNVERIFIED`.
 """
 
 import asyncio
@@ -46,12 +46,25 @@ class Survey(NamedTuple):
     def probed(self) -> list[int]:
         return [vip for vip in range(len(self.vips)) if self.configured(vip) != [NO_PROBES]]
 
+    def is_routed(self, vip: int) -> bool:
+        """Return whether only a host route, as from BGP, can lead to the VIP.
+
+        An external address does not count: its provider may deliver only packets from outside.
+        """
+        planned, (link, sources, _) = self.vips[vip], self.attached[vip]
+        is_off_link = link is not None and not link.uses_arp and not sources
+        return is_off_link and not _has_subnet(planned) and planned.address not in self.plan.routed
+
     def configured(self, vip: int) -> list[str]:
         return list((self.plan.vip_probes or {}).get(self.vips[vip].name, ()))
 
     def targets(self, vip: int) -> list[str]:
         database = [POSTGRESQL] if self.offer["postgresql_port"] else []
         return [*self.configured(vip), *database, ADDRESS]
+
+
+def _has_subnet(vip: VipPlan) -> bool:
+    return vip.prefix < (32 if vip.family == 4 else 128)
 
 
 async def run_all(probes: Mapping[ProbeKey, Callable[[], Coroutine[Any, Any, str]]]) -> Results:
@@ -97,6 +110,7 @@ class Observer:
                 results[key] = ProbeOutcome.UNUSED
             elif key.target == POSTGRESQL and outcome in (
                 ProbeOutcome.SILENT,
+                ProbeOutcome.UNDELIVERED,
                 ProbeOutcome.REFUSED,
             ):
                 # Nobody asked for this probe, and a firewall may admit only the applications.
@@ -115,6 +129,8 @@ class Observer:
         return await self._resolver.ask(vip.interface, vip.address, wait_ms, is_routed=is_routed)
 
     async def _address(self, survey: Survey, number: int) -> str:
+        if survey.is_routed(number):
+            return ProbeOutcome.ROUTED
         vip, macs = survey.vips[number], survey.offer["macs"]
         expected = {mac for mac, mask in macs.items() if bits_of(mask) >> number & 1}
         if vip.address in survey.plan.routed or not (expected and survey.attached[number].can_ask):
@@ -138,9 +154,8 @@ class Observer:
         has_answered = (vip, survey.coordinator) in self._resolved
         if answers - survey.offer["macs"].keys():
             return ProbeOutcome.OTHER_MACHINE if has_answered else ProbeOutcome.PROXIED
-        has_subnet = vip.prefix < (32 if vip.family == 4 else 128)
         is_lan = bits_of(survey.offer["on_link"]) >> number & 1 or not attached.has_node_address
-        should_share = has_subnet and (is_lan or answers) and not survey.plan.node.is_witness
+        should_share = _has_subnet(vip) and (is_lan or answers) and not survey.plan.node.is_witness
         if has_answered or attached.sources or should_share:
             return ProbeOutcome.OTHER_INTERFACE if answers else ProbeOutcome.SILENT
         return ProbeOutcome.NO_PATH
@@ -161,6 +176,8 @@ class Observer:
             return outcome
         if offer["in_maintenance"] or (offer["has_stopped_service"] and not is_database):
             return ProbeOutcome.SUSPENDED
+        if outcome == ProbeOutcome.SILENT and survey.is_routed(number):
+            outcome = ProbeOutcome.UNDELIVERED
         has_path = source in attached.sources or outcome != ProbeOutcome.SILENT
         is_expected = (vip, target) in self._served or (
             has_path and not survey.plan.node.is_witness

@@ -63,6 +63,8 @@ CASES = {
     "no interface": (survey(None), [], "no_link"),
     "no carrier": (survey(link(is_up=False)), [], "no_link"),
     "dummy": (survey(link(uses_arp=False)), [], "no_link"),
+    "BGP on a dummy": (survey(link(uses_arp=False), prefix=32), [], "routed"),
+    "NOARP on a LAN": (survey(link("10.0.0.2", uses_arp=False), prefix=32), [], "no_link"),
     "dummy on the holder": (survey(link(), macs={}), [], "no_link"),
     "stalled guardian": (survey(link()), None, "not_sent"),
     "switched off": (survey(link(), targets=["off"]), [], ""),

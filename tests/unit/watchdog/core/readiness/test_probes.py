@@ -63,6 +63,7 @@ def problems(cluster, vips=VIP):
         (PAIR, ("", "refused 80"), "a outage", "port 80 at 10.0.0.100 on a refuses"),
         (PAIR, ("", "503 http://10.0.0.100/"), "a outage", "0.100/ on a returns HTTP status 503"),
         (THREE, ("", "silent 80", "silent 80"), "a outage", "as seen from b and c"),
+        (THREE, ("", "routed address, undelivered 80"), "a outage", "does not answer"),
         (THREE, ("", "silent 80", "ok 80"), "b note", "works for another node"),
         (PAIR, ("", "refused 25, refused /up"), "a outage", "(URL /up and port 25) on a refuses"),
         (PAIR, ("", "never_open postgresql"), "None warning", "never accepted a connection from b"),
