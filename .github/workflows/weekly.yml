@@ -33,6 +33,7 @@ jobs:
           - { target: nemesis, args: --service redis }
           - { target: nemesis, args: --service mariadb }
           - { target: nemesis, args: --latent }
+          - { target: nemesis, args: --provider }
     steps:
       - uses: actions/checkout@v5
         with:

@@ -23,6 +23,7 @@ from tests.nemesis.latent import command as latent
 from tests.nemesis.latent.trial import NOTICE_S
 from tests.nemesis.pooler_faults import WITH_POOLER
 from tests.nemesis.production_faults import IN_PRODUCTION
+from tests.nemesis.provider import command as provider
 from tests.nemesis.server_faults import WITH_SERVERS
 from tests.nemesis.services import command as services
 from tests.nemesis.stale_primary_faults import STALE_PRIMARY
@@ -48,6 +49,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         parser.error("needs root: it makes network namespaces")
     if options.stage and not options.service:
         parser.error("--stage needs --service")
+    if options.plant and not options.provider:
+        parser.error("--plant needs --provider")
+    if options.provider:
+        return _run_mode(parser, options, "provider", provider.main, "gate", "release")
     if options.latent:
         return _run_mode(parser, options, "latent", latent.main, "gate", "release")
     if options.service:
@@ -120,7 +125,7 @@ def _parser() -> argparse.ArgumentParser:
         action="append",
         default=[],
         metavar="NAME",
-        help=f"of {', '.join(NAMES)}; with --service, a pattern such as 'throttle*'",
+        help=f"of {', '.join(NAMES)}; with --service or --provider, a pattern such as 'kill*'",
     )
     parser.add_argument("--nodes", choices=("3", "5", "2w"), default="3")
     parser.add_argument("--timing", choices=tuple(PROFILES), default="default")
@@ -145,6 +150,12 @@ def _parser() -> argparse.ArgumentParser:
         "--service",
         choices=tuple(services.DATABASES),
         help="this replicated database as a service, on three machines with systemd",
+    )
+    variants.add_argument(
+        "--provider", action="store_true", help="an address that a slow, unreliable cloud API moves"
+    )
+    parser.add_argument(
+        "--plant", choices=tuple(provider.PLANTS), help="with --provider: a defect to detect"
     )
     parser.add_argument(
         "--stage",

@@ -59,6 +59,14 @@ def test_postgresql_pgbouncer_and_fencing_move_in_order(tmp_path: Path) -> None:
     assert fenced == {"stop-guardian-and-sentinel@leader"}
 
 
+def test_the_late_request_of_a_coordinator_that_was_cut_off_is_corrected(tmp_path: Path) -> None:
+    file = tmp_path / "provider.json"
+    code = main(["--provider", "--only", "cut+late-request", "--seed", SEED, "--json", str(file)])
+    found = json.loads(file.read_text(encoding="utf-8"))
+    expect_in_time(not found["late"], found["problem"])
+    assert code == 0, found["problem"]
+
+
 def test_status_predicts_that_a_latent_fault_prevents_the_failover(tmp_path: Path) -> None:
     """The standby and the witness reach the coordinator, but not each other."""
     file = tmp_path / "latent.json"
