@@ -10,7 +10,7 @@ from watchdog.cli.demo.interrupt import Interrupt
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import run
 
-REPS: Final = 5
+REPS: Final = 3
 ASK_MS: Final = 5
 
 
@@ -19,6 +19,12 @@ class Fault(NamedTuple):
 
     inject: Callable[[BgpNetwork, str], object]
     repair: Callable[[BgpNetwork, str], object]
+
+
+class Trial(NamedTuple):
+    outages_ms: list[float]
+    """The longest time between two answers, for each VIP."""
+    has_overlap: bool
 
 
 def _switch_over(network: BgpNetwork, name: str) -> None:
@@ -47,27 +53,27 @@ VARIANTS: Final[tuple[tuple[dict[str, str], dict[str, Fault]], ...]] = (
 
 
 def measure(reps: int) -> dict[str, Any]:
-    outages, holders, interrupt = {}, 0, Interrupt()
+    outages, holders, interrupt = {}, 1, Interrupt()
     try:
         for edits, faults in VARIANTS:
             with run_bgp(edits, ASK_MS, interrupt) as network:
                 for title, fault in faults.items():
-                    outages[title] = [_outages_ms(network, fault, n / reps) for n in range(reps)]
-                holders = max(holders, network.cluster.holders().most)
+                    trials = [_trial(network, fault, n / reps) for n in range(reps)]
+                    outages[title] = [one.outages_ms for one in trials]
+                    holders = 2 if any(one.has_overlap for one in trials) else holders
     finally:
         interrupt.release()
     return {"vips": VIPS, "outage_ms": outages, "holders_most": holders}
 
 
-def _outages_ms(network: BgpNetwork, fault: Fault, phase_s: float) -> list[float]:
-    """Inject `fault` once, and return the longest time between two answers for each VIP."""
+def _trial(network: BgpNetwork, fault: Fault, phase_s: float) -> Trial:
     name, since_ns = network.wait_settled(), now_ns()
     network.cluster.pause(1 + phase_s)  # each run meets the periodic timers at another point
     fault.inject(network, name)
     network.wait_served(other_than=name)
     gaps = [max(b - a for (a, _), (b, _) in pairwise(network.answers(x, since_ns))) for x in VIPS]
     fault.repair(network, name)
-    return [round(gap / 1e6, 1) for gap in gaps]
+    return Trial([round(gap / 1e6, 1) for gap in gaps], network.has_overlap(name, since_ns))
 
 
 def table(results: Mapping[str, Any]) -> str:
@@ -75,5 +81,5 @@ def table(results: Mapping[str, Any]) -> str:
     for title, runs in results["outage_ms"].items():
         cells = (f"{statistics.median(x):>13.0f}{max(x):>8.0f}" for x in zip(*runs, strict=True))
         lines.append(f"{title:20}{''.join(cells)}")
-    most = f"largest number of holders at any instant: {results['holders_most']}"
+    most = f"largest number of nodes that answered at once: {results['holders_most']}"
     return "\n".join(["", *lines, most])

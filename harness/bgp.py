@@ -9,6 +9,7 @@ import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from itertools import groupby
 from typing import Final
 
 from harness.cluster import SLOW_ASK_MS, SystemCluster, diagnosed, open_cluster
@@ -184,6 +185,14 @@ class BgpNetwork:
         """Return the time and the node of each answer that the client of `vip` has received."""
         seen = self._readers[vip].read()
         return [(x["t"], x["node"]) for x in seen if x["kind"] == "answer" and x["t"] >= since_ns]
+
+    def has_overlap(self, old: str, since_ns: int) -> bool:
+        """Return whether `old` has answered after another node.
+
+        Addresses cannot show that, because a frozen node keeps its VIPs behind the kernel gate.
+        """
+        turns = (groupby(node for _, node in self.answers(vip, since_ns)) for vip in VIPS)
+        return any(old in [node for node, _ in one][1:] for one in turns)
 
     def wait_served(self, other_than: str = "", seconds: float = 20.0) -> str:
         """Wait until one node has the only route to each VIP, and answers. Return its name."""

@@ -41,6 +41,7 @@ LONGEST: Final = (
     "postgresql/test_cluster.py",
     "two_node/test_gateway.py",
     "network/test_loss.py",
+    "network/test_bgp.py",
     "postgresql/test_replay.py",
     "postgresql/test_restore.py",
     "postgresql/test_disks.py",
