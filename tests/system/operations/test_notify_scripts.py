@@ -205,7 +205,9 @@ def test_the_last_state_is_right_after_every_fault_and_daemons_survive(cgroups):
 
         def lead():
             if cluster.wait_healthy(90) != name:
-                assert quorumdog(cluster, name, "switchover", name, "--wait").returncode == 0
+                # It is refused until the coordinator has heard that the node has stepped down.
+                words = (name, "switchover", name, "--wait")
+                cluster.wait("a switchover", lambda: not quorumdog(cluster, *words).returncode, 30)
 
         table = f'\n{TABLE}notify = "{cluster.folder}/record {home}"\n'
         assert reload(table.replace("/record", "/missing")) != 0
