@@ -304,6 +304,7 @@ def program_problems(
     With `only_fatal`, report only errors that prevent a program from starting.
     """
     check = config.check[name]
+    path: Path
     if check.options.restart is not None:
         argv, user = check.options.restart, config.hooks.user
         path, what = ("check", name, "restart"), f"[check.{name}] restart {argv[0]}"
