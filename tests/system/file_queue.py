@@ -22,7 +22,7 @@ HOST_NETWORK: Final = (
     "postgresql/test_rejoin.py",
     "postgresql/test_replication.py",
     "postgresql/test_session.py",
-    "postgresql/test_markers.py",
+    "postgresql/test_start_lock.py",
     "services/test_fence_agents.py",
     "services/test_replicated_servers.py",
 )

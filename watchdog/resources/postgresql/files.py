@@ -182,7 +182,7 @@ def saved_wal_notices(data: Path) -> Iterator[str]:
             f"WAL that the primary never received is kept in {found[-1]}; "
             "inspect it with pg_waldump, then delete the directory"
         )
-    if os.path.isdir(unarchived_wal_directory(data)):  # noqa: PTH112 Path.is_dir raises without permission
+    if os.path.isdir(unarchived_wal_directory(data)):  # noqa: PTH112 Path.is_dir raises on EACCES
         yield (
             "the WAL archive has a gap: this server could not archive the files in "
             f"{unarchived_wal_directory(data)}; archive them (the archive may have a partial "

@@ -106,7 +106,7 @@ class RankFile:
         self._written: Mapping[str, DataRank] = {}
 
     def restore(self, stored: ServicesPayload) -> ServicesPayload:
-        """Return the state file's contents, with the ranks of this boot in place of its own."""
+        """Return `stored`, the state file's contents, with the more recent ranks of this file."""
         found = None
         with contextlib.suppress(OSError, ValueError):
             found = payload.read(self._path.read_text())

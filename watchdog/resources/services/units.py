@@ -147,7 +147,7 @@ class UnitDropIns:
             await _stop(idle_triggers)
 
     def _owners(self) -> dict[str, list[ServicePlan]]:
-        """Return the services that each unit belongs to, beginning with one that names it."""
+        """Return the services of each unit. One whose main unit it is comes first."""
         found: dict[str, list[ServicePlan]] = {}
         for (_, unit), (service, parts, _) in self._claims.items():
             found.setdefault(unit, []).insert(0, service)

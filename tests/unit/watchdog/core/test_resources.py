@@ -193,7 +193,7 @@ def test_the_services_never_delay_the_failover_of_a_crashed_primary(before):
 def test_a_switchover_to_a_standby_is_refused_while_no_primary_runs():
     rig, _ = escalated_with_both()
     rig.step(ev.PreparationReported(is_needed=True, manager=RUNNER))
-    rig.said_by = dict.fromkeys("bc", {"eligible": False, "can_succeed": True})  # noqa: RUF024 read only
+    rig.said_by = {name: {"eligible": False, "can_succeed": True} for name in "bc"}
     rig.advance(PROMISE_MS)
     rig.step(ev.CommandReceived(1, ev.Command.SWITCHOVER, "b"))
     assert (seen(rig, "preparation"), phase(rig)) == ((0, 0), "escalated")

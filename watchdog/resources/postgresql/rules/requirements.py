@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
 OLDEST: Final = 13
-"""Since this version a standby can be pointed at another primary without a restart."""
+"""The oldest supported version: the first whose standbys switch primaries without a restart."""
 NEWEST: Final = 18
 RECOVERY_TARGETS: Final = (
     "recovery_target",
