@@ -14,7 +14,7 @@ def _chosen(*only: str, profiles: tuple[str, ...] = ("default",)) -> argparse.Na
 def test_all_is_measured_when_nothing_is_said() -> None:
     """What takes longest comes last."""
     files = ["failover-default", "idle", "postgres-killed", "ipc", "operations", "procd-2008"]
-    files += ["detection", "scale", "many-vips", "peers", "pairs", "services", "postgres-ha"]
+    files += ["detection", "scale", "many-vips", "bgp", "peers", "pairs", "services", "postgres-ha"]
     files += ["postgres-delays", "slow-disks", "idle-comparison", "soak"]
     assert list(parts(_chosen())) == files
 
