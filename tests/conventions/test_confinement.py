@@ -76,7 +76,6 @@ SPAWNS = (
 
 FILE_WRITERS = {
     "watchdog/shell/monitors/self_test.py": "a nameless file, to test the disk",
-    "watchdog/shell/recorder.py": "`run --record`",
     "watchdog/shell/transport/identity.py": "a memfd, because OpenSSL loads a key only from a file",
 }
 FILE_WRITES = ("os.replace", "os.rename", "os.truncate", "os.ftruncate", "os.pwrite", "os.mkdir")

@@ -35,7 +35,7 @@ LEVELLED: Final = "self._line"
 """Its first argument is the level."""
 PASS_ON: Final = {
     "watchdog/guardian/machine.py": "performs the deadline's WriteLog and Alarm",
-    "watchdog/shell/effect_executor.py": "performs the core's Note and StateChanged",
+    "watchdog/shell/election_loop.py": "performs the core's LogEvent and StateChanged",
     "watchdog/core/resources.py": "raises the alarms that the service runner reports",
     "watchdog/core/node.py": "passes on the alarms that the shell reports",
     "watchdog/core/effects.py": "raises the alarms that the shell reports",

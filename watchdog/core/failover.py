@@ -11,7 +11,7 @@ In a two-node mode, the standby counts as having the deciding vote, which a take
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from watchdog.core.readiness import drill, members, network, probes, requirements
+from watchdog.core.readiness import drill, members, network, probes
 from watchdog.core.readiness import external as external_rules
 from watchdog.core.readiness import workloads as workload_rules
 from watchdog.core.readiness.evidence import Evidence, Rule, Workloads, hears
@@ -36,7 +36,7 @@ RULES: Final[tuple[Rule, ...]] = (
     members.problems,
     external_rules.problems,
     probes.problems,
-    requirements.problems,
+    members.requirement_problems,
     network.problems,
     drill.problems,
 )

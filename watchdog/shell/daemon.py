@@ -34,45 +34,40 @@ from watchdog.core.events import (
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import INC_SIZE
 from watchdog.core.status import CoreStatus, StatusSummary
-from watchdog.history.recording import RecordedStart
+from watchdog.history.recording import RecordedStart, Recorder
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, PlanUpdate
 from watchdog.plan.model import Plan
 from watchdog.shell.connection_reset import ConnectionResetter
 from watchdog.shell.containment import Containment
-from watchdog.shell.effect_executor import EffectExecutor
-from watchdog.shell.election_loop import ElectionLoop, LoopLagMonitor
-from watchdog.shell.guardian_link import GuardianLink
-from watchdog.shell.handlers import control_socket
+from watchdog.shell.election_loop import EffectExecutor, ElectionLoop, GuardianLink, LoopLagMonitor
+from watchdog.shell.handlers import control as control_socket
 from watchdog.shell.handlers.checks import CheckHandler
-from watchdog.shell.handlers.control import STOP_RID, ControlHandler
+from watchdog.shell.handlers.control import STOP_RID, ControlHandler, Subscribers
 from watchdog.shell.handlers.drill import ClusterAccess, DrillHandler
 from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.history import HistoryHandler, HistoryLink
-from watchdog.shell.handlers.keys import KeyHandler
-from watchdog.shell.handlers.reload import ReloadHandler
-from watchdog.shell.handlers.subscribers import Subscribers
+from watchdog.shell.handlers.keys import KeyHandler, KeyStore
+from watchdog.shell.handlers.reload import ReloadHandler, RestartFileMonitor
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.members import is_outside, with_members
-from watchdog.shell.monitors.clones import CloneMonitor
 from watchdog.shell.monitors.external import ExternalMonitor
 from watchdog.shell.monitors.hook_digests import HookDigests, hooks_of
 from watchdog.shell.monitors.host_network import HostNetworkMonitor
 from watchdog.shell.monitors.moves import MoveTracker
-from watchdog.shell.monitors.restart_files import RestartFileMonitor
-from watchdog.shell.monitors.rtt import RttMonitor
+from watchdog.shell.monitors.peer_links import CloneMonitor, RttMonitor, StrandedMonitor
 from watchdog.shell.monitors.self_test import SelfTest
 from watchdog.shell.monitors.serving import ServingMonitor
-from watchdog.shell.monitors.stranded import StrandedMonitor
 from watchdog.shell.monitors.uplink import InterfaceWatch
-from watchdog.shell.probes.network import ResolverClient
-from watchdog.shell.probes.observer import Observer
-from watchdog.shell.probes.outage_meter import OutageMeter
-from watchdog.shell.probes.prober import LocalWorkloads, Prober
-from watchdog.shell.recorder import Recorder
-from watchdog.shell.settings import MembershipError, reconfigured, settings_for
-from watchdog.shell.storage.key_store import KeyStore
-from watchdog.shell.storage.state_file import MaintenanceFile, StateFileError, Storage
+from watchdog.shell.probes.observer import Observer, ResolverClient
+from watchdog.shell.probes.prober import LocalWorkloads, OutageMeter, Prober
+from watchdog.shell.settings import (
+    MembershipError,
+    is_outside,
+    reconfigured,
+    settings_for,
+    with_members,
+)
+from watchdog.shell.state_file import MaintenanceFile, StateFileError, Storage
 from watchdog.shell.transport import identity
 from watchdog.shell.transport.datagram_paths import DatagramPaths
 from watchdog.shell.transport.datagrams import Datagrams
@@ -81,7 +76,7 @@ from watchdog.shell.transport.peers import MessageRouter, Peers
 from watchdog.shell.transport.redundancy import RedundantLinks
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 from watchdog.shell.transport.sockets import ListenError
-from watchdog.shell.views import keys, readiness
+from watchdog.shell.views import status
 from watchdog.shell.views.status import ProcessState, view, view_after_error
 from watchdog.status.reply import StatusReply
 from watchdog.system.procfs import StealMeter
@@ -257,7 +252,7 @@ class NodeDaemon:
         self._start = self._load()
         # This must reach the core before any message from a peer.
         self._inbox.put_local(MaintenanceLoaded(self._maintenance_file.load()))
-        self._inbox.put_local(readiness.role_fact(plan))
+        self._inbox.put_local(status.role_fact(plan))
         self._externals = ExternalMonitor(plan, self._inbox.put_local, log)
         self._guard.on_external = self._containment.wrap(self._externals.received)
         self._lag_monitor = LoopLagMonitor(
@@ -347,7 +342,7 @@ class NodeDaemon:
                     tasks.create_task(control.run(), name="control"),
                     tasks.create_task(
                         # A new file gets the group of its directory, which a reload may change.
-                        control_socket.keep(path, None, control, self._log),
+                        control_socket.keep_socket_file(path, None, control, self._log),
                         name="control file",
                     ),
                 ]
@@ -380,7 +375,7 @@ class NodeDaemon:
         self._control.apply_plan(plan)
         self._lifecheck.apply_plan(plan)
         self._inbox.put_local(reconfigured(plan))
-        self._inbox.put_local(readiness.role_fact(plan))
+        self._inbox.put_local(status.role_fact(plan))
         self._use_links()
         self._uplink.change({vip.name: vip.interface for vip in plan.vips})
         self._prober.has_news.set()
@@ -422,7 +417,7 @@ class NodeDaemon:
             served_s=self._serving.times(),
             now_s=clock.boot_ns() / SECOND,
             wall_ms=clock.wall_ms(),
-            warnings=[*self._warnings(), *self._lifecheck.warnings(), *keys.warnings(key)],
+            warnings=[*self._warnings(), *self._lifecheck.warnings(), *status.key_warnings(key)],
             keeper_warnings=self._lifecheck.keeper_warnings(),
             last_reload=self._reloads.last,
         )
@@ -430,12 +425,12 @@ class NodeDaemon:
         if self._containment.failed_tasks:
             return view_after_error(self._plan, core, process, move)
         try:
-            preferences = readiness.preferences(
+            preferences = status.node_preferences(
                 self._plan,
                 payloads | {local: resources.keeper_payload},
                 runner_payloads | {local: resources.runner_payload},
             )
-            recovered = readiness.recovered(runner_payloads | {local: resources.runner_payload})
+            recovered = status.recovered_nodes(runner_payloads | {local: resources.runner_payload})
             process = replace(process, preferences=preferences, recovered=recovered)
             return view(self._plan, core, process, move)
         except Exception:  # noqa: BLE001 a bug in a prediction must not move the VIPs

@@ -6,8 +6,7 @@ from tests.support import at
 from tests.unit.watchdog.shell.samples import plan
 from watchdog.child import packets
 from watchdog.core import events
-from watchdog.history.recording import RecordedStart, Recording
-from watchdog.shell.recorder import Recorder
+from watchdog.history.recording import RecordedStart, Recorder, Recording
 from watchdog.shell.settings import settings_for
 
 

@@ -4,14 +4,25 @@ Any client that can open the socket may query. Users in `report_uids` may also r
 or alive, and users in `admin_uids` may make changes. Root and the daemon's user may do everything.
 The IPC server limits how long a command waits for the core's reply, so a disconnected client holds
 no resources.
+
+`Subscribers` pushes changes of the node list to registered clients. Nothing is compared while there
+are no clients, and the node list is built only after a change. `push` never blocks; the IPC server
+handles slow readers.
+
+`keep_socket_file` recreates the control socket's file if another program deletes it. A clean-up of
+/run can remove the file. Existing connections survive, but no new client can connect: `status`,
+switchovers and a restarted health-check process would all fail.
 """
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Collection, Mapping
+import socket
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
+from pathlib import Path
 from typing import Final, assert_never
 
+from ipc import binding
 from ipc.messages import (
     Answer,
     ChangeMembers,
@@ -47,18 +58,19 @@ from ipc.messages import (
     ok,
 )
 from ipc.requests import Access, required_access
-from ipc.words import BAD, DEAD_STATUS, OK, STARTED_STATUS
+from ipc.server import Server
+from ipc.words import BAD, DEAD_STATUS, NATIVE_PUSH, NODES_PUSH, OK, STARTED_STATUS
+from watchdog.child.resource_api import KEEPER, RUNNER, ClusterView
 from watchdog.core.events import Command, CommandReceived
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.members.membership import MemberChange, unknown_node_error
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.core.status import CoreStatus
+from watchdog.core.status import CoreStatus, StatusSummary
 from watchdog.log.writer import LogWriter
-from watchdog.plan.model import Plan
+from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.handlers.drill import HandOver
 from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.member_edit import EditError, prepare
-from watchdog.shell.handlers.subscribers import Subscribers
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.transport.link import SignOfLife
 from watchdog.shell.views import pgpool
@@ -66,6 +78,110 @@ from watchdog.status import switchover
 from watchdog.status.parse import normalize
 from watchdog.timing import clock
 from watchdog.wire.fields import BY_SIZE_MAX
+
+NO_EPOCH: Final = 0
+
+
+class Subscribers:
+    """The registered clients, and the state of the cluster that each was last sent."""
+
+    def __init__(
+        self,
+        summary: Callable[[], StatusSummary],
+        listing: Callable[[], dict[str, object]],
+        cluster_view: Callable[[str], ClusterView],
+    ) -> None:
+        """`listing` builds the full node list; `summary` is a cheap extract to detect changes.
+
+        `cluster_view` returns the view for the resource manager with the given name.
+        """
+        self._summary = summary
+        self._listing = listing
+        self._cluster_view = cluster_view
+        self._managers: dict[int, tuple[str, ClusterView | None]] = {}
+        """Maps a channel ID to a resource manager's name and the cluster state last sent to it."""
+        self._channels: dict[int, Channel] = {}
+        self._natives: set[int] = set()
+        self._last: StatusSummary | None = None
+        self._servers: tuple[tuple[str, str], ...] = ()
+
+    def __len__(self) -> int:
+        return len(self._channels)
+
+    def add(self, channel: Channel, *, native: bool, source: str = "") -> dict[str, object]:
+        if not self._channels:
+            self._last = self._summary()
+        self._channels[channel.id] = channel
+        if native:
+            self._natives.add(channel.id)
+            channel.push(NATIVE_PUSH, _armed(self._summary().armed_epoch))
+        if source in (KEEPER, RUNNER):
+            self._managers[channel.id] = source, None
+            self._update_managers()
+        return self._listing()
+
+    def remove(self, channel: Channel) -> None:
+        self._channels.pop(channel.id, None)
+        self._natives.discard(channel.id)
+        self._managers.pop(channel.id, None)
+        if not self._channels:
+            self._last = None
+
+    def use_members(self, members: Iterable[MemberPlan]) -> None:
+        self._servers = tuple((m.name, m.address) for m in members if not m.is_witness)
+        self._managers = {number: (name, None) for number, (name, _) in self._managers.items()}
+        self._update_managers()
+
+    def notify(self) -> None:
+        """Push all changes since the last call to the clients. Call after each election step."""
+        if not self._channels:
+            return
+        self._update_managers()
+        old, new = self._last, self._summary()
+        if old is None or old == new:
+            return
+        self._last = new
+        if old.armed_epoch != new.armed_epoch:
+            for number in tuple(self._natives):
+                self._channels[number].push(NATIVE_PUSH, _armed(new.armed_epoch))
+        events = list(changes(old, new))
+        if events:
+            nodes = self._listing()
+            for event in events:
+                for channel in tuple(self._channels.values()):
+                    channel.push(NODES_PUSH, {**nodes, "Event": event})
+
+    def _update_managers(self) -> None:
+        for number, (name, sent) in tuple(self._managers.items()):
+            if (view := self._cluster_view(name)) != sent:
+                self._managers[number] = name, view
+                message = view._replace(servers=self._servers).to_message()
+                if not self._servers:
+                    del message["servers"]  # a manager of 0.2.0 would forget the members
+                self._channels[number].push(NATIVE_PUSH, message)
+
+
+def changes(old: StatusSummary, new: StatusSummary) -> Iterator[str]:
+    """Yield the name of each push event that the change from `old` to `new` causes."""
+    if old.coordinator != new.coordinator:
+        yield "coordinator"
+    if old.is_on != new.is_on:
+        yield "escalation"
+    if old.is_ready != new.is_ready:
+        yield "ready"
+    if old.has_quorum != new.has_quorum:
+        yield "quorum"
+    if [state is None for state in old.states] != [state is None for state in new.states]:
+        yield "membership"
+    if (old.state, old.is_candidate, old.states) != (new.state, new.is_candidate, new.states):
+        yield "state"
+
+
+def _armed(epoch: int) -> dict[str, object]:
+    if epoch == NO_EPOCH:
+        return {"event": "disarmed"}
+    return {"event": "armed", "epoch": epoch}
+
 
 STOP_RID: Final = 0
 """The request ID of the stop command sent on SIGTERM. No client waits for its reply."""
@@ -370,3 +486,45 @@ def _request_name(request: Request) -> str:
 def _log_name(work: MaintenanceEntry) -> str:
     name = f"planned {work.kind}" if work.kind == "switchover" else work.kind
     return name if work.for_ms else f"end of {name}"
+
+
+SOCKET_POLL_S: Final = 2.0
+
+
+async def keep_socket_file(
+    path: Path, gid: int | None, server: Server, log: LogWriter, poll_s: float = SOCKET_POLL_S
+) -> None:
+    """Rebind the socket whenever `path` is missing. Another program's file there is left alone."""
+    last_error, listener = "", None
+    try:
+        while True:
+            await asyncio.sleep(poll_s)
+            if _exists(path):
+                continue
+            try:
+                newer = binding.bind(path, gid)
+            except binding.SocketPathError as error:
+                if str(error) != last_error:
+                    last_error = str(error)
+                    log.warning("control_socket_gone", why=last_error)
+                continue
+            last_error = ""
+            await server.move(newer)
+            _close(listener)
+            listener = newer
+            log.warning("control_socket_was_gone", path=str(path))
+    finally:
+        _close(listener)
+
+
+def _exists(path: Path) -> bool:
+    try:
+        path.lstat()  # served from the kernel's cache
+    except OSError:  # includes EACCES, which would block the clients too
+        return False
+    return True
+
+
+def _close(listener: socket.socket | None) -> None:
+    if listener is not None:
+        listener.close()

@@ -21,7 +21,7 @@ from watchdog.core.members.membership import (
 from watchdog.core.status import CoreStatus
 from watchdog.plan.model import MemberPlan, Plan
 from watchdog.quorum import Weights
-from watchdog.shell.members import PRIORITY, in_file
+from watchdog.shell.settings import PRIORITY, in_file
 from watchdog.wire.fields import read_name
 
 PGPOOL_PORT: Final = 9999

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from watchdog.core.events import SelfTested
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.storage.state_file import FILE_NAME
+from watchdog.shell.state_file import FILE_NAME
 from watchdog.status.failover import FailoverCode
 from watchdog.system.slot_file import DISK, Disk
 from watchdog.timing import clock

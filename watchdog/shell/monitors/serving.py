@@ -30,8 +30,7 @@ from watchdog.core.readiness.probe_facts import ProbeKey, pack
 from watchdog.core.status import CoreStatus
 from watchdog.plan.model import NO_PROBES, Plan, VipPlan
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.probes.observer import run_all
-from watchdog.shell.probes.services import probe, probe_router
+from watchdog.shell.probes.observer import probe_router, probe_service, run_all
 from watchdog.status import facts, services, switchover
 from watchdog.status.drill import SELF_REPORT, SERVED, DrillFact, ServedFact
 from watchdog.status.parse import normalize
@@ -216,7 +215,7 @@ def _probed_vips(plan: Plan, drill: DrillFact) -> list[tuple[int, VipPlan]]:
 
 async def _probe(plan: Plan, drill: DrillFact) -> dict[str, str]:
     probes = {
-        ProbeKey(number, target): partial(probe, vip, target, checks_expiry=True)
+        ProbeKey(number, target): partial(probe_service, vip, target, checks_expiry=True)
         for number, vip in _probed_vips(plan, drill)
         for target in drill["targets"]
         if target != rules.ROUTER

@@ -2,10 +2,15 @@
 
 A change of coordinator or of the VIPs abandons the running round and all results. When one node
 suspects a VIP, the others probe it at once, so that their results can be compared.
+
+`OutageMeter` measures the outage of a planned move as the other nodes see it, for `quorumdog
+drill`. One node publishes a request as a fact. Every node then probes one target continuously until
+it answers under the next coordinator, and publishes the longest time between two answers.
 """
 
 import asyncio
 import contextlib
+import secrets
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -15,11 +20,13 @@ from watchdog.core.messages import Hello
 from watchdog.core.readiness import probe_facts
 from watchdog.core.readiness.probe_facts import (
     ADDRESS,
+    POSTGRESQL,
     TOPIC,
     Offer,
     Outage,
     ProbeFact,
     ProbeKey,
+    ProbeOutcome,
     is_suspect,
     mask_of,
 )
@@ -28,8 +35,8 @@ from watchdog.plan.model import Plan, VipPlan
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors.interfaces import Interfaces
 from watchdog.shell.monitors.uplink import index_of
-from watchdog.shell.probes import network
-from watchdog.shell.probes.observer import Observer, Survey
+from watchdog.shell.probes import observer
+from watchdog.shell.probes.observer import WAITS_MS, Observer, Survey
 from watchdog.shell.probes.results import IN_TURN, ProbeHistory
 from watchdog.status import facts, postgresql
 from watchdog.status.parse import converted
@@ -53,7 +60,7 @@ class LocalWorkloads(NamedTuple):
 
 class _LocalNetwork(NamedTuple):
     vips: list[VipPlan]
-    attached: list[network.Attachment]
+    attached: list[observer.Attachment]
     macs: dict[str, str]
 
 
@@ -207,10 +214,10 @@ class Prober:
         version = plan.vips, interfaces, interfaces.revision
         if self._network is None or self._network[0] != version:
             links, vips = interfaces.links(), plan.vips_by_address
-            attached = network.attachments(
+            attached = observer.attachments(
                 vips, lambda name: links.get(index_of(name) or 0), plan.node.address
             )
-            macs = network.offered_macs(attached, list(links.values()))
+            macs = observer.offered_macs(attached, list(links.values()))
             self._network = version, _LocalNetwork(vips, attached, macs)
         return self._network[1]
 
@@ -247,3 +254,69 @@ class Prober:
         if encoded != self._published:
             self._published = encoded
             self._inbox.put_local(FactReported(TOPIC, encoded))
+
+
+SAMPLE_S: Final = 0.1
+SAMPLE_CONNECT_S: Final = 0.25
+MEASURE_MAX_S: Final = 180.0
+
+
+class OutageMeter:
+    """Measures for how long a VIP does not answer this node during a planned move."""
+
+    def __init__(self, observer: Observer, prober: Prober, core: Callable[[], CoreStatus]) -> None:
+        self._observer = observer
+        self._prober = prober
+        self._core = core
+
+    def start(self) -> None:
+        """Have all nodes measure the next move."""
+        self._prober.request_measurement(1 + secrets.randbits(31))
+
+    async def run(self) -> None:
+        measuring: asyncio.Task[None] | None = None
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                await self._prober.has_request.wait()
+                self._prober.has_request.clear()
+                if measuring:
+                    measuring.cancel()
+                measuring = tasks.create_task(self._measure())
+
+    async def _measure(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(MEASURE_MAX_S):
+                if (survey := self._prober.survey) and (outage := await self._longest_gap(survey)):
+                    self._prober.report_outage(outage)
+
+    async def _longest_gap(self, first: Survey) -> Outage | None:
+        """Sample the first target that works now. Return None if this node takes over."""
+        vip = min(first.probed, key=lambda vip: not first.configured(vip), default=None)
+        if vip is None:
+            return None
+        for target in first.targets(vip):
+            if await self._answers(first, vip, target):
+                break
+        else:
+            return None
+        answered_s, gap_s = clock.boot_s(), 0.0
+        while True:
+            await asyncio.sleep(SAMPLE_S)
+            survey, asked_s = self._prober.survey or first, clock.boot_s()
+            has_moved = survey.id != first.id
+            if survey.vips != first.vips or (has_moved and survey.is_holder):
+                return None
+            if await self._answers(survey, vip, target):
+                answered_s, gap_s = asked_s, max(gap_s, asked_s - answered_s)
+                if has_moved:
+                    return Outage(vip=vip, target=observer.label_of(target), ms=round(gap_s * 1000))
+
+    async def _answers(self, survey: Survey, vip: int, target: str) -> bool:
+        if target == ADDRESS:
+            is_here = self._core()["escalated"]
+            return is_here or bool(await self._observer.resolve(survey.vips[vip], WAITS_MS[0]))
+        port = str(survey.offer["postgresql_port"]) if target == POSTGRESQL else target
+        return (
+            await observer.probe_service(survey.vips[vip], port, connect_s=SAMPLE_CONNECT_S)
+            == ProbeOutcome.OK
+        )

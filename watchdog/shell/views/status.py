@@ -1,17 +1,27 @@
-"""Builds a `status` reply from the election state and the node process's own data, without I/O."""
+"""Builds a `status` reply from the election state and the node process's own data, without I/O.
 
-from collections.abc import Iterator, Mapping, Sequence
+It also describes the state of a key rotation, and prepares the inputs of the failover prediction
+(`core/failover`) from the configuration and the resource managers' reports.
+"""
+
+import hashlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
-from watchdog.core import failover
+from watchdog.core import failover, key_rotation
+from watchdog.core.events import FactReported
+from watchdog.core.key_rotation import Key, KeyRing, PeerKeys
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.readiness import probe_facts
 from watchdog.core.readiness.evidence import Workloads
 from watchdog.core.status import CoreNodeStatus, CoreStatus
 from watchdog.plan.model import Plan, VipPlan
-from watchdog.shell.monitors.hook_digests import HOOK
+from watchdog.resources.postgresql.rules import payload as keeper_payload
+from watchdog.resources.postgresql.rules.choice import rank_of
+from watchdog.resources.services.rules import payload as runner_payload
+from watchdog.shell.monitors.hook_digests import HOOK, hooks_of
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.transport.connection import CLOSED_BY_PEER, RESET_BY_PEER
 from watchdog.shell.views import health as health_view
@@ -38,6 +48,8 @@ from watchdog.status.reply import (
     StatusReply,
     VipProbeStatus,
 )
+from watchdog.status.role import ROLE, RoleFact
+from watchdog.status.services import BROKEN
 from watchdog.timing.clock import timestamp
 from watchdog.timing.instant import SECOND
 
@@ -396,3 +408,79 @@ def _heartbeat_row(
         "loss_out_percent": path.get("loss_out_percent"),
         "heard_by_it": hears_us if is_heard else None,
     }
+
+
+def key_status(
+    ring: KeyRing,
+    peers: Sequence[PeerKeys],
+    fingerprint: Callable[[Key | None], str | None],
+    *,
+    unsaved: Sequence[str],
+    fault: str,
+    pki: bool,
+) -> KeyStatus:
+    """Build the `key` part of `status`. `unsaved` names this node if its key file is outdated."""
+    others = [peer.name for peer in peers if peer.state and not peer.state.saved]
+    return KeyStatus(
+        used=fingerprint(ring.used),
+        new=fingerprint(ring.new),
+        old=fingerprint(ring.old),
+        waiting_for=key_rotation.waiting_for(ring, peers),
+        locked_out=list(key_rotation.locked_out(ring, peers)),
+        unsaved=sorted([*unsaved, *others]),
+        fault=fault,
+        pki=pki,
+    )
+
+
+def key_warnings(key: KeyStatus) -> Iterator[str]:
+    if key["waiting_for"]:
+        yield f"the key rotation is waiting: {key_rotation.listed(key['waiting_for'])}"
+    if key["old"]:
+        yield f"the old key {key['old']} is still accepted: run `quorumdog key retire`"
+    if key["unsaved"]:
+        names = ", ".join(key["unsaved"])
+        yield f"authkey_file has an old key on {names}: run `quorumdog key save` there"
+    if key["fault"]:
+        yield f"the file of rotated keys cannot be used: {key['fault']}"
+
+
+def role_fact(plan: Plan) -> FactReported:
+    vips = sorted(f"{vip.address}/{vip.prefix}" for vip in plan.held_vips)
+    role = RoleFact(
+        vips=vips,
+        vip_count=len(vips),
+        vip_digest=hashlib.sha256(" ".join(vips).encode()).hexdigest()[:16],
+        hooks=sorted(hooks_of(plan)),
+        services={service.name: service.where for service in plan.node.services},
+        postgresql=plan.node.postgresql is not None,
+    )
+    return FactReported(ROLE, facts.encode(role) or facts.encode({**role, "vips": None}))
+
+
+def node_preferences(
+    plan: Plan, keeper_payloads: Mapping[str, str], runner_payloads: Mapping[str, str]
+) -> dict[str, Sequence[int]]:
+    """Return how the resource managers rank the nodes if all have the same data; greater is better.
+
+    PostgreSQL chooses by drawbacks and then by member order, so priorities do not count.
+    """
+    found: dict[str, Sequence[int]] = {}
+    for order, member in enumerate(plan.node.members):
+        if plan.node.postgresql:
+            if keeper := keeper_payload.read(keeper_payloads.get(member.name, ""), member.name):
+                found[member.name] = (-rank_of(keeper.profile), -order)
+        else:
+            runner = runner_payload.read(runner_payloads.get(member.name, ""))
+            found[member.name] = runner.preference if runner else ()
+    return found
+
+
+def recovered_nodes(runner_payloads: Mapping[str, str]) -> list[str]:
+    return [
+        name
+        for name, payload in runner_payloads.items()
+        if (runner := runner_payload.read(payload))
+        and not runner.is_barred
+        and not any(row.barred_until_ms or row.state in BROKEN for row in runner.rows.values())
+    ]

@@ -26,11 +26,11 @@ from tests.integration.ports import free_port
 from tests.unit.watchdog.recordings import replayed
 from tests.unit.watchdog.shell import samples
 from watchdog.child import packets
+from watchdog.history.recording import FILES_MAX
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import IpcPlan, MemberPlan, Plan
 from watchdog.shell.daemon import NodeDaemon, NodeInputs, NodeStartError
-from watchdog.shell.recorder import FILES_MAX
-from watchdog.shell.storage.state_file import StateFileError
+from watchdog.shell.state_file import StateFileError
 from watchdog.shell.transport.identity import Secret
 from watchdog.shell.transport.sockets import ListenError
 from watchdog.timing.instant import MS

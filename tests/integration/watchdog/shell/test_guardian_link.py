@@ -8,7 +8,7 @@ from tests.integration.watchdog.shell.support import wait_for_event
 from watchdog.child import packets
 from watchdog.child.packets import Off, Welcome
 from watchdog.core.events import Event, GuardianLost
-from watchdog.shell.guardian_link import QUEUE_MAX, GuardianLink
+from watchdog.shell.election_loop import QUEUE_MAX, GuardianLink
 from watchdog.shell.inbox import Inbox
 from watchdog.timing.instant import Instant
 

@@ -1,4 +1,7 @@
-"""A recording returns exactly what was recorded, and shows a step that is now decided otherwise."""
+"""A recording returns exactly what was recorded, and shows a step that is now decided otherwise.
+
+The recorder writes to a new file each time.
+"""
 
 import json
 from dataclasses import replace
@@ -11,6 +14,14 @@ from tests.unit.watchdog.recordings import record, replayed, start
 from watchdog.core import effects, events, messages
 from watchdog.core.messages import Tenure
 from watchdog.history.recording import Recording, RecordingError, decode, encode
+
+
+def test_the_next_process_does_not_overwrite_the_recording(tmp_path: Path) -> None:
+    """The guardian starts the next process with the same file name."""
+    for count in (10, 20, 30):
+        record(tmp_path / "r", count)
+    assert [replayed(tmp_path / name) for name in ("r", "r.1", "r.2")] == [10, 20, 30]
+
 
 TENURE = Tenure("beta", b"i" * 16, 3)
 VALUES = (

@@ -5,7 +5,7 @@ from typing import Any
 from tests.integration.plans import changed, plan_for
 from tests.support import at
 from watchdog.plan.model import MemberPlan, Plan
-from watchdog.shell.members import member_entries
+from watchdog.shell.settings import member_entries
 
 NOW = at(1000)
 

@@ -6,14 +6,14 @@ from types import SimpleNamespace
 import pytest
 
 from ipc.messages import NodeHealth
-from watchdog.shell.handlers import check_grace
+from watchdog.shell.handlers import health
 
 ALIVE, DEAD = NodeHealth("alive", "", 0, "", 0), NodeHealth("dead", "no process", 0, "", 0)
 
 
 @pytest.mark.parametrize("answers", [[False], [True, True, False], [True, None]])
 def test_a_failure_is_held_back_until_a_denial_or_a_timeout(answers, monkeypatch) -> None:
-    monkeypatch.setattr(check_grace, "POLL_S", 0)
+    monkeypatch.setattr(health, "GRACE_POLL_S", 0)
     left = list(answers)
 
     def ask():
@@ -23,7 +23,7 @@ def test_a_failure_is_held_back_until_a_denial_or_a_timeout(answers, monkeypatch
         return pending
 
     async def scenario() -> None:
-        grace, counted = check_grace.CheckGrace(ask), asyncio.Queue()
+        grace, counted = health.CheckGrace(ask), asyncio.Queue()
 
         def submit() -> None:
             counted.put_nowait(grace.filter(ALIVE, DEAD, submit))

@@ -18,8 +18,7 @@ from tests.integration.watchdog.shell.transport.test_peers import beacon
 from watchdog.core.key_rotation import EARLIER, KeyRing
 from watchdog.core.messages import Hello, KeyOffer, KeyState, Message
 from watchdog.log.writer import LogWriter
-from watchdog.shell.handlers.keys import KeyHandler
-from watchdog.shell.storage.key_store import KeyStore
+from watchdog.shell.handlers.keys import KeyHandler, KeyStore
 from watchdog.shell.transport.refusals import RefusalKind
 from watchdog.wire import codec, seal
 from watchdog.wire.keyring import key_of

@@ -9,7 +9,7 @@ import pytest
 from watchdog.child.packets import AddressResolved
 from watchdog.plan.model import VipPlan
 from watchdog.shell.monitors.interfaces import Link
-from watchdog.shell.probes import network
+from watchdog.shell.probes import observer as network
 from watchdog.shell.probes.observer import Observer, Survey
 
 HOLDER, ITS_OTHER, STRANGER = "02000000000a", "02000000010a", "0200000000cc"

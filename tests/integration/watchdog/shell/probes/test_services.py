@@ -9,7 +9,7 @@ import pytest
 from tests.integration.namespaces import ip, private_cable
 from tests.integration.watchdog.shell.transport.test_identity import NOW, YEAR, authority
 from watchdog.plan.model import VipPlan
-from watchdog.shell.probes.services import label_of, probe, probe_router
+from watchdog.shell.probes.observer import label_of, probe_router, probe_service
 
 VIP = VipPlan("web", "127.0.0.1", 8, 4, "lo")
 
@@ -17,7 +17,7 @@ VIP = VipPlan("web", "127.0.0.1", 8, 4, "lo")
 def test_a_server_sees_no_connection_from_the_probe_of_its_port() -> None:
     def is_accepted() -> bool:
         with socket.create_server((VIP.address, 0)) as server:
-            assert asyncio.run(probe(VIP, str(server.getsockname()[1]))) == "ok"
+            assert asyncio.run(probe_service(VIP, str(server.getsockname()[1]))) == "ok"
             server.setblocking(False)
             try:
                 server.accept()[0].close()
@@ -31,7 +31,10 @@ def test_a_server_sees_no_connection_from_the_probe_of_its_port() -> None:
 
 def test_a_postmaster_that_accepts_no_connection_is_reported_as_hung() -> None:
     with socket.create_server((VIP.address, 0)) as server:
-        assert asyncio.run(probe(VIP, str(server.getsockname()[1]), awaits_close=True)) == "hangs"
+        assert (
+            asyncio.run(probe_service(VIP, str(server.getsockname()[1]), awaits_close=True))
+            == "hangs"
+        )
 
 
 @pytest.mark.parametrize(
@@ -58,7 +61,7 @@ def test_a_url_is_requested_from_the_vip_under_its_own_name(scheme, response, ou
     async def ask():
         async with await asyncio.start_server(answer, VIP.address, 0) as server:
             port = server.sockets[0].getsockname()[1]
-            return await probe(VIP, f"{scheme}://shop.invalid:{port}/")
+            return await probe_service(VIP, f"{scheme}://shop.invalid:{port}/")
 
     assert asyncio.run(ask()) == outcome
     assert b"shop.invalid" in requests[0]
@@ -80,7 +83,7 @@ def test_an_expired_certificate_fails_only_on_request(years, outcome, tmp_path) 
     async def ask():
         async with await asyncio.start_server(answer, VIP.address, 0, ssl=tls) as server:
             url = f"https://shop.invalid:{server.sockets[0].getsockname()[1]}/"
-            return await probe(VIP, url, checks_expiry=True), await probe(VIP, url)
+            return await probe_service(VIP, url, checks_expiry=True), await probe_service(VIP, url)
 
     assert asyncio.run(ask()) == (outcome, "ok")
 

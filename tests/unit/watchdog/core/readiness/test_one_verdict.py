@@ -20,8 +20,13 @@ from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawbac
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.resources.services.rules.payload import DataRank, ServiceRow, ServicesPayload
 from watchdog.shell.views.health import validated
-from watchdog.shell.views.readiness import preferences, recovered, role_fact
-from watchdog.shell.views.status import ProcessState, view
+from watchdog.shell.views.status import (
+    ProcessState,
+    node_preferences,
+    recovered_nodes,
+    role_fact,
+    view,
+)
 from watchdog.status import health, postgresql, role
 from watchdog.status.failover import headline
 from watchdog.status.parse import normalize
@@ -236,7 +241,7 @@ def test_postgresql_ranks_by_drawbacks_and_member_order_rather_than_priority(dra
     state = payload.KeeperPayload(PrimaryRecord(1, 1, 1, "a"))
     payloads = {"b": state._replace(profile=CandidateProfile(drawback)), "c": state}
     payloads = {name: payload.write(one) for name, one in payloads.items()}
-    ranks = preferences(changed(PLAN, postgresql=SERVER), payloads, {})
+    ranks = node_preferences(changed(PLAN, postgresql=SERVER), payloads, {})
     cluster = SelfTestedCluster("nodes 3; priority a 99; priority c 50")
     assert agreed(cluster, preferences=ranks)["failover"]["candidates"] == [*order]
 
@@ -247,7 +252,7 @@ def test_a_promotable_service_ranks_by_its_scores(score, order):
         name: ServicesPayload({"db": ServiceRow(score=own)}, ranks={"db": DataRank()}).text
         for name, own in (("b", 1), ("c", score))
     }
-    body = agreed(SelfTestedCluster(THREE), preferences=preferences(PLAN, {}, payloads))
+    body = agreed(SelfTestedCluster(THREE), preferences=node_preferences(PLAN, {}, payloads))
     assert body["failover"]["candidates"] == [*order]
 
 
@@ -305,7 +310,7 @@ def test_a_failed_service_is_listed_once_with_its_cause_even_on_a_witness():
 def test_a_failed_service_blocks_its_node_until_it_runs_again(row, state):
     cluster = SelfTestedCluster(WITNESSED)
     cluster.post("b", events.AlarmReported("SERVICE_FAILED", "web has failed here"))
-    body = agreed(cluster, recovered=recovered({"b": ServicesPayload({"web": row}).text}))
+    body = agreed(cluster, recovered=recovered_nodes({"b": ServicesPayload({"web": row}).text}))
     assert body["failover"]["state"] == state
 
 

@@ -24,7 +24,7 @@ from watchdog.shell.handlers.member_edit import (
     remarks,
     table_of,
 )
-from watchdog.shell.members import member_entries
+from watchdog.shell.settings import member_entries
 
 PLAN = samples.plan()
 DELTA = {"add": {"delta": "10.0.0.14"}}

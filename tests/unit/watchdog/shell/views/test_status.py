@@ -1,12 +1,18 @@
-"""The status reply contains the core's data and those of the node process."""
+"""The status reply contains the core's data and those of the node process.
+
+`status` names each step of a rotation that is still to do.
+"""
 
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
+from tests.unit.watchdog.core.test_key_rotation import AWAY, DONE, SWITCHED
 from tests.unit.watchdog.shell.samples import core_status, plan
+from watchdog.core.key_rotation import KeyRing
 from watchdog.shell.monitors.moves import LastMove
+from watchdog.shell.views import status
 from watchdog.shell.views.health import LifecheckState
 from watchdog.shell.views.status import ProcessState, heartbeat, view, warnings
 from watchdog.status.reasons import Reason, ReasonCode
@@ -268,3 +274,26 @@ def test_a_warning_gets_its_code_from_its_source_and_not_from_its_text() -> None
     body = view(plan(), core_status() | {"alarms": [["STORAGE_BAD", "full"]]}, process, None)
     assert body["warnings"] == ["STORAGE_BAD: full", *texts]
     assert body["warning_codes"] == ["alarm", "other", "postgresql"]
+
+
+def rotation_warnings(ring: KeyRing, unsaved: list[str], fault: str) -> list[str]:
+    """The warnings of a node whose peer is away."""
+    key = status.key_status(
+        ring, [AWAY], lambda key: key and key.mark.hex(), unsaved=unsaved, fault=fault, pki=False
+    )
+    return list(status.key_warnings(key))
+
+
+def test_a_finished_rotation_leaves_no_warning() -> None:
+    """Also while a member is away."""
+    assert rotation_warnings(DONE, [], "") == []
+
+
+def test_each_unfinished_step_of_a_key_rotation_has_a_warning() -> None:
+    """A forgotten old key is the danger."""
+    assert rotation_warnings(SWITCHED, ["a"], "full") == [
+        "the key rotation is waiting: c is away",
+        "the old key 01 is still accepted: run `quorumdog key retire`",
+        "authkey_file has an old key on a: run `quorumdog key save` there",
+        "the file of rotated keys cannot be used: full",
+    ]

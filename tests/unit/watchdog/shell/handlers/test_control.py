@@ -7,7 +7,7 @@ import pytest
 from tests.unit.watchdog.shell.channels import FakeChannel
 from watchdog.child.resource_api import ClusterView, PeerView
 from watchdog.core.status import StatusSummary
-from watchdog.shell.handlers.subscribers import Subscribers, changes
+from watchdog.shell.handlers.control import Subscribers, changes
 
 CALM = StatusSummary(
     "STANDBY", False, "beta", True, False, 0, ("COORDINATOR", "STANDBY"), is_ready=True

@@ -1,5 +1,13 @@
-"""Gives up the second link of a coordinator that can neither serve nor hand over.
+"""Watches the links to the peers for faults that the election itself cannot see.
 
+`CloneMonitor` raises an alarm while a node and its clone both run; restarts this one if the clone
+is gone.
+
+`RttMonitor` warns if round-trip times to the peers are too long for the configured timing. The
+kernel tracks each connection's recent minimum RTT. It must exceed the limit in two consecutive
+polls, because the first packets of a connection are slow on a busy host.
+
+`StrandedMonitor` gives up the second link of a coordinator that can neither serve nor hand over.
 The second link renews the lease of a coordinator that has lost the clients' network. A handover is
 then impossible if the only successor has no second link, or if replication used the lost network,
 so that no standby has all data. In that case the node stops using the second link until the first
@@ -9,18 +17,103 @@ The coordinator of a pair is a quorum alone, so it first resigns and passes on t
 """
 
 import asyncio
-from collections.abc import Callable, Collection
-from typing import Final
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, Final
 
 from watchdog.core.election.leadership import LeadershipPhase
-from watchdog.core.events import Stranded
+from watchdog.core.events import AlarmReported, Stranded
 from watchdog.core.maintenance import PAUSE
 from watchdog.core.status import TWO_NODE_OFF, CoreNodeStatus, CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.shell.inbox import Inbox
+from watchdog.shell.transport import link
+from watchdog.shell.transport.peers import Peers
 from watchdog.shell.transport.redundancy import RedundantLinks
-from watchdog.timing.instant import SECOND
+from watchdog.timing.instant import MS, SECOND
+from watchdog.timing.intervals import round_trip_warning
+
+DUPLICATE_NODE: Final = "DUPLICATE_NODE"
+CLONE_POLL_S: Final = 0.5
+
+
+class CloneMonitor:
+    """Raises an alarm when the peer connections show two running instances of the same node."""
+
+    def __init__(
+        self,
+        node: str,
+        peers: Peers,
+        inbox: Inbox,
+        now_ns: Callable[[], int],
+        restart: Callable[[], None],
+    ) -> None:
+        """`restart` is called repeatedly while this process should be replaced by a new one."""
+        self._node = node
+        self._peers = peers
+        self._inbox = inbox
+        self._now_ns = now_ns
+        self._restart = restart
+        self._text = ""
+
+    async def run(self) -> None:
+        while True:
+            if not self._text:
+                await self._peers.duplicate_seen.wait()
+            self._peers.duplicate_seen.clear()
+            self._update(self._now_ns())
+            await asyncio.sleep(CLONE_POLL_S)
+
+    def _update(self, now_ns: int) -> None:
+        links = self._peers.links()
+        opinions = {
+            link.name: link.duplicates.opinion(now_ns, is_connected=link.has_lasted(now_ns))
+            for link in links
+        }
+        cloned = (link.name for link in links if link.duplicates.has_duplicate(now_ns))
+        text = link.own_problem(self._node, opinions)
+        text = text or next(map(link.peer_problem, cloned), "")
+        if text != self._text:
+            self._text = text
+            self._inbox.put_local(AlarmReported(DUPLICATE_NODE, text))
+        if link.may_restart(opinions):
+            self._restart()
+
+
+RTT_POLL_S: Final = 5.0
+
+
+class RttMonitor:
+    """Warns if a peer's round-trip time is too long. `links` returns per-peer TCP statistics."""
+
+    def __init__(
+        self, plan: Plan, links: Callable[[], Mapping[str, Mapping[str, Any]]], log: LogWriter
+    ) -> None:
+        self._rtt_max_ms = plan.timing.rtt_max_ns // MS
+        self._links = links
+        self._log = log
+        self._last_ms: dict[str, float | None] = {}
+        self.warning = ""
+        """The warning for `status`, or "" while all round-trip times are within the limit."""
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(RTT_POLL_S)
+            self.poll()
+
+    def poll(self) -> None:
+        now = {name: link["rtt_ms"] for name, link in self._links().items()}
+        steady = {name: _least(now[name], self._last_ms.get(name)) for name in now}
+        self._last_ms = now
+        warning = round_trip_warning(steady, self._rtt_max_ms)
+        if warning and not self.warning:
+            self._log.warning("round_trips_long", why=warning)
+        self.warning = warning
+
+
+def _least(now_ms: float | None, last_ms: float | None) -> float | None:
+    return None if now_ms is None or last_ms is None else min(now_ms, last_ms)
+
 
 POLL_S: Final = 0.5
 RESIGN_POLL_S: Final = 0.05

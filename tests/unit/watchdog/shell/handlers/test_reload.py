@@ -4,7 +4,7 @@ import pytest
 
 from watchdog.core.key_rotation import KeyRing
 from watchdog.plan.feed import FileFindings
-from watchdog.shell.monitors.restart_files import key_alarm
+from watchdog.shell.handlers.reload import key_alarm
 from watchdog.wire import keyring
 
 CLUSTER = bytes(32)

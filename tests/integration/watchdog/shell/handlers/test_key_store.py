@@ -7,7 +7,7 @@ import pytest
 
 from tests.integration.plans import CLUSTER_ID, changed, plan_for
 from watchdog.core.key_rotation import Key, KeyRing
-from watchdog.shell.storage.key_store import KeyStore
+from watchdog.shell.handlers.keys import KeyStore
 from watchdog.shell.transport.identity import IdentityError, Secret
 from watchdog.wire.keyring import key_of
 

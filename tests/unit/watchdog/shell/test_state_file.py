@@ -4,7 +4,7 @@ import stat
 
 import pytest
 
-from watchdog.shell.storage.state_file import kind_of
+from watchdog.shell.state_file import kind_of
 
 
 @pytest.mark.parametrize(
