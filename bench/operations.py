@@ -23,11 +23,10 @@ from ipc.admission import Quota
 from ipc.binding import bind
 from ipc.messages import Handler
 from ipc.server import Limits, Server
+from lifecheck.probes.limits import BoundedPattern
 from lifecheck.probes.log_match import LogMatchProbe
-from lifecheck.probes.pattern import BoundedPattern
-from watchdog.guardian.network.gate import Gate
-from watchdog.guardian.network.nft import tables
-from watchdog.guardian.network.nft.tables import NftSocket
+from watchdog.guardian.network import gate as tables
+from watchdog.guardian.network.gate import Gate, NftSocket
 from watchdog.guardian.resources.database import ProcessKiller, identify
 from watchdog.guardian.rules.actions import Input
 from watchdog.log.history_format import HistoryQuery, pack

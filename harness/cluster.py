@@ -25,7 +25,7 @@ from watchdog.cli.demo.journal import Journal
 from watchdog.cli.demo.lab import VIP, VIP6
 from watchdog.cli.demo.observer import ObserverSpec
 from watchdog.cli.demo.scenes import ObserverProcess
-from watchdog.guardian.programs import run_record
+from watchdog.guardian import directories
 from watchdog.log import history_writer
 
 VIPS: Final = (f"{VIP}/24", f"{VIP6}/64")
@@ -96,8 +96,8 @@ class SystemCluster(Hosts):
     def sentinel_pid(self, name: str) -> int:
         """The sentinel of a node."""
         home = self.home(name)
-        note = Path(run_record.file_of(str(home / "run"), str(home / "data")))
-        return run_record.RunRecord(*map(int, note.read_text(encoding="ascii").split())).sentinel
+        note = Path(directories.run_record_path(str(home / "run"), str(home / "data")))
+        return directories.RunRecord(*map(int, note.read_text(encoding="ascii").split())).sentinel
 
     def signal(self, name: str, what: str, number: int) -> None:
         """Signal `guardian`, `node` or `sentinel` of a node.

@@ -11,14 +11,14 @@ from pathlib import Path
 
 from harness.deadlines import until
 from watchdog.cli.demo.lab import NETNS_FOLDER
+from watchdog.guardian import directories
+from watchdog.guardian.directories import group_tag_of
 from watchdog.guardian.resources import service_groups
-from watchdog.guardian.storage import locks
-from watchdog.guardian.storage.directories import group_tag_of
 
 
 def tags_below(folder: Path) -> set[str]:
     """Return the cgroup tags of the data directories in `folder`, up to three levels down."""
-    patterns = ("*/" * depth + locks.GUARDIAN_LOCK for depth in (1, 2, 3))
+    patterns = ("*/" * depth + directories.GUARDIAN_LOCK for depth in (1, 2, 3))
     return {group_tag_of(str(file.parent)) for one in patterns for file in folder.glob(one)}
 
 
@@ -49,7 +49,7 @@ def expect_no_cgroups(data_dir: Path) -> None:
 
     Those of services and restart actions are exempt, because their processes may outlive it.
     """
-    if data_dir.is_dir() and not locks.is_running(str(data_dir)):
+    if data_dir.is_dir() and not directories.is_running(str(data_dir)):
         found = cgroups_of({group_tag_of(str(data_dir))})
         left = [path for path in found if not re.search("/quorumdog-(services|restart)-", path)]
         assert not left, f"a clean stop has left {left}"

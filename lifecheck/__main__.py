@@ -14,11 +14,10 @@ import traceback
 from collections.abc import Sequence
 from typing import Final
 
-from lifecheck.interfaces import InheritedSockets
+from lifecheck.probers import InheritedSockets
 from lifecheck.probes import PingSockets
 from lifecheck.processes.accelerators import Accelerators
-from lifecheck.restart_client import GuardianGoneError
-from lifecheck.runner import CheckRunner
+from lifecheck.runner import CheckRunner, GuardianGoneError
 from watchdog.child.startup import die_with_the_guardian, make_undumpable, read, read_options
 from watchdog.log.history_sink import HistorySink
 from watchdog.log.writer import LogWriter

@@ -4,31 +4,120 @@ The path from a detected process exit to the control socket is one chain of sync
 -> ProcessProber.evaluate -> _record_outcome -> _report -> NodeLink.send. Logging happens
 afterwards. All tasks share one TaskGroup; if one crashes, the process exits and the guardian
 restarts it.
+
+Asks the privileged (guardian) process to restart a service whose health check has failed.
+
+Each request and each reply is one packet on a socketpair. Without a reply, the restart counts as
+failed 10 s after its timeout. EOF means that the guardian has exited; this process then exits too.
 """
 
 import asyncio
 import signal
+import socket
+from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
 from lifecheck.check import CheckState, reconcile
-from lifecheck.details import details
 from lifecheck.detector import CheckVerdict, Detector
-from lifecheck.interfaces import InheritedSockets, ProbeFactories, ProcessWatcher
+from lifecheck.probers import (
+    InheritedSockets,
+    ProbeFactories,
+    ProbeSchedule,
+    ProcessCounts,
+    ProcessProber,
+    ProcessWatcher,
+)
 from lifecheck.probes import ProbeOutcome, make_delegated
-from lifecheck.process_prober import ProcessCounts, ProcessProber
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.processes.matching import ProcessRule
-from lifecheck.restart_client import RestartClient
-from lifecheck.schedule import ProbeSchedule
+from lifecheck.reports import HealthSummary, details, node_health, report_body, valid_ms
 from lifecheck.settings import SettingError
-from lifecheck.summary import HealthSummary, node_health, report_body, valid_ms
 from watchdog.child.node_link import NodeLink
-from watchdog.child.packets import RestartEnded
+from watchdog.child.packets import (
+    PACKET_SIZE_MAX,
+    PacketError,
+    RestartEnded,
+    RestartWanted,
+    pack,
+    unpack_to_lifecheck,
+)
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, PlanUpdate
 from watchdog.plan.model import LifecheckPlan, Plan
 from watchdog.timing import clock
+
+ANSWER_MARGIN_S: Final = 10.0
+"""Extra wait for a restart's result, as a timed-out restart command must first be killed."""
+BURST: Final = 64
+
+Ended = Callable[[RestartEnded], None]
+
+
+class GuardianGoneError(Exception):
+    """The privileged (guardian) process has closed the socketpair or sent an invalid packet."""
+
+
+class RestartClient:
+    def __init__(self, connection: socket.socket, ended: Ended) -> None:
+        connection.setblocking(False)
+        self._connection = connection
+        self._ended = ended
+        self._gone: asyncio.Future[str] | None = None
+        self._ticket = 0
+        self._waiting: dict[int, asyncio.TimerHandle] = {}
+
+    async def run(self) -> None:
+        """Receive restart results until cancelled. Raises GuardianGoneError on EOF or bad data."""
+        loop = asyncio.get_running_loop()
+        self._gone = loop.create_future()
+        loop.add_reader(self._connection, self._receive)
+        try:
+            raise GuardianGoneError(await self._gone)
+        finally:
+            loop.remove_reader(self._connection)
+            for timer in self._waiting.values():
+                timer.cancel()
+
+    def restart(self, check: str, timeout_ms: int) -> int:
+        """Ask the privileged process to restart the service of `check`; return the request ID."""
+        self._ticket += 1
+        ticket = self._ticket
+        loop = asyncio.get_running_loop()
+        wait_s, why = timeout_ms / 1000 + ANSWER_MARGIN_S, "the guardian reported no result"
+        try:
+            self._connection.send(pack(RestartWanted(ticket, check)))
+        except OSError as error:
+            wait_s, why = 0.0, f"cannot reach the guardian: {error.strerror}"
+        self._waiting[ticket] = loop.call_later(
+            wait_s, self._complete, RestartEnded(ticket, False, why)
+        )
+        return ticket
+
+    def _receive(self) -> None:
+        for _ in range(BURST):
+            try:
+                data = self._connection.recv(PACKET_SIZE_MAX)
+                if not data:
+                    self._guardian_gone("the guardian closed its end")
+                    return
+                self._complete(unpack_to_lifecheck(data))
+            except BlockingIOError:
+                return
+            except (OSError, PacketError) as error:
+                self._guardian_gone(str(error))
+                return
+
+    def _complete(self, packet: RestartEnded) -> None:
+        timer = self._waiting.pop(packet.ticket, None)
+        if timer is not None:  # None if the request has already timed out
+            timer.cancel()
+            self._ended(packet)
+
+    def _guardian_gone(self, why: str) -> None:
+        if self._gone is not None and not self._gone.done():
+            self._gone.set_result(why)
+
 
 REPEATS: Final = 3
 """How often the health report is sent before it would expire, so that one may be lost or late."""

@@ -205,8 +205,8 @@ def clear_gate(config: dict[str, object]) -> str:
     """Remove the tables of the gate. Return the error text, or ""."""
     try:
         # Imported here, because removing a VIP must work without these modules.
+        from watchdog.guardian.directories import tag_of  # noqa: PLC0415
         from watchdog.guardian.network.gate import clear  # noqa: PLC0415
-        from watchdog.guardian.storage.directories import tag_of  # noqa: PLC0415
     except ImportError as error:
         return f"{error}; `nft list tables` shows what is left of the gate"
     return clear(tag_of(data_dir(config)))
@@ -219,17 +219,17 @@ def clear_stored(config: dict[str, object]) -> str | None:
     """
     try:
         # Imported here, because removing the configured VIPs must work without these modules.
-        from watchdog.guardian.storage import locks, stored_vips  # noqa: PLC0415
+        from watchdog.guardian import directories, ledger  # noqa: PLC0415
     except ImportError:
         return None
-    stored = stored_vips.read(data_dir(config))
-    if stored is None or locks.is_running(data_dir(config)):
+    stored = ledger.read_vips(data_dir(config))
+    if stored is None or directories.is_running(data_dir(config)):
         return None
-    left = stored_vips.remove(stored, set(addresses(config, "nodes")))
-    if routes := stored_vips.remove_routes(data_dir(config)):
+    left = ledger.remove_vips(stored, set(addresses(config, "nodes")))
+    if routes := ledger.remove_routes(data_dir(config)):
         log(f"COULD NOT REMOVE the route {routes}")
     if not left:
-        stored_vips.forget(data_dir(config))
+        ledger.forget_vips(data_dir(config))
     return left
 
 
@@ -240,13 +240,13 @@ def kill_resources(directory: str) -> str:
     """
     try:
         # Imported here, because removing a VIP must work without these modules.
-        from watchdog.guardian.resources.database import ProcessKiller  # noqa: PLC0415
-        from watchdog.guardian.resources.service_groups import ServiceGroups  # noqa: PLC0415
-        from watchdog.guardian.storage.ledger import (  # noqa: PLC0415
+        from watchdog.guardian.ledger import (  # noqa: PLC0415
             SERVER,
             read_server,
             split_targets,
         )
+        from watchdog.guardian.resources.database import ProcessKiller  # noqa: PLC0415
+        from watchdog.guardian.resources.service_groups import ServiceGroups  # noqa: PLC0415
     except ImportError as error:
         return str(error)
     file = Path(directory) / SERVER

@@ -18,9 +18,14 @@ import struct
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, get_args
 
-from lifecheck.probes import POSTPONED, ProbeOutcome, messages, styles
-from lifecheck.probes.offload import HangingError, ThreadRunner
-from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
+from lifecheck.probes import POSTPONED, ProbeOutcome, outcomes
+from lifecheck.probes.limits import (
+    TOO_SLOW,
+    BoundedPattern,
+    HangingError,
+    ThreadRunner,
+    TooSlowError,
+)
 from watchdog.plan.model import NodePlan
 from watchdog.system import executables
 from watchdog.system.child_process import ChildProcess, posix_spawn
@@ -28,7 +33,7 @@ from watchdog.system.executables import PATH
 
 OUTPUT_MAX: Final = 64 * 1024
 ENVIRONMENT: Final = {"PATH": PATH, "LC_ALL": "C.UTF-8"}
-STYLES: Final = get_args(styles.Style)
+STYLES: Final = get_args(outcomes.Style)
 KEY_SIZE_MAX: Final = 256
 REPLY: Final = struct.Struct("=i")
 """The script runner's reply begins with the exit code, and continues with the output."""
@@ -42,10 +47,10 @@ class CommandProbe:
     """Runs a command as a probe. Only argv[0] is displayed, because arguments may hold secrets."""
 
     def __init__(
-        self, argv: tuple[str, ...], style: styles.Style, output: BoundedPattern | None
+        self, argv: tuple[str, ...], style: outcomes.Style, output: BoundedPattern | None
     ) -> None:
         self._argv, self._style, self._output = argv, style, output
-        self._name = messages.clean(argv[0], 80)
+        self._name = outcomes.clean(argv[0], 80)
         self._doing = ""
         self._offload: ThreadRunner[str] = ThreadRunner(f"checking {self._name}")
         self._child: ChildProcess | None = None
@@ -53,8 +58,8 @@ class CommandProbe:
     @property
     def doing(self) -> str:
         """What the current run is waiting for, with the command's last line of output."""
-        last = "" if self._child is None else messages.last_line(self._child.output())
-        return messages.clean(f"{self._doing}; its last output: {last}" if last else self._doing)
+        last = "" if self._child is None else outcomes.last_line(self._child.output())
+        return outcomes.clean(f"{self._doing}; its last output: {last}" if last else self._doing)
 
     async def run(self) -> ProbeOutcome:
         if self._child is not None and (hanging := self._child.hanging()):
@@ -63,7 +68,7 @@ class CommandProbe:
         self._child, self._doing = None, f"running {self._name}"
         try:
             path = await self._offload.call(lambda: find(self._argv[0]))
-            environment = {**ENVIRONMENT, **styles.ENVIRONMENTS.get(self._style, {})}
+            environment = {**ENVIRONMENT, **outcomes.ENVIRONMENTS.get(self._style, {})}
             self._child = child = spawn(path, self._argv, environment)
         except HangingError as error:
             return ProbeOutcome(False, str(error))
@@ -71,13 +76,13 @@ class CommandProbe:
             reason = getattr(error, "strerror", None) or str(error)
             cause = await self._diagnose() if isinstance(error, OSError) and error.errno else ""
             text = f"{self._name} {cause}cannot be started: {reason}"
-            return ProbeOutcome(False, messages.clean(text))
+            return ProbeOutcome(False, outcomes.clean(text))
         output = b""
         try:
             code = await child.wait()
         finally:
             output = child.release()
-        return _evaluate(self._style, self._output, code, messages.decoded(output))
+        return _evaluate(self._style, self._output, code, outcomes.decoded(output))
 
     async def _diagnose(self) -> str:
         """Diagnose why the executable cannot start, since the errno alone is often misleading."""
@@ -97,7 +102,7 @@ class DelegatedProbe:
     def __init__(
         self, options: Mapping[str, Any], execute: Callable[[], Awaitable[tuple[int, bytes]]]
     ) -> None:
-        self.doing = messages.clean(f"running {options['argv'][0]} as {options['user']}")
+        self.doing = outcomes.clean(f"running {options['argv'][0]} as {options['user']}")
         self._style, self._execute = options["style"], execute
         self._output = None if options["output"] is None else BoundedPattern(options["output"])
         self._refusals = 0
@@ -114,8 +119,8 @@ class DelegatedProbe:
             raise
         self._refusals = 0
         if code == NOT_RUN:
-            return ProbeOutcome(False, messages.clean(messages.decoded(output)))
-        return _evaluate(self._style, self._output, code, messages.decoded(output))
+            return ProbeOutcome(False, outcomes.clean(outcomes.decoded(output)))
+        return _evaluate(self._style, self._output, code, outcomes.decoded(output))
 
     def close(self) -> None:
         """Nothing is held between runs."""
@@ -140,18 +145,18 @@ async def request_run(path: str, key: str) -> tuple[int, bytes]:
 
 
 def _evaluate(
-    style: styles.Style, pattern: BoundedPattern | None, code: int, output: str
+    style: outcomes.Style, pattern: BoundedPattern | None, code: int, output: str
 ) -> ProbeOutcome:
-    outcome = styles.interpret(style, code, output)
+    outcome = outcomes.interpret_exit(style, code, output)
     if not outcome.ok or pattern is None:
         return outcome
     try:
         found = pattern.search(output) is not None
     except TooSlowError:
         return ProbeOutcome(False, TOO_SLOW)
-    wanted = messages.clean(pattern.text, 60)
+    wanted = outcomes.clean(pattern.text, 60)
     text = outcome.detail if found else f"no {wanted!r} in its output: {outcome.detail}"
-    return ProbeOutcome(found, messages.clean(text))
+    return ProbeOutcome(found, outcomes.clean(text))
 
 
 def spawn(path: str, argv: tuple[str, ...], environment: Mapping[str, str]) -> ChildProcess:

@@ -8,13 +8,13 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from lifecheck.probes import ProbeOutcome, messages
-from lifecheck.probes.offload import HangingError, ThreadRunner
+from lifecheck.probes import ProbeOutcome, outcomes
+from lifecheck.probes.limits import HangingError, ThreadRunner
 
 
 class FileProbe:
     def __init__(self, path: str, age_max_ms: int | None) -> None:
-        self.doing = f"checking {messages.clean(path, 100)}"
+        self.doing = f"checking {outcomes.clean(path, 100)}"
         self._path, self._age_max_ms = path, age_max_ms
         self._offload: ThreadRunner[os.stat_result] = ThreadRunner(self.doing)
 
@@ -22,7 +22,7 @@ class FileProbe:
         try:
             status = await self._offload.call(lambda: os.stat(self._path))
         except (HangingError, OSError, ValueError) as error:
-            return ProbeOutcome(False, messages.describe_file_error(error, self._path))
+            return ProbeOutcome(False, outcomes.describe_file_error(error, self._path))
         return evaluate(self._path, time.time() - status.st_mtime, self._age_max_ms)
 
     def close(self) -> None:
@@ -35,9 +35,9 @@ def evaluate(path: str, age_s: float, age_max_ms: int | None) -> ProbeOutcome:
     if age_max_ms is not None and age_s * 1000 > age_max_ms:
         allowed = f"{age_max_ms / 1000:g} s allowed"
         return ProbeOutcome(
-            False, messages.clean(f"{path} was written {age_s:.1f} s ago, {allowed}")
+            False, outcomes.clean(f"{path} was written {age_s:.1f} s ago, {allowed}")
         )
-    return ProbeOutcome(True, messages.clean(f"{path} was written {age_s:.1f} s ago"))
+    return ProbeOutcome(True, outcomes.clean(f"{path} was written {age_s:.1f} s ago"))
 
 
 def make(options: Mapping[str, Any]) -> FileProbe:

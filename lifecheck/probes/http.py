@@ -17,11 +17,20 @@ from typing import Any, Final
 
 import h11
 
-from lifecheck.probes import ProbeOutcome, messages
-from lifecheck.probes.endpoint import ConnectError, Endpoint
-from lifecheck.probes.http_protocol import Url, parse_status, parse_url, request, tls_context
-from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
-from lifecheck.probes.stream import PlainStream, TlsStream, handshake
+from lifecheck.probes import ProbeOutcome, outcomes
+from lifecheck.probes.connection import (
+    ConnectError,
+    Endpoint,
+    PlainStream,
+    TlsStream,
+    Url,
+    handshake,
+    http_request,
+    parse_status,
+    parse_url,
+    tls_context,
+)
+from lifecheck.probes.limits import TOO_SLOW, BoundedPattern, TooSlowError
 
 HEAD_MAX: Final = 16 * 1024
 BODY_MAX: Final = 64 * 1024
@@ -80,11 +89,11 @@ class HttpProbe:
                 reason = f"TLS with {self._endpoint.name} failed: {error.reason or error}"
                 if error.reason in NO_TLS:
                     reason += ": it does not speak TLS, so the URL begins with http://"
-                return ProbeOutcome(False, messages.clean(reason))
+                return ProbeOutcome(False, outcomes.clean(reason))
             except OSError as error:
-                return ProbeOutcome(False, messages.describe_error(error, self._endpoint.name))
+                return ProbeOutcome(False, outcomes.describe_error(error, self._endpoint.name))
             except ValueError as error:  # the host name is not allowed in TLS
-                return ProbeOutcome(False, messages.clean(f"{self._endpoint.name}: {error}"))
+                return ProbeOutcome(False, outcomes.clean(f"{self._endpoint.name}: {error}"))
 
     def close(self) -> None:
         """Do nothing; this probe holds no resources between runs."""
@@ -92,7 +101,7 @@ class HttpProbe:
     async def _ask(self, stream: PlainStream | TlsStream) -> ProbeOutcome:
         name = self._url.name
         self.doing = f"waiting for an answer of {name}"
-        await stream.send(request(self._url))
+        await stream.send(http_request(self._url))
         received, room = b"", HEAD_MAX
         while True:
             if parts := split_head(received):
@@ -105,8 +114,8 @@ class HttpProbe:
             elif piece := await stream.recv(room):
                 received, room = received + piece, room - len(piece)
             else:
-                text = f"{name} closed after saying {messages.quoted(received)}"
-                return ProbeOutcome(False, messages.clean(text))
+                text = f"{name} closed after saying {outcomes.quoted(received)}"
+                return ProbeOutcome(False, outcomes.clean(text))
 
     async def _evaluate(
         self, stream: PlainStream | TlsStream, head: bytes, rest: bytes
@@ -114,7 +123,7 @@ class HttpProbe:
         name, status = self._url.name, parse_status(head)
         if status is None:
             return ProbeOutcome(
-                False, messages.clean(f"{name} said {messages.quoted(head)}, which is not HTTP")
+                False, outcomes.clean(f"{name} said {outcomes.quoted(head)}, which is not HTTP")
             )
         if status not in self._statuses:
             return ProbeOutcome(False, f"{name} answered {status}{_status_hint(status)}")
@@ -128,10 +137,10 @@ class HttpProbe:
                 break
             body.add(piece)
         forms = dict.fromkeys((body.raw, body.decoded or body.raw))
-        found = any(self._body.search(messages.decoded(form)) is not None for form in forms)
-        what = f"{messages.clean(self._body.text, 60)!r} in {len(body.raw)} bytes of body"
+        found = any(self._body.search(outcomes.decoded(form)) is not None for form in forms)
+        what = f"{outcomes.clean(self._body.text, 60)!r} in {len(body.raw)} bytes of body"
         text = f"{name} answered {status}, {'found' if found else 'no'} {what}"
-        return ProbeOutcome(found, messages.clean(text))
+        return ProbeOutcome(found, outcomes.clean(text))
 
 
 def _status_hint(status: int) -> str:

@@ -10,8 +10,8 @@ import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from lifecheck.probes import ProbeOutcome, messages
-from lifecheck.probes.offload import HangingError, ThreadRunner
+from lifecheck.probes import ProbeOutcome, outcomes
+from lifecheck.probes.limits import HangingError, ThreadRunner
 
 
 class FileState(NamedTuple):
@@ -32,7 +32,7 @@ class GrowthTracker:
         """Record the file's size (None: missing), and fail if it has not grown recently."""
         if self._last is None:
             if current is None:
-                return ProbeOutcome(False, messages.clean(f"{self._path} does not exist"))
+                return ProbeOutcome(False, outcomes.clean(f"{self._path} does not exist"))
             self._grew_ms = now_ms  # the first poll starts the first period
         elif current is not None:
             same = current.identity == self._last.identity and current.size >= self._last.size
@@ -45,12 +45,12 @@ class GrowthTracker:
         state = "does not exist" if gone else f"has {self._last.size} bytes"
         text = f"{self._path} {state}, last growth seen {silent_ms / 1000:.1f} s ago"
         allowed = "" if ok else f", {self._within_ms / 1000:g} s allowed"
-        return ProbeOutcome(ok, messages.clean(text + allowed))
+        return ProbeOutcome(ok, outcomes.clean(text + allowed))
 
 
 class LogGrowthProbe:
     def __init__(self, path: str, within_ms: int) -> None:
-        self.doing = f"checking {messages.clean(path, 100)}"
+        self.doing = f"checking {outcomes.clean(path, 100)}"
         self._path = path
         self._growth = GrowthTracker(path, within_ms)
         self._offload: ThreadRunner[FileState | None] = ThreadRunner(self.doing)
@@ -59,7 +59,7 @@ class LogGrowthProbe:
         try:
             current = await self._offload.call(lambda: read_state(self._path))
         except (HangingError, OSError, ValueError) as error:
-            return ProbeOutcome(False, messages.describe_file_error(error, self._path))
+            return ProbeOutcome(False, outcomes.describe_file_error(error, self._path))
         return self._growth.poll(time.monotonic() * 1000, current)
 
     def close(self) -> None:

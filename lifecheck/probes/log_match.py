@@ -7,10 +7,15 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from lifecheck.probes import ProbeOutcome, messages
+from lifecheck.probes import ProbeOutcome, outcomes
+from lifecheck.probes.limits import (
+    TOO_SLOW,
+    BoundedPattern,
+    HangingError,
+    ThreadRunner,
+    TooSlowError,
+)
 from lifecheck.probes.lines import LINE_MAX, LineSplitter
-from lifecheck.probes.offload import HangingError, ThreadRunner
-from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
 
 CHUNK: Final = 256 * 1024
 BEHIND_MAX: Final = 64 * 1024 * 1024
@@ -114,7 +119,7 @@ class LogFollower:
 
 class LogMatchProbe:
     def __init__(self, path: str, pattern: BoundedPattern, hold_ms: int) -> None:
-        self.doing = f"reading {messages.clean(path, 100)}"
+        self.doing = f"reading {outcomes.clean(path, 100)}"
         self._path, self._pattern, self._hold_ms = path, pattern, hold_ms
         self._follower = LogFollower(path)
         self._offload: ThreadRunner[None] = ThreadRunner(self.doing)
@@ -127,14 +132,14 @@ class LogMatchProbe:
         except TooSlowError:
             return ProbeOutcome(False, TOO_SLOW)
         except (HangingError, OSError, ValueError) as error:
-            return ProbeOutcome(False, messages.describe_file_error(error, self._path))
+            return ProbeOutcome(False, outcomes.describe_file_error(error, self._path))
         since_ms = _now_ms() - self._matched_ms
         if since_ms <= self._hold_ms:
             match = f"{since_ms / 1000:.1f} s ago: {self._line}"
-            return ProbeOutcome(False, messages.clean(f"{self._path} said {match}"))
+            return ProbeOutcome(False, outcomes.clean(f"{self._path} said {match}"))
         state = f" ({note})" if note else ""
         return ProbeOutcome(
-            True, messages.clean(f"{self._path}{state}: {count} new lines, no match")
+            True, outcomes.clean(f"{self._path}{state}: {count} new lines, no match")
         )
 
     def close(self) -> None:
@@ -149,7 +154,7 @@ class LogMatchProbe:
             for lines in _chunks(batch.lines):
                 found = self._pattern.first_of(lines)
                 if found is not None:
-                    self._matched_ms, self._line = _now_ms(), messages.clean(found, 100)
+                    self._matched_ms, self._line = _now_ms(), outcomes.clean(found, 100)
                     break  # one match is enough
                 await asyncio.sleep(0)
             if not batch.more:
@@ -165,7 +170,7 @@ def _chunks(lines: list[bytes]) -> Iterator[list[str]]:
         if chunk and (size + len(line) > LINE_MAX or len(chunk) == LINES_AT_ONCE):
             yield chunk
             chunk, size = [], 0
-        chunk.append(messages.decoded(line))
+        chunk.append(outcomes.decoded(line))
         size += len(line)
     if chunk:
         yield chunk

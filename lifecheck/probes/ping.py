@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from lifecheck.probes import PingSockets, ProbeOutcome, icmp, messages
+from lifecheck.probes import PingSockets, ProbeOutcome, icmp, outcomes
 
 PACKETS_AT_ONCE: Final = 64
 BACKLOG_MAX: Final = 4096
@@ -102,7 +102,7 @@ class PingProbe:
         self._addresses, self._ping_sockets = addresses, ping_sockets
         self._own: dict[int, EchoSocket] = {}
         self._sequence = 0
-        self.doing = f"waiting for an answer of {messages.clean(', '.join(addresses), 120)}"
+        self.doing = f"waiting for an answer of {outcomes.clean(', '.join(addresses), 120)}"
 
     async def run(self) -> ProbeOutcome:
         loop = asyncio.get_running_loop()
@@ -114,7 +114,7 @@ class PingProbe:
             while True:  # until the caller cancels the run
                 errors += self._send(pending)
                 if not pending:
-                    return ProbeOutcome(False, messages.clean("; ".join(errors)))
+                    return ProbeOutcome(False, outcomes.clean("; ".join(errors)))
                 await asyncio.wait({first}, timeout=RESEND_S)
                 if first.done():
                     took = (loop.time() - start_s) * 1000
@@ -156,7 +156,7 @@ class PingProbe:
             except BlockingIOError:  # retried with the next batch
                 continue
             except OSError as error:
-                errors.append(messages.describe_error(error, address))
+                errors.append(outcomes.describe_error(error, address))
                 del pending[nonce]
                 echoes.forget(nonce)
         return errors

@@ -8,8 +8,8 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from lifecheck.probes import ProbeOutcome, messages
-from lifecheck.probes.offload import HangingError, ThreadRunner
+from lifecheck.probes import ProbeOutcome, outcomes
+from lifecheck.probes.limits import HangingError, ThreadRunner
 
 MEMINFO: Final = "/proc/meminfo"
 
@@ -25,7 +25,7 @@ class UsageLimit:
         bound = self._clear if self._failed else self._maximum
         label = "recovers at" if self._failed else "at most"
         self._failed = value > bound
-        return ProbeOutcome(not self._failed, messages.clean(f"{text}, {label} {bound:g}"))
+        return ProbeOutcome(not self._failed, outcomes.clean(f"{text}, {label} {bound:g}"))
 
 
 class UsageProbe:
@@ -44,9 +44,9 @@ class UsageProbe:
         except HangingError as error:
             return ProbeOutcome(False, str(error))
         except OSError as error:
-            return ProbeOutcome(False, messages.describe_error(error, self._subject))
+            return ProbeOutcome(False, outcomes.describe_error(error, self._subject))
         except ValueError as error:
-            return ProbeOutcome(False, messages.clean(f"{self.doing}: {error}"))
+            return ProbeOutcome(False, outcomes.clean(f"{self.doing}: {error}"))
         return self._limit.evaluate(value, text)
 
     def close(self) -> None:
@@ -101,7 +101,7 @@ def _make_memory(options: Mapping[str, Any]) -> UsageProbe:
 def _make_disk(options: Mapping[str, Any]) -> UsageProbe:
     path: str = options["path"]
     limit = UsageLimit(options["max_percent"], _clear(options, "clear_percent", "max_percent"))
-    return UsageProbe("checking", messages.clean(path, 100), limit, lambda: _disk(path))
+    return UsageProbe("checking", outcomes.clean(path, 100), limit, lambda: _disk(path))
 
 
 def _clear(options: Mapping[str, Any], key: str, instead: str) -> float:

@@ -8,9 +8,9 @@ import socket
 from collections.abc import Mapping
 from typing import Any, Final
 
-from lifecheck.probes import ProbeOutcome, messages
-from lifecheck.probes.endpoint import ConnectError, Endpoint
-from lifecheck.probes.pattern import TOO_SLOW, BoundedPattern, TooSlowError
+from lifecheck.probes import ProbeOutcome, outcomes
+from lifecheck.probes.connection import ConnectError, Endpoint
+from lifecheck.probes.limits import TOO_SLOW, BoundedPattern, TooSlowError
 
 REPLY_MAX: Final = 4096
 
@@ -33,7 +33,7 @@ class TcpProbe:
             except TooSlowError:
                 return ProbeOutcome(False, TOO_SLOW)
             except OSError as error:
-                return ProbeOutcome(False, messages.describe_error(error, name))
+                return ProbeOutcome(False, outcomes.describe_error(error, name))
 
     def close(self) -> None:
         """Do nothing; this probe holds no resources between runs."""
@@ -45,22 +45,22 @@ class TcpProbe:
         if self._expect is None:
             return ProbeOutcome(True, f"connected to {name}")
         received = b""
-        wanted = f"not {messages.clean(self._expect.text, 60)!r}"
+        wanted = f"not {outcomes.clean(self._expect.text, 60)!r}"
         while len(received) < REPLY_MAX:
-            summary = f"{name} said {messages.quoted(received)}"
+            summary = f"{name} said {outcomes.quoted(received)}"
             if self._send and not received and not self._send.endswith(b"\n"):
                 summary += " (`send` has no line end)"
-            self.doing = messages.clean(f"{summary}, {wanted}", messages.DOING_MAX)
+            self.doing = outcomes.clean(f"{summary}, {wanted}", outcomes.DOING_MAX)
             piece = await loop.sock_recv(connection, REPLY_MAX - len(received))
             if not piece:
-                return ProbeOutcome(False, messages.clean(f"{summary} and closed, {wanted}"))
+                return ProbeOutcome(False, outcomes.clean(f"{summary} and closed, {wanted}"))
             received += piece
-            if self._expect.search(messages.decoded(received)) is not None:
+            if self._expect.search(outcomes.decoded(received)) is not None:
                 return ProbeOutcome(
-                    True, messages.clean(f"{name} said {messages.quoted(received)}")
+                    True, outcomes.clean(f"{name} said {outcomes.quoted(received)}")
                 )
         return ProbeOutcome(
-            False, messages.clean(f"{name} said {messages.quoted(received)}, {wanted}")
+            False, outcomes.clean(f"{name} said {outcomes.quoted(received)}, {wanted}")
         )
 
 

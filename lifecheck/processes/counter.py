@@ -4,9 +4,33 @@ A "rule" holds the criteria of one probe. Each command-line prefix of a rule is 
 and is called a "target"; a rule without prefixes is a single target. Methods that may change a
 count return the affected targets. `inspect` and `polled_changed` only read, so they may run in a
 thread.
+
+Tracks processes through pidfds, and counts them for each pattern that they match.
+
+The kernel may reuse a pid immediately, even with the same start time, so only a pidfd identifies a
+process. The pidfd is opened first, and then the command line is read. The command line is trusted
+only if the pidfd shows that the process is still alive afterwards. A pidfd becomes readable when
+the last thread has exited, whether or not the process is reaped. A stop, an exec or the exit of the
+main thread does not make it readable.
+
+Only the parent of a process is told its exit status. Others can get it from three sources:
+
+- The process connector, on any kernel, but not in a container. Status 0 is filtered out.
+- PIDFD_GET_INFO, from Linux 6.15 on, once the parent has reaped the process.
+- /proc/PID/stat, until the process is reaped. It shows 0 for the processes of other users.
+
+The exit tracepoint has no status. If no source has one, nothing is reported.
 """
 
+import asyncio
+import errno
+import fcntl
 import itertools
+import os
+import resource
+import select
+import signal
+import struct
 import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
@@ -14,9 +38,223 @@ from typing import Final, NamedTuple
 from lifecheck.detector import DETAIL_MAX
 from lifecheck.processes.matching import Matcher, ProcessRule, has_exited
 from lifecheck.processes.new_pids import YOUNG_MAX, NewPidTracker
-from lifecheck.processes.pidfds import NO_PIDFD, TrackedProcess, TrackedProcesses, track
 from watchdog.system import procfs
 from watchdog.timing import clock
+
+NO_PIDFD: Final = -1
+"""Placeholder for a pidfd that could not be opened; such a process is polled instead."""
+NO_SUCH_PROCESS: Final = (errno.ESRCH, errno.EINVAL, errno.ENOENT)
+"""pidfd_open errors for an exited process or a thread ID; they vary by kernel version."""
+ENDED_MAX: Final = 512
+RESERVE: Final = 128
+"""Number of file descriptors kept free for probes and connections."""
+
+
+class TrackedProcess:
+    __slots__ = ("exiting", "fd", "pid", "status", "targets")
+
+    def __init__(self, pid: int, fd: int, targets: frozenset[int]) -> None:
+        self.pid = pid
+        self.fd = fd
+        self.targets = targets
+        self.exiting = False
+        self.status: int | None = None
+        """The wait(2) status, if the process connector has reported it."""
+
+    def has_exited(self) -> bool:
+        return self.fd != NO_PIDFD and _is_readable(self.fd)
+
+    def close(self) -> None:
+        """Close the pidfd of a process that was found but will not be tracked."""
+        if self.fd != NO_PIDFD:
+            os.close(self.fd)
+
+
+def _is_readable(fd: int) -> bool:
+    poll = select.poll()
+    poll.register(fd, select.POLLIN)
+    return bool(poll.poll(0))
+
+
+def track(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | None:
+    """Open a pidfd for `pid`; return None if it has exited or `find` matches it to no pattern."""
+    try:
+        fd = os.pidfd_open(pid)
+    except OSError as error:
+        if error.errno in NO_SUCH_PROCESS:
+            return None
+        targets = find(pid)
+        return TrackedProcess(pid, NO_PIDFD, targets) if targets else None
+    targets = find(pid)
+    if not targets or _is_readable(fd):
+        os.close(fd)
+        return None
+    return TrackedProcess(pid, fd, targets)
+
+
+class TrackedProcesses:
+    """The table of tracked processes. One epoll descriptor reports all their exits."""
+
+    def __init__(self, targets: int) -> None:
+        self.epoll = select.epoll()
+        self.by_pid: dict[int, TrackedProcess] = {}
+        self.members: tuple[dict[int, TrackedProcess], ...] = tuple({} for _ in range(targets))
+        """The processes that match each pattern, oldest first."""
+        self.exiting = [0] * targets
+        """For each pattern, the number of matching processes that have begun to exit."""
+        self.polled: dict[int, TrackedProcess] = {}
+        self._by_fd: dict[int, TrackedProcess] = {}
+        self.fds_max = raise_limit()
+
+    def add(self, process: TrackedProcess) -> None:
+        """Track a process. If descriptors run short, close its pidfd and poll /proc instead."""
+        if process.fd != NO_PIDFD and len(self._by_fd) >= self.fds_max:
+            os.close(process.fd)
+            process.fd = NO_PIDFD
+        if process.fd == NO_PIDFD:
+            self.polled[process.pid] = process
+        else:
+            self._by_fd[process.fd] = process
+            self.epoll.register(process.fd, select.EPOLLIN)
+        self.by_pid[process.pid] = process
+        for target in process.targets:
+            self.members[target][process.pid] = process
+
+    def drop(self, process: TrackedProcess) -> None:
+        del self.by_pid[process.pid]
+        self._remove_from_targets(process, process.targets)
+        if process.fd == NO_PIDFD:
+            del self.polled[process.pid]
+            return
+        del self._by_fd[process.fd]
+        self.epoll.unregister(process.fd)
+        os.close(process.fd)
+
+    def move(self, process: TrackedProcess, targets: frozenset[int]) -> None:
+        self._remove_from_targets(process, process.targets)
+        process.targets = targets
+        for target in targets:
+            self.members[target][process.pid] = process
+            self.exiting[target] += process.exiting
+
+    def mark_exiting(self, process: TrackedProcess) -> None:
+        if not process.exiting:
+            process.exiting = True
+            for target in process.targets:
+                self.exiting[target] += 1
+
+    def ended(self) -> list[TrackedProcess]:
+        """Return a batch of tracked processes that have exited; call again for more."""
+        return [self._by_fd[fd] for fd, _ in self.epoll.poll(0, ENDED_MAX)]
+
+    def close(self) -> None:
+        for process in list(self.by_pid.values()):
+            self.drop(process)
+        self.epoll.close()
+
+    def _remove_from_targets(self, process: TrackedProcess, targets: Iterable[int]) -> None:
+        for target in targets:
+            del self.members[target][process.pid]
+            self.exiting[target] -= process.exiting
+
+
+def raise_limit() -> int:
+    """Raise the soft RLIMIT_NOFILE to the hard limit, and return how many pidfds fit."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft != hard:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        soft = hard
+    return max(soft - RESERVE, 0)
+
+
+DELAYS_S: Final = (0.02, 0.2, 0.8, 2.0)
+"""The delays before each attempt. The first leaves the CPU to the failover."""
+PENDING_MAX: Final = 16
+_GET_INFO: Final = 3 << 30 | 64 << 16 | 0xFF << 8 | 11
+"""PIDFD_GET_INFO with a struct pidfd_info of 64 bytes (linux/pidfd.h)."""
+_WITH_EXIT: Final = 1 << 3
+_INFO: Final = struct.Struct("=Q52xi")
+"""The `mask` and `exit_code` (a wait(2) status) fields of struct pidfd_info."""
+_EXIT_CODE_FIELD: Final = 49
+"""The index of `exit_code` in /proc/PID/stat, counted from the field after the process name."""
+
+
+class ExitStatusReader:
+    """Finds out how a process exited, and calls `report(pid, text)`, as with "exit code 1"."""
+
+    def __init__(self, report: Callable[[int, str], None]) -> None:
+        self._report = report
+        self._pending: dict[int, TrackedProcess] = {}
+
+    def follow(self, process: TrackedProcess, is_needed: Callable[[], bool]) -> None:
+        """Schedule a lookup of the exit status, which is skipped if `is_needed()` is then false."""
+        if len(self._pending) >= PENDING_MAX or process.pid in self._pending:
+            return
+        try:
+            kept = TrackedProcess(process.pid, os.dup(process.fd), process.targets)
+        except OSError:
+            return
+        kept.status = process.status
+        self._pending[kept.pid] = kept
+        asyncio.get_running_loop().call_soon(self._begin, kept, is_needed)
+
+    def note(self, pid: int, status: int) -> None:
+        """Record a wait(2) status that the process connector has reported."""
+        if (process := self._pending.get(pid)) is not None and process.status is None:
+            process.status = status
+
+    def close(self) -> None:
+        while self._pending:
+            self._pending.popitem()[1].close()
+
+    def _begin(self, process: TrackedProcess, is_needed: Callable[[], bool]) -> None:
+        self._schedule(process, DELAYS_S if is_needed() else ())
+
+    def _schedule(self, process: TrackedProcess, delays_s: tuple[float, ...]) -> None:
+        if delays_s:
+            asyncio.get_running_loop().call_later(delays_s[0], self._read, process, delays_s[1:])
+        elif self._pending.pop(process.pid, None) is not None:
+            process.close()
+
+    def _read(self, process: TrackedProcess, delays_s: tuple[float, ...]) -> None:
+        if self._pending.get(process.pid) is not process:
+            return  # closed meanwhile
+        status = reaped_status(process.fd)
+        if status is None:
+            status = process.status or zombie_status(process.pid, process.fd)
+        if status is not None:
+            self._report(process.pid, describe_exit(status))
+        self._schedule(process, delays_s if status is None else ())
+
+
+def describe_exit(status: int) -> str:
+    if os.WIFSIGNALED(status):
+        return f"signal {os.WTERMSIG(status)}"
+    return f"exit code {os.WEXITSTATUS(status)}"
+
+
+def reaped_status(fd: int) -> int | None:
+    """Return the wait status for the pidfd `fd`; None before reaping, or before Linux 6.15."""
+    info = bytearray(_INFO.pack(_WITH_EXIT, 0))
+    try:
+        fcntl.ioctl(fd, _GET_INFO, info)
+    except OSError:
+        return None
+    mask, status = _INFO.unpack(info)
+    return int(status) if mask & _WITH_EXIT else None
+
+
+def zombie_status(pid: int, fd: int) -> int | None:
+    """Return a zombie's wait status, or None. /proc shows 0 to other users, so 0 yields None."""
+    fields = procfs.read_all(f"/proc/{pid}/stat").rpartition(b")")[2].split()
+    if len(fields) <= _EXIT_CODE_FIELD or fields[0] != b"Z":
+        return None
+    try:
+        signal.pidfd_send_signal(fd, 0)
+    except OSError:
+        return None  # it has been reaped, so the pid may have belonged to another process
+    return int(fields[_EXIT_CODE_FIELD]) or None
+
 
 FEW: Final = 16
 """Up to this many matches are rechecked after an exit, as a child may have inherited its title."""

@@ -11,12 +11,16 @@ import functools
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol, TypeVar
 
-from lifecheck.processes.accelerators import Accelerators
-from lifecheck.processes.accelerators.sources import AcceleratorSet
-from lifecheck.processes.counter import MatchCounts, ProcessCounter, ScanResult
+from lifecheck.processes.accelerators import Accelerators, AcceleratorSet
+from lifecheck.processes.counter import (
+    ExitStatusReader,
+    MatchCounts,
+    ProcessCounter,
+    ScanResult,
+    TrackedProcess,
+)
 from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.new_pids import YOUNG_MAX
-from lifecheck.processes.pidfds import ExitStatusReader, TrackedProcess
 from watchdog.system import procfs
 from watchdog.timing import clock
 

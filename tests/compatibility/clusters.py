@@ -16,7 +16,7 @@ from ipc import client
 from tests.system.interfaces import health
 from tests.system.postgresql.test_cluster import site
 from tests.system.services.managed import managed, table
-from watchdog.guardian.programs import run_record as predecessor
+from watchdog.guardian import directories
 
 TIMEOUT_S = 120
 CHECKS = """
@@ -108,7 +108,7 @@ class Observation:
         for file in (self.home / "data").iterdir():
             if file.is_file() and file.suffix != ".lock":
                 self.files[file.name] = file.read_bytes()
-        note = predecessor.file_of(str(self.home / "run"), str(self.home / "data"))
+        note = directories.run_record_path(str(self.home / "run"), str(self.home / "data"))
         self.files["guardian.note"] = Path(note).read_bytes()
         self.files["authkey"] = (self.home.parent / "authkey").read_bytes()
         plans = []

@@ -27,9 +27,8 @@ from tests.compatibility.surface import MINIMAL_CONFIG
 from tests.conventions.sources import none
 from watchdog.cli.group import main
 from watchdog.config.local.membership import read_addresses
-from watchdog.guardian.programs import run_record
-from watchdog.guardian.storage import stored_vips
-from watchdog.guardian.storage.ledger import SERVER, LedgerFile, read_server, split_targets
+from watchdog.guardian import directories, ledger
+from watchdog.guardian.ledger import SERVER, LedgerFile, read_server, split_targets
 from watchdog.log import history_format
 from watchdog.plan.model import parse_plan
 from watchdog.resources.postgresql.admin.installation import AdoptionFile
@@ -137,8 +136,10 @@ def _server_changes(file):
 
 
 def _guardian_note(file):
-    Path(run_record.file_of(str(file.parent), str(file.parent))).write_bytes(file.read_bytes())
-    return run_record.read(str(file.parent), str(file.parent))
+    Path(directories.run_record_path(str(file.parent), str(file.parent))).write_bytes(
+        file.read_bytes()
+    )
+    return directories.read_run_record(str(file.parent), str(file.parent))
 
 
 def _vips(file):
@@ -146,7 +147,7 @@ def _vips(file):
     boot_id = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
     text = file.read_text()
     file.write_text(text.replace(json.loads(text)["boot"], boot_id))
-    return stored_vips.read(str(file.parent))
+    return ledger.read_vips(str(file.parent))
 
 
 def _ledger(file):

@@ -39,7 +39,7 @@ NOT_A_READING = ("fromtimestamp", "fromisoformat", "strftime", "gmtime", "timede
 SPAWNERS = {
     "watchdog/guardian/programs/spawning.py": "node process, helpers, hooks, restart actions",
     "watchdog/guardian/programs/privileged.py": "becomes lifecheck",
-    "watchdog/guardian/backstops/sentinel.py": "forks the sentinel, before any thread",
+    "watchdog/guardian/sentinel.py": "forks the sentinel, before any thread",
     "watchdog/guardian/history_process.py": "forks the writer of the history, before any thread",
     "watchdog/cli/daemon/run.py": "execs the guardian",
     "watchdog/cli/common/inherited.py": "restarts a command in a UTF-8 locale",
@@ -93,7 +93,7 @@ CATCHERS = {
     "watchdog/shell/election_loop.py": "passes an exception from a callback to the daemon",
     "watchdog/guardian/main.py": "the daemon's edge",
     "watchdog/guardian/__main__.py": "the daemon's edge",
-    "watchdog/guardian/backstops/sentinel_loop.py": "the edge of the sentinel, which never returns",
+    "watchdog/guardian/sentinel.py": "the edge of the sentinel, which never returns",
     "watchdog/log/history_writer.py": "the history process's edge",
     "watchdog/web/__main__.py": "the health port's edge",
     "watchdog/resources/process.py": "the edge of the resource managers",

@@ -88,8 +88,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.core.settings",
             # `check` applies the rules of the processes that will run.
             "watchdog.core.two_node.deciding_vote",
-            "watchdog.guardian.hooks.hook_files",
-            "watchdog.guardian.network.ipv6",
+            "watchdog.guardian.network.link.why_ipv6_is_off",
             "watchdog.guardian.network.routes",
             "watchdog.guardian.programs.users",
             "watchdog.guardian.resources.service_groups",
@@ -128,15 +127,15 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.core.members.membership",
             "watchdog.core.messages",
             "watchdog.core.settings",
-            "watchdog.guardian.hooks.hook_files",
-            "watchdog.guardian.hooks.hook_start",  # for `hook test`
+            "watchdog.guardian.programs.hook_start",  # for `hook test`
             "watchdog.guardian.network.gate",  # the preflight runs the daemon's self-test
             "watchdog.guardian.programs.children.account_for",
             "watchdog.guardian.programs.providers.ProviderCall",  # `check` tests the providers
             "watchdog.guardian.programs.helpers.KEEPER_STATE",  # `clone` reads the primary record
             "watchdog.guardian.programs.users",
             "watchdog.guardian.resources.service_groups",  # `service test` lets a unit start
-            "watchdog.guardian.storage",  # `run` must not use the directories of another daemon
+            "watchdog.guardian.directories",  # `run` must not use those of another daemon
+            "watchdog.guardian.ledger",
             "watchdog.history",
             "watchdog.resources.agents",  # for `service test`
             "watchdog.resources.postgresql",  # for `quorumdog postgresql`
@@ -164,11 +163,10 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "lifecheck.probes",
             "watchdog.core.maintenance",  # the merge rule of operator commands
             "watchdog.core.messages",
-            "watchdog.guardian.hooks.hook_group",
             "watchdog.guardian.network.addresses",  # where the server listens
             "watchdog.guardian.programs",
             "watchdog.guardian.resources",
-            "watchdog.guardian.storage.ledger",
+            "watchdog.guardian.ledger",
             "ipc.requests.NOTE_MAX",  # the space for a payload
         ),
         ("cryptography",),
@@ -176,7 +174,6 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "watchdog.scripts": (
         (
             *SHARED,
-            "watchdog.guardian.hooks.hook_files",
             "watchdog.guardian.programs",
             "watchdog.resources.services.launcher",
             "lifecheck.probes",
@@ -214,9 +211,7 @@ PURE = (
     "watchdog.resources.postgresql.rules",
     "watchdog.resources.services.rules",
     "watchdog.guardian.network.arp",
-    "watchdog.guardian.network.challenge",
-    "watchdog.guardian.network.nft.backlog",
-    "watchdog.guardian.network.nft.encoding",
+    "watchdog.guardian.network.nft_codec",
     "watchdog.shell.probes.results",
     "watchdog.shell.views.health",
     "watchdog.shell.views.pgpool",
@@ -230,13 +225,11 @@ PURE = (
     "watchdog.web.connection_limiter",
     "lifecheck.check",
     "lifecheck.detector",
-    "lifecheck.details",
-    "lifecheck.process_count",
     "lifecheck.probes.icmp",
     "lifecheck.probes.lines",
     "lifecheck.processes.new_pids",
     "lifecheck.settings",
-    "lifecheck.summary",
+    "lifecheck.reports",
     "ipc.framing",
     "ipc.key",
     "ipc.messages",

@@ -21,7 +21,7 @@ from watchdog.config.checks.parse import read_check
 from watchdog.config.checks.plan import check_row
 from watchdog.core import events
 from watchdog.core.states import State
-from watchdog.guardian.rules import helper_supervisor, node_supervisor
+from watchdog.guardian.rules import supervisors
 from watchdog.plan.model import check_from
 from watchdog.shell import __main__ as node_process
 from watchdog.shell.views import pgpool
@@ -52,9 +52,9 @@ SAMPLES: Final[dict[str, dict[str, Any]]] = {
         (settings.TIMEOUT_MIN_MS, values.BOUND_MIN_MS),
         (accelerators.NAMES, values.ACCELERATORS),
         (check_change.PROBES_MAX, schema.PROBES_MAX),
-        (node_process.EXIT_REFUSED, node_supervisor.EXIT_REFUSED),
-        (web.EXIT_REFUSED, helper_supervisor.EXIT_REFUSED),
-        (lifecheck.EXIT_REFUSED, helper_supervisor.EXIT_REFUSED),
+        (node_process.EXIT_REFUSED, supervisors.EXIT_REFUSED),
+        (web.EXIT_REFUSED, supervisors.EXIT_REFUSED),
+        (lifecheck.EXIT_REFUSED, supervisors.EXIT_REFUSED),
         (node_link.NAME, events.LIFECHECK),
         (status_text.DRILL, drill.REASON),
         (status_details.LIFECHECK, events.LIFECHECK),

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from lifecheck.interfaces import InheritedSockets, ProbeFactories
+from lifecheck.probers import InheritedSockets, ProbeFactories
 from lifecheck.probes import PingSockets, ProbeOutcome
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.runner import CheckRunner

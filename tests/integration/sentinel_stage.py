@@ -20,11 +20,10 @@ from typing import Any, Final, TypeVar
 
 from tests.integration.plans import changed, plan_for
 from watchdog.child.packets import ArmExitRelease
-from watchdog.guardian.backstops import sentinel
-from watchdog.guardian.hooks.hook_group import HookGroup
+from watchdog.guardian import directories, sentinel
 from watchdog.guardian.network.addresses import Address, AddressSocket
-from watchdog.guardian.programs import marks, run_record
-from watchdog.guardian.storage import locks
+from watchdog.guardian.programs import processes
+from watchdog.guardian.programs.processes import HookGroup
 from watchdog.plan.model import HookPlan, Plan, VipPlan
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, Instant
@@ -60,12 +59,16 @@ class Obeying:
     """The guardian side: executes the test's JSON commands."""
 
     def __init__(self, the_plan: Plan) -> None:
-        lock = locks.take_guardian_lock(the_plan.node.data_dir)
-        self._node_lock, _ = locks.take_node_lock(the_plan.node.data_dir, the_plan.node.run_dir)
+        lock = directories.take_guardian_lock(the_plan.node.data_dir)
+        self._node_lock, _ = directories.take_node_lock(
+            the_plan.node.data_dir, the_plan.node.run_dir
+        )
         tag = _tag(os.getpid())
-        mark = marks.set_new()
+        mark = processes.set_new_mark()
         self._sentinel = sentinel.start(the_plan, tag, self._node_lock, lock, mark)
-        run_record.write(the_plan.node.run_dir, the_plan.node.data_dir, mark, self._sentinel.pid)
+        directories.write_run_record(
+            the_plan.node.run_dir, the_plan.node.data_dir, mark, self._sentinel.pid
+        )
         self._netlink = AddressSocket()
         self._children: list[subprocess.Popen[bytes]] = []
 

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.integration.watchdog.guardian.resources.test_database import running
+from watchdog.guardian.ledger import SERVER, write_server
 from watchdog.guardian.resources.database import identify
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
-from watchdog.guardian.storage.ledger import SERVER, write_server
 
 FILE = Path(__file__).parents[2] / "packaging" / "clear_vips.py"
 _spec = importlib.util.spec_from_file_location("clear_vips", FILE)

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.support import readable
-from watchdog.guardian.backstops import hardware_watchdog as hw
+from watchdog.guardian import machine_reset as hw
 
 
 class Device:

@@ -18,8 +18,8 @@ from tests.nemesis.order import APP, POOLER, Event
 from tests.nemesis.verdict import Record
 from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import INTERFACE, VIP
+from watchdog.guardian.directories import group_tag_of
 from watchdog.guardian.resources import service_groups
-from watchdog.guardian.storage.directories import group_tag_of
 
 PORT: Final = 6432
 FENCE_OPTION: Final = '\nfence = ["{shared}/fence"]'

@@ -100,7 +100,7 @@ echo "RESULT the gate blocks the VIPs of a frozen node"
 # this kernel, whose tracepoint lacks a field for the filter.
 /usr/lib/quorumdog/bin/python -I <<'END'
 import subprocess
-from lifecheck.processes.accelerators.sources import PerfRingBuffer
+from lifecheck.processes.accelerators import PerfRingBuffer
 from watchdog.guardian.programs import privileged
 
 read, ioctl = privileged._read, privileged.libc.ioctl

@@ -16,11 +16,11 @@ from tests.simulation.kernel import Kernel
 from tests.simulation.node_process import GUARD_DELAY_NS, NodeProcess
 from tests.simulation.sentinel_process import SentinelProcess
 from watchdog.child import packets
+from watchdog.guardian.ledger import pack_record, unpack_record
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import TEARING_DOWN, ClaimPhase
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import Policy
-from watchdog.guardian.storage.ledger import pack_record, unpack_record
 from watchdog.system import slot_format
 from watchdog.timing.instant import MS
 

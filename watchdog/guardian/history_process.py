@@ -17,8 +17,7 @@ from watchdog.guardian import scheduling
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs import children, processes, users
-from watchdog.guardian.programs.reaper import Reaper
-from watchdog.guardian.programs.spawning import separate
+from watchdog.guardian.programs.spawning import Reaper, separate
 from watchdog.log import history_writer
 from watchdog.log.history_sink import ROOM, open_pair
 from watchdog.plan.model import Plan

@@ -25,39 +25,39 @@ from watchdog.child.packets import (
     pack,
     unpack_to_guardian,
 )
-from watchdog.guardian.background_jobs import BackgroundJobs
-from watchdog.guardian.backstops import hardware_watchdog, self_fence
-from watchdog.guardian.backstops.sentinel import Sentinel
-from watchdog.guardian.exit_release import ExitReleaseSender
+from watchdog.guardian import machine_reset
+from watchdog.guardian.directories import tag_of
 from watchdog.guardian.history_process import HistoryProcess, RestartContext
-from watchdog.guardian.hooks.hook_start import HookStarter
-from watchdog.guardian.hooks.repeater import HookRepeater
-from watchdog.guardian.hooks.restarts import RestartRunner
-from watchdog.guardian.hooks.runner import HookRunner
+from watchdog.guardian.ledger import LedgerWriter
 from watchdog.guardian.log import GuardianLog
-from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.loop import BackgroundJobs, EventLoop
 from watchdog.guardian.network import tcp_reset
 from watchdog.guardian.network.arp import VipClaim
-from watchdog.guardian.network.changes import AddressMonitor
 from watchdog.guardian.network.gate import Gate, clear
 from watchdog.guardian.network.gateway_prober import GatewayProber
-from watchdog.guardian.network.prober import VipProber
-from watchdog.guardian.network.resolver import AddressResolver
+from watchdog.guardian.network.prober import AddressResolver, VipProber
 from watchdog.guardian.network.routes import RouteSet
-from watchdog.guardian.network.vip import VipSet
-from watchdog.guardian.programs.children import InheritedDescriptors, NodeProcess, keeper_account
-from watchdog.guardian.programs.feeds import NODE, PlanFeeds
+from watchdog.guardian.network.vip import AddressMonitor, VipSet
+from watchdog.guardian.programs.children import (
+    NODE,
+    InheritedDescriptors,
+    NodeProcess,
+    PlanFeeds,
+    SealedPlan,
+    keeper_account,
+)
 from watchdog.guardian.programs.helpers import COMMANDS, Helpers, HelperSetup, helpers_of
+from watchdog.guardian.programs.hook_start import HookStarter
+from watchdog.guardian.programs.hooks import HookRepeater, HookRunner, RestartRunner
 from watchdog.guardian.programs.providers import ProviderRunner
-from watchdog.guardian.programs.reaper import Reaper
 from watchdog.guardian.programs.script_runners import ScriptRunners
+from watchdog.guardian.programs.spawning import Reaper
 from watchdog.guardian.programs.users import Account
 from watchdog.guardian.reload.coordinator import ReloadCoordinator
-from watchdog.guardian.reload.plan_change import PlanChange, PlanChangeContext
-from watchdog.guardian.reload.protected_vips import ProtectedVips
-from watchdog.guardian.resources.admin_launcher import AdminLauncher
-from watchdog.guardian.resources.keeper_handler import KeeperHandler
-from watchdog.guardian.resources.terminators import (
+from watchdog.guardian.reload.plan_change import PlanChange, PlanChangeContext, ProtectedVips
+from watchdog.guardian.resources.workloads import (
+    AdminLauncher,
+    KeeperHandler,
     PostgresTerminator,
     ServiceTerminator,
     kill_leftover,
@@ -65,9 +65,7 @@ from watchdog.guardian.resources.terminators import (
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import needs_restart, policy_of
-from watchdog.guardian.storage.directories import tag_of
-from watchdog.guardian.storage.ledger import LedgerWriter
-from watchdog.guardian.storage.sealed_memory import SealedPlan
+from watchdog.guardian.sentinel import ExitReleaseSender, Sentinel
 from watchdog.guardian.systemd_notify import SystemdNotifier
 from watchdog.plan.model import Plan, VipPlan
 from watchdog.system import libc
@@ -140,7 +138,7 @@ class Machine:
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
         self._gateways = GatewayProber(plan, loop, log, feed, self._held_epoch)
         self._resolver = AddressResolver(loop, plan.node.scheduling, self._send_answer)
-        self._hardware = hardware_watchdog.HardwareWatchdog(
+        self._hardware = machine_reset.HardwareWatchdog(
             plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
         )
         self._node: NodeProcess | None = None
@@ -310,7 +308,7 @@ class Machine:
                     how=how,
                     why="this node could not release its VIPs and resources in time",
                 )
-                self._warn_if("self_fence_failed", self_fence.fence(how))
+                self._warn_if("self_fence_failed", machine_reset.self_fence(how))
             case act.CheckMachine():
                 self._check()
             case act.CheckHooks(rid):

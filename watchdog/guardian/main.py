@@ -16,21 +16,25 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from watchdog import authkey
-from watchdog.guardian import scheduling, systemd_notify
-from watchdog.guardian.backstops import hardware_watchdog, self_fence, sentinel
+from watchdog.guardian import (
+    directories,
+    ledger,
+    machine_reset,
+    scheduling,
+    sentinel,
+    systemd_notify,
+)
 from watchdog.guardian.history_process import HistoryProcess
-from watchdog.guardian.hooks import hook_group
+from watchdog.guardian.ledger import LedgerWriter
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.machine import Machine, StartupState
 from watchdog.guardian.network import gate, vip
-from watchdog.guardian.programs import children, helpers, marks, processes, run_record
+from watchdog.guardian.programs import children, helpers, processes
 from watchdog.guardian.resources import service_groups
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import policy_of
-from watchdog.guardian.storage import directories, ledger, locks, sealed_memory, stored_vips
-from watchdog.guardian.storage.ledger import LedgerWriter
 from watchdog.log.history_sink import HistorySink
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 from watchdog.system import libc, procfs
@@ -155,13 +159,13 @@ def run(
         sentinel.SentinelError,
         directories.DirectoryError,
         ledger.LedgerError,
-        locks.LockedError,
+        directories.LockedError,
         scheduling.NotPermittedError,
     ) as error:
         log.alarm("not_started", why=str(error))
         if isinstance(error, GuardianStartError):
             return error.code
-        return EXIT_FAILURE if isinstance(error, locks.LockedError) else EXIT_REFUSED
+        return EXIT_FAILURE if isinstance(error, directories.LockedError) else EXIT_REFUSED
     finally:
         history.end()
 
@@ -185,8 +189,8 @@ def _run(
     lock, run_lock = _lock_directories(plan)
     held.callback(os.close, lock)
     held.callback(os.close, run_lock)
-    held.callback(hook_group.remove_all, directories.group_tag_of(plan.node.data_dir))
-    reserved = locks.reserve_vips(plan.held_vips)
+    held.callback(processes.remove_cgroups, directories.group_tag_of(plan.node.data_dir))
+    reserved = directories.reserve_vips(plan.held_vips)
     directories.take_over(plan.node, account)
     history.prepare(plan, account)
     scheduling.apply_at_start(plan.node.scheduling)
@@ -196,15 +200,15 @@ def _run(
     _check_capabilities(plan)
     _check_backstops(plan)
     guardian = Guardian(plan, log)
-    inherited = marks.own()
+    inherited = processes.own_mark()
     targets = ledger.read_server(os.path.join(plan.node.data_dir, ledger.SERVER))
     server, _ = ledger.split_targets(targets)
     guardian.machine.clean(server, had_vips=_remove_former_vips(plan))
-    if left := stored_vips.remove_routes(plan.node.data_dir):
+    if left := ledger.remove_routes(plan.node.data_dir):
         log.warning("route_left", why=left)
     if guardian.machine.needs_subreaper:
         libc.become_subreaper()
-    node_lock, killed = locks.take_node_lock(plan.node.data_dir, plan.node.run_dir, inherited)
+    node_lock, killed = directories.take_node_lock(plan.node.data_dir, plan.node.run_dir, inherited)
     for pid in killed:
         log.warning("orphan_killed", pid=pid)
     file = ledger.LedgerFile(plan.node.data_dir, plan.node.cluster_id, plan.node.name)
@@ -216,7 +220,9 @@ def _run(
     except OSError as error:
         log.warning("history_interrupted", why=error.strerror or str(error))
     key = _key_memory(plan.node.authkey_file)  # after the fork, which must not inherit the key
-    mark = marks.set_new()  # before any child is spawned: only marked processes may be killed
+    mark = (
+        processes.set_new_mark()
+    )  # before any child is spawned: only marked processes may be killed
     sentinel_process = _fork_sentinel(plan, guardian.tag, node_lock, lock, mark, history.entries)
     _write_run_record(plan, mark, sentinel_process, log)
     try:
@@ -232,7 +238,7 @@ def _run(
     prepared = StartupState(
         command=commands.node,
         handles=children.InheritedDescriptors(
-            sealed_memory.seal(os.pread(plan_fd, PLAN_SIZE_MAX, 0)),
+            children.seal(os.pread(plan_fd, PLAN_SIZE_MAX, 0)),
             key,
             node_lock,
             history.questions.fileno(),
@@ -269,7 +275,7 @@ def _write_run_record(
     """Store the tag `mark` that our descendants inherit, so the next guardian can kill them."""
     try:
         pid = sentinel_process.pid if sentinel_process else 0
-        run_record.write(plan.node.run_dir, plan.node.data_dir, mark, pid)
+        directories.write_run_record(plan.node.run_dir, plan.node.data_dir, mark, pid)
     except OSError as error:
         log.warning("record_failed", why=error.strerror or str(error))
 
@@ -287,9 +293,9 @@ def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
 
 def _remove_former_vips(plan: Plan) -> bool:
     """Remove the VIPs that a dead guardian listed on disk. Return True if there was such a list."""
-    former = stored_vips.read(plan.node.data_dir)
+    former = ledger.read_vips(plan.node.data_dir)
     own = {one for member in plan.node.members for one in (member.address, member.second_address)}
-    left = stored_vips.remove(former or (), own)
+    left = ledger.remove_vips(former or (), own)
     if left:  # nftables still blocks that VIP, and its address expires within seconds
         why = f"a VIP of the previous run cannot be removed: {left}; start the daemon again"
         raise GuardianStartError(why, EXIT_FAILURE)
@@ -298,25 +304,27 @@ def _remove_former_vips(plan: Plan) -> bool:
 
 def _store_vips(plan: Plan, log: GuardianLog) -> None:
     """Record the VIPs on disk. On failure, a later clean-up relies on the configuration file."""
-    stored_vips.forget(plan.node.data_dir)
+    ledger.forget_vips(plan.node.data_dir)
     if not plan.has_gated_traffic:
         return
-    if why := stored_vips.write(plan.node.data_dir, plan.held_vips, plan.routes):
+    if why := ledger.write_vips(plan.node.data_dir, plan.held_vips, plan.routes):
         log.warning("vips_not_stored", why=why)
 
 
 def _lock_directories(plan: Plan) -> tuple[int, int]:
     """Lock the data and run directories before changing them; another daemon may use them."""
     directories.make(plan.node.data_dir, directories.DATA_MODE)
-    lock = locks.take_guardian_lock(plan.node.data_dir)
+    lock = directories.take_guardian_lock(plan.node.data_dir)
     directories.make(plan.node.run_dir, directories.RUN_MODE)
     is_shared = not sentinel.is_needed(plan)
-    return lock, locks.take_run_lock(plan.node.run_dir, plan.node.data_dir, is_shared=is_shared)
+    return lock, directories.take_run_lock(
+        plan.node.run_dir, plan.node.data_dir, is_shared=is_shared
+    )
 
 
 def _check_backstops(plan: Plan) -> None:
     policy = policy_of(plan)
-    why = self_fence.trial(policy.self_fence)
+    why = machine_reset.self_fence_problem(policy.self_fence)
     is_in_use = False
     if policy.has_services:
         why = why or service_groups.provide()
@@ -325,7 +333,7 @@ def _check_backstops(plan: Plan) -> None:
     # The self-test would disarm a watchdog that must still reset this machine.
     if policy.watchdog_ns and not is_in_use:
         seconds = policy.watchdog_ns // SECOND
-        why = why or hardware_watchdog.trial(plan.node.watchdog_device, seconds)
+        why = why or machine_reset.watchdog_problem(plan.node.watchdog_device, seconds)
     if why:
         raise GuardianStartError(why)
 
@@ -372,4 +380,4 @@ def _key_memory(path: str) -> int:
                 f"cannot read cluster.authkey_file {path}: {error.strerror}; "
                 f"`quorumdog key gen` makes one, and every node needs the same"
             ) from None
-    return sealed_memory.sealed("authkey", key)
+    return children.sealed("authkey", key)

@@ -15,9 +15,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from lifecheck.probes import styles
+from lifecheck.probes import outcomes
 from lifecheck.probes.command import KEY_SIZE_MAX, NOT_RUN, REPLY, runner_socket
-from lifecheck.probes.offload import HangingError, ThreadRunner
+from lifecheck.probes.limits import HangingError, ThreadRunner
 from watchdog.plan.model import Plan, ProbePlan
 from watchdog.scripts import programs
 from watchdog.system.child_process import ChildProcess
@@ -46,7 +46,9 @@ class CheckCommand:
         try:
             prepare = partial(programs.prepare, tuple(options["argv"]), options["user"])
             program = await self._thread.call(prepare)
-            child = self._child = programs.start(program, styles.ENVIRONMENTS.get(options["style"]))
+            child = self._child = programs.start(
+                program, outcomes.ENVIRONMENTS.get(options["style"])
+            )
         except (OSError, HangingError) as error:
             return NOT_RUN, f"cannot run as {options['user']}: {error}".encode(errors="replace")
         try:

@@ -13,7 +13,6 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from watchdog.guardian.hooks import hook_files
 from watchdog.guardian.programs import users
 from watchdog.system import executables
 from watchdog.system.child_process import ChildProcess, popen
@@ -46,9 +45,9 @@ def prepare(argv: tuple[str, ...], user: str) -> Program:
         except OSError as error:
             raise OSError(f"{file}: {error.strerror}; correct the path") from None
     owners = {0, os.geteuid(), account.uid if account else 0}
-    if refusal := hook_files.refusal(argv, owners, account):
+    if refusal := users.file_refusal(argv, owners, account):
         raise OSError(f"{path}: {refusal.text}")
-    if script and (refusal := hook_files.ownership_refusal(script, owners)):
+    if script and (refusal := users.ownership_refusal(script, owners)):
         raise OSError(f"{script}: {refusal.text}")
     return Program(argv, account)
 

@@ -11,9 +11,9 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 from lifecheck.detector import DETAIL_MAX
 from lifecheck.probes import http
+from lifecheck.probes.connection import PlainStream
 from lifecheck.probes.http import BODY_MAX, HEAD_MAX, HttpProbe
-from lifecheck.probes.pattern import BoundedPattern
-from lifecheck.probes.stream import PlainStream
+from lifecheck.probes.limits import BoundedPattern
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, noise
 from tests.fuzz.texts import pieces_sample

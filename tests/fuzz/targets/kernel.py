@@ -17,11 +17,9 @@ from lifecheck.probes import icmp
 from tests.fuzz.engine import PAST, REFUSED, VALID, Target, brief
 from tests.fuzz.mutate import Mutator, Sample, Span, damaged, noise
 from tests.fuzz.texts import pieces_sample
-from watchdog.guardian.hooks import hook_group
 from watchdog.guardian.network import addresses as network_addresses
-from watchdog.guardian.network import arp, challenge
-from watchdog.guardian.network.nft import encoding, tables
-from watchdog.guardian.network.nft import encoding as attribute
+from watchdog.guardian.network import arp, gate, nft_codec
+from watchdog.guardian.programs import processes
 from watchdog.shell.monitors.interfaces import Interfaces, RtnetlinkType
 from watchdog.system import netlink, procfs
 
@@ -152,8 +150,8 @@ def link_frames() -> Target:
     frames += arp.announcements(bytes(6), _V4.packed)
     frames += [arp.probe(mac, _V4.packed), arp.probe(mac, _V6.packed)]
     for packed in (_V4.packed, _V6.packed):
-        source = challenge.ChallengeSource(mac, packed, 7)
-        frames += challenge.ip_requests(source, arp.VipClaim(mac, packed), 0, 7)
+        source = arp.ChallengeSource(mac, packed, 7)
+        frames += arp.ip_requests(source, arp.VipClaim(mac, packed), 0, 7)
     samples = [
         Sample(frame, tuple((at, at + 2) for at in range(0, len(frame) - 1, 2))) for frame in frames
     ]
@@ -163,7 +161,7 @@ def link_frames() -> Target:
         return noise(rng, 200) if rng.random() < 0.05 else mutate(rng)
 
     def judge(data: bytes) -> int:
-        if reply := challenge.parse_reply(data, 7):
+        if reply := arp.parse_reply(data, 7):
             assert reply.claim.packed in data
         claim = arp.parse_claim(data)
         if claim is None:
@@ -200,7 +198,11 @@ def proc_files() -> Target:
     def judge(data: bytes) -> int:
         if data[:1] == b"m":
             text = data[1:].decode(errors="surrogateescape")
-            return VALID if hook_group.find_mount(text) + hook_group.own_path(text) else PAST
+            return (
+                VALID
+                if processes.find_cgroup_mount(text) + processes.own_cgroup_path(text)
+                else PAST
+            )
         found = procfs.parse_stat(data[1:])
         if found is None:
             return REFUSED if b")" not in data else PAST
@@ -239,25 +241,25 @@ def echoes() -> Target:
 
 def nft_answers() -> Target:
     """Answers of nf_tables: results of transactions, and lists of tables, chains, sets, rules."""
-    name, counts = attribute.text(1, "quorumdog"), attribute.u32(2, 0) + attribute.u32(3, 4)
-    handle, hook = attribute.u64(4, 9), attribute.nest(4, attribute.u32(1, 0), attribute.u32(2, 5))
+    name, counts = nft_codec.text(1, "quorumdog"), nft_codec.u32(2, 0) + nft_codec.u32(3, 4)
+    handle, hook = nft_codec.u64(4, 9), nft_codec.nest(4, nft_codec.u32(1, 0), nft_codec.u32(2, 5))
     bodies = {
-        encoding.NEWTABLE: name + counts + handle,
-        encoding.NEWCHAIN: name
-        + attribute.u64(2, 5)
-        + attribute.text(3, "in")
+        nft_codec.NEWTABLE: name + counts + handle,
+        nft_codec.NEWCHAIN: name
+        + nft_codec.u64(2, 5)
+        + nft_codec.text(3, "in")
         + hook
-        + attribute.u32(5, 1),
-        encoding.NEWSET: name + attribute.text(2, "lease") + attribute.u64(16, 3),
-        encoding.NEWRULE: name + attribute.text(2, "in") + attribute.u64(3, 7),
-        encoding.NEWGEN: attribute.u32(1, 12),
+        + nft_codec.u32(5, 1),
+        nft_codec.NEWSET: name + nft_codec.text(2, "lease") + nft_codec.u64(16, 3),
+        nft_codec.NEWRULE: name + nft_codec.text(2, "in") + nft_codec.u64(3, 7),
+        nft_codec.NEWGEN: nft_codec.u32(1, 12),
     }
     samples = [
-        _message(encoding.SUBSYSTEM << 8 | kind, bytes((1, 0, 0, 0)) + body)
+        _message(nft_codec.SUBSYSTEM << 8 | kind, bytes((1, 0, 0, 0)) + body)
         for kind, body in bodies.items()
     ]
     samples += [sample for sample in _rtnetlink_samples() if sample.data[4:6] in {b"\2\0", b"\3\0"}]
-    pool = (*POOL, name, handle, hook, counts, attribute.text(2, "lease"), attribute.u32(1, 1))
+    pool = (*POOL, name, handle, hook, counts, nft_codec.text(2, "lease"), nft_codec.u32(1, 1))
     return Target("nft-answers", _streams(samples, pool), _judge_nft, 30, 5)
 
 
@@ -279,24 +281,24 @@ def _judge_nft(data: bytes) -> int:
 
 
 def _outcomes(data: bytes) -> None:
-    for seq, code in encoding.outcome(data):
+    for seq, code in nft_codec.outcome(data):
         assert 0 <= seq < 2**32
         assert 0 <= code <= netlink.ERRNO_MAX
 
 
 def _things(data: bytes) -> None:
-    answers, _ = encoding.answers(data, SEQ)
-    encoding.was_torn(data)
-    for thing in tables.objects(answers, "quorumdog"):
+    answers, _ = nft_codec.answers(data, SEQ)
+    nft_codec.was_torn(data)
+    for thing in gate.objects(answers, "quorumdog"):
         assert len(thing.text) < 70_000
     _demand(answers)
 
 
 def _generation(data: bytes) -> None:
-    tables.generation(encoding.answers(data, SEQ)[0])
+    gate.generation(nft_codec.answers(data, SEQ)[0])
 
 
-def _demand(answers: list[encoding.NftReply]) -> None:
+def _demand(answers: list[nft_codec.NftReply]) -> None:
     """Count an input that produced no answer as rejected early."""
     if not answers:
         raise ValueError("nf_tables: nothing")

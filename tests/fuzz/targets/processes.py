@@ -9,9 +9,9 @@ from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, Sample, damaged, noise, pick
 from watchdog.child import packets as wire_packets
 from watchdog.child.packets import Packet, PacketError
-from watchdog.guardian.hooks import hook_start
-from watchdog.guardian.hooks.hook_start import HookOutput
 from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.programs import hook_start
+from watchdog.guardian.programs.hook_start import HookOutput
 from watchdog.timing.instant import Instant
 
 HEARERS: Final = (

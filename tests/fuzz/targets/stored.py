@@ -13,8 +13,8 @@ from tests.fuzz.mutate import Mutator, damaged, noise, pick
 from tests.fuzz.packs import POOL, sample
 from tests.wire.samples import CLUSTER_ID, DRAIN, RECORD, RECORD_WITH_LIST, TERM
 from watchdog.core.key_rotation import KeyRing
+from watchdog.guardian.ledger import LedgerError, LedgerFile
 from watchdog.guardian.rules.actions import LedgerRecord
-from watchdog.guardian.storage.ledger import LedgerError, LedgerFile
 from watchdog.system import slot_format
 from watchdog.system.slot_file import SlotFile
 from watchdog.system.slot_format import SlotDamage

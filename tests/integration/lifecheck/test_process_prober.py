@@ -7,8 +7,8 @@ from typing import Any
 
 from lifecheck.check import CheckState
 from lifecheck.detector import CheckVerdict
+from lifecheck.probers import ProcessProber
 from lifecheck.probes import ProbeOutcome
-from lifecheck.process_prober import ProcessProber
 from tests.integration.lifecheck_node import eventually
 from tests.unit.lifecheck.checks import RESTART, plan, process
 from watchdog.timing import clock

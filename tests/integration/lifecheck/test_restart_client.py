@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from lifecheck import restart_client as module
-from lifecheck.restart_client import GuardianGoneError, RestartClient
+from lifecheck import runner as module
+from lifecheck.runner import GuardianGoneError, RestartClient
 from tests.integration.lifecheck_node import eventually, with_tasks
 from watchdog.child.packets import RestartEnded, RestartWanted, pack, unpack_from_lifecheck
 

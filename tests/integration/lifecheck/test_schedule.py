@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from lifecheck.probers import ProbeSchedule
 from lifecheck.probes import ProbeOutcome
-from lifecheck.schedule import ProbeSchedule
 from tests.integration.lifecheck_node import FakeLog, eventually
 
 FINE = ProbeOutcome(ok=True, detail="fine")

@@ -20,8 +20,8 @@ from harness.slow_disk import slow_disk
 from tests.nemesis.latent.fault import Feature
 from tests.nemesis.testbed import HOOKS, NemesisTestbed, Topology, opened
 from watchdog.cli.demo.lab import INTERFACE, SUBNET, run
+from watchdog.guardian.directories import group_tag_of
 from watchdog.guardian.resources import service_groups
-from watchdog.guardian.storage.directories import group_tag_of
 
 PRIVATE_INTERFACE: Final = "eth1"
 PRIVATE_SUBNET: Final = "10.78.0"

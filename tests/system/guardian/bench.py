@@ -38,7 +38,7 @@ from watchdog.child.packets import (
     unpack_to_node,
 )
 from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.guardian.programs.run_record import RunRecord, file_of
+from watchdog.guardian.directories import RunRecord, run_record_path
 from watchdog.timing.clock import now
 from watchdog.timing.instant import Instant
 
@@ -334,7 +334,7 @@ class Bench:
     def sentinel_pid(self) -> int:
         """The sentinel of this guardian, or of the last one; 0 if there is none."""
         try:
-            note = file_of(str(self.folder / "run"), str(self.folder / "data"))
+            note = run_record_path(str(self.folder / "run"), str(self.folder / "data"))
             pid = RunRecord(*map(int, Path(note).read_text().split())).sentinel
             name = Path(f"/proc/{pid}/comm").read_text()
         except OSError:

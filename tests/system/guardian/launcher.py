@@ -10,7 +10,7 @@ import socket
 import sys
 from pathlib import Path
 
-from watchdog.guardian.backstops import hardware_watchdog, self_fence
+from watchdog.guardian import machine_reset
 from watchdog.guardian.main import Guardian, run
 from watchdog.guardian.network import vip
 from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
@@ -25,10 +25,10 @@ STUCK = "QUORUMDOG_TEST_STUCK"
 
 def driver(_fd: int, request: int, argument: bytes) -> bytes:
     """Answer as the driver of a watchdog with all features."""
-    if request == hardware_watchdog.GETSUPPORT:
-        options = hardware_watchdog.CAN_SET_TIMEOUT | hardware_watchdog.CAN_MAGIC_CLOSE
+    if request == machine_reset.GETSUPPORT:
+        options = machine_reset.CAN_SET_TIMEOUT | machine_reset.CAN_MAGIC_CLOSE
         return options.to_bytes(4, sys.byteorder) + bytes(36)
-    if request == hardware_watchdog.SETTIMEOUT:
+    if request == machine_reset.SETTIMEOUT:
         timeout[:] = argument
     return bytes(timeout)
 
@@ -39,8 +39,8 @@ timeout = bytearray(4)
 def replace() -> None:
     """Install the fakes that the environment variables select."""
     if DRIVER in os.environ:
-        hardware_watchdog.control = driver
-    self_fence.trigger_path = os.environ.get(TRIGGER, "/nowhere/sysrq-trigger")
+        machine_reset.control = driver
+    machine_reset.trigger_path = os.environ.get(TRIGGER, "/nowhere/sysrq-trigger")
     if stuck := os.environ.get(STUCK):
         honest = vip.VipSet.remove
 

@@ -18,7 +18,7 @@ from tests.system.guardian.bench import VIP, VIP6, Bench, in_namespace, ip, is_a
 from tests.system.guardian.test_hooks import deescalate, hook
 from tests.system.network.gated import FrameRecorder
 from watchdog.child.packets import HookEnded, Off
-from watchdog.guardian.storage import locks, stored_vips
+from watchdog.guardian import directories, ledger
 from watchdog.plan.model import VipPlan
 
 ONE, SIX = VipPlan("one", VIP, 24, 4, "v0"), VipPlan("six", VIP6, 64, 6, "v0")
@@ -72,8 +72,8 @@ class Running:
     def covers(self, vip: VipPlan) -> set[bool]:
         """Whether the gate, the stored list and the reservations have the VIP."""
         with in_namespace(self.bench.inside):
-            is_reserved = locks.is_reserved(vip)
-        stored = stored_vips.read(str(self.bench.folder / "data")) or ()
+            is_reserved = directories.is_reserved(vip)
+        stored = ledger.read_vips(str(self.bench.folder / "data")) or ()
         return {f" {vip.address} " in self.rules(), vip in stored, is_reserved}
 
     def answers(self, vip: VipPlan, patience_s: float = 2) -> bool:
@@ -193,9 +193,9 @@ def test_a_refused_plan_changes_nothing(bench: Bench) -> None:
         assert "restart" in running.change(TWO, hooks={"de_escalation": ["/bin/true"]})
         for name in TIMING:
             assert "restart" in running.change(TWO, timing_ms=TIMING | {name: 2000})
-        with in_namespace(bench.inside), locks.reserve_vips([TWO])[0]:
+        with in_namespace(bench.inside), directories.reserve_vips([TWO])[0]:
             assert "another quorumdog" in running.change(TWO)
-        obstacle = bench.folder / "data" / f"{stored_vips.FILE}.new"
+        obstacle = bench.folder / "data" / f"{ledger.VIPS_FILE}.new"
         obstacle.mkdir()
         assert "cannot write" in running.change(TWO)
         assert running.covers(TWO) == {False}

@@ -18,8 +18,7 @@ from tests.system.network.test_second_link import PING
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6, bridge_port, run
 from watchdog.cli.demo.observer import inside
 from watchdog.guardian.network import arp
-from watchdog.guardian.network.holders import Suspect, find_holders
-from watchdog.guardian.network.link import BURST
+from watchdog.guardian.network.link import BURST, Suspect, find_holders
 
 pytestmark = pytest.mark.root
 PACKED: Final = {

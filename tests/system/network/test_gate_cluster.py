@@ -22,8 +22,8 @@ from tests.system.guardian.bench import in_namespace
 from tests.system.network.gated import Frame, FrameRecorder
 from tests.system.observers import MS, Scenario, scenario, timing
 from watchdog.cli.demo.lab import VIP, VIP6
-from watchdog.guardian.network.nft import tables
-from watchdog.guardian.network.nft.tables import NftSocket
+from watchdog.guardian.network import gate
+from watchdog.guardian.network.gate import NftSocket
 from watchdog.timing.instant import SECOND
 
 pytestmark = pytest.mark.root
@@ -142,7 +142,7 @@ def generation(cluster: SystemCluster, name: str) -> int:
     with in_namespace(cluster.lab.places[name].namespace):
         kernel = NftSocket()
         try:
-            return tables.generation(kernel.ask(tables.GENERATION))
+            return gate.generation(kernel.ask(gate.GENERATION))
         finally:
             kernel.close()
 

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.root
 CLEAR_VIPS = Path(__file__).parents[3] / "packaging" / "clear_vips.py"
 PROBE_SOURCE = """
 import socket
-from watchdog.guardian.network.holders import source_for
+from watchdog.guardian.network.link import source_for
 print(socket.inet_ntoa(source_for("eth0", bytes([10, 77, 0, 1]), 0, is_routed=True).packed))
 """
 OWN = (

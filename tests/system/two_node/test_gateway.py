@@ -16,8 +16,7 @@ from tests.system.observers import HolderEvents
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import INTERFACE, SUBNET, VIP, VIP6, bridge_port, run
 from watchdog.cli.demo.observer import inside
-from watchdog.guardian.network.arp import ETH_ARP
-from watchdog.guardian.network.challenge import ETH_IP
+from watchdog.guardian.network.arp import ETH_ARP, ETH_IP
 
 pytestmark = pytest.mark.root
 PATIENCE_S: Final = 60.0

@@ -2,7 +2,7 @@
 
 import pytest
 
-from lifecheck.probes import messages, styles
+from lifecheck.probes import outcomes
 from watchdog.masking import mask
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import CallExit, result_of
@@ -61,8 +61,8 @@ def test_an_agent_shows_no_secret_parameter_even_without_its_name() -> None:
 
 def test_a_check_masks_a_password_before_it_truncates_the_line() -> None:
     line = f"mysql://app:{'S3' * 900}@db"
-    assert styles.interpret("exit", 1, line).detail == "exit code 1: mysql://app:***@db"
-    assert messages.quoted(line.encode()) == "'mysql://app:***@db'"
+    assert outcomes.interpret_exit("exit", 1, line).detail == "exit code 1: mysql://app:***@db"
+    assert outcomes.quoted(line.encode()) == "'mysql://app:***@db'"
 
 
 @pytest.mark.parametrize("quote", ["", "'"])

@@ -23,7 +23,7 @@ from watchdog.cli.setup import installation
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import DEFAULT_FILE, LoadedConfig
 from watchdog.config.plan import resolve
-from watchdog.guardian.hooks import hook_files, hook_start
+from watchdog.guardian.programs import hook_start, users
 from watchdog.plan.model import Plan, parse_plan
 
 KINDS: Final = ("escalation", "de_escalation", "state_change")
@@ -142,7 +142,7 @@ def _command_line(plan: Mapping[str, Any], argv: Sequence[str], kind: str) -> li
     if parsed.hooks.user and not account:
         advice = "create the user, or correct `user` in [hooks]"
         fail(FAILED_CODE, f"{what}: there is no user {parsed.hooks.user}", advice)
-    if refusal := hook_files.refusal(tuple(argv), hook_start.trusted_owners(account), account):
+    if refusal := users.file_refusal(tuple(argv), hook_start.trusted_owners(account), account):
         remedy = [refusal.advice, refusal.command and f"`{refusal.command}`"]
         fail(FAILED_CODE, f"{what}: {refusal.what}", " ".join(remedy).strip() or "see hooks.md")
     if account and os.geteuid() not in {0, account.uid}:

@@ -39,8 +39,8 @@ from watchdog.config.local.files import (
 )
 from watchdog.config.plan import resolve
 from watchdog.config.schema import Config
+from watchdog.guardian import directories
 from watchdog.guardian.programs.children import account_for
-from watchdog.guardian.storage import directories
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
 
 RUNNING_FD, NEXT_FD, REPORT_FD = 3, 4, 5

@@ -24,7 +24,7 @@ from watchdog.config.load import DEFAULT_FILE
 from watchdog.config.local import membership
 from watchdog.config.local.files import secret_files
 from watchdog.config.local.firewall import inspect_firewall
-from watchdog.guardian.storage import locks
+from watchdog.guardian import directories
 from watchdog.system import file_checks
 from watchdog.system.file_checks import stamps_of
 
@@ -98,7 +98,7 @@ def store_addresses(plan: Mapping[str, Any]) -> str | None:
     is not fatal. The node process checks separately that it can store its vote.
     """
     data_dir = plan["data_dir"]
-    if locks.is_running(data_dir):
+    if directories.is_running(data_dir):
         return None  # another daemon uses it: the guardian will refuse to start
     try:
         Path(data_dir).mkdir(mode=0o750, parents=True, exist_ok=True)

@@ -38,7 +38,7 @@ from watchdog.cli.keys.stored_key import LocalKeys, keys_from, keys_of
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import LoadedConfig
 from watchdog.config.local.files import CREDENTIAL, CREDENTIALS_ENV, key_in, key_problems
-from watchdog.guardian.storage import locks
+from watchdog.guardian import directories
 from watchdog.status.parse import normalize
 from watchdog.status.reply import KeyStatus
 from watchdog.system import file_checks, private_file
@@ -50,9 +50,9 @@ PID_SIZE_MAX: Final = 32
 
 def startup_key(data_dir: str) -> bytes | None:
     """Return the start-up key of the daemon that uses `data_dir`; None if it is unavailable."""
-    if not locks.is_running(data_dir):
+    if not directories.is_running(data_dir):
         return None
-    lock = Path(data_dir, locks.GUARDIAN_LOCK)
+    lock = Path(data_dir, directories.GUARDIAN_LOCK)
     try:
         process = Path("/proc", str(int(private_file.read(lock, PID_SIZE_MAX))))
         if not _is_trusted(process):

@@ -18,7 +18,7 @@ from watchdog.cli.setup import installation
 from watchdog.config.errors import ConfigError
 from watchdog.config.local.addresses import find_node, machine_addresses
 from watchdog.config.services.local import agent_problems, service_plan
-from watchdog.guardian.storage import locks
+from watchdog.guardian import directories
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import agent_files
 from watchdog.resources.agents.agent import Agent, AgentTrial, TrialStep
@@ -80,7 +80,7 @@ def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str)
     except (UnreachableError, RefusedError):
         body = {}
     found = next((row for row in services.services(normalize(body)) if row["name"] == name), None)
-    if not found and (body or locks.is_running(data_dir)):
+    if not found and (body or directories.is_running(data_dir)):
         fail(
             REFUSED_CODE,
             f"the daemon runs, but does not report {name}, which may run on another node",

@@ -11,8 +11,8 @@ from typing import Final
 
 from watchdog.cli.members.stored import FILE_NAME
 from watchdog.config.errors import OptionProblem
+from watchdog.guardian import directories, ledger
 from watchdog.guardian.programs.users import Account
-from watchdog.guardian.storage import ledger, locks
 from watchdog.plan.model import NodePlan
 
 DATA_DIR: Final = ("cluster", "data_dir")
@@ -66,9 +66,9 @@ def ledger_problem(node: NodePlan) -> OptionProblem | None:
 
 def lock_problems(node: NodePlan) -> Iterator[OptionProblem]:
     for option, path in (
-        ("data_dir", Path(node.data_dir, locks.GUARDIAN_LOCK)),
-        ("data_dir", Path(node.data_dir, locks.NODE_LOCK)),
-        ("run_dir", Path(node.run_dir, locks.RUN_LOCK)),
+        ("data_dir", Path(node.data_dir, directories.GUARDIAN_LOCK)),
+        ("data_dir", Path(node.data_dir, directories.NODE_LOCK)),
+        ("run_dir", Path(node.run_dir, directories.RUN_LOCK)),
     ):
         found = _status(path)
         if found and stat.S_IFMT(found.st_mode) in (stat.S_IFDIR, stat.S_IFLNK, stat.S_IFSOCK):

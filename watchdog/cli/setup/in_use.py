@@ -11,7 +11,7 @@ from typing import Final
 
 from watchdog.cli.common import clusters
 from watchdog.config.errors import OptionProblem
-from watchdog.guardian.storage import locks
+from watchdog.guardian import directories
 from watchdog.plan.model import NodePlan, Plan
 
 OWN_FILE: Final = "stop the other daemon, or use `quorumdog init --name NAME` for a second cluster"
@@ -19,7 +19,9 @@ OWN_FILE: Final = "stop the other daemon, or use `quorumdog init --name NAME` fo
 
 def is_active(node: NodePlan) -> bool:
     """Return whether the daemon of this data directory runs, or has left processes behind."""
-    return locks.is_running(node.data_dir) or locks.is_held(node.data_dir, locks.NODE_LOCK)
+    return directories.is_running(node.data_dir) or directories.is_held(
+        node.data_dir, directories.NODE_LOCK
+    )
 
 
 def runs_elsewhere(node: NodePlan, file: str) -> bool:
@@ -58,10 +60,10 @@ def port_problem(node: NodePlan) -> OptionProblem | None:
 def other_daemons(plan: Plan) -> Iterator[OptionProblem]:
     """Report the run directory and the VIPs, if another daemon on this machine has locked them."""
     run_dir = plan.node.run_dir
-    if locks.is_held(run_dir, locks.RUN_LOCK):
+    if directories.is_held(run_dir, directories.RUN_LOCK):
         what = f"another quorumdog runs with this run directory: {run_dir}"
         yield OptionProblem(("cluster", "run_dir"), what, "", OWN_FILE)
     for vip in plan.held_vips:
-        if locks.is_reserved(vip):
+        if directories.is_reserved(vip):
             what = f"another quorumdog on this machine has the VIP {vip.address}"
             yield OptionProblem(("vip", vip.name, "address"), what, "", OWN_FILE)

@@ -47,9 +47,9 @@ from watchdog.config.reloading import options_of
 from watchdog.config.schema import Config
 from watchdog.config.services.fence import fence_warnings, password_warning
 from watchdog.config.services.local import cgroup_problem, service_problems, service_warnings
+from watchdog.guardian import directories
 from watchdog.guardian.programs import users
 from watchdog.guardian.programs.children import account_for
-from watchdog.guardian.storage import locks
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 
 EXIT_LOCKED: Final = 1
@@ -316,7 +316,7 @@ def _start(report: ConfigReport) -> None:
 def _has_other_user(data_dir: str) -> bool:
     """Return whether the last daemon ran as another user, as with User= in its systemd unit."""
     try:
-        owner = Path(data_dir, locks.GUARDIAN_LOCK).stat().st_uid
+        owner = Path(data_dir, directories.GUARDIAN_LOCK).stat().st_uid
     except OSError:
         return False
     return owner != os.geteuid()

@@ -24,7 +24,6 @@ from watchdog.config.checks.schema import (
 from watchdog.config.errors import OptionProblem, Path, dotted
 from watchdog.config.local.root_checks import keepalived_warnings, root_warnings
 from watchdog.config.schema import Config
-from watchdog.guardian.hooks import hook_files
 from watchdog.guardian.programs import users
 from watchdog.scripts import programs
 from watchdog.system import executables
@@ -384,7 +383,7 @@ def _run_by_guardian(
         yield OptionProblem(path, f"{what}: there is no user {user}", "", hint)
         return
     owners = {0, os.geteuid()} | ({account.uid} if account else set())
-    if refusal := hook_files.refusal(argv, owners, account):
+    if refusal := users.file_refusal(argv, owners, account):
         why = "the guardian refuses to run it, so this node could not become coordinator"
         yield OptionProblem(path, f"{what}: {refusal.what}", why, refusal.command or refusal.advice)
         return

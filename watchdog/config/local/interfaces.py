@@ -16,7 +16,8 @@ from watchdog.config.errors import OptionProblem
 from watchdog.config.local.addresses import InterfaceAddress
 from watchdog.config.plan import routes_of, vip_rows
 from watchdog.config.schema import Config
-from watchdog.guardian.network import ipv6, routes
+from watchdog.guardian.network import routes
+from watchdog.guardian.network.link import why_ipv6_is_off
 from watchdog.plan.model import VipPlan
 
 LINKS: Final = Path("/sys/class/net")
@@ -38,7 +39,7 @@ def interface_problems(
         name = socket.if_indextoname(number)
         wanted = ipaddress.ip_interface(options.address)
         own = [at for at in held if at.interface == number and at.address not in vips]
-        if wanted.version == 6 and (error := ipv6.why_off(name)):
+        if wanted.version == 6 and (error := why_ipv6_is_off(name)):
             yield _without_ipv6(vip, name, options.address, error)
         yield from _port(vip, name)
         yield from _network(vip, name, wanted, own)

@@ -20,7 +20,7 @@ from watchdog.config.schema import Config, plain_values
 from watchdog.config.services.agent_needs import pacemaker_warnings
 from watchdog.config.services.rules import is_on_shared_storage, start_order
 from watchdog.config.services.schema import AgentName, ServiceConfig
-from watchdog.guardian.hooks import hook_files
+from watchdog.guardian.programs import users
 from watchdog.guardian.resources import service_groups
 from watchdog.masking import is_secret
 from watchdog.plan.codec import encode
@@ -270,7 +270,7 @@ def _similar(word: str, known: Collection[str], cutoff: float = 0.6) -> str:
 
 
 def _file_problem(path: Path, what: str, file: str) -> OptionProblem | None:
-    if refusal := hook_files.refusal((file,), {0, os.geteuid()}):
+    if refusal := users.file_refusal((file,), {0, os.geteuid()}):
         hint = refusal.command or refusal.advice.replace("[hooks]", "the path")
         return OptionProblem(path, f"{what} {file}: {refusal.what}", "", hint)
     flaw = executables.flaw(file, through_shell=False)

@@ -37,15 +37,23 @@ from watchdog.child.packets import (
 )
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
-from watchdog.guardian.network import arp, challenge
-from watchdog.guardian.network.arp import ETH_ARP, ETH_IPV6, ICMPV6, FrameField, VipClaim, key_of
-from watchdog.guardian.network.challenge import ETH_IP, ChallengeSource
-from watchdog.guardian.network.holders import source_for
+from watchdog.guardian.network import arp
+from watchdog.guardian.network.arp import (
+    ETH_ARP,
+    ETH_IP,
+    ETH_IPV6,
+    ICMPV6,
+    ChallengeSource,
+    FrameField,
+    VipClaim,
+    key_of,
+)
 from watchdog.guardian.network.link import (
     FRAME_MAX,
     PACKET_OTHERHOST,
     PACKET_OUTGOING,
     attach_filter,
+    source_for,
 )
 from watchdog.guardian.network.vip import packed_of, text_of
 from watchdog.guardian.rules import actions as act
@@ -104,7 +112,7 @@ def holder_frame(mac: bytes, vip: bytes, epoch: int, rank: int) -> bytes:
 def gateway_request(source: ChallengeSource, gateway: bytes, mac: bytes | None) -> bytes:
     """Build an ARP or NDP request for `gateway`; unicast if its `mac` is given."""
     if mac is not None and len(gateway) == 16:
-        return challenge.neighbour_request(source, mac, gateway)
+        return arp.neighbour_request(source, mac, gateway)
     frame = arp.request(source.mac, source.packed, gateway)
     return frame if mac is None else mac + frame[len(mac) :]
 
@@ -363,7 +371,7 @@ class GatewayProber:
         if probe.method == ASK_ECHO and gateway.mac is not None:
             number = self._count & 0xFFFF
             gateway.echoes.append((number, probe.rid))
-            return challenge.echo_request(source, VipClaim(gateway.mac, gateway.packed), number)
+            return arp.echo_request(source, VipClaim(gateway.mac, gateway.packed), number)
         misses, gateway.rid = gateway.misses, probe.rid
         gateway.misses += 1
         # A router may ignore a sender outside its subnet, and a switch may drop requests without

@@ -7,23 +7,38 @@ still find the VIP, only later. Other addresses are never removed along with a V
 
 The guardian's loop waits for each operation, so interfaces are queried once per operation, not once
 per VIP.
+
+Monitors rtnetlink for the removal of a VIP and for changes of its interface.
+
+A notification only triggers a check of the current state. A socket filter passes only address
+removals and link changes; otherwise each refresh of the VIPs would wake the guardian. See
+rtnetlink(7), linux/if_link.h.
 """
 
 import contextlib
 import errno
+import fcntl
 import os
 import socket
+import struct
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from watchdog.guardian.network import arp, ipv6
+from watchdog.guardian.network import arp
 from watchdog.guardian.network.addresses import Address, AddressRank, AddressSocket, is_link_local
-from watchdog.guardian.network.holders import source_for
-from watchdog.guardian.network.link import PacketSocket
+from watchdog.guardian.network.link import (
+    SETTING_SIZE,
+    PacketSocket,
+    attach_filter,
+    hardware_address,
+    source_for,
+    why_ipv6_is_off,
+)
 from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
 from watchdog.log.line import abridged
 from watchdog.plan.model import VipPlan
 from watchdog.system import capabilities, procfs
+from watchdog.system.netlink import LINK, RECEIVE_SIZE, RTM_DELADDR, RTM_NEWLINK, messages
 
 _GONE: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
 _DUMPS_MAX: Final = 5
@@ -425,14 +440,14 @@ def _keeps_secondaries(interface: int) -> bool:
         name = socket.if_indextoname(interface)
     except OSError:
         return False
-    setting = procfs.read(f"/proc/sys/net/ipv4/conf/{name}/promote_secondaries", ipv6.SETTING_SIZE)
+    setting = procfs.read(f"/proc/sys/net/ipv4/conf/{name}/promote_secondaries", SETTING_SIZE)
     return setting.strip() not in (b"", b"0")
 
 
 def _ipv6_problem(vip: VipPlan) -> str:
     """Return why the kernel would reject an IPv6 VIP on its interface, or ""."""
     name = _name_of(vip) if vip.family == 6 else ""
-    return ipv6.why_off(name) if name else ""  # a missing interface is reported separately
+    return why_ipv6_is_off(name) if name else ""  # a missing interface is reported separately
 
 
 def _owner_of_port(vip: VipPlan) -> str:
@@ -543,3 +558,128 @@ def _explain(vip: VipPlan, error: OSError) -> str:
 
 def _title(vip: VipPlan) -> str:
     return f"VIP {vip.name} {vip.address}/{vip.prefix} on {vip.interface}"
+
+
+GROUPS: Final = 0x1 | 0x10 | 0x100
+"""RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR."""
+SIOCGIFFLAGS: Final = 0x8913
+IFF_UP: Final = 0x1
+IFF_RUNNING: Final = 0x40
+READS_MAX: Final = 16
+_REMOVAL, _NEWS = socket.htons(RTM_DELADDR), socket.htons(RTM_NEWLINK)
+FILTER: Final = b"".join(
+    struct.pack("=HBBI", *step)
+    for step in (
+        (0x28, 0, 0, 4),  # the type of the message; the filter reads it as big-endian
+        (0x15, 2, 0, _REMOVAL),
+        (0x15, 1, 0, _NEWS),
+        (0x06, 0, 0, 0),
+        (0x06, 0, 0, 0xFFFF_FFFF),
+    )
+)
+
+
+class InterfaceState(NamedTuple):
+    """The state of an interface. `number` is its index, which changes if it is recreated."""
+
+    number: int
+    mac: bytes
+    is_running: bool
+
+
+class AddressMonitor:
+    """Calls `removed()` if a VIP may be gone, and `changed(how, was_down)` if its link changes.
+
+    The constructor raises OSError without netlink; only the periodic check then detects changes.
+    """
+
+    def __init__(
+        self,
+        vips: tuple[VipPlan, ...],
+        removed: Callable[[], None],
+        changed: Callable[[str, bool], None],
+    ) -> None:
+        self._packed: set[bytes] = set()
+        self._removed = removed
+        self._changed = changed
+        kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
+        self._socket = socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE)
+        try:
+            attach_filter(self._socket, FILTER)
+            self._socket.bind((0, GROUPS))
+        except OSError:
+            self._socket.close()
+            raise
+        self._downs: set[int] = set()
+        """Indexes of interfaces that were administratively down since they were last usable."""
+        self._states: dict[str, InterfaceState | None] = {}
+        self.set_vips(vips)
+
+    @property
+    def fd(self) -> int:
+        return self._socket.fileno()
+
+    def set_vips(self, vips: tuple[VipPlan, ...]) -> None:
+        self._packed = {packed_of(vip) for vip in vips}
+        known, names = self._states, dict.fromkeys(vip.interface for vip in vips)
+        self._states = {name: known[name] if name in known else self._query(name) for name in names}
+
+    def take(self) -> None:
+        is_removed = is_link = False
+        for _ in range(READS_MAX):
+            try:
+                data = self._socket.recv(RECEIVE_SIZE)
+            except BlockingIOError:
+                break
+            except OSError:  # ENOBUFS: messages were lost, perhaps important ones
+                is_removed = is_link = True
+                break
+            for message in messages(data):
+                if message.kind != RTM_DELADDR:
+                    is_link = True
+                    self._note_down(message.body)
+                is_removed = is_removed or any(packed in message.body for packed in self._packed)
+        for name in self._states if is_link else ():
+            self._compare(name)
+        if is_removed and all(map(self._query, self._states)):
+            self._removed()  # a missing interface is left to the periodic check
+
+    def _note_down(self, link: bytes) -> None:
+        """Record that an interface went down, because it may be up again before it is queried."""
+        if len(link) < LINK.size:
+            return
+        _, _, number, flags, _ = LINK.unpack_from(link)
+        for name, state in self._states.items():
+            if state and state.number == number and not flags & IFF_RUNNING:
+                self._states[name] = state._replace(is_running=False)
+                self._downs |= set() if flags & IFF_UP else {number}
+
+    def _compare(self, name: str) -> None:
+        before, now = self._states[name], self._query(name)
+        if not now or not now.is_running:
+            self._states[name] = before and before._replace(is_running=False)
+            return
+        self._states[name] = now
+        was_down = now.number in self._downs
+        self._downs.discard(now.number)
+        if not before or now.number != before.number:
+            self._changed(f"{name} is a new interface", was_down)
+        elif now.mac != before.mac:
+            self._changed(f"{name} has the hardware address {now.mac.hex(':')} now", was_down)
+        elif was_down or not before.is_running:
+            self._changed(f"{name} is up again", was_down)
+
+    def _query(self, name: str) -> InterfaceState | None:
+        try:
+            number = socket.if_nametoindex(name)
+            name = socket.if_indextoname(number)  # the configuration may have an alternative name
+            answer = fcntl.ioctl(self._socket, SIOCGIFFLAGS, struct.pack("@16s24x", name.encode()))
+            mac = hardware_address(self._socket, name)
+        except OSError:
+            return None
+        return InterfaceState(
+            number, mac, bool(struct.unpack_from("@H", answer, 16)[0] & IFF_RUNNING)
+        )
+
+    def close(self) -> None:
+        self._socket.close()

@@ -8,21 +8,133 @@ user clears it, and then verifies that its parent is still alive.
 Of the children, only the node process keeps CAP_IPC_LOCK. A process cannot trace or inspect one
 that has a capability which it lacks. This protects the key from other processes of the same user
 from the exec on, before the node process can make itself undumpable.
+
+Sealed memfds that pass the configuration and the cluster key to less privileged processes.
+
+The seals make them read-only, so one process cannot modify the data that another reads. Only two
+root processes get the passwords of services and fence agent: the service manager, and the process
+that reads the configuration file for a reload.
+
+The guardian's ends of the sockets over which children receive reloaded configurations.
+
+Each child process gets its own socket (`watchdog.plan.feed`). If a child sends an invalid packet,
+its socket is closed, and it counts as not having applied the next configuration.
 """
 
+import contextlib
 import fcntl
+import json
 import os
 import signal
 import socket
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.child.packets import PACKET_SIZE_MAX
 from watchdog.guardian import scheduling
+from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs import processes, spawning, users
-from watchdog.guardian.storage.sealed_memory import SealedPlan
+from watchdog.plan.feed import DRY_RUN, KEY_SAVED, PACKET, RELOAD, TAKEN
 from watchdog.system import capabilities
+
+SEALS: Final = fcntl.F_SEAL_WRITE | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_SEAL
+
+
+def sealed(name: str, data: bytes) -> int:
+    """Return a sealed, close-on-exec memfd that contains `data`."""
+    memory = os.memfd_create(name, os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+    os.fchmod(memory, 0o400)  # by default, any user may open it again through /proc/PID/fd
+    rest = memoryview(data)
+    while rest:
+        rest = rest[os.write(memory, rest) :]
+    fcntl.fcntl(memory, fcntl.F_ADD_SEALS, SEALS)
+    os.lseek(memory, 0, os.SEEK_SET)
+    return memory
+
+
+class SealedPlan(NamedTuple):
+    """Two memfds of the configuration: `whole` includes passwords, and `public` omits them.
+
+    They are the same descriptor if neither services nor fencing are configured.
+    """
+
+    whole: int
+    public: int
+
+    def close(self) -> None:
+        for descriptor in set(self):
+            os.close(descriptor)
+
+
+def seal(document: bytes) -> SealedPlan:
+    """Copy the JSON configuration into sealed memfds, with and without secrets. Raises OSError."""
+    plan = json.loads(document)
+    whole = sealed("plan", document)
+    if not plan.get("services") and not plan.get("fence"):
+        return SealedPlan(whole, whole)
+    for service in plan["services"]:
+        service.update(params={}, secrets=[])
+    if plan["fence"]:
+        plan["fence"].update(argv=[], params={})
+    source = plan.get("source", {})  # `source` repeats the options from the file and from --set
+    plan["source"] = {key: source[key] for key in ("file", "number") if key in source}
+    try:
+        return SealedPlan(whole, sealed("plan", json.dumps(plan).encode()))
+    except OSError:
+        os.close(whole)
+        raise
+
+
+NODE: Final = "node"
+
+
+class PlanFeeds:
+    def __init__(self, loop: EventLoop, *, is_used: bool) -> None:
+        self._loop = loop
+        self._is_used = is_used
+        self.ends: dict[str, socket.socket] = {}
+        self.taken: dict[str, int] = {}
+        """The latest configuration version that each child has acknowledged."""
+        self.on_taken: Callable[[], None] = lambda: None
+        self.on_request: Callable[[int, int], None] = lambda _kind, _uid: None
+
+    @contextlib.contextmanager
+    def opened(self, name: str) -> Iterator[int | None]:
+        """Create a reload socket for child `name`, and yield the child's end. Raises OSError."""
+        if not self._is_used:
+            yield None
+            return
+        self.close(name)
+        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        ours.setblocking(False)
+        self.ends[name] = ours
+        self._loop.watch(ours.fileno(), lambda: self._read(name))
+        with theirs:
+            yield theirs.fileno()
+
+    def close(self, name: str) -> None:
+        self.taken.pop(name, None)
+        if end := self.ends.pop(name, None):
+            self._loop.forget(end.fileno())
+            end.close()
+
+    def _read(self, name: str) -> None:
+        try:
+            data = self.ends[name].recv(PACKET.size + 1)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        kind, number = PACKET.unpack(data) if len(data) == PACKET.size else (0, 0)
+        if kind == TAKEN and number > self.taken.get(name, -1):
+            self.taken[name] = number
+            self.on_taken()
+        elif kind in (RELOAD, DRY_RUN, KEY_SAVED) and name == NODE:
+            self.on_request(kind, number)
+        else:
+            self.close(name)
+
 
 PYTHON: Final = (sys.executable, "-I", "-X", "no_debug_ranges")
 """The interpreter for long-lived processes. Column numbers for tracebacks would cost 0.5 MiB."""

@@ -25,24 +25,22 @@ from watchdog.child.packets import (
     unpack_from_lifecheck,
 )
 from watchdog.guardian import scheduling
-from watchdog.guardian.hooks.hook_group import HookGroup
-from watchdog.guardian.hooks.hook_start import in_group
-from watchdog.guardian.hooks.restarts import RestartRunner
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop, WakeupTimer
 from watchdog.guardian.programs import children, processes, users
-from watchdog.guardian.programs.feeds import PlanFeeds
-from watchdog.guardian.programs.reaper import Reaper
-from watchdog.guardian.resources.admin_launcher import is_under_systemd
-from watchdog.guardian.resources.keeper_handler import KeeperHandler
-from watchdog.guardian.rules.due import Due
-from watchdog.guardian.rules.helper_supervisor import (
+from watchdog.guardian.programs.children import PlanFeeds, SealedPlan
+from watchdog.guardian.programs.hook_start import in_group
+from watchdog.guardian.programs.hooks import RestartRunner
+from watchdog.guardian.programs.processes import HookGroup
+from watchdog.guardian.programs.spawning import Reaper
+from watchdog.guardian.resources.workloads import KeeperHandler, is_under_systemd
+from watchdog.guardian.rules.policy import Due
+from watchdog.guardian.rules.supervisors import (
     EXIT_REFUSED,
-    STOP_NS,
+    HELPER_STOP_NS,
     HelperAction,
     HelperSupervisor,
 )
-from watchdog.guardian.storage.sealed_memory import SealedPlan
 from watchdog.plan.model import Plan
 from watchdog.system.file_checks import open_own
 from watchdog.timing import clock
@@ -71,7 +69,7 @@ RUNNER_STATE: Final = "guardian.services"
 START_FAILED: Final = 127
 PACKETS_MAX: Final = 100
 """Rate limit per helper, in packets per second."""
-CLOSE_NS: Final = STOP_NS + SECOND // 2
+CLOSE_NS: Final = HELPER_STOP_NS + SECOND // 2
 CLOSE_POLLS_MAX: Final = 1000
 CLOSE_PAUSE_S: Final = 0.005
 
@@ -270,7 +268,7 @@ class Helper:
             data = b""
         if not data:
             # The child is probably exiting; SIGCHLD follows shortly.
-            self.kill_for("it closed its end of the socketpair and went on", STOP_NS)
+            self.kill_for("it closed its end of the socketpair and went on", HELPER_STOP_NS)
             return
         if self._is_flood():
             self.kill_for(f"more than {PACKETS_MAX} packets in a second")

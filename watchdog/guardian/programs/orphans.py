@@ -10,11 +10,10 @@ import signal
 from typing import Final
 
 from watchdog.guardian import scheduling
-from watchdog.guardian.hooks.hook_group import HookGroup
-from watchdog.guardian.programs import marks, processes
+from watchdog.guardian.programs import processes
+from watchdog.guardian.programs.processes import HookGroup
 from watchdog.guardian.resources import service_groups
-from watchdog.guardian.rules.due import Due
-from watchdog.guardian.rules.policy import policy_of
+from watchdog.guardian.rules.policy import Due, policy_of
 from watchdog.plan.model import Plan
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
@@ -68,7 +67,7 @@ class OrphanKiller:
         spared = (os.getpid(), self._guardian, node)
         return [
             pid
-            for pid in marks.marked(self._mark)
+            for pid in processes.marked(self._mark)
             if pid not in spared and not self._is_lease_independent(pid)
         ]
 
@@ -89,11 +88,11 @@ def kill_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
     through their cgroups instead. `inherited` is the tag that the caller started with. If it equals
     `mark`, the caller descends from that guardian, and nothing is killed.
     """
-    if mark in {0, inherited, marks.own()}:
+    if mark in {0, inherited, processes.own_mark()}:
         return []
     return [
         pid
-        for pid in marks.marked(mark)
+        for pid in processes.marked(mark)
         if pid != spared and not _is_kept(pid) and _kill_marked(pid, mark)
     ]
 
@@ -105,7 +104,7 @@ def _kill_marked(pid: int, mark: int) -> bool:
     except OSError:
         return False
     try:
-        if processes.has_exited(fd) or not marks.is_marked(pid, mark):
+        if processes.has_exited(fd) or not processes.is_marked(pid, mark):
             return False
         signal.pidfd_send_signal(fd, signal.SIGKILL)
     except OSError:

@@ -17,10 +17,9 @@ import stat
 import sys
 from typing import Final
 
-from watchdog.guardian.hooks import hook_files, hook_start
-from watchdog.guardian.programs import children, processes, users
+from watchdog.guardian.programs import children, hook_start, processes, users
+from watchdog.guardian.programs.children import sealed
 from watchdog.guardian.programs.providers import LEASE_END
-from watchdog.guardian.storage.sealed_memory import sealed
 from watchdog.masking import mask
 from watchdog.plan.codec import decode
 from watchdog.plan.model import ExternalPlan
@@ -150,7 +149,7 @@ def _command(provider: tuple[str, ...], account: users.Account | None) -> list[s
         raise SetupError(f"{provider[0]} does not exist", remedy)
     else:
         owners = hook_start.trusted_owners(None if account is NOBODY else account)
-        if found := hook_files.refusal(provider, owners, account):
+        if found := users.file_refusal(provider, owners, account):
             remedy = f"run `{found.command}`" if found.command else found.advice
             raise SetupError(f"{provider[0]}: {found.what}", remedy)
     if account is None:

@@ -19,10 +19,9 @@ from watchdog.guardian import scheduling
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop, WakeupTimer
 from watchdog.guardian.programs import children
-from watchdog.guardian.programs.reaper import Reaper
-from watchdog.guardian.rules.due import Due
+from watchdog.guardian.programs.spawning import Reaper
 from watchdog.guardian.rules.external import Budget, Reconciler
-from watchdog.guardian.rules.policy import Claim
+from watchdog.guardian.rules.policy import Claim, Due
 from watchdog.plan.codec import encode
 from watchdog.plan.model import EXTERNALS_MAX, ExternalPlan, NodePlan, Plan
 from watchdog.providers.protocol import Action, Answer, Request, State, parse_answer

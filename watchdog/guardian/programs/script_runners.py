@@ -13,16 +13,16 @@ from typing import Final
 
 from watchdog.child.packets import NotifyState, StateEntered, StateReported, pack
 from watchdog.guardian import scheduling
-from watchdog.guardian.hooks.hook_group import HookGroup
-from watchdog.guardian.hooks.hook_start import in_group
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop, WakeupTimer
 from watchdog.guardian.programs import children, processes
-from watchdog.guardian.programs.feeds import PlanFeeds
-from watchdog.guardian.resources.admin_launcher import is_under_systemd
+from watchdog.guardian.programs.children import PlanFeeds
+from watchdog.guardian.programs.hook_start import in_group
+from watchdog.guardian.programs.processes import HookGroup
+from watchdog.guardian.resources.workloads import is_under_systemd
 from watchdog.guardian.rules.deadline import Deadline
-from watchdog.guardian.rules.due import Due
-from watchdog.guardian.rules.helper_supervisor import HelperSupervisor
+from watchdog.guardian.rules.policy import Due
+from watchdog.guardian.rules.supervisors import HelperSupervisor
 from watchdog.guardian.systemd_notify import SystemdNotifier
 from watchdog.plan.model import Plan
 from watchdog.timing import clock

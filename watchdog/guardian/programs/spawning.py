@@ -4,6 +4,11 @@ On a busy host, a child in the normal scheduling class could wait seconds for a 
 guardian starts the child as real-time too, at a lower priority, and moves it to the normal class
 right after the exec. The executed program is part of this package and does not fork. The sentinel
 and the history process are not spawned but forked; see `separate`.
+
+Reaps exited children and runs their registered callbacks.
+
+This is the only module that calls waitpid(-1). If the guardian is a subreaper, it also reaps
+orphans of hooks, which have no callback.
 """
 
 import contextlib
@@ -11,8 +16,8 @@ import gc
 import os
 import signal
 import sys
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final
 
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes
@@ -93,3 +98,33 @@ def _close_all_but(kept: set[int]) -> None:
         if int(name) > sys.stderr.fileno() and int(name) not in kept:
             with contextlib.suppress(OSError):  # the descriptor that listdir itself used
                 os.close(int(name))
+
+
+REAPED_MAX: Final = 10_000
+
+Ended = Callable[[int], None]
+"""Exit callback. A negative exit code is the signal that killed the child."""
+
+
+class Reaper:
+    def __init__(self) -> None:
+        self._waiting: dict[int, Ended] = {}
+
+    def expect(self, pid: int, ended: Ended) -> None:
+        self._waiting[pid] = ended
+
+    def knows(self, pid: int) -> bool:
+        return pid in self._waiting
+
+    def reap(self) -> None:
+        for _ in range(REAPED_MAX):
+            try:
+                with scheduling.lowest_priority():
+                    pid, status = os.waitpid(-1, os.WNOHANG)
+            except ChildProcessError:
+                return
+            if pid == 0:
+                return
+            ended = self._waiting.pop(pid, None)
+            if ended:
+                ended(os.waitstatus_to_exitcode(status))

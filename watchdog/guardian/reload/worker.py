@@ -11,9 +11,9 @@ import os
 import socket
 import sys
 
+from watchdog.guardian import directories
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.programs import children, privileged
-from watchdog.guardian.storage import directories
 from watchdog.plan import feed as plan_feed
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
 

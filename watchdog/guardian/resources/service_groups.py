@@ -20,8 +20,8 @@ import os
 from typing import Final
 
 from watchdog.guardian import scheduling
-from watchdog.guardian.hooks.hook_group import REMOVAL_PAUSE_S, REMOVALS_MAX, find_mount
 from watchdog.guardian.programs import processes
+from watchdog.guardian.programs.processes import REMOVAL_PAUSE_S, REMOVALS_MAX, find_cgroup_mount
 from watchdog.system import libc, procfs
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
@@ -40,7 +40,7 @@ UNIT_QUIET_NS: Final = 50 * MS
 
 def mount() -> str:
     """Return the cgroup2 mount point, or ""."""
-    found = find_mount(processes.read_text("/proc/self/mountinfo"))
+    found = find_cgroup_mount(processes.read_text("/proc/self/mountinfo"))
     return found if found and os.path.exists(f"{found}/cgroup.procs") else ""
 
 

@@ -10,8 +10,7 @@ from typing import Final
 
 from watchdog.child.packets import Notify, Warned
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.due import Due
-from watchdog.guardian.rules.policy import Policy
+from watchdog.guardian.rules.policy import Due, Policy
 from watchdog.timing.instant import SECOND, Instant
 
 ANNOUNCE_GAPS_NS: Final = (SECOND, 4 * SECOND, 30 * SECOND)

@@ -16,7 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from lifecheck.probes import messages
+from lifecheck.probes import outcomes
 from watchdog.masking import mask
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import agent_files, running
@@ -166,7 +166,7 @@ class Agent:
         if not status.started_us:
             return ""
         journal = await self._run(journalctl(status.unit, status.invocation))
-        return messages.clean(mask(useful_line(journal.output, status), secrets_of(self.service)))
+        return outcomes.clean(mask(useful_line(journal.output, status), secrets_of(self.service)))
 
     async def _show(self, monitor: MonitorPlan | None = None) -> CallExit:
         """Update `family` and `unit_status`. Return what systemd shows of the unit itself."""
@@ -209,7 +209,7 @@ class Agent:
             return result._replace(text=result.text.partition(" See ")[0])
         line = await self.log_line(status) if status.state != "inactive" else ""
         text = ": ".join(filter(None, (f"{status.unit} {status.failure}", line)))
-        return result._replace(text=messages.clean(text))
+        return result._replace(text=outcomes.clean(text))
 
     async def _act(
         self, action: Action, monitor: MonitorPlan | None = None, event: CloneEvent | None = None

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
-from lifecheck.probes import messages, styles
+from lifecheck.probes import outcomes
 from watchdog.masking import mask, secrets_in
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import clones, metadata, systemd
@@ -199,7 +199,7 @@ class AgentResult(NamedTuple):
 def result_of(service: ServicePlan, action: Action, exited: CallExit) -> AgentResult:
     """Interpret an agent's exit code or, when a systemd unit is monitored, its ActiveState."""
     code, is_ocf = exited.code, service.kind == "ocf"
-    meaning = styles.CODES["ocf"][code].meaning if is_ocf and 0 < code < 10 else ""
+    meaning = outcomes.CODES["ocf"][code].meaning if is_ocf and 0 < code < 10 else ""
     text = describe_exit(exited, secrets_of(service), meaning)
     state: State = "failed"
     if exited.error:
@@ -218,7 +218,7 @@ def result_of(service: ServicePlan, action: Action, exited: CallExit) -> AgentRe
         state = UNIT_STATES.get(properties.get("ActiveState", ""), state)
         now = f"is {properties.get('ActiveState')} ({properties.get('SubState')})"
         failure = "" if state == "running" else UnitStatus.parse(exited.output).failure
-        text = messages.clean(f"{service.target} {failure or now}")
+        text = outcomes.clean(f"{service.target} {failure or now}")
     is_hard = is_ocf and code in HARD_CODES
     return AgentResult(state in {"running", "promoted"}, state, text, exited.took_ms, is_hard)
 
@@ -232,10 +232,10 @@ def describe_exit(exited: CallExit, secrets: Iterable[str], meaning: str = "") -
     """Return one line with the call's exit status and the most informative line of its output."""
     output = mask(exited.output, secrets)
     reasons = next(filter(None, (pattern.findall(output) for pattern in _REASONS)), None)
-    detail = reasons[-1] if reasons else messages.last_line(output)
-    end = exited.error or styles.interpret("exit", exited.code, "").detail
+    detail = reasons[-1] if reasons else outcomes.last_line(output)
+    end = exited.error or outcomes.interpret_exit("exit", exited.code, "").detail
     end = f"{end} ({meaning})" if meaning else end
-    return messages.clean(f"{end}: {detail}" if detail else end)
+    return outcomes.clean(f"{end}: {detail}" if detail else end)
 
 
 # --- scripts that report their status as text

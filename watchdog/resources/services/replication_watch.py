@@ -18,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from lifecheck.probes import messages
+from lifecheck.probes import outcomes
 from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import ENVIRONMENT
@@ -487,7 +487,7 @@ class ReplicationWatch:
             is_redis = isinstance(server, RedisServer)
             if sample.is_known and has_diverged(source, sample.applied, is_redis=is_redis):
                 sample = sample._replace(is_diverged=True, why=sample.why or DIVERGED)
-            why = sample.why and cut(messages.clean(sample.why), WHY_SIZE_MAX)
+            why = sample.why and cut(outcomes.clean(sample.why), WHY_SIZE_MAX)
             sample = sample._replace(is_final=is_final, why=why)
             if sample != service.replication or self._was_urgent:
                 self._wake()

@@ -17,8 +17,8 @@ from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Final
 
-from watchdog.guardian.hooks.hook_group import own_path
 from watchdog.guardian.programs import processes
+from watchdog.guardian.programs.processes import own_cgroup_path
 from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.database import TICKS
 from watchdog.guardian.resources.service_groups import ServiceGroups, is_populated
@@ -123,7 +123,7 @@ class EscapeFinder:
 def cgroup_of(pid: int) -> str:
     """Return a process's cgroup path below the cgroup2 mount; "" for the root or if it exited."""
     try:
-        return own_path(Path(f"/proc/{pid}/cgroup").read_text())
+        return own_cgroup_path(Path(f"/proc/{pid}/cgroup").read_text())
     except OSError:
         return ""
 

@@ -26,10 +26,17 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from lifecheck.probes import http_protocol
-from lifecheck.probes.endpoint import join
-from lifecheck.probes.http_protocol import Url
-from lifecheck.probes.stream import PlainStream, TlsStream, handshake
+from lifecheck.probes.connection import (
+    PlainStream,
+    TlsStream,
+    Url,
+    handshake,
+    http_request,
+    join,
+    parse_status,
+    parse_url,
+    tls_context,
+)
 from watchdog.child.packets import AddressResolved, ResolveAddress
 from watchdog.core.readiness.probe_facts import (
     ADDRESS,
@@ -194,7 +201,7 @@ async def probe_service(
     is_connected = False
     try:
         whole = f"http://{join(vip.address, 80)}{target}" if target.startswith("/") else target
-        url = None if target.isdecimal() else http_protocol.parse_url(whole)
+        url = None if target.isdecimal() else parse_url(whole)
         with _socket(vip, socket.SOCK_STREAM) as connection:
             if source:
                 connection.bind(_destination(vip._replace(address=source), 0))
@@ -247,16 +254,16 @@ async def _get(connection: socket.socket, url: Url, *, checks_expiry: bool) -> s
     stream: PlainStream | TlsStream = PlainStream(connection)
     if url.tls:
         host = url.host.encode()  # a str would load the IDNA codec from the disk
-        stream = await handshake(connection, http_protocol.tls_context(), host)
+        stream = await handshake(connection, tls_context(), host)
         if checks_expiry and _has_expired(stream.certificate()):
             return ProbeOutcome.EXPIRED
-    await stream.send(http_protocol.request(url))
+    await stream.send(http_request(url))
     head = b""
     while b"\n" not in head and len(head) < STATUS_LINE_MAX:
         if not (piece := await stream.recv(STATUS_LINE_MAX)):
             break
         head += piece
-    status = http_protocol.parse_status(head)
+    status = parse_status(head)
     if status is None:
         return ProbeOutcome.BAD_REPLY
     await _drain(stream)

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from lifecheck.probes import Probe, ProbeOutcome
+from lifecheck.probes.limits import BoundedPattern
 from lifecheck.probes.log_match import BEHIND_MAX, CHUNK, JUMP_TO, LogFollower, LogMatchProbe
-from lifecheck.probes.pattern import BoundedPattern
 from tests.integration.probing import descriptors, look, probe, until
 
 

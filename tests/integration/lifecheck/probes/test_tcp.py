@@ -167,7 +167,7 @@ def test_a_connection_reset_is_reported() -> None:
 
 
 def test_a_runaway_pattern_fails_the_probe_without_blocking_the_loop() -> None:
-    """lifecheck/probes/pattern.py limits its time."""
+    """lifecheck/probes/limits.py limits its time."""
 
     async def story() -> None:
         async with listening(saying(b"a" * 60 + b"b")) as port:

@@ -8,9 +8,9 @@ import subprocess
 import pytest
 
 from harness.process_lab import prefix, sleeper, state, title, until, watching
-from lifecheck.processes import pidfds
+from lifecheck.processes import counter
 from lifecheck.processes.accelerators import NAMES, PROCESS_CONNECTOR
-from lifecheck.processes.pidfds import describe, reaped_status, zombie_status
+from lifecheck.processes.counter import describe_exit, reaped_status, zombie_status
 
 
 @pytest.mark.parametrize(
@@ -23,11 +23,13 @@ def test_proc_has_a_non_zero_status_until_the_process_is_reaped(command, how):
     child.stdin.close()
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
     status = zombie_status(child.pid, fd)
-    assert (status and describe(status)) == how
+    assert (status and describe_exit(status)) == how
     child.wait()
     assert zombie_status(child.pid, fd) is None
     status = reaped_status(fd)
-    assert status is None or describe(status) == (how or "exit code 0"), "None before Linux 6.15"
+    assert status is None or describe_exit(status) == (how or "exit code 0"), (
+        "None before Linux 6.15"
+    )
     os.close(fd)
 
 
@@ -51,7 +53,7 @@ def test_the_signal_is_logged_after_the_exit_is_reported(names):
 
 @pytest.mark.root
 def test_the_process_connector_has_the_status_on_a_kernel_without_pidfd_info(monkeypatch):
-    monkeypatch.setattr(pidfds, "_GET_INFO", 0)
+    monkeypatch.setattr(counter, "_GET_INFO", 0)
 
     async def story():
         name = title()

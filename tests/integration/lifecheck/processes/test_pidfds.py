@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from harness.process_lab import sleeper, title
-from lifecheck.processes import pidfds
-from lifecheck.processes.pidfds import (
+from lifecheck.processes import counter
+from lifecheck.processes.counter import (
     NO_PIDFD,
     TrackedProcess,
     TrackedProcesses,
@@ -130,7 +130,7 @@ def test_the_soft_limit_is_raised_to_the_hard_one() -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(1024, hard), hard))
     try:
-        assert raise_limit() == hard - pidfds.RESERVE
+        assert raise_limit() == hard - counter.RESERVE
         assert resource.getrlimit(resource.RLIMIT_NOFILE) == (hard, hard)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))

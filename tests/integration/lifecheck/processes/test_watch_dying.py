@@ -22,7 +22,8 @@ from harness.process_lab import (
     until,
     watching,
 )
-from lifecheck.processes.accelerators import EXITING_POLL, NAMES, sources
+from lifecheck.processes import accelerators
+from lifecheck.processes.accelerators import EXITING_POLL, NAMES
 from lifecheck.processes.matching import ProcessRule
 from watchdog.system import procfs
 
@@ -74,7 +75,7 @@ def test_a_process_stalled_in_its_exit_counts_as_both_exiting_and_alive(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It still has its sockets, locks and memory."""
-    monkeypatch.setattr(sources, "BIG", 0)
+    monkeypatch.setattr(accelerators, "BIG", 0)
 
     async def story() -> None:
         name = title()

@@ -3,7 +3,7 @@
 import socket
 
 from watchdog.child.packets import ArmExitRelease
-from watchdog.guardian.exit_release import ExitReleaseSender
+from watchdog.guardian.sentinel import ExitReleaseSender
 
 
 def test_each_peer_gets_the_datagram() -> None:

@@ -4,7 +4,7 @@ import os
 
 from tests.support import at
 from watchdog.guardian.loop import EventLoop, WakeupTimer
-from watchdog.guardian.rules.due import Due
+from watchdog.guardian.rules.policy import Due
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 

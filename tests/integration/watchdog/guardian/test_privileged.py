@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.integration.plans import plan_json
-from watchdog.guardian.storage import sealed_memory
+from watchdog.guardian.programs import children
 
 ALL = ["process_connector", "exit_tracepoint", "exiting_poll"]
 REPORT = """
@@ -47,9 +47,9 @@ def become(
     document: dict[str, Any], *more: str, before: Sequence[str] = (), module: str = MODULE
 ) -> Done:
     """Run it before a program that reports. Returns exit code, stdout and stderr."""
-    given = {3: sealed_memory.sealed("plan", json.dumps(document).encode())}
+    given = {3: children.sealed("plan", json.dumps(document).encode())}
     if "--key-fd" in more:
-        given[4] = sealed_memory.sealed("key", b"k" * 40)
+        given[4] = children.sealed("key", b"k" * 40)
     words = [*before, sys.executable, "-I", "-m", module]
     words += [sys.executable, "-I", "-c", REPORT, "--plan-fd", "3", *more]
     # pass_fds keeps the numbers, but fixed ones are needed here. One may be in use by another file.

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.unit.watchdog.config.samples import GOOD
 from tests.unit.watchdog.config.test_reloading import after
-from watchdog.guardian.storage import sealed_memory
+from watchdog.guardian.programs import children
 from watchdog.plan.feed import PACKET, TAKEN, PlanFeed, PlanUpdate, send
 
 
@@ -16,9 +16,7 @@ def test_a_plan_arrives_with_descriptors_that_no_command_inherits(tmp_path: Path
     """The descriptors are raw sockets. Sending to a child that has exited does not raise."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     feed = PlanFeed(theirs.detach(), 0)
-    sealed = sealed_memory.sealed(
-        "plan", json.dumps(after(tmp_path, GOOD + "[http]").plan).encode()
-    )
+    sealed = children.sealed("plan", json.dumps(after(tmp_path, GOOD + "[http]").plan).encode())
 
     async def receive() -> PlanUpdate:
         taken = asyncio.get_running_loop().create_future()

@@ -7,16 +7,16 @@ from hypothesis import strategies as st
 from lifecheck.probes.http import (
     BODY_MAX,
     content_length,
+    http_request,
     parse_status,
     parse_url,
-    request,
     split_head,
 )
 
 
 def test_one_plain_request_is_sent() -> None:
     """With HTTP/1.0 no answer is chunked; the Host header makes virtual hosts work."""
-    assert request(parse_url("http://example.test:8080/a/b?c=d")) == (
+    assert http_request(parse_url("http://example.test:8080/a/b?c=d")) == (
         b"GET /a/b?c=d HTTP/1.0\r\nHost: example.test:8080\r\nUser-Agent: quorumdog\r\n"
         b"Accept: */*\r\nConnection: close\r\n\r\n"
     )

@@ -10,7 +10,7 @@ from tests.unit.watchdog.config.test_vip_limits import with_vips
 from watchdog.config import routes
 from watchdog.config.reloading import obstacles
 from watchdog.config.routes import parse_route
-from watchdog.guardian.storage import stored_vips
+from watchdog.guardian import ledger
 from watchdog.plan.model import ROUTES_MAX, VIPS_MAX, NextHop, VipPlan, parse_plan
 
 VIP = with_vips(0) + '[vip.web]\naddress = "10.0.0.100/24"\ninterface = "eth0"\n'
@@ -87,6 +87,6 @@ def test_released_versions_can_read_the_longest_stored_list(tmp_path):
     numbers = " ".join(f"{k} {most}" for k in ("metric", "mtu", "advmss", "initcwnd", "initrwnd"))
     route = parse_route(f"{address} via {address} src {address} dev {name} {numbers}", "")
     vip = VipPlan("n" * 63, address, 128, 6, name, name)
-    assert stored_vips.write(str(tmp_path), (vip,) * 2 * VIPS_MAX, (route,) * 2 * ROUTES_MAX) == ""
-    stored = json.loads((tmp_path / stored_vips.FILE).read_bytes()[: 256 * 1024])
+    assert ledger.write_vips(str(tmp_path), (vip,) * 2 * VIPS_MAX, (route,) * 2 * ROUTES_MAX) == ""
+    stored = json.loads((tmp_path / ledger.VIPS_FILE).read_bytes()[: 256 * 1024])
     assert stored["vips"][0] == ["n" * 63, address, 128, 6, name]

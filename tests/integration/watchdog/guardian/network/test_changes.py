@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.integration.namespaces import ip, private_cable
-from watchdog.guardian.network.changes import AddressMonitor
+from watchdog.guardian.network.vip import AddressMonitor
 from watchdog.plan.model import VipPlan
 
 pytestmark = pytest.mark.root

@@ -14,10 +14,8 @@ import pytest
 
 from tests.integration.namespaces import private_network
 from tests.support import readable
-from watchdog.guardian.network import gate
-from watchdog.guardian.network.gate import Gate
-from watchdog.guardian.network.nft import ruleset, tables
-from watchdog.guardian.network.nft.tables import NftSocket
+from watchdog.guardian.network import gate, ruleset
+from watchdog.guardian.network.gate import Gate, NftSocket
 from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import VipPlan
 from watchdog.timing.instant import MS
@@ -190,7 +188,7 @@ def test_a_failed_self_test_has_a_reason_and_leaves_nothing_behind(
     with private_network():
         assert gate.trial(VIPS, "test") == ""
         assert listed() == ""
-        monkeypatch.setattr(tables.GateTables, "arm", lambda *_: tables.GateResult(""))
+        monkeypatch.setattr(gate.GateTables, "arm", lambda *_: gate.GateResult(""))
         assert gate.trial(VIPS, "test") == "a spent ticket armed the gate again"
         assert listed() == ""
         monkeypatch.setattr(gate, "_TRIAL", "x" * 300)
@@ -214,7 +212,7 @@ def test_a_ticket_and_a_renewal_take_one_transaction_each(made: Gate) -> None:
             assert answers(made, 1)[0].ok
             made.arm(1, number, 60_000 * MS)
             assert answers(made, 1)[0].ok
-            generations.append(tables.generation(kernel.ask(tables.GENERATION)))
+            generations.append(gate.generation(kernel.ask(gate.GENERATION)))
     assert generations[-1] - generations[0] == 2 * (RENEWALS - 1)
 
 

@@ -5,21 +5,21 @@ from pathlib import Path
 import pytest
 
 from tests.integration.namespaces import ip, private_cable
-from watchdog.guardian.network import ipv6
+from watchdog.guardian.network import link
 
 
 @pytest.mark.root
 def test_the_true_reason_is_given() -> None:
     """IPv6 is switched off, or the MTU is too small for it."""
     with private_cable():
-        assert ipv6.why_off("v0") == ""
+        assert link.why_ipv6_is_off("v0") == ""
         setting = Path("/proc/sys/net/ipv6/conf/v0/disable_ipv6")
         setting.write_text("1", encoding="ascii")
-        assert "net.ipv6.conf.v0.disable_ipv6" in ipv6.why_off("v0")
+        assert "net.ipv6.conf.v0.disable_ipv6" in link.why_ipv6_is_off("v0")
         ip("link set v0 mtu 1200")
-        assert ipv6.why_off("v0") == "its MTU is 1200, and IPv6 needs 1280"
+        assert link.why_ipv6_is_off("v0") == "its MTU is 1200, and IPv6 needs 1280"
 
 
 def test_a_kernel_without_ipv6_is_named() -> None:
     """A deleted interface looks the same here, but is another error."""
-    assert ipv6.why_off("no-such-link") == "the kernel of this machine runs without IPv6"
+    assert link.why_ipv6_is_off("no-such-link") == "the kernel of this machine runs without IPv6"

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 import pytest
 
 from watchdog.guardian.programs import children, users
-from watchdog.guardian.storage import sealed_memory
 
 pytestmark = pytest.mark.root
 
@@ -25,7 +24,7 @@ def account() -> users.Account:
 
 @pytest.fixture
 def key() -> Iterator[int]:
-    descriptor = sealed_memory.sealed("authkey", b"secret")
+    descriptor = children.sealed("authkey", b"secret")
     yield descriptor
     os.close(descriptor)
 
@@ -38,7 +37,7 @@ def error_of(account: users.Account, *command: str, stdin: int | None = None) ->
 
 
 def test_a_starting_node_process_cannot_be_inspected(account: users.Account, key: int) -> None:
-    plan = sealed_memory.SealedPlan(key, key)
+    plan = children.SealedPlan(key, key)
     handles = children.InheritedDescriptors(plan, key, key, key, key)
     node = children.NodeProcess(STARTING, handles, account, "normal")
     try:

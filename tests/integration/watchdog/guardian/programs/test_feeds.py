@@ -5,7 +5,7 @@ import os
 import pytest
 
 from watchdog.guardian.loop import EventLoop
-from watchdog.guardian.programs.feeds import NODE, PlanFeeds
+from watchdog.guardian.programs.children import NODE, PlanFeeds
 from watchdog.plan.feed import PACKET, RELOAD, TAKEN
 
 

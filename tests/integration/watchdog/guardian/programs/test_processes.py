@@ -1,4 +1,7 @@
-"""Processes are identified by pid and start time, and only our own descendants are killed."""
+"""Processes are identified by pid and start time, and only our own descendants are killed.
+
+Finding the hooks' cgroup in /proc/self/mountinfo and /proc/self/cgroup.
+"""
 
 import os
 import signal
@@ -9,6 +12,7 @@ from collections.abc import Iterator
 import pytest
 
 from watchdog.guardian.programs import processes
+from watchdog.guardian.programs.processes import find_cgroup_mount, own_cgroup_path
 
 SLEEP = [sys.executable, "-c", "import time; time.sleep(60)"]
 
@@ -87,9 +91,9 @@ def test_only_our_own_descendants_are_found_without_spared_ones() -> None:
 def test_a_child_from_before_our_mark_is_not_ours() -> None:
     """The start script of a container may start a service, and then become the daemon by exec."""
     program = (
-        "import subprocess; from watchdog.guardian.programs import marks, processes;"
+        "import subprocess; from watchdog.guardian.programs import processes;"
         f"start = lambda: subprocess.Popen({SLEEP!r});"
-        "before = start(); marks.set_new(); ours = start();"
+        "before = start(); processes.set_new_mark(); ours = start();"
         "found = processes.descendants(lambda _: False);"
         "before.kill(); ours.kill(); print(set(found) == {ours.pid})"
     )
@@ -122,3 +126,27 @@ def _has_ancestor(pid: int, ancestor: int) -> bool:
         if pid == 0:
             return False
     return False
+
+
+HYBRID = """31 23 0:28 / /sys/fs/cgroup rw,relatime - tmpfs tmpfs rw,mode=755
+32 31 0:29 / /sys/fs/cgroup/cpu rw,relatime - cgroup cgroup rw,cpu
+41 31 0:38 / /sys/fs/cgroup/unified rw,relatime shared:9 - cgroup2 cgroup2 rw
+"""
+UNIFIED = "29 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n"
+
+
+def test_cgroup2_is_found_wherever_it_is_mounted() -> None:
+    """Machines with both versions have it below `unified`, without controllers. That is enough."""
+    assert find_cgroup_mount(HYBRID) == "/sys/fs/cgroup/unified"
+    assert find_cgroup_mount(UNIFIED) == "/sys/fs/cgroup"
+    assert find_cgroup_mount(HYBRID.splitlines()[0]) == ""
+    assert find_cgroup_mount("1 2 3 - cgroup2 x") == ""
+    assert find_cgroup_mount(UNIFIED.replace("/sys/fs/cgroup", "/a\\040b", 1)) == "/a b"
+
+
+def test_the_own_cgroup_is_the_line_of_hierarchy_zero() -> None:
+    """Groups are created below our own, so the limits of the service also hold for hooks."""
+    text = "9:name=systemd:/x\n0::/system.slice/quorumdog.service\n"
+    assert own_cgroup_path(text) == "system.slice/quorumdog.service"
+    assert own_cgroup_path("0::/\n") == ""
+    assert own_cgroup_path("") == ""

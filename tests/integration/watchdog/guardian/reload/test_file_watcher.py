@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from watchdog.guardian.reload.file_watcher import FileWatcher
+from watchdog.guardian.reload.coordinator import FileWatcher
 from watchdog.system.file_checks import stamps_of
 
 KERNEL_TICK_S = 0.02

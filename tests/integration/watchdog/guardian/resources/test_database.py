@@ -12,8 +12,8 @@ import pytest
 
 from tests.integration import fake_postgresql
 from tests.integration.sentinel_stage import is_alive, wait_for
-from watchdog.guardian.hooks.hook_group import find_mount
 from watchdog.guardian.programs import processes
+from watchdog.guardian.programs.processes import find_cgroup_mount
 from watchdog.guardian.resources.database import ProcessKiller, ServerIdentity, identify, read
 
 CHILDREN = 3
@@ -63,7 +63,7 @@ def group(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path | Non
     if request.param == "tree":
         yield None
         return
-    mount = find_mount(Path("/proc/self/mountinfo").read_text())
+    mount = find_cgroup_mount(Path("/proc/self/mountinfo").read_text())
     place = Path(mount) / f"quorumdog-test-{os.getpid()}"
     try:
         place.mkdir()

@@ -9,7 +9,7 @@ from tests.unit.watchdog.cli.runs import configured, run
 from tests.unit.watchdog.config.samples import loaded
 from watchdog.cli.checks.hook import event_of
 from watchdog.config.plan import resolve
-from watchdog.guardian.hooks import hook_start
+from watchdog.guardian.programs import hook_start
 
 
 def plan(folder: Path) -> dict[str, Any]:

@@ -5,9 +5,8 @@ import socket
 import pytest
 
 from tests.unit.watchdog.guardian.network.frames import passes
-from watchdog.guardian.network import arp, challenge, gateway_prober
-from watchdog.guardian.network.arp import VipClaim
-from watchdog.guardian.network.challenge import ChallengeSource
+from watchdog.guardian.network import arp, gateway_prober
+from watchdog.guardian.network.arp import ChallengeSource, VipClaim
 from watchdog.guardian.network.gateway_prober import (
     ContenderFrame,
     EchoReply,
@@ -27,9 +26,7 @@ def received(frame: bytes, *addresses: bytes):
 
 
 def echo_reply(sender: bytes, to: bytes, echo_id: int) -> bytes:
-    frame = bytearray(
-        challenge.echo_request(ChallengeSource(MAC, sender, echo_id), VipClaim(MAC, to), 7)
-    )
+    frame = bytearray(arp.echo_request(ChallengeSource(MAC, sender, echo_id), VipClaim(MAC, to), 7))
     at, kind = (34, 0) if len(sender) == 4 else (54, 129)
     frame[at] = kind
     return bytes(frame)

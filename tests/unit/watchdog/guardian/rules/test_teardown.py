@@ -1,4 +1,11 @@
-"""Teardown: its order, time limits and retries, and when it is complete (G3-G6)."""
+"""Teardown: its order, time limits and retries, and when it is complete (G3-G6).
+
+When sentinel, hardware watchdog and self-fence are armed and disarmed.
+"""
+
+from typing import Any
+
+import pytest
 
 from tests.unit.watchdog.guardian.rig import (
     HARD_MS,
@@ -13,6 +20,149 @@ from tests.unit.watchdog.guardian.rig import (
 from watchdog.child.packets import Off, OffFailed
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import ClaimPhase
+from watchdog.timing.instant import MS
+
+T_HW_MS = 1200
+SLACK_MS = 100
+
+
+def watched(**changes: bool | int | str) -> Rig:
+    """A guardian with a sentinel and no hooks."""
+    return Rig(policy(**VIP_ONLY, has_sentinel=True, **changes)).start()  # type: ignore[arg-type]
+
+
+def test_the_sentinel_is_armed_before_the_first_action_of_a_claim() -> None:
+    """If the guardian dies at once, the sentinel must know what to remove (G10)."""
+    rig = watched()
+    rig.open()
+    assert names(rig.escalate())[:3] == ["SaveLedger", "WatchClaim", "AddVips"]
+
+
+def test_the_sentinel_learns_of_every_renewal_and_of_teardown() -> None:
+    """Otherwise it would tear down a valid lease."""
+    rig = watched().on()
+    rig.wait(200)
+    rig.open()
+    told_it = only(act.WatchClaim, rig.extend())
+    assert [claim.hard_ns for claim in told_it] == [HARD_MS * MS]
+    ended = names(rig.deescalate())
+    assert ended.index("RemoveVips") < ended.index("UnwatchClaim")
+
+
+def test_a_lost_sentinel_causes_teardown_and_the_guardian_exits() -> None:
+    """Only a new guardian can fork a new sentinel. The service manager starts one."""
+    rig = watched().on()
+    lost = rig.feed(act.SentinelLost("it ended with code -9"))
+    assert "RemoveVips" in names(lost)
+    assert only(act.TerminateNode, lost)
+    rig.open(2)
+    assert sent(rig.escalate(epoch=6, no=2)) == [Off(2)]
+    ended = rig.feed(act.NodeExited(0)) + rig.wait(100)
+    assert only(act.ExitGuardian, ended)[0] == act.ExitGuardian(1, "the sentinel is gone")
+
+
+def test_the_hardware_is_petted_only_while_its_reset_would_come_by_hard() -> None:
+    """A later reset would be too late (I5)."""
+    rig = Rig(policy(**VIP_ONLY, watchdog_ns=T_HW_MS * MS)).start().on()
+    rig.open()
+    first = rig.round
+    assert "PetWatchdog" in names(rig.extend())
+    rig.open()
+    late_ms = HARD_MS - T_HW_MS + 10
+    rig.wait(late_ms)
+    assert "PetWatchdog" not in names(rig.extend(age_ms=late_ms))
+    assert rig.round == first + 1
+
+
+def test_a_failing_hardware_watchdog_causes_teardown_and_the_guardian_exits() -> None:
+    """The operator has configured it as protection.
+
+    The next start reports what is wrong with it.
+    """
+    rig = Rig(policy(**VIP_ONLY, watchdog_ns=T_HW_MS * MS)).start().on()
+    failed = rig.feed(act.WatchdogFailed("no such device"))
+    assert only(act.RaiseAlarm, failed) == [act.RaiseAlarm("watchdog_failed", "no such device")]
+    assert "RemoveVips" in names(failed)
+    assert only(act.TerminateNode, failed)
+
+
+def test_a_claim_too_old_for_the_hardware_is_refused() -> None:
+    """It would begin without the configured protection."""
+    rig = Rig(policy(**VIP_ONLY, watchdog_ns=(HARD_MS - 100) * MS)).start()
+    rig.open()
+    rig.wait(150)
+    refused = rig.escalate(age_ms=150)
+    assert sent(refused) == [Off(1)]
+    assert "PetWatchdog" not in names(refused)
+
+
+def test_the_hardware_watchdog_is_disarmed_after_teardown() -> None:
+    rig = Rig(policy(**VIP_ONLY, watchdog_ns=T_HW_MS * MS)).start().on()
+    assert names(rig.deescalate())[-1] == "CloseWatchdog"
+
+
+def test_the_hardware_stays_armed_while_a_vip_cannot_be_removed() -> None:
+    """This is the case for which it exists."""
+    rig = Rig(policy(**VIP_ONLY, watchdog_ns=T_HW_MS * MS)).start().on()
+    rig.vip_fault = "still there"
+    seen = names(rig.deescalate() + rig.wait(HARD_MS))
+    assert "CloseWatchdog" not in seen
+    assert "PetWatchdog" not in seen
+
+
+@pytest.mark.parametrize("how", ["watchdog", "sysrq"])
+def test_a_machine_whose_teardown_fails_is_fenced_once(how: str) -> None:
+    """At hard - slack, if configured (G6): from `hard` on, another node may hold the VIPs."""
+    rig = watched(self_fence=how).on()
+    sent_ms = rig.ms
+    rig.vip_fault = "still there"
+    early = rig.deescalate() + rig.wait(sent_ms + HARD_MS - SLACK_MS - 10 - rig.ms)
+    assert (only(act.Fence, early), sent(early)) == ([], [])
+    seen = rig.wait(20)
+    assert sent(seen) == [OffFailed(2, "vip: still there")]
+    seen += rig.wait(2 * HARD_MS)
+    assert only(act.Fence, seen) == [act.Fence(how)]
+    assert rig.deadline.phase is ClaimPhase.OFF_FAILED
+
+
+def test_a_guardian_that_was_stalled_past_hard_does_not_fence_immediately() -> None:
+    """Its late teardown may still succeed."""
+    rig = watched(self_fence="sysrq").on()
+    rig.silent = {act.RemoveVips}
+    rig.pass_to(rig.ms + 15_000)
+    late = rig.feed(act.TimerFired())
+    assert only(act.Fence, late) == []
+    assert only(act.RaiseAlarm, late) == []
+    rig.silent = set()
+    assert only(act.Fence, rig.wait(200)) == []
+    assert rig.deadline.phase is ClaimPhase.OFF
+
+
+def test_nothing_is_fenced_unless_it_is_wanted() -> None:
+    """A reset is the operator's decision."""
+    rig = watched().on()
+    rig.vip_fault = "still there"
+    assert only(act.Fence, rig.deescalate() + rig.wait(2 * HARD_MS)) == []
+
+
+def test_leftovers_at_the_start_fence_nothing() -> None:
+    """Otherwise a machine that cannot clean up would be reset at every boot."""
+    rig = Rig(policy(**VIP_ONLY, self_fence="sysrq"))  # type: ignore[arg-type]
+    rig.vip_fault = "still there"
+    rig.start()
+    assert only(act.Fence, rig.seen + rig.wait(2 * HARD_MS)) == []
+
+
+def test_a_failed_de_escalation_hook_keeps_the_hardware_armed_if_fencing_is_wanted() -> None:
+    """What the hook should have stopped may still be running."""
+    wanted: dict[str, Any] = {"watchdog_ns": T_HW_MS * MS, "self_fence": "watchdog"}
+    rig = Rig(policy(**wanted)).start().on()
+    rig.silent = {act.StartHook}
+    rig.deescalate()
+    failed = rig.feed(act.HookExited(act.HookKind.DE_ESCALATION, False, "exit code 1"))
+    assert only(act.Fence, failed) == [act.Fence("watchdog")]
+    assert "CloseWatchdog" not in names(failed)
+
 
 DE = act.HookKind.DE_ESCALATION
 

@@ -1,0 +1,149 @@
+"""The keeper registers a server, and the guardian later kills it without the keeper's help.
+
+Requests that the keeper and the service runner send to the guardian.
+"""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.integration.watchdog.guardian.resources.test_database import Running, running
+from watchdog.child.packets import (
+    PacketError,
+    RequestEnded,
+    RestartWanted,
+    ServerFound,
+    ServerWanted,
+    VipsWanted,
+    pack,
+)
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.resources.workloads import KeeperHandler, PostgresTerminator
+from watchdog.guardian.rules.actions import Input, ServerKilled, ServerRegistered
+
+
+class Stage:
+    """An event loop that records what is sent to `Deadline` and to the sentinel."""
+
+    def __init__(self) -> None:
+        self.loop = EventLoop()
+        self.fed: list[Input] = []
+        self.stored: list[str] = []
+        log = GuardianLog(os.open(os.devnull, os.O_WRONLY), is_json=False, node="a")
+        self.end = PostgresTerminator(self.loop, log, self.fed.append)
+        self.end.store = self.stored.append
+
+    def name(self, server: Running, *, is_primary: bool = True) -> str:
+        """Register a server as the keeper does. Return the error message."""
+        return self.end.name(ServerFound(1, server.pids[0], is_primary, is_alone=False))
+
+    def wait(self) -> Input:
+        """Run the loop until the deadline gets an input."""
+        while not self.fed:
+            self.loop.turn(None, lambda: None)
+        return self.fed.pop(0)
+
+
+def named(event: Input) -> str:
+    """Return the server that was registered with `Deadline`."""
+    assert isinstance(event, ServerRegistered)
+    return event.server
+
+
+def test_a_registered_primary_is_killed_on_request(tmp_path: Path) -> None:
+    """The answer comes when no process is left."""
+    stage = Stage()
+    with running(tmp_path) as server:
+        assert stage.name(server) == ""
+        text = named(stage.fed.pop())
+        assert stage.stored == [text]
+        stage.end.end(text)
+        assert stage.end.is_killing
+        stage.end.end(text)  # Deadline repeats the request
+        assert stage.wait() == ServerKilled(text)
+        assert server.alive == []
+        assert not stage.end.is_killing
+
+
+def test_registering_a_standby_replaces_the_primary(tmp_path: Path) -> None:
+    stage = Stage()
+    with running(tmp_path) as old, running(tmp_path) as new:
+        stage.name(old)
+        stage.name(new, is_primary=False)
+        assert [named(event) != "" for event in stage.fed] == [True, False]
+        assert stage.stored[-1] == ""
+
+
+def test_a_server_stored_by_a_previous_guardian_can_be_killed(tmp_path: Path) -> None:
+    with running(tmp_path) as server:
+        before, after = Stage(), Stage()
+        before.name(server)
+        text = named(before.fed.pop())
+        after.end.end(text)
+        assert after.wait() == ServerKilled(text)
+        assert server.alive == []
+        after.end.end("of another version")
+        assert after.wait() == ServerKilled("of another version")
+
+
+def test_a_primary_that_cannot_be_killed_is_refused() -> None:
+    stage = Stage()
+    assert "no process" in stage.end.name(ServerFound(1, 2**22 + 1, True, is_alone=False))
+    assert stage.fed == []
+
+
+FOUND = ServerFound(7, 70, is_primary=True, is_alone=True)
+
+
+class Work:
+    """A fake AdminLauncher that records the requested commands."""
+
+    def __init__(self) -> None:
+        self.wanted: list[ServerWanted] = []
+        self.is_forgotten = False
+
+    def run(self, wanted, answer) -> None:
+        self.wanted.append(wanted)
+        answer(RequestEnded(wanted.ticket, ok=True, detail=""))
+
+    def drop_pending_replies(self) -> None:
+        self.is_forgotten = True
+
+
+@pytest.mark.parametrize("why", ["", "it has ended"])
+def test_a_server_is_registered_and_the_keeper_gets_a_reply(why: str) -> None:
+    named: list[ServerFound] = []
+    answers: list[RequestEnded] = []
+    handler = KeeperHandler(lambda found: named.append(found) or why, Work())
+    handler.take(pack(FOUND), answers.append)
+    assert named == [FOUND]
+    assert answers == [RequestEnded(7, not why, why)]
+
+
+def test_a_packet_of_lifecheck_is_an_error() -> None:
+    """Its sender has a bug, and is killed."""
+    with pytest.raises(PacketError):
+        KeeperHandler(lambda _: "", Work()).take(pack(RestartWanted(1, "c")), lambda _: None)
+
+
+def test_an_admin_command_is_passed_to_the_launcher() -> None:
+    """Its answer may come hours later, and a new keeper must not get it."""
+    work, answers = Work(), []
+    handler = KeeperHandler(lambda _: "", work)
+    wanted = ServerWanted(8, "start", "beta")
+    handler.take(pack(wanted), answers.append)
+    assert (work.wanted, answers) == ([wanted], [RequestEnded(8, ok=True, detail="")])
+    handler.drop_pending_replies()
+    assert work.is_forgotten
+
+
+def test_the_runner_may_only_release_its_own_hold_on_the_vips():
+    handler, released, answers = KeeperHandler(lambda _: "", Work()), [], []
+    handler.allow_vips = lambda epoch: released.append(("keeper", epoch))
+    handler.services_ready = lambda epoch: released.append(("runner", epoch))
+    handler.handle_runner(pack(VipsWanted(1, 5)), answers.append)
+    assert (released, answers) == ([("runner", 5)], [RequestEnded(1, ok=True, detail="")])
+    with pytest.raises(PacketError):
+        handler.handle_runner(pack(FOUND), answers.append)

@@ -1,0 +1,237 @@
+"""The hardware watchdog. A terminal stands in for the device, and a function for its driver.
+
+No test opens a real one.
+
+Self-fence, with a file of the test. No test opens the kernel's own trigger.
+"""
+
+import fcntl
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.integration.watchdog_device import device
+from watchdog.guardian import machine_reset as hw
+from watchdog.guardian.machine_reset import (
+    HardwareWatchdog,
+    self_fence,
+    self_fence_problem,
+    watchdog_problem,
+)
+
+
+def test_nothing_is_opened_before_the_first_pet() -> None:
+    """Opening arms the device, and a node without the lease must not be reset."""
+    with device() as made:
+        dog = HardwareWatchdog(made.path, 2)
+        assert not dog.is_armed
+        assert dog.close() == ""
+        assert not made.is_open()
+        assert made.told() == b""
+
+
+def test_the_first_pet_arms_the_device_with_the_configured_timeout() -> None:
+    """The driver's default of a minute would outlast the lease."""
+    with device() as made:
+        dog = HardwareWatchdog(made.path, 2)
+        assert dog.pet() == ""
+        assert dog.is_armed
+        assert made.timeout_s == 2
+        assert dog.pet() == ""
+        assert made.told() == b"\0\0"
+        dog.close()
+
+
+def test_the_device_is_disarmed_by_magic_close_and_can_be_armed_again() -> None:
+    with device() as made:
+        dog = HardwareWatchdog(made.path, 2)
+        dog.pet()
+        assert dog.close() == ""
+        assert not dog.is_armed
+        assert not made.is_open()
+        assert made.told() == b"\0V"
+        assert dog.pet() == ""
+        assert dog.close() == ""
+        assert made.told() == b"\0V"
+
+
+def test_no_child_inherits_the_device() -> None:
+    """If a hook held it open, closing it would not disarm it."""
+    with device() as made:
+        dog = HardwareWatchdog(made.path, 2)
+        dog.pet()
+        flags = fcntl.fcntl(dog._fd, fcntl.F_GETFD)
+        assert flags & fcntl.FD_CLOEXEC
+        assert fcntl.fcntl(dog._fd, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY
+        dog.close()
+
+
+@pytest.mark.parametrize(
+    ("least_s", "most_s", "options", "sentence"),
+    [
+        (5, 60, 0x8180, 'it has 5 s; write cluster.watchdog_timeout = "5s" on all nodes'),
+        (1, 1, 0x8180, 'it has 1 s; write cluster.watchdog_timeout = "1s" on all nodes'),
+        (1, 60, 0x8100, "cannot do a timeout of 2 s, it has 60 s"),
+        (1, 60, 0x8080, "has no magic close: were the guardian killed"),
+    ],
+)
+def test_an_unsuitable_device_is_refused_and_disarmed(
+    least_s: int, most_s: int, options: int, sentence: str
+) -> None:
+    """A reset after `hard` would be too late, and one without need would be harmful."""
+    with device(least_s, most_s, options) as made:
+        dog = HardwareWatchdog(made.path, 2)
+        fault = dog.pet()
+        assert fault.startswith(f"{made.path} ")
+        assert sentence in fault
+        assert not dog.is_armed
+        assert not made.is_open()
+        assert made.told() == b"V"
+
+
+def test_a_device_with_a_fixed_timeout_is_used_if_it_fits() -> None:
+    """Not every driver can change it."""
+    with device(most_s=2, options=0x8100) as made:
+        dog = HardwareWatchdog(made.path, 2)
+        assert dog.pet() == ""
+        dog.close()
+
+
+def test_a_device_that_is_no_watchdog_is_refused() -> None:
+    """This uses the real ioctl on a terminal."""
+    with device() as made:
+        hw.control = fcntl.ioctl
+        assert (
+            "does not answer as a watchdog does: Inappropriate ioctl"
+            in HardwareWatchdog(made.path, 2).pet()
+        )
+
+
+def test_a_missing_device_is_an_error_and_is_retried(tmp_path: Path) -> None:
+    """Its driver may be loaded later. A pet never raises."""
+    dog = HardwareWatchdog(str(tmp_path / "watchdog"), 2)
+    assert "cannot be opened: No such file" in dog.pet()
+    assert "cannot be opened: No such file" in dog.pet()
+    assert not dog.is_armed
+
+
+def test_the_error_for_a_device_in_use_names_programs_that_may_use_it() -> None:
+    """systemd uses it if RuntimeWatchdogSec is set."""
+    why = hw._why_not_opened(OSError(16, "Device or resource busy"))
+    assert "RuntimeWatchdogSec=" in why
+
+
+def test_the_error_of_a_failed_pet_warns_of_the_reset() -> None:
+    """The device is armed, so it will reset the machine."""
+    with device() as made:
+        dog = HardwareWatchdog(made.path, 2)
+        dog.pet()
+        os.close(dog._fd)
+        assert "refuses the keepalive: Bad file descriptor; it will reset" in dog.pet()
+        assert dog.is_armed
+        dog._fd = os.open("/dev/full", os.O_WRONLY)
+        assert "cannot be disarmed: No space left" in dog.close()
+        assert not dog.is_armed
+
+
+def test_a_device_that_stays_armed_after_its_close_is_reported(tmp_path: Path) -> None:
+    """Its driver may have been loaded again with nowayout."""
+    with device() as made:
+        dog = HardwareWatchdog(made.path, 2, made.class_folder(tmp_path, nowayout="1"))
+        dog.pet()
+        assert "has nowayout: it stays armed" in dog.close()
+
+
+@pytest.mark.parametrize(
+    ("attributes", "sentence"),
+    [
+        ({"nowayout": "1"}, "once armed it cannot be disarmed"),
+        ({"nowayout": "0", "min_timeout": "3", "max_timeout": "9"}, "it has 3 s"),
+        ({"nowayout": "0", "min_timeout": "0", "max_timeout": "1"}, "it has 1 s"),
+    ],
+)
+def test_an_unsuitable_device_is_refused_without_opening_it(
+    attributes: dict[str, str], sentence: str, tmp_path: Path
+) -> None:
+    """At the start, not only at the first failover."""
+    with device() as made:
+        fault = watchdog_problem(made.path, 2, made.class_folder(tmp_path, **attributes))
+        assert sentence in fault
+        assert made.told() == b""
+
+
+def test_a_start_tries_a_device_that_can_be_disarmed_again(tmp_path: Path) -> None:
+    """Only opening it shows whether another program has it."""
+    with device() as made:
+        sysfs = made.class_folder(tmp_path, nowayout="0", min_timeout="1", max_timeout="0")
+        assert watchdog_problem(made.path, 2, sysfs) == ""
+        assert made.told() == b"\0V"
+        assert not made.is_open()
+        made.options = 0x8080
+        assert "has no magic close" in watchdog_problem(made.path, 2, sysfs)
+        assert made.told() == b"V"
+
+
+def test_a_start_does_not_open_a_device_that_may_stay_armed(
+    tmp_path: Path,
+) -> None:
+    """With nowayout the test itself would reset the machine."""
+    with device() as made:
+        assert watchdog_problem(made.path, 2, str(tmp_path)) == ""
+        assert watchdog_problem(made.path, 2, str(tmp_path / "none")) == ""
+        assert made.told() == b""
+
+
+def test_a_start_refuses_a_path_that_is_no_device(tmp_path: Path) -> None:
+    """A wrong path, or a file of another kind."""
+    assert "is not there (No such file" in watchdog_problem(str(tmp_path / "watchdgo"), 2)
+    (tmp_path / "file").touch()
+    assert "is not a device" in watchdog_problem(str(tmp_path / "file"), 2)
+
+
+def test_sysrq_asks_for_the_reset_and_for_nothing_else(tmp_path: Path) -> None:
+    """Only `b`: with `s` or `u` before it, the kernel would wait for a disk."""
+    trigger = tmp_path / "sysrq-trigger"
+    trigger.touch()
+    assert self_fence("sysrq", str(trigger)) == ""
+    assert trigger.read_bytes() == b"b"
+
+
+def test_a_failed_reset_returns_an_error(tmp_path: Path) -> None:
+    """It must not raise, because teardown is still being retried."""
+    fault = self_fence("sysrq", str(tmp_path / "none"))
+    assert fault == f"{tmp_path}/none: No such file or directory"
+
+
+def test_for_a_reset_by_the_watchdog_nothing_is_written(tmp_path: Path) -> None:
+    """The device is armed, so nothing has to be written."""
+    trigger = tmp_path / "sysrq-trigger"
+    trigger.touch()
+    assert self_fence("watchdog", str(trigger)) == ""
+    assert trigger.read_bytes() == b""
+
+
+def test_an_unknown_method_is_an_assertion_error() -> None:
+    """The value `off` is handled by the caller."""
+    with pytest.raises(AssertionError):
+        self_fence("off")
+
+
+def test_a_read_only_trigger_is_reported_with_a_remedy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """In a container, or with ProtectKernelTunables in the unit."""
+    monkeypatch.setattr("os.access", lambda *_: False)
+    assert "ProtectKernelTunables=no" in self_fence_problem("sysrq", str(tmp_path))
+
+
+def test_a_start_checks_whether_the_reset_is_possible(tmp_path: Path) -> None:
+    """Without writing. A kernel without sysrq has no such file; in a container it is read-only."""
+    trigger = tmp_path / "sysrq-trigger"
+    assert "built without sysrq" in self_fence_problem("sysrq", str(trigger))
+    trigger.touch()
+    assert self_fence_problem("sysrq", str(trigger)) == ""
+    assert trigger.read_bytes() == b""
+    assert self_fence_problem("watchdog", str(tmp_path / "none")) == ""
+    assert self_fence_problem("off", str(tmp_path / "none")) == ""

@@ -1,1 +1,0 @@
-"""Runs the configured hooks and the restart commands of health checks."""

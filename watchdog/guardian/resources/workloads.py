@@ -1,0 +1,364 @@
+"""Kills the PostgreSQL primary and the services when the lease expires.
+
+The PostgreSQL manager process registers the server in advance, because the manager may be dead or
+hung by then. Services are killed without help from their manager, except those that only their
+resource agent can stop.
+
+Launches the privileged PostgreSQL admin program on behalf of the PostgreSQL manager process.
+
+The manager chooses only one of four commands and a node name. All other arguments come from the
+configuration or the node process. Under systemd the program runs in its own unit, because the
+guardian's unit cannot write to the server's files. Only one instance runs at a time. It enforces
+its own timeouts and is never killed here.
+
+Answers each request of the PostgreSQL and service manager processes once, without blocking.
+"""
+
+import os
+import sys
+from collections.abc import Callable
+from typing import Final, assert_never
+
+from watchdog.child.packets import (
+    PacketError,
+    PromotionWanted,
+    RequestEnded,
+    ServerFound,
+    ServerWanted,
+    VipsWanted,
+    unpack_from_keeper,
+)
+from watchdog.guardian import scheduling
+from watchdog.guardian.log import GuardianLog
+from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.programs import children, processes
+from watchdog.guardian.programs.hook_start import in_group
+from watchdog.guardian.programs.processes import HookGroup
+from watchdog.guardian.programs.spawning import Reaper
+from watchdog.guardian.resources import database
+from watchdog.guardian.resources.database import ProcessKiller
+from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
+from watchdog.guardian.rules.actions import (
+    Input,
+    ServerKilled,
+    ServerRegistered,
+    ServicesKilled,
+    VipsAdded,
+)
+from watchdog.guardian.rules.policy import Due, policy_of
+from watchdog.plan.model import Plan
+from watchdog.timing import clock
+from watchdog.timing.instant import MS, SECOND
+
+POLL_NS: Final = 2 * MS
+"""Poll interval after a kill. The kernel has no event for the exit of all killed processes."""
+
+
+class PostgresTerminator:
+    """Kills the registered PostgreSQL server. `feed` reports results to the lease state machine."""
+
+    def __init__(self, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None]) -> None:
+        self.owner = 0
+        """The uid whose servers the PostgreSQL manager may register; 0 for any."""
+        self.store: Callable[[str], None] = lambda _: None
+        """Passes the server's identity to the backup (sentinel) process."""
+        self.ports: tuple[int, ...] = ()
+        """The TCP ports of the primary that was registered last."""
+        self._loop = loop
+        self._log = log
+        self._feed = feed
+        self._killers: dict[str, ProcessKiller | None] = {}
+        self._killing = ""
+        self._is_waiting = False
+
+    @property
+    def is_killing(self) -> bool:
+        return bool(self._killing)
+
+    def name(self, found: ServerFound) -> str:
+        """Register a primary to kill at lease expiry. Return why that is impossible, or ""."""
+        text = ""
+        if found.is_primary:
+            try:
+                server = database.identify(found.pid, self.owner, is_alone=found.is_alone)
+            except OSError as error:
+                return error.strerror or str(error)
+            text = server.text
+            if not text:
+                return f"its paths are too long, or not printable: {server.directory!r}"
+            self._killers[text] = ProcessKiller(server)
+            try:
+                self.ports = database.ports_of(server)
+            except OSError as error:
+                self._log.warning("gate_unavailable", why=f"cannot find PostgreSQL's port: {error}")
+        for other in self._killers.keys() - {text, self._killing}:
+            self._forget(other)
+        self.store(text)
+        self._feed(ServerRegistered(text))
+        return ""
+
+    def end(self, text: str) -> None:
+        """Kill the server with the serialized identity `text`, and report when it has exited."""
+        if text != self._killing:
+            self._killing = text
+            self._killers.setdefault(text, ProcessKiller.of(text))
+        self._poll_now()
+
+    def _poll_now(self) -> None:
+        killer = self._killers.get(self._killing)
+        is_first = killer is not None and not killer.has_killed
+        left = killer.end() if killer else ""
+        if left and is_first:
+            self._log.warning("server_killed", left=left)
+        if left:
+            if not self._is_waiting:
+                self._is_waiting = True
+                self._loop.call_in(POLL_NS, self._poll_again)
+            return
+        if killer and killer.blocked:
+            self._log.warning("server_blocked", processes=len(killer.blocked))
+        ended, self._killing = self._killing, ""
+        self._forget(ended)
+        self._feed(ServerKilled(ended))
+
+    def _poll_again(self) -> None:
+        self._is_waiting = False
+        if self._killing:
+            self._poll_now()
+
+    def _forget(self, text: str) -> None:
+        killer = self._killers.pop(text, None)
+        if killer:
+            killer.close()
+
+
+def kill_leftover(server: str, log: GuardianLog) -> None:
+    """Send SIGKILL to a dead guardian's primary. The first teardown waits for its exit."""
+    if killer := ProcessKiller.of(server):
+        if left := killer.end():
+            log.warning("server_killed", left=left)
+        killer.close()
+
+
+class ServiceTerminator:
+    """Lets services start under a lease, and kills them when it ends. `feed` receives results."""
+
+    def __init__(
+        self, plan: Plan, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None], tag: str
+    ) -> None:
+        self._tree = PREFIX + tag
+        self.is_killing = False
+        self._names = {service.name for service in plan.node.services}
+        self._groups = ServiceGroups(self._tree) if policy_of(plan).has_services else None
+        self._loop = loop
+        self._log = log
+        self._feed = feed
+        self._is_waiting = False
+
+    @property
+    def is_stop_owed(self) -> bool:
+        return self._groups is not None and not self._names.isdisjoint(self._groups.owed())
+
+    def follow(self, plan: Plan) -> None:
+        """Adopt a reloaded configuration. A removed service may still owe its stop."""
+        self._names |= {service.name for service in plan.node.services}
+        if policy_of(plan).has_services:
+            self._groups = self._groups or ServiceGroups(self._tree)
+
+    def permit(self, epoch: int) -> None:
+        """Allow services to start in `epoch`. A failure makes the node give up its lease."""
+        assert self._groups, "a permit without services"
+        try:
+            self._groups.permit(epoch)
+        except OSError as error:
+            self._feed(VipsAdded(ok=False, why=f"no cgroup for the services: {error}"))
+
+    def end(self) -> None:
+        """Kill the coordinator-only services, even a previous guardian's; repeat until all exit."""
+        groups = self._groups = self._groups or ServiceGroups(self._tree)
+        had_killed = groups.has_killed
+        self.is_killing = bool(groups.end())
+        if groups.has_killed and not had_killed:
+            self._log.warning("services_killed")
+        if self.is_killing and not self._is_waiting:
+            self._is_waiting = True
+            self._loop.call_in(POLL_NS, self._poll_again)
+        elif not self.is_killing and not self.is_stop_owed:
+            self._feed(ServicesKilled())
+
+    def close(self) -> None:
+        if self._groups:
+            self._groups.tidy()
+
+    def _poll_again(self) -> None:
+        self._is_waiting = False
+        if self.is_killing:
+            self.end()
+
+
+ADMIN_COMMANDS: Final = ("adopt", "start", "resume", "rejoin", "declare")
+RELEASE: Final = "release"
+"""Admin command that reverts all changes to the host. The PostgreSQL manager cannot request it."""
+ADMIN_PROGRAM: Final = (sys.executable, "-I", "-m", "watchdog.resources.postgresql.admin")
+STATE: Final = "guardian.server"
+"""File in the data directory that lists the changes made to this host for PostgreSQL."""
+REPORT: Final = "server.report"
+"""File in the run directory with the admin program's progress and last error."""
+SYSTEMD: Final = "/run/systemd/system"
+SYSTEMD_RUN: Final = ("/usr/bin/systemd-run", "--quiet", "--collect", "--service-type=oneshot")
+"""Without D-Bus, systemd-run waits only for the start, which for a oneshot unit is its exit."""
+DURING_SHUTDOWN: Final = ("--property=DefaultDependencies=no", "--property=Before=shutdown.target")
+"""Unit options that let `standby.signal` be written while systemd is shutting the host down."""
+CLOSE_NS: Final = SECOND
+CLOSE_POLLS_MAX: Final = 1000
+CLOSE_PAUSE_S: Final = 0.005
+
+Answer = Callable[[RequestEnded], None]
+
+
+class AdminLauncher:
+    """Runs one PostgreSQL admin command at a time. Used with `failover = "auto"`."""
+
+    def __init__(self, plan: Plan, reaper: Reaper, log: GuardianLog, tag: str) -> None:
+        self._plan = plan
+        self._reaper = reaper
+        self._log = log
+        self._tag = tag
+        self._running = ""
+        self.peers: tuple[tuple[str, int], ...] = ()
+        """Address and port of each current peer, as reported by the node process."""
+        self._answer: Answer | None = None
+        server = plan.node.postgresql
+        self._is_used = server is not None and server.takes_over and server.data != ""
+        # Use the cgroup prefix of restart actions, whose processes also outlive the guardian.
+        self._group = HookGroup(
+            f"quorumdog-restart-server-{tag}",
+            lambda _: True,
+            is_used=self._is_used and not is_under_systemd(),
+        )
+
+    def begin(self) -> None:
+        """Undo quorumdog's changes to the PostgreSQL setup if failover is no longer configured."""
+        state = os.path.join(self._plan.node.data_dir, STATE)
+        if not self._is_used and os.path.exists(state):
+            self._start(RELEASE, "")
+
+    def run(self, wanted: ServerWanted, answer: Answer) -> None:
+        """Run an admin command. `answer` is called once, possibly before this method returns."""
+        why = self._problem(wanted) or self._start(wanted.work, wanted.node)
+        if why:
+            answer(RequestEnded(wanted.ticket, ok=False, detail=why))
+            return
+        self._answer = lambda ended: answer(ended._replace(ticket=wanted.ticket))
+
+    def drop_pending_replies(self) -> None:
+        """Drop the reply to the PostgreSQL manager, which has exited. The command runs on."""
+        self._answer = None
+
+    def close(self) -> None:
+        """At shutdown, configure PostgreSQL to start only as a standby; wait up to 1 s for that."""
+        if not self._is_used or self._is_busy():
+            return
+        self._start("adopt", "")
+        until = Due(clock.now(), CLOSE_NS)
+        for _ in range(CLOSE_POLLS_MAX):
+            self._reaper.reap()
+            if not self._is_busy() or until.is_past(clock.now()):
+                return
+            clock.pause(CLOSE_PAUSE_S)
+
+    def _is_busy(self) -> bool:
+        return self._running != ""
+
+    def _problem(self, wanted: ServerWanted) -> str:
+        if not self._is_used or wanted.work not in ADMIN_COMMANDS:
+            return "the configuration does not allow it"
+        if wanted.node and wanted.node not in self._addresses():
+            return f"no other node with a server is called {wanted.node}"
+        return f"the command {self._running} is still running" if self._running else ""
+
+    def _addresses(self) -> dict[str, str]:
+        """Map peer names to addresses. A peer added at run time is listed under its address."""
+        planned = {peer.name: peer.address for peer in self._plan.node.peers if not peer.is_witness}
+        return planned | {address: address for address, _ in self.peers}
+
+    def _start(self, work: str, node: str) -> str:
+        try:
+            pid = children.spawn(self._argv(work, node), {}, children.ENVIRONMENT)
+        except OSError as error:
+            return error.strerror or str(error)
+        scheduling.apply_to_hook(pid, self._plan.node.scheduling)
+        self._reaper.expect(pid, self._on_exited)
+        self._running = work
+        self._log.info("server_work_started", work=work, node=node, pid=pid)
+        return ""
+
+    def _argv(self, work: str, node: str) -> list[str]:
+        own, server = self._plan.node, self._plan.node.postgresql
+        parts = {
+            "data": server.data if server else "",
+            "node": own.name,
+            "primary": self._addresses().get(node, ""),
+            "rejoin": server.rejoin if server else "",
+            "state": os.path.join(own.data_dir, STATE),
+            "report": os.path.join(own.run_dir, REPORT),
+        }
+        argv = [*ADMIN_PROGRAM, work, *(f"--{name}={value}" for name, value in parts.items())]
+        if is_under_systemd():
+            unit = f"--unit=quorumdog-server-work-{self._tag}"
+            return [*SYSTEMD_RUN, *(DURING_SHUTDOWN if work == "adopt" else ()), unit, "--", *argv]
+        return in_group(self._group, processes.KEPT_OOM_SCORE, argv)
+
+    def _on_exited(self, code: int) -> None:
+        work, self._running = self._running, ""
+        self._log.info("server_work_ended", work=work, code=code)
+        answer, self._answer = self._answer, None
+        if answer:
+            answer(RequestEnded(0, ok=code == 0, detail="" if code == 0 else f"exit code {code}"))
+
+
+def is_under_systemd() -> bool:
+    """Return True if systemd started this daemon, as opposed to merely running on the host."""
+    return "NOTIFY_SOCKET" in os.environ and os.path.isdir(SYSTEMD)
+
+
+class KeeperHandler:
+    """Serves the PostgreSQL and service managers. `register_server` returns an error or ""."""
+
+    def __init__(self, register_server: Callable[[ServerFound], str], work: AdminLauncher) -> None:
+        self._register_server = register_server
+        self._work = work
+        self.allow_vips: Callable[[int], None] = lambda _: None
+        self.services_ready: Callable[[int], None] = lambda _: None
+        self.hold_vips: Callable[[int], None] = lambda _: None
+        self.is_server_bound: Callable[[int], bool] = lambda _: False
+
+    def take(self, data: bytes, answer: Answer) -> None:
+        """Handle a request of the PostgreSQL manager process. Raises PacketError."""
+        request = unpack_from_keeper(data)
+        match request:
+            case ServerFound():
+                why = self._register_server(request)
+                answer(RequestEnded(request.ticket, not why, why))
+            case ServerWanted():
+                self._work.run(request, answer)
+            case VipsWanted():
+                self.allow_vips(request.epoch)
+                answer(RequestEnded(request.ticket, ok=True, detail=""))
+            case PromotionWanted(ticket, epoch):
+                self.hold_vips(epoch)
+                answer(RequestEnded(ticket, ok=self.is_server_bound(epoch), detail=""))
+            case _:
+                assert_never(request)
+
+    def handle_runner(self, data: bytes, answer: Answer) -> None:
+        """Handle the service manager's report that the VIPs may be added. Raises PacketError."""
+        request = unpack_from_keeper(data)
+        if not isinstance(request, VipsWanted):
+            raise PacketError(f"the service runner may not send {type(request).__name__}")
+        self.services_ready(request.epoch)
+        answer(RequestEnded(request.ticket, ok=True, detail=""))
+
+    def drop_pending_replies(self) -> None:
+        """Drop replies to an exited PostgreSQL manager, as its successor reuses request IDs."""
+        self._work.drop_pending_replies()

@@ -1,1 +1,0 @@
-"""The guardian's directories, locks and files."""
