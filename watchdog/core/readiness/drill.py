@@ -10,8 +10,13 @@ from typing import Final, NamedTuple
 
 from watchdog.core.messages import truncated
 from watchdog.core.readiness.evidence import Evidence
-from watchdog.core.readiness.probe_facts import ADDRESS, ProbeOutcome, describe_outcome, unpack
-from watchdog.core.readiness.probes import service_name
+from watchdog.core.readiness.probes import (
+    ADDRESS,
+    ProbeOutcome,
+    describe_outcome,
+    service_name,
+    unpack,
+)
 from watchdog.core.status import CoreNodeStatus
 from watchdog.status import facts, health, services, switchover
 from watchdog.status.drill import (

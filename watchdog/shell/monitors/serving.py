@@ -26,7 +26,7 @@ from watchdog.core.events import (
 from watchdog.core.messages import Hello
 from watchdog.core.readiness import drill as rules
 from watchdog.core.readiness.network import links_of
-from watchdog.core.readiness.probe_facts import ProbeKey, pack
+from watchdog.core.readiness.probes import ProbeKey, pack
 from watchdog.core.status import CoreStatus
 from watchdog.plan.model import NO_PROBES, Plan, VipPlan
 from watchdog.shell.inbox import Inbox

@@ -38,7 +38,7 @@ from lifecheck.probes.connection import (
     tls_context,
 )
 from watchdog.child.packets import AddressResolved, ResolveAddress
-from watchdog.core.readiness.probe_facts import (
+from watchdog.core.readiness.probes import (
     ADDRESS,
     POSTGRESQL,
     Offer,

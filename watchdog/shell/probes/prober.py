@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 from watchdog.core.events import Event, FactReported, MessageReceived
 from watchdog.core.maintenance import PAUSE
 from watchdog.core.messages import Hello
-from watchdog.core.readiness import probe_facts
-from watchdog.core.readiness.probe_facts import (
+from watchdog.core.readiness import probes
+from watchdog.core.readiness.probes import (
     ADDRESS,
     POSTGRESQL,
     TOPIC,
@@ -188,19 +188,19 @@ class Prober:
             return None
         local = self._local_network(plan)
         addresses = [vip.address for vip in local.vips]
-        self._digest = probe_facts.vips_digest(addresses)
+        self._digest = probes.vips_digest(addresses)
         core = self._core()
         leader = core["coordinator"]
         if leader is None or not core["coordinator_ready"]:
             return None
-        published = probe_facts.current(core, addresses)
+        published = probes.current(core, addresses)
         requests = {fact["request"] for fact in published.values()} - {0}
         if requests - self._requests:
             self.has_request.set()
         self._requests = requests
         for fact in published.values():
             failed = {k: v for k, v in fact["results"].items() if is_suspect(k.partition(" ")[0])}
-            self._suspected.update(probe_facts.unpack(failed, len(addresses)))
+            self._suspected.update(probes.unpack(failed, len(addresses)))
         if leader == plan.node.name:
             offer_id = f"{core['epoch']} {self._digest}"
             own = self._offer(core, local)
@@ -249,7 +249,7 @@ class Prober:
                 "interfaces": {name: mask_of(vips) for name, vips in interfaces.items()},
             }
             room = facts.SIZE_MAX - len(facts.encode(fact))
-            fact["results"] = probe_facts.pack(self._history.results, room)
+            fact["results"] = probes.pack(self._history.results, room)
             encoded = facts.encode(fact)
         if encoded != self._published:
             self._published = encoded

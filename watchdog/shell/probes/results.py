@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
-from watchdog.core.readiness.probe_facts import (
+from watchdog.core.readiness.probes import (
     ProbeKey,
     ProbeOutcome,
     Results,

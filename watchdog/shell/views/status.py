@@ -14,7 +14,7 @@ from watchdog.core.events import FactReported
 from watchdog.core.key_rotation import Key, KeyRing, PeerKeys
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.core.readiness import probe_facts
+from watchdog.core.readiness import probes
 from watchdog.core.readiness.evidence import Workloads
 from watchdog.core.status import CoreNodeStatus, CoreStatus
 from watchdog.plan.model import Plan, VipPlan
@@ -234,7 +234,7 @@ def _validated(body: StatusReply) -> StatusReply:
 
 def _probes(plan: Plan, core: CoreStatus) -> dict[VipPlan, list[VipProbeStatus]]:
     vips = plan.vips_by_address
-    rows = probe_facts.status_rows(core, [vip.address for vip in vips])
+    rows = probes.status_rows(core, [vip.address for vip in vips])
     return dict(zip(vips, rows, strict=True))
 
 

@@ -11,7 +11,8 @@ import pytest
 from tests.integration.plans import changed, plan_for
 from tests.unit.watchdog.core.test_failover import FIVE, THREE, WITNESSED, SelfTestedCluster
 from watchdog.core import events
-from watchdog.core.readiness import drill, network, probe_facts
+from watchdog.core.readiness import drill, network
+from watchdog.core.readiness import probes as probe_facts
 from watchdog.core.readiness.members import ALARMS, FINDINGS
 from watchdog.plan.model import HookPlan, PostgresqlPlan, VipPlan
 from watchdog.plan.services import ServicePlan

@@ -4,9 +4,9 @@ import pytest
 
 from tests.unit.watchdog.core.test_failover import PAIR, THREE, WITNESSED, SelfTestedCluster
 from watchdog.core.events import FactReported
-from watchdog.core.readiness import probe_facts
+from watchdog.core.readiness import probes
 from watchdog.core.readiness.evidence import Workloads
-from watchdog.core.readiness.probe_facts import ProbeKey, mask_of, pack, unpack
+from watchdog.core.readiness.probes import ProbeKey, mask_of, pack, unpack
 from watchdog.status import facts
 
 VIP = ("10.0.0.100",)
@@ -18,12 +18,12 @@ CODES = ("vip_unreachable", "vip_network", "service_unreachable", "service_unver
 def publish(cluster, node, results, vips=VIP, epoch=1, **more) -> None:
     mask = mask_of(range(len(vips)))
     fact = {
-        "id": f"{epoch} {probe_facts.vips_digest(vips)}",
+        "id": f"{epoch} {probes.vips_digest(vips)}",
         "offer": {} if node == "a" else None,
         "results": dict.fromkeys((x for x in results.split(", ") if x and "router" not in x), mask),
         "interfaces": {"eth1": mask},
     }
-    cluster.post(node, FactReported(probe_facts.TOPIC, facts.encode(fact | more)))
+    cluster.post(node, FactReported(probes.TOPIC, facts.encode(fact | more)))
     if "router" in results:
         link = {"vip": vips[0], "interface": "eth1", "address": node, "routers": ["10.0.0.1"]}
         link["answering" if "ok router" in results else "silent"] = link["routers"]
@@ -105,7 +105,7 @@ def test_results_do_not_outlive_a_move_or_a_change_of_the_vips() -> None:
     cluster = probed(THREE, "", ROUTED)
 
     def rows():
-        (found,) = probe_facts.status_rows(cluster.status("c"), VIP)
+        (found,) = probes.status_rows(cluster.status("c"), VIP)
         return [(x["node"], x["target"], x["ok"], x["pending"], x["outage_s"]) for x in found]
 
     assert rows() == [("b", "address", False, False, None)]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from watchdog.core.readiness.probe_facts import ProbeKey
+from watchdog.core.readiness.probes import ProbeKey
 from watchdog.shell.probes.results import IN_TURN, ProbeHistory
 
 KEY = ProbeKey(0, "address")
