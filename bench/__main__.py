@@ -36,8 +36,7 @@ from bench.ha import measure as ha
 from bench.peers import measure as peers
 from bench.peers import table as peers_table
 from bench.peers.faults import FAULTS
-from watchdog.cli.demo.interrupt import InterruptedDemoError, TooLateError
-from watchdog.cli.demo.lab import LabError
+from watchdog.cli.demo.lab import InterruptedDemoError, LabError, TooLateError
 from watchdog.config.timing import PROFILES
 
 FOLDER: Final = Path(__file__).parent / "results"

@@ -6,9 +6,8 @@ from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from harness.bgp import VIPS, BgpNetwork, run_bgp
-from watchdog.cli.demo.interrupt import Interrupt
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.lab import run
+from watchdog.cli.demo.lab import Interrupt, run
+from watchdog.cli.demo.observer import now_ns
 
 REPS: Final = 3
 ASK_MS: Final = 5

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from harness.cluster import SystemCluster, run_cluster
-from watchdog.cli.demo.interrupt import Interrupt
+from watchdog.cli.demo.lab import Interrupt
 
 QUIET_MS: Final = 10_000
 """The interval of the observer's client when its requests are not being measured."""

@@ -17,7 +17,7 @@ from harness.cluster import run_cluster
 from harness.hosts import NODES
 from harness.processes import REPOSITORY
 from harness.release import V0_2_0, compile_packages
-from watchdog.cli.demo.interrupt import Interrupt
+from watchdog.cli.demo.lab import Interrupt
 
 START_S: Final = 120.0
 CPU: Final = "cpu_s_per_minute"

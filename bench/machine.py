@@ -6,7 +6,7 @@ import sysconfig
 import time
 from pathlib import Path
 
-from watchdog.cli.setup.privileges import best_scheduling
+from watchdog.cli.setup.kernel import best_scheduling
 
 
 def facts() -> dict[str, object]:

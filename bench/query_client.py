@@ -22,8 +22,7 @@ from harness import pgwire
 from harness.hosts import Hosts
 from harness.postgresql import PORT, USER
 from harness.processes import HelperProcess
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.observer import NICE
+from watchdog.cli.demo.observer import NICE, now_ns
 
 ASK: Final = "SELECT 1, current_setting('cluster_name')"
 """A trivial query that also identifies the server."""

@@ -13,7 +13,7 @@ from typing import Any, Final
 from bench.idle import Usage, spent
 from harness.cluster import SystemCluster, own_pids, run_cluster
 from watchdog.cli.demo.lab import INTERFACE, run
-from watchdog.cli.demo.scenes import ASK_MS
+from watchdog.cli.demo.scenario import ASK_MS
 
 COUNTS: Final = (3, 5, 9, 31)
 CUTS: Final = 3

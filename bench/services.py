@@ -21,8 +21,7 @@ from bench.peers.testbed import PeerTestbed, open_testbed
 from harness.hosts import NODES
 from ipc.client import call
 from watchdog.cli.demo.cluster import RunningNode
-from watchdog.cli.demo.interrupt import Interrupt
-from watchdog.cli.demo.lab import VIP, LabError
+from watchdog.cli.demo.lab import VIP, Interrupt, LabError
 from watchdog.system.libc import PR_SET_CHILD_SUBREAPER
 
 REPS: Final = 5

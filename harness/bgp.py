@@ -18,11 +18,9 @@ from harness.journal_reader import JournalReader
 from harness.lab import FaultLab
 from harness.processes import REPOSITORY
 from watchdog.cli.demo.cluster import RunningNode
-from watchdog.cli.demo.interrupt import Interrupt
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.lab import bridge_port, run
-from watchdog.cli.demo.observer import ObserverSpec
-from watchdog.cli.demo.scenes import ObserverProcess
+from watchdog.cli.demo.lab import Interrupt, bridge_port, run
+from watchdog.cli.demo.observer import ObserverSpec, now_ns
+from watchdog.cli.demo.scenario import ObserverProcess
 
 EXAMPLE: Final = REPOSITORY / "examples/bgp"
 ROUTER: Final = "router"

@@ -20,11 +20,9 @@ from harness.journal_reader import JournalReader
 from harness.safety import Check, SafetyViolation, guarded
 from watchdog.cli.demo import timeline
 from watchdog.cli.demo.cluster import NODE_MODULE, DemoCluster, DemoServices, RunningNode, runs
-from watchdog.cli.demo.interrupt import Interrupt, TooLateError
-from watchdog.cli.demo.journal import Journal
-from watchdog.cli.demo.lab import VIP, VIP6
-from watchdog.cli.demo.observer import ObserverSpec
-from watchdog.cli.demo.scenes import ObserverProcess
+from watchdog.cli.demo.lab import VIP, VIP6, Interrupt, TooLateError
+from watchdog.cli.demo.observer import Journal, ObserverSpec
+from watchdog.cli.demo.scenario import ObserverProcess
 from watchdog.guardian import directories
 from watchdog.log import history_writer
 

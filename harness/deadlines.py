@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.cli.demo.interrupt import TooLateError, backoff_s
+from watchdog.cli.demo.lab import TooLateError, backoff_s
 
 TIMEOUTS: Final = (TooLateError, TimeoutError, subprocess.TimeoutExpired)
 MISSED_BY_DAEMON: Final = re.compile(

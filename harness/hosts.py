@@ -14,9 +14,9 @@ from harness import leftovers
 from harness.lab import FaultLab
 from harness.release import use_release
 from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
-from watchdog.cli.demo.interrupt import Interrupt
-from watchdog.cli.demo.scenes import built
-from watchdog.cli.setup.privileges import best_scheduling
+from watchdog.cli.demo.lab import Interrupt
+from watchdog.cli.demo.scenario import built
+from watchdog.cli.setup.kernel import best_scheduling
 
 NAMES: Final = ("alpha", "beta", "gamma", "delta", "epsilon")
 NODES: Final = NAMES[:3]

@@ -20,8 +20,7 @@ from bench.query_client import Attempt
 from harness import pgwire
 from harness.postgresql import USER
 from harness.processes import HelperProcess
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.observer import NICE
+from watchdog.cli.demo.observer import NICE, now_ns
 
 CREATE: Final = "CREATE TABLE IF NOT EXISTS written (at timestamptz DEFAULT now())"
 INSERT: Final = "INSERT INTO written DEFAULT VALUES RETURNING 1, current_setting('data_directory')"

@@ -19,9 +19,8 @@ from typing import Any, Final, NamedTuple, Protocol
 from bench.ha import patroni, phases, quorumdog
 from bench.ha.outage import Outage, after_loss, after_switchover
 from bench.ha.testbed import EVERY_MS, FOLDER, LOAD_SAYS, DatabaseTestbed, make_template, opened
-from watchdog.cli.demo.interrupt import Interrupt, TooLateError
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.lab import LabError
+from watchdog.cli.demo.lab import Interrupt, LabError, TooLateError
+from watchdog.cli.demo.observer import now_ns
 
 REPS: Final = 7
 IDLE_S: Final = 30.0

@@ -19,9 +19,8 @@ from bench.peers import cost
 from harness.hosts import NODES, Hosts, create_hosts
 from harness.postgresql import USER, Instance, postgresql, psql, run_as_owner
 from watchdog.cli.demo.cluster import RunningNode
-from watchdog.cli.demo.interrupt import Interrupt
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.lab import LabError, pids, run
+from watchdog.cli.demo.lab import Interrupt, LabError, pids, run
+from watchdog.cli.demo.observer import now_ns
 
 FOLDER: Final = "/var/tmp"
 DATA: Final = "pg"

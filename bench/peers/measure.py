@@ -21,8 +21,7 @@ from bench.peers.testbed import PeerTestbed, open_testbed
 from bench.peers.variants import WAVES, Cluster, Variant
 from harness.hosts import NODES
 from watchdog import __version__
-from watchdog.cli.demo.interrupt import Interrupt, TooLateError
-from watchdog.cli.demo.lab import VIP, LabError
+from watchdog.cli.demo.lab import VIP, Interrupt, LabError, TooLateError
 
 REPS: Final = 3
 REPS_QUICK: Final = 1

@@ -21,9 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.cli.demo import observer
-from watchdog.cli.demo.client import VipClient
-from watchdog.cli.demo.journal import Journal, now_ns
-from watchdog.cli.demo.observer import NICE, inside
+from watchdog.cli.demo.observer import NICE, Journal, VipClient, inside, now_ns
 
 MS: Final = 1_000_000
 WIRE_PER_ASK: Final = 2

@@ -18,9 +18,8 @@ from bench.peers.observer import Spec
 from harness.hosts import NODES, Hosts, create_hosts
 from harness.processes import HelperProcess
 from watchdog.cli.demo.cluster import RunningNode
-from watchdog.cli.demo.interrupt import Interrupt
-from watchdog.cli.demo.journal import Journal, now_ns, read
-from watchdog.cli.demo.lab import NETNS_FOLDER, VIP, LabError
+from watchdog.cli.demo.lab import NETNS_FOLDER, VIP, Interrupt, LabError
+from watchdog.cli.demo.observer import Journal, now_ns, read_journal
 
 END_S: Final = 5.0
 PIDFILE: Final = "service.pid"
@@ -64,7 +63,7 @@ class PeerTestbed(Hosts):
 
     def observations(self) -> list[dict[str, Any]]:
         """Everything seen so far."""
-        return read(self.journal.path)
+        return read_journal(self.journal.path)
 
     def holders(self) -> frozenset[str]:
         """Return the current VIP holders, by the rule of `analysis`."""

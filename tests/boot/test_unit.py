@@ -14,7 +14,7 @@ import pytest
 
 from tests.support import REPOSITORY
 from tests.system.manager import ADDRESS, INTERFACE, UNIT, VIP, Systemd, booted
-from watchdog.cli.setup.privileges import has_capability
+from watchdog.cli.setup.kernel import has_capability
 
 pytestmark = pytest.mark.root
 PACKAGING = REPOSITORY / "packaging"

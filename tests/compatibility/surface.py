@@ -24,8 +24,8 @@ from tests.conventions.sources import product
 from tests.support import REPOSITORY
 from watchdog.cli.group import main
 from watchdog.config.options import OPTIONS
+from watchdog.web.answers import ROUTES
 from watchdog.web.pages import PATHS
-from watchdog.web.patroni import ROUTES
 from watchdog.web.series import SERIES
 
 LOG_METHODS = {"info", "warning", "error", "note", "log", "_line", "say", "log_event"}

@@ -152,7 +152,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             *SHARED,
             "ipc",
             "watchdog.cli.setup.installation",
-            "watchdog.cli.setup.privileges",
+            "watchdog.cli.setup.kernel",
         ),
         ("click",),
     ),

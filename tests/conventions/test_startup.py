@@ -22,7 +22,6 @@ ALLOWED = (
     "watchdog.cli.common",
     "watchdog.cli.monitoring.status_table",
     "watchdog.cli.monitoring.status_text",
-    "watchdog.cli.services.service_lines",
     "watchdog.config.text",
     "watchdog.history.resignations",
     "watchdog.masking",

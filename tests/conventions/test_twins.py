@@ -14,11 +14,11 @@ from lifecheck.probes import PingSockets, make
 from lifecheck.processes import accelerators
 from lifecheck.processes.matching import ProcessRule
 from watchdog.child import node_link
-from watchdog.cli.checks import check_change
-from watchdog.cli.monitoring import status_details, status_text, wait
-from watchdog.config.checks import rules, schema, values
-from watchdog.config.checks.parse import read_check
-from watchdog.config.checks.plan import check_row
+from watchdog.cli.monitoring import status, status_details, status_text
+from watchdog.cli.workloads import check_change
+from watchdog.config import check_schema, checks, values
+from watchdog.config.checks import check_row
+from watchdog.config.partial import read_check
 from watchdog.core import events
 from watchdog.core.states import State
 from watchdog.guardian.rules import supervisors
@@ -47,11 +47,11 @@ SAMPLES: Final[dict[str, dict[str, Any]]] = {
 @pytest.mark.parametrize(
     ("one", "other"),
     [
-        (detector.REPEAT_MS, rules.AGAIN_MS),
+        (detector.REPEAT_MS, checks.AGAIN_MS),
         (settings.EVERY_MIN_MS, values.EVERY_MIN_MS),
         (settings.TIMEOUT_MIN_MS, values.BOUND_MIN_MS),
         (accelerators.NAMES, values.ACCELERATORS),
-        (check_change.PROBES_MAX, schema.PROBES_MAX),
+        (check_change.PROBES_MAX, check_schema.PROBES_MAX),
         (node_process.EXIT_REFUSED, supervisors.EXIT_REFUSED),
         (web.EXIT_REFUSED, supervisors.EXIT_REFUSED),
         (lifecheck.EXIT_REFUSED, supervisors.EXIT_REFUSED),
@@ -60,7 +60,7 @@ SAMPLES: Final[dict[str, dict[str, Any]]] = {
         (status_details.LIFECHECK, events.LIFECHECK),
         (set(metrics.STATES), {state.value for state in State}),
         (set(pgpool.NUMBERS), {state.value for state in State}),
-        ({name: numbers[0] for name, numbers in wait.STATES.items()}, pgpool.NUMBERS),
+        ({name: numbers[0] for name, numbers in status.STATES.items()}, pgpool.NUMBERS),
         (set(metrics.VERDICTS), {verdict.value for verdict in detector.CheckVerdict}),
     ],
 )
@@ -69,7 +69,7 @@ def test_constants_that_exist_twice_are_equal(one: object, other: object) -> Non
     assert one == other
 
 
-@pytest.mark.parametrize("kind", schema.KINDS)
+@pytest.mark.parametrize("kind", check_schema.KINDS)
 def test_lifecheck_can_make_every_kind_of_probe_that_may_be_configured(kind: str) -> None:
     """The configuration and the runner each have a list of kinds and options."""
     check, faults = read_check("x", SAMPLES[kind])

@@ -15,7 +15,7 @@ from tests.integration.plans import plan_json
 from tests.unit.watchdog.web import samples
 from watchdog.plan.model import HttpPlan, Listen, NodePlan, parse_plan
 from watchdog.web.log import WebLog
-from watchdog.web.run import serve
+from watchdog.web.server import serve
 
 PATIENCE_S: Final = 20.0
 

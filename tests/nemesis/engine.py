@@ -18,8 +18,8 @@ from tests.nemesis.plan import Step
 from tests.nemesis.testbed import SETTLE_S, START_S, NemesisTestbed, Topology, opened
 from tests.nemesis.victims import NotInjectedError
 from tests.system.stall_sampler import Sampler
-from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import LabError
+from watchdog.cli.demo.observer import now_ns
 
 BEFORE_S: Final = 0.5
 """How long a healthy cluster is watched before each fault."""

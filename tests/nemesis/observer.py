@@ -21,10 +21,8 @@ from typing import Any, Final
 
 from tests.nemesis import frames
 from watchdog.cli.demo import observer
-from watchdog.cli.demo.client import PORT, EchoService, VipClient
-from watchdog.cli.demo.journal import Journal, now_ns
 from watchdog.cli.demo.lab import INTERFACE
-from watchdog.cli.demo.observer import NICE, inside
+from watchdog.cli.demo.observer import NICE, PORT, EchoService, Journal, VipClient, inside, now_ns
 
 EVERY_MS: Final = 5
 FLUSH_S: Final = 0.1

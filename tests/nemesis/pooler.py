@@ -16,8 +16,8 @@ from harness.postgresql import AS_OWNER, postgresql
 from harness.processes import binary, put_script
 from tests.nemesis.order import APP, POOLER, Event
 from tests.nemesis.verdict import Record
-from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import INTERFACE, VIP
+from watchdog.cli.demo.observer import now_ns
 from watchdog.guardian.directories import group_tag_of
 from watchdog.guardian.resources import service_groups
 

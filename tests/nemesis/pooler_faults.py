@@ -11,7 +11,7 @@ from ipc.client import call
 from tests.nemesis import verdict, victims
 from tests.nemesis.faults import MUST, NEVER, SERVERS, Does, Fault, Injection, stopped
 from tests.nemesis.server_faults import FREE, RECOVERY_S, SERVER_FAULTS, WITH_SERVERS
-from watchdog.cli.demo.journal import now_ns
+from watchdog.cli.demo.observer import now_ns
 
 MOVE_S: Final = 40.0
 FENCE_FAILURES: Final = 4

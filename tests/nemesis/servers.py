@@ -22,9 +22,8 @@ from tests.nemesis import rows
 from tests.nemesis.disks import Disk
 from tests.nemesis.production import ProductionDatabases
 from tests.nemesis.writer import CREATE, SELECT, Target, Writer
-from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.lab import VIP, run
+from watchdog.cli.demo.lab import VIP, TooLateError, run
+from watchdog.cli.demo.observer import now_ns
 
 TABLE: Final = '[postgresql]\ndata = "{home}/disk/pg"\nfailover = "auto"\n'
 DISK_MIB: Final = 768

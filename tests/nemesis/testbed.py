@@ -34,9 +34,8 @@ from tests.nemesis.servers import TABLE, DatabaseWorkload
 from tests.nemesis.verdict import Edge, Record, Span, holding, overlaps
 from tests.support import REPOSITORY
 from watchdog.cli.demo.cluster import RunningNode
-from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.lab import LabError, pids
+from watchdog.cli.demo.lab import LabError, TooLateError, pids
+from watchdog.cli.demo.observer import now_ns
 from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
 

@@ -20,8 +20,7 @@ from harness import pgwire
 from harness.postgresql import PORT, USER
 from harness.processes import HelperProcess
 from tests.nemesis.rows import Outcome, RowOrigin, Write
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.observer import inside
+from watchdog.cli.demo.observer import inside, now_ns
 
 CONNECT_S: Final = 0.3
 ANSWER_S: Final = 3.0

@@ -19,8 +19,8 @@ from typing import Any, Final, NamedTuple
 
 from harness.cluster import SystemCluster, run_cluster
 from tests.soak.load import LEAST, Load
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.scenes import ASK_MS
+from watchdog.cli.demo.observer import now_ns
+from watchdog.cli.demo.scenario import ASK_MS
 from watchdog.cli.demo.timeline import HolderChange
 
 SETTLE_S: Final = 5.0

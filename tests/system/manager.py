@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.cli.demo.lab import TooLateError
 from watchdog.guardian.programs.processes import find_cgroup_mount
 
 ADDRESS: Final = "10.78.0.1"

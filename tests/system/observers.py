@@ -19,9 +19,8 @@ from typing import Any, Final, Self
 
 from harness.cluster import LOG_LINES, SystemCluster
 from harness.safety import SafetyViolation, check_too
-from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import INTERFACE, VIP
-from watchdog.cli.demo.observer import inside
+from watchdog.cli.demo.observer import inside, now_ns
 from watchdog.cli.demo.timeline import HolderChange, changes
 from watchdog.config.timing import timing_for
 from watchdog.core.settings import Timing

@@ -16,8 +16,8 @@ from tests.nemesis.engine import Result, judge
 from tests.nemesis.network_faults import both_ways
 from tests.nemesis.testbed import SETTLE_S, Topology, opened
 from tests.system.failover.test_split_brain import LIAR, start_with_the_bug
-from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.cli.demo.journal import now_ns
+from watchdog.cli.demo.lab import TooLateError
+from watchdog.cli.demo.observer import now_ns
 
 pytestmark = pytest.mark.root
 SEED = "20261121"

@@ -46,7 +46,7 @@ def _status(options: dict[str, str]) -> int:
     gc.disable()  # imports create many objects and no garbage
     try:
         from watchdog.cli.common.local import CONFIG_FILE, find
-        from watchdog.cli.common.stdout import SafeStdout
+        from watchdog.cli.common.output import SafeStdout
         from watchdog.cli.monitoring.status_text import show
 
         config = options.get("--config", CONFIG_FILE)

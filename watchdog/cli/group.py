@@ -12,7 +12,7 @@ from typing import Final, NoReturn
 import click
 
 from watchdog import __version__
-from watchdog.cli.common.stdout import SafeStdout
+from watchdog.cli.common.output import SafeStdout
 
 SETUP: Final = {
     "init": ("watchdog.cli.setup.init", "Write a configuration and a key for a new cluster."),
@@ -23,46 +23,79 @@ SETUP: Final = {
     "check": ("watchdog.cli.setup.check", "Validate the configuration and report every error."),
     "run": ("watchdog.cli.daemon.run", "Run the daemon in the foreground."),
     "reload": ("watchdog.cli.daemon.reload", "Reload the daemon's configuration file."),
-    "node": ("watchdog.cli.members.node", "Add, remove or replace a node while the cluster runs."),
-    "key": ("watchdog.cli.keys.key", "Generate or rotate the cluster's authentication key."),
+    "node": (
+        "watchdog.cli.operations.node",
+        "Add, remove or replace a node while the cluster runs.",
+    ),
+    "key": ("watchdog.cli.operations.key", "Generate or rotate the cluster's authentication key."),
     "demo": ("watchdog.cli.demo.main", "Run a local three-node cluster and inject failures."),
 }
 MONITORING: Final = {
-    "status": ("watchdog.cli.monitoring.status", "Show the state of the cluster and its nodes."),
-    "why": ("watchdog.cli.monitoring.why", "Explain why the VIPs moved."),
-    "history": ("watchdog.cli.monitoring.history", "List the events recorded on all nodes."),
-    "nodes": ("watchdog.cli.monitoring.nodes", "List the nodes as pgpool's clients see them."),
-    "wait": ("watchdog.cli.monitoring.wait", "Wait for a state, a coordinator or a quorum."),
+    "status": (
+        "watchdog.cli.monitoring.status:status_command",
+        "Show the state of the cluster and its nodes.",
+    ),
+    "why": ("watchdog.cli.monitoring.history:why_command", "Explain why the VIPs moved."),
+    "history": (
+        "watchdog.cli.monitoring.history:history_command",
+        "List the events recorded on all nodes.",
+    ),
+    "nodes": (
+        "watchdog.cli.monitoring.pgpool:nodes_command",
+        "List the nodes as pgpool's clients see them.",
+    ),
+    "wait": (
+        "watchdog.cli.monitoring.status:wait_command",
+        "Wait for a state, a coordinator or a quorum.",
+    ),
     "replay": ("watchdog.cli.monitoring.replay", "Replay a node's recording step by step."),
 }
 MAINTENANCE: Final = {
     "switchover": (
-        "watchdog.cli.maintenance.switchover",
+        "watchdog.cli.operations.maintenance:switchover_command",
         "Move the VIPs gracefully to another node.",
     ),
     "drill": (
-        "watchdog.cli.maintenance.drill",
+        "watchdog.cli.operations.drill",
         "Prove that each standby can serve, and move back.",
     ),
-    "drain": ("watchdog.cli.maintenance.drain", "Keep the VIPs off a node for maintenance."),
-    "pause": ("watchdog.cli.maintenance.pause", "Stop health checks from moving the VIPs."),
-    "resume": ("watchdog.cli.maintenance.resume", "Cancel a pause."),
+    "drain": (
+        "watchdog.cli.operations.maintenance:drain_command",
+        "Keep the VIPs off a node for maintenance.",
+    ),
+    "pause": (
+        "watchdog.cli.operations.maintenance:pause_command",
+        "Stop health checks from moving the VIPs.",
+    ),
+    "resume": ("watchdog.cli.operations.maintenance:resume_command", "Cancel a pause."),
 }
 WORKLOADS: Final = {
-    "service": ("watchdog.cli.services.service", "List, restart, stop, start or test services."),
-    "fence": ("watchdog.cli.services.fence", "Test the fence agent without fencing a node."),
-    "hook": ("watchdog.cli.checks.hook", "Test a hook with a sample event."),
-    "inform": ("watchdog.cli.checks.inform", "Report a node to the daemon as dead or alive."),
+    "service": ("watchdog.cli.workloads.service", "List, restart, stop, start or test services."),
+    "fence": (
+        "watchdog.cli.workloads.agent_test:fence_command",
+        "Test the fence agent without fencing a node.",
+    ),
+    "hook": ("watchdog.cli.workloads.hook", "Test a hook with a sample event."),
+    "inform": (
+        "watchdog.cli.monitoring.pgpool:inform_command",
+        "Report a node to the daemon as dead or alive.",
+    ),
 }
 RECOVERY: Final = {
     "takeover": (
-        "watchdog.cli.maintenance.takeover",
+        "watchdog.cli.operations.recovery:takeover_command",
         "Make this PostgreSQL server the primary despite data loss.",
     ),
-    "rejoin": ("watchdog.cli.maintenance.rejoin", "Discard this node's restored PostgreSQL data."),
-    "form": ("watchdog.cli.members.form", "Form a cluster without missing or lost nodes."),
+    "rejoin": (
+        "watchdog.cli.operations.recovery:rejoin_command",
+        "Discard this node's restored PostgreSQL data.",
+    ),
+    "form": (
+        "watchdog.cli.operations.recovery:form_command",
+        "Form a cluster without missing or lost nodes.",
+    ),
     "accept": (
-        "watchdog.cli.members.accept",
+        "watchdog.cli.operations.accept",
         "Adopt the configured member list at the next start.",
     ),
 }
@@ -75,7 +108,7 @@ SECTIONS: Final = {
 }
 """The subcommands by purpose, as `--help` and the manual page list them."""
 VERBS: Final = {verb: entry for section in SECTIONS.values() for verb, entry in section.items()}
-"""Maps each subcommand to the module that defines its `command`, and to its short help text."""
+"""Maps each subcommand to `module:name` (default name: `command`), and to its short help text."""
 EQUIVALENTS: Final = {
     "help": "quorumdog --help",
     "version": "quorumdog --version",
@@ -124,7 +157,8 @@ class MainGroup(click.Group):
             return None
         if cmd_name in EXITS_ON_BROKEN_PIPE and STDOUT in ctx.meta:
             ctx.meta[STDOUT].restore()
-        command = importlib.import_module(VERBS[cmd_name][0]).command
+        module, _, name = VERBS[cmd_name][0].partition(":")
+        command = getattr(importlib.import_module(module), name or "command")
         assert isinstance(command, click.Command)
         return command
 

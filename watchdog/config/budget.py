@@ -4,8 +4,8 @@ The figures derive from the timing that the nodes use, and assume disk writes of
 election round. docs/reference/configuration.md explains them.
 """
 
-from watchdog.config.checks.rules import AGAIN_MS
-from watchdog.config.checks.schema import CheckConfig, LogGrowthOptions, ProbeConfig, ProcessOptions
+from watchdog.config.check_schema import CheckConfig, LogGrowthOptions, ProbeConfig, ProcessOptions
+from watchdog.config.checks import AGAIN_MS
 from watchdog.config.derived import counts_gate, timing_of
 from watchdog.config.schema import ClusterConfig, Config, plain_values
 from watchdog.config.timing import in_ms, outage_ms

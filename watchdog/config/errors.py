@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-Path = tuple[str, ...]
+OptionPath = tuple[str, ...]
 """The path of a key through its tables: ("nodes", "alpha", "priority")."""
 
 EXIT_INVALID: Final = 2
@@ -44,11 +44,11 @@ class ConfigError(Exception):
 class OptionProblem:
     """A configuration error or warning, located by its option's path rather than by line number."""
 
-    path: Path
+    path: OptionPath
     what: str
     why: str = ""
     hint: str = ""
 
 
-def dotted(path: Path) -> str:
+def dotted(path: OptionPath) -> str:
     return ".".join(path)

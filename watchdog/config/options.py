@@ -15,11 +15,10 @@ from typing import Annotated, Final, Literal, Union, get_args, get_origin
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
-from watchdog.config.checks.schema import KINDS, CheckOptions, ProbeKind, ProbeTimingOptions
-from watchdog.config.checks.values import HostPort
-from watchdog.config.errors import Path
+from watchdog.config.check_schema import KINDS, CheckOptions, ProbeKind, ProbeTimingOptions
+from watchdog.config.errors import OptionPath
 from watchdog.config.schema import NAMED, TABLES
-from watchdog.config.values import ValueKind
+from watchdog.config.values import HostPort, ValueKind
 from watchdog.timing.duration import format_ms
 
 ANY: Final = "*"
@@ -33,13 +32,13 @@ CHECK_KEY: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    path: Path
+    path: OptionPath
     kind: str
     default: str | None
     required: bool
 
 
-def _walk(model: type[BaseModel], prefix: Path) -> Iterator[Option]:
+def _walk(model: type[BaseModel], prefix: OptionPath) -> Iterator[Option]:
     for name, field in model.model_fields.items():
         inner = _model_of(field.annotation)
         if inner is not None:
@@ -202,7 +201,7 @@ def variable_for(name: str) -> str:
     return ""
 
 
-def lookup(path: Path) -> Option | None:
+def lookup(path: OptionPath) -> Option | None:
     """Return the option at `path`, which may contain names chosen by the user."""
     if len(path) > 1 and path[0] in NAMED:
         path = (path[0], ANY, *path[2:])
@@ -213,7 +212,7 @@ def lookup(path: Path) -> Option | None:
     return OPTIONS.get(path)
 
 
-def siblings(path: Path) -> list[str]:
+def siblings(path: OptionPath) -> list[str]:
     if len(path) == 1:
         return [*TABLES, *NAMED]
     if path[0] == "check":
@@ -240,7 +239,7 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
     return f"did you mean `{close[0]}`?" if close else ""
 
 
-def hint_for_unknown(path: Path) -> str:
+def hint_for_unknown(path: OptionPath) -> str:
     word = path[-1]
     if word in SECRETS:
         return "keys belong in files: set `authkey_file` to a file created by `quorumdog key gen`"

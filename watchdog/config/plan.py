@@ -15,16 +15,15 @@ from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
 from watchdog.child import packets
-from watchdog.config.checks.plan import expectation, http_part, lifecheck_part, shared_row
+from watchdog.config.checks import expectation, http_part, lifecheck_part, shared_row
 from watchdog.config.derived import cluster_id, final_weights, socket_path, timing_of
-from watchdog.config.external import external_plans
 from watchdog.config.load import LoadedConfig
+from watchdog.config.local.agents import fence_part, services_part
 from watchdog.config.local.files import USER, key_file
 from watchdog.config.postgresql import postgresql_plan
 from watchdog.config.schema import NAMED, TABLES, Config, plain_values
-from watchdog.config.services.local import fence_part, services_part
 from watchdog.config.timing import in_ms, outage_ms
-from watchdog.config.vip_limits import vips_max
+from watchdog.config.vips import external_plans, vips_max
 from watchdog.core.members.membership import members_digest
 from watchdog.plan.codec import LOCAL, encode
 from watchdog.plan.model import SCHEMA, NodePlan, RoutePlan

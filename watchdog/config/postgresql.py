@@ -7,7 +7,7 @@ mounted later, and the node must vote meanwhile.
 import contextlib
 import shlex
 from collections.abc import Iterator
-from pathlib import Path as FilePath
+from pathlib import Path
 from typing import Final
 
 from watchdog.config.errors import OptionProblem
@@ -20,7 +20,7 @@ from watchdog.resources.postgresql.rules import requirements, settings
 VERSION_SIZE: Final = 16
 FILES_MAX: Final = 100
 FILE_SIZE_MAX: Final = 1 << 20
-DEBIAN: Final = FilePath("/etc/postgresql")
+DEBIAN: Final = Path("/etc/postgresql")
 _WHERE: Final = ("postgresql", "data")
 
 
@@ -44,7 +44,7 @@ def postgresql_plan(config: Config, node: str | None) -> PostgresqlPlan | None:
 def owner_of(data: str) -> int | None:
     """Return the UID that owns the PostgreSQL data directory `data`; None if it is inaccessible."""
     try:
-        return FilePath(data).stat().st_uid if data else None
+        return Path(data).stat().st_uid if data else None
     except OSError:
         return None
 
@@ -59,8 +59,8 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
         )
     place = shlex.quote(table.data)
     try:
-        FilePath(table.data).stat()
-        version = (FilePath(table.data) / "PG_VERSION").read_bytes()[:VERSION_SIZE].decode().strip()
+        Path(table.data).stat()
+        version = (Path(table.data) / "PG_VERSION").read_bytes()[:VERSION_SIZE].decode().strip()
     except PermissionError:
         return  # only root and the owner can look inside
     except FileNotFoundError:
@@ -84,7 +84,7 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
         return
     unmet = list(requirements.version_problems(major))
     if table.takes_over and not unmet:
-        data = FilePath(table.data)
+        data = Path(table.data)
         servers = sum(member.role != "witness" for member in config.nodes.values())
         with contextlib.suppress(OSError, ValueError):
             unmet += requirements.program_problems(
@@ -98,7 +98,7 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
         )
 
 
-def configured_settings(data: FilePath, version: str) -> dict[str, str]:
+def configured_settings(data: Path, version: str) -> dict[str, str]:
     """Return the settings in the server's configuration files. Raises OSError."""
     found = _with_includes(data / "postgresql.conf", set())
     for file in DEBIAN.glob(f"{version}/*/postgresql.conf"):
@@ -108,7 +108,7 @@ def configured_settings(data: FilePath, version: str) -> dict[str, str]:
     return found | _with_includes(data / "postgresql.auto.conf", set())
 
 
-def _with_includes(file: FilePath, seen: set[FilePath]) -> dict[str, str]:
+def _with_includes(file: Path, seen: set[Path]) -> dict[str, str]:
     if not file.is_file() or file.resolve() in seen or len(seen) >= FILES_MAX:
         return {}
     seen.add(file.resolve())
@@ -126,9 +126,7 @@ def _with_includes(file: FilePath, seen: set[FilePath]) -> dict[str, str]:
     return found
 
 
-def _takeover_warnings(
-    data: FilePath, version: str, table: PostgresqlPlan
-) -> Iterator[OptionProblem]:
+def _takeover_warnings(data: Path, version: str, table: PostgresqlPlan) -> Iterator[OptionProblem]:
     rejoin = table.rejoin
     if data.stat().st_uid == 0:
         yield OptionProblem(
@@ -160,7 +158,7 @@ def _takeover_warnings(
             )
 
 
-def _starts_itself(file: FilePath, data: FilePath) -> bool:
+def _starts_itself(file: Path, data: Path) -> bool:
     try:
         place = settings.read(file.with_name("postgresql.conf").read_text()).get("data_directory")
         lines = file.read_text().splitlines()

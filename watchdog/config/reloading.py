@@ -11,17 +11,99 @@ unknown keys in `postgresql`, `services`, `fence`, `http.agent`, and a check's `
 
 import copy
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from watchdog.config import vip_limits
-from watchdog.config.checks.plan import check_row, http_part
+from watchdog.config import vips
+from watchdog.config.checks import check_row, http_part
 from watchdog.config.errors import OptionProblem
 from watchdog.config.options import kind_of
 from watchdog.config.plan import digest_of, field_of, option_digests, table_digests
 from watchdog.config.schema import Config
-from watchdog.config.services import reloading as services
-from watchdog.plan.codec import LIVE
+from watchdog.plan.codec import LIVE, decode
+from watchdog.plan.model import NodePlan
+from watchdog.plan.services import ServicePlan
+
+PlanDocument = Mapping[str, Any]
+
+
+def can_reload_services(running: PlanDocument) -> bool:
+    """Return False if the daemon's main process is of a version that cannot reload services."""
+    return bool(running.get("reloads_services"))
+
+
+def fencing_obstacles(running: PlanDocument, wanted: PlanDocument) -> Iterator[OptionProblem]:
+    """Refuse new services on shared storage if the running daemon has no means of fencing."""
+    if running.get("fence") or running["watchdog"]["device"]:
+        return
+    known = {plan.name for plan in _services(running) if plan.shared_storage}
+    for plan in _services(wanted):
+        if plan.shared_storage and plan.name not in known:
+            yield OptionProblem(
+                ("service", plan.name),
+                f"[service.{plan.name}] uses shared storage, but the daemon runs without fencing",
+                "a reload cannot add `fence` or `watchdog_device`",
+                "restart the daemon on each node, standbys first",
+            )
+
+
+def apply_services(plan: dict[str, Any], running: PlanDocument, wanted: PlanDocument) -> None:
+    """Replace the services in `plan`, which is a copy of `running`, by those of `wanted`."""
+    old = {one.name: one for one in _services(running)}
+    old_rows = {row["name"]: row for row in running["services"]}
+    tables = [document["source"]["options"] for document in (running, wanted)]
+    plan["services"] = []
+    for row, new in zip(wanted["services"], _services(wanted), strict=True):
+        # An upgraded agent may have other defaults. That alone must not restart the service.
+        is_same_table = tables[0].get(f"service.{new.name}") == tables[1][f"service.{new.name}"]
+        is_kept = is_same_table and old[new.name].instance != new.instance
+        plan["services"].append(old_rows[new.name] if is_kept else row)
+    options = {k: v for k, v in plan["options"].items() if not k.startswith("service.")}
+    plan["options"] = options | {
+        name: running["options"].get(name, value)
+        for name, value in wanted["options"].items()
+        if name.startswith("service.")
+    }
+    before = decode(NodePlan, running, running["options"])
+    if before.has_runner:
+        plan |= {"had_runner": True, "earlier_handover_ms": before.handover_ms}
+
+
+def service_effects(running: PlanDocument, plan: PlanDocument) -> Iterator[str]:
+    """Yield a line for each service that the change from `running` to `plan` starts or stops."""
+    old, new = ({one.name: one for one in _services(x)} for x in (running, plan))
+    for name in reversed([name for name in old if name not in new]):
+        yield f"{name} will be stopped, if it runs on this node"
+    disturbed: dict[str, ServicePlan] = {}
+    for name, service in new.items():
+        if name not in old:
+            disturbed[name] = service
+            where = ", if this node is the coordinator" if service.where == "coordinator" else ""
+            yield f"{name} will be started{where}"
+        elif old[name].instance != service.instance:
+            disturbed[name] = service
+            yield f"{name} will be restarted, if it runs on this node"
+        elif causes := _causes(service, disturbed):
+            disturbed[name] = service
+            yield f"{name} will be restarted, if it runs on this node: it is after {causes[0]}"
+        elif old[name] != service:
+            yield f"{name} gets its new settings without a restart"
+
+
+def _causes(service: ServicePlan, disturbed: Mapping[str, ServicePlan]) -> Sequence[str]:
+    """Return the `disturbed` services with which `service` must stop."""
+    return [
+        name
+        for name in service.after
+        if name in disturbed
+        and (service.where != "everywhere" or disturbed[name].where == "everywhere")
+    ]
+
+
+def _services(document: PlanDocument) -> list[ServicePlan]:
+    options = document.get("options", {})
+    return [decode(ServicePlan, row, options) for row in document.get("services") or ()]
+
 
 Options = dict[str, Any]
 """Option values by dotted name. Each VIP, check, [http] and [postgresql] counts as one value."""
@@ -61,7 +143,7 @@ def options_of(config: Config) -> Options:
 
 def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
     """Yield the changes that need a restart and make the rest of the reload unsafe to apply."""
-    yield from vip_limits.reload_errors(running, wanted)
+    yield from vips.reload_errors(running, wanted)
     if wanted["witness"] != running["witness"]:
         yield OptionProblem(
             ("nodes", running["node"], "role"),
@@ -91,8 +173,8 @@ def obstacles(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator
                 "its main process is still that of an earlier version",
                 RESTART,
             )
-    if services.is_supported(running):
-        yield from services.fencing_obstacles(running, wanted)
+    if can_reload_services(running):
+        yield from fencing_obstacles(running, wanted)
     elif bool(wanted.get("services")) != bool(running.get("services")):
         yield OptionProblem(
             ("service",),
@@ -129,8 +211,8 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     part |= {key: wanted_part[key] for key in _LIVE_NODE_KEYS}
     part["ipc"] = wanted_part["ipc"] | {"path": part["ipc"]["path"]} | _of_table("ipc", kept)
     fixed = {key: one for key, one in part["config_digests"].items() if key == "service"}
-    if services.is_supported(running):
-        services.apply(plan, running, wanted)
+    if can_reload_services(running):
+        apply_services(plan, running, wanted)
         fixed = {}
     part["config_digests"] = _digests(config, kept, plan["timing_ms"]) | fixed
     part["file_members"] = [row | {"port": plan["port"]} for row in wanted_part["file_members"]]
@@ -146,7 +228,7 @@ def reloaded(running: Mapping[str, Any], wanted: Mapping[str, Any], config: Conf
     _reload_notify(result, wanted["notify"])
     if f"nodes.{running['node']}.second_address" not in old:
         _defer_second_addresses(result)
-    changes.extend(services.effects(running, plan))
+    changes.extend(service_effects(running, plan))
     return result
 
 
@@ -194,7 +276,7 @@ def _reload_plain_options(result: ReloadResult, wanted: Options) -> None:
         old = options.get(name, field.default)
         if digest_of(old) == digest_of(value):
             continue
-        is_service = name.startswith("service.") and services.is_supported(result.plan)
+        is_service = name.startswith("service.") and can_reload_services(result.plan)
         lacks_agent = (name, value) == ("cluster.two_node", "fence") and not result.plan["fence"]
         is_applied = name in options and (is_service or _is_live(name)) and not lacks_agent
         (result.changes if is_applied else result.restart).append(_line(name, old, value))
@@ -230,7 +312,7 @@ def _needs_restart(name: str, running: Mapping[str, Any], wanted: Mapping[str, A
     if name == "ipc.group":
         return running["postgresql"] is not None  # the keeper needs this group for the socket
     if table == "service":
-        return not services.is_supported(running)
+        return not can_reload_services(running)
     return table in ("timing", "postgresql") or name == "hooks.de_escalation_timeout"
 
 

@@ -2,16 +2,19 @@
 
 An error keeps the daemon from starting. A warning means that the cluster is safe but will not do
 what the user expects. docs/internals/election.md explains the reasons (timers, small clusters).
+
+The last rules find second addresses that would not give a redundant link, or would hide a fault.
 """
 
 import ipaddress
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import chain
 from typing import Final
 
-from watchdog.config import external, two_node, vip_limits
-from watchdog.config.checks.rules import (
+from watchdog.config import two_node, vips
+from watchdog.config.check_schema import CheckConfig
+from watchdog.config.checks import (
     check_errors,
     check_warnings,
     http_warnings,
@@ -27,22 +30,61 @@ from watchdog.config.derived import (
     timing_of,
     watchdog_ms,
 )
-from watchdog.config.errors import OptionProblem, Path
-from watchdog.config.links import link_warnings
+from watchdog.config.errors import OptionPath, OptionProblem
 from watchdog.config.options import did_you_mean
 from watchdog.config.partial import PartialConfig
 from watchdog.config.routes import collision_errors, label_errors
 from watchdog.config.schema import (
     ClusterConfig,
+    Config,
     HooksConfig,
     NodeConfig,
     TimingConfig,
     VipConfig,
     plain_values,
 )
-from watchdog.config.services.rules import fence_errors, postgresql_conflicts, service_errors
+from watchdog.config.service_rules import fence_errors, postgresql_conflicts, service_errors
 from watchdog.config.timing import in_ms, violations
 from watchdog.plan.model import NodePlan
+
+
+def ports_notice(config: Config, name: str) -> OptionProblem | None:
+    """Return what the firewall of the node `name` must allow for its second link, if it has one."""
+    address = config.nodes[name].second_address
+    if address is None:
+        return None
+    others = [node.second_address for key, node in config.nodes.items() if key != name]
+    sources = ", ".join(one for one in others if one and (":" in one) == (":" in address))
+    what = f"second link: open port {config.cluster.port} (TCP and UDP) of {address} for {sources}"
+    return OptionProblem(("nodes", name, "second_address"), what) if sources else None
+
+
+def link_warnings(
+    nodes: Mapping[str, NodeConfig], checks: Mapping[str, CheckConfig], *, has_gateway: bool
+) -> Iterator[OptionProblem]:
+    seconds = {name: node.second_address for name, node in nodes.items() if node.second_address}
+    paired = []
+    for name, address in seconds.items():
+        is_ipv6 = ":" in address
+        if sum((":" in other) == is_ipv6 for other in seconds.values()) > 1:
+            paired.append(name)
+            continue
+        yield OptionProblem(
+            ("nodes", name, "second_address"),
+            f"`{name}` is the only node with a second IPv{6 if is_ipv6 else 4} address",
+            "a second link connects the second addresses of two nodes, so this one is not used",
+            "give the node at the other end a `second_address` of the same family",
+        )
+    has_ping = any(probe.kind == "ping" for check in checks.values() for probe in check.probes)
+    if paired and not (has_ping or has_gateway):
+        yield OptionProblem(
+            ("nodes", paired[0], "second_address"),
+            "there is a second link, but no ping check",
+            "a coordinator that loses the clients' network but not its carrier renews its lease "
+            "over the other link, and keeps the VIP",
+            'add [check.gateway] with ping = "ADDRESS", a router in the clients\' network',
+        )
+
 
 NAMES_SIZE_MAX: Final = 1890
 """Maximum encoded size of a member list in bytes; two lists must fit in a 4 KiB state record."""
@@ -58,7 +100,7 @@ _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 
 def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
     yield from _addresses(partial)
-    yield from external.errors(partial)
+    yield from vips.external_errors(partial)
     first = next((name for name, node in partial.nodes.items() if node.role != "witness"), "")
     routes = {name: vip.routes_on(first) for name, vip in partial.vip.items()}
     yield from collision_errors(routes)
@@ -73,7 +115,7 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
         yield from _roles(partial.nodes)
         yield from _names(partial.nodes)
         yield from _interfaces(partial.nodes, partial.vip)
-        yield from vip_limits.interface_errors(partial.nodes, partial.vip)
+        yield from vips.interface_errors(partial.nodes, partial.vip)
     if partial.cluster is not None:
         yield from _directories(partial.cluster)
         yield from _watchdog(partial.cluster)
@@ -86,8 +128,8 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
             yield from _timing(partial.cluster, partial.hooks, partial.timing)
             timing = timing_of(partial.cluster, partial.hooks, partial.timing)
             count, drop_ms = len(partial.vip), in_ms(timing)["drop"]
-            yield from vip_limits.count_errors(count, drop_ms)
-            yield from vip_limits.route_count_errors(chain(*routes.values()), count, drop_ms)
+            yield from vips.count_errors(count, drop_ms)
+            yield from vips.route_count_errors(chain(*routes.values()), count, drop_ms)
 
 
 def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
@@ -97,7 +139,7 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
     yield from _quorum(partial.cluster, partial.nodes)
     yield from two_node.warnings(partial.cluster, partial.check)
     yield from check_warnings(partial.check, partial.hooks, partial.nodes)
-    yield from external.warnings(partial)
+    yield from vips.external_warnings(partial)
     yield from http_warnings(partial.http)
     if partial.lifecheck is not None:
         yield from lifecheck_warnings(partial.lifecheck, partial.check)
@@ -212,7 +254,7 @@ def _unused_watchdog(cluster: ClusterConfig) -> Iterator[OptionProblem]:
 
 
 def _addresses(partial: PartialConfig) -> Iterator[OptionProblem]:
-    seen: dict[str, Path] = {}
+    seen: dict[str, OptionPath] = {}
     for name, node in partial.nodes.items():
         path = ("nodes", name, "address")
         if node.address in seen:
@@ -231,7 +273,7 @@ def _addresses(partial: PartialConfig) -> Iterator[OptionProblem]:
 
 
 def _second_addresses(
-    nodes: dict[str, NodeConfig], seen: dict[str, Path]
+    nodes: dict[str, NodeConfig], seen: dict[str, OptionPath]
 ) -> Iterator[OptionProblem]:
     for name, node in nodes.items():
         path, address = ("nodes", name, "second_address"), node.second_address
@@ -249,9 +291,9 @@ def _second_addresses(
         seen.setdefault(address, path)
 
 
-def _vip_addresses(partial: PartialConfig, seen: dict[str, Path]) -> Iterator[OptionProblem]:
+def _vip_addresses(partial: PartialConfig, seen: dict[str, OptionPath]) -> Iterator[OptionProblem]:
     """Report VIP addresses that are configured twice; link-local ones only if on one interface."""
-    on_links: dict[tuple[str, str], Path] = {}
+    on_links: dict[tuple[str, str], OptionPath] = {}
     for name, vip in partial.vip.items():
         path, address = ("vip", name, "address"), vip.address.partition("/")[0]
         if address in seen:
@@ -295,7 +337,7 @@ def _is_loopback(address: str) -> bool:
     return ipaddress.ip_address(address).is_loopback
 
 
-def _duplicate(path: Path, address: str, first: Path) -> OptionProblem:
+def _duplicate(path: OptionPath, address: str, first: OptionPath) -> OptionProblem:
     return OptionProblem(
         path,
         f"{address} is already the address of [{first[0]}.{first[1]}]",
@@ -408,7 +450,7 @@ def _profile_hint(cluster: ClusterConfig) -> str:
     return "shorten `de_escalation_timeout`, or choose another timing"
 
 
-def _option_to_change(text: str, hooks: HooksConfig, table: TimingConfig) -> Path:
+def _option_to_change(text: str, hooks: HooksConfig, table: TimingConfig) -> OptionPath:
     words = set(text.replace("*", " ").replace("+", " ").replace("(", " ").split())
     for name in table.model_fields_set & words:
         return ("timing", name)

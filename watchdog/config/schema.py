@@ -10,33 +10,30 @@ from typing import Annotated, Any, Final, Literal, cast
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, create_model
 
-from watchdog.config.checks.schema import CheckConfig, CheckOptions
-from watchdog.config.checks.values import (
-    ACCELERATORS,
-    Accelerators,
-    Agent,
-    Bound,
-    Every,
-    HostPort,
-    Listen,
-    read_url,
-)
+from watchdog.config.check_schema import CheckConfig, CheckOptions
 from watchdog.config.routes import Label, Routes, parse_route
-from watchdog.config.services.schema import FenceParams, Flag, ServiceConfig, read_params
+from watchdog.config.service_schema import FenceParams, Flag, ServiceConfig, read_params
 from watchdog.config.timing import PROFILES
 from watchdog.config.values import (
+    ACCELERATORS,
     STRICT,
+    Accelerators,
     Address,
     Addresses,
+    Agent,
+    Bound,
     Command,
     Duration,
     DurationPair,
-    FilePath,
+    Every,
+    HostPort,
     Hosts,
     Interfaces,
     KeyPath,
+    Listen,
     Name,
     NodeAddress,
+    Path,
     Port,
     Script,
     Text,
@@ -48,6 +45,7 @@ from watchdog.config.values import (
     read_command,
     read_duration,
     read_path,
+    read_url,
     read_vip,
     refuse,
     shown,
@@ -201,9 +199,9 @@ class PkiConfig(BaseModel):
     """Certificates from files, instead of those that are derived from the authkey."""
 
     model_config = STRICT
-    ca: FilePath
-    cert: FilePath
-    key: FilePath
+    ca: Path
+    cert: Path
+    key: Path
 
 
 class ClusterConfig(BaseModel):
@@ -215,8 +213,8 @@ class ClusterConfig(BaseModel):
     timing: Profile = "default"
     port: Port = 9000
     listen: Annotated[Address | None, LOCAL] = None
-    data_dir: Annotated[FilePath, LOCAL] = "/var/lib/quorumdog"
-    run_dir: Annotated[FilePath, LOCAL] = "/run/quorumdog"
+    data_dir: Annotated[Path, LOCAL] = "/var/lib/quorumdog"
+    run_dir: Annotated[Path, LOCAL] = "/run/quorumdog"
     tie_breaker: Name | None = None
     failback: Annotated[Literal["off", "auto"], LIVE] = "off"
     failback_delay: Annotated[Duration, LIVE] = 60_000
@@ -392,7 +390,7 @@ class PostgresqlConfig(BaseModel):
     """`[postgresql]`: the managed PostgreSQL server, whose primary holds the VIPs."""
 
     model_config = STRICT
-    data: FilePath
+    data: Path
     failover: Literal["off", "auto"] = "auto"
     lag_max_mib: Loss = 64
 
@@ -423,7 +421,7 @@ KINDS: Final[dict[str, object]] = {
     "duration": Duration,
     "hosts": Hosts,
     "interval": Every,
-    "path": FilePath,
+    "path": Path,
     "string": Text,
     "timeout": Bound,
 }

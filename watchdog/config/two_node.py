@@ -1,19 +1,19 @@
 """Validates `two_node` and `gateway`, and describes what each mode guarantees.
 
 The requirements of a mode also apply while it is dormant, because removing a witness puts it into
-effect without a reload. `local/two_node.py` has the rules that depend on the machine.
+effect without a reload. `local/network.py` has the rules that depend on the machine.
 """
 
 import ipaddress
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from watchdog.config.checks.schema import CheckConfig
+from watchdog.config.check_schema import CheckConfig
 from watchdog.config.derived import timing_of
 from watchdog.config.errors import OptionProblem
 from watchdog.config.partial import PartialConfig
 from watchdog.config.schema import ClusterConfig, NodeConfig, plain_values
-from watchdog.config.services.rules import is_on_shared_storage
+from watchdog.config.service_rules import is_on_shared_storage
 from watchdog.config.timing import in_ms
 from watchdog.plan.model import NodePlan
 

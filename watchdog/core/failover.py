@@ -19,7 +19,6 @@ from watchdog.core.readiness.workloads import NO_STREAMING, NO_WAL_POSITION
 from watchdog.core.states import State
 from watchdog.core.status import CoreNodeStatus, CoreStatus
 from watchdog.quorum import Weights
-from watchdog.status.causes import with_symptoms, without_consequences
 from watchdog.status.failover import (
     LEADERLESS,
     FailoverCode,
@@ -28,6 +27,7 @@ from watchdog.status.failover import (
     Problem,
     Severity,
 )
+from watchdog.status.health import with_symptoms, without_consequences
 from watchdog.status.postgresql import ConfirmingMembers
 from watchdog.status.reply import FailoverStatus, QuorumStatus
 

@@ -16,7 +16,7 @@ from watchdog.plan.feed import PlanFeed, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
 from watchdog.system import libc
 from watchdog.web.log import WebLog
-from watchdog.web.run import START_ERRORS, run
+from watchdog.web.server import START_ERRORS, run
 
 NAME: Final = "watchdog.web"
 TRACEBACK_SIZE_MAX: Final = 1900

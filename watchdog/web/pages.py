@@ -12,7 +12,7 @@ from typing import Final
 from aiohttp import web
 
 from watchdog.timing import clock
-from watchdog.web import metrics, page, patroni
+from watchdog.web import answers, metrics, page
 from watchdog.web.answers import CHECKS, HealthAnswer
 from watchdog.web.collector import HistoryClient, PageCollector, history_page, why_page
 from watchdog.web.connection_limiter import ConnectionLimiter
@@ -46,7 +46,7 @@ class HttpRoutes:
         *,
         has_postgresql: bool,
     ) -> None:
-        self._paths = (*PATHS, *patroni.ROUTES) if has_postgresql else PATHS
+        self._paths = (*PATHS, *answers.ROUTES) if has_postgresql else PATHS
         self._collector = collector
         self._node = node
         self._history = history
@@ -55,7 +55,7 @@ class HttpRoutes:
         self._library_log = library_log
 
     async def respond(
-        self, method: str, path: str, query: patroni.Query, accept: str = ""
+        self, method: str, path: str, query: answers.Query, accept: str = ""
     ) -> web.Response:
         if path == PAGE and method in METHODS and _is_browser(accept):
             self._requests[PAGE, HTTPStatus.OK] += 1
@@ -67,7 +67,7 @@ class HttpRoutes:
         headers = {**HEADERS, "Content-Type": kind}
         return web.Response(status=code, headers=headers, body=b"" if method == "OPTIONS" else body)
 
-    async def _page(self, method: str, path: str, query: patroni.Query) -> tuple[int, str, bytes]:
+    async def _page(self, method: str, path: str, query: answers.Query) -> tuple[int, str, bytes]:
         if path not in self._paths:
             return _line(HTTPStatus.NOT_FOUND, f"no such path; use one of: {' '.join(self._paths)}")
         if method not in METHODS:
@@ -97,7 +97,7 @@ class HttpRoutes:
         elif path in CHECKS:
             answer = CHECKS[path](latest.status, age_s)
         else:
-            answer = patroni.ROUTES[path](latest.status, age_s, query)
+            answer = answers.ROUTES[path](latest.status, age_s, query)
         code = HTTPStatus.OK if answer.is_yes else HTTPStatus.SERVICE_UNAVAILABLE
         return _line(code, f"{'yes' if answer.is_yes else 'no'}: {answer.why}")
 

@@ -15,12 +15,11 @@ from tests.fuzz.mutate import Mutator, Sample, pick
 from tests.fuzz.texts import JsonMutator
 from tests.unit.watchdog.config.samples import GOOD
 from watchdog.config import rules
-from watchdog.config.diagnostics.positions import positions
 from watchdog.config.errors import ConfigError
-from watchdog.config.load import LoadedConfig, _sorted
+from watchdog.config.load import LoadedConfig, RawConfig, _sorted, parse
 from watchdog.config.partial import validate_tables
 from watchdog.config.plan import resolve
-from watchdog.config.source import RawConfig, parse
+from watchdog.config.syntax import positions
 from watchdog.plan.model import parse_plan
 
 FAULTS_MAX: Final = 200

@@ -24,9 +24,8 @@ from tests.nemesis.latent.verdict import NO_FAILOVER, READY, Prediction, Verdict
 from tests.nemesis.testbed import START_S, NemesisTestbed
 from tests.nemesis.verdict import holding
 from tests.nemesis.victims import NotInjectedError
-from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.lab import LabError
+from watchdog.cli.demo.lab import LabError, TooLateError
+from watchdog.cli.demo.observer import now_ns
 
 NOTICE_S: Final = 40.0
 """The time within which `status` must notice a fault."""

@@ -15,7 +15,7 @@ from socketserver import ThreadingUnixStreamServer
 from typing import Final, NamedTuple
 
 from harness.processes import put_script
-from watchdog.cli.demo.journal import now_ns
+from watchdog.cli.demo.observer import now_ns
 
 TIMEOUT_S: Final = 4
 OUTAGES: Final = {

@@ -22,8 +22,7 @@ from harness.safety import expect_safe
 from tests.nemesis.plan import PlanError
 from tests.nemesis.provider.cloud import OUTAGES, TIMEOUT_S, Cloud
 from tests.nemesis.provider.verdict import unleased_claims
-from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.cli.demo.lab import VIP, run
+from watchdog.cli.demo.lab import VIP, TooLateError, run
 
 FAULTS_DEFAULT: Final = 50
 WAIT_S: Final = 45.0

@@ -14,8 +14,8 @@ import pytest
 from harness.cluster import run_cluster
 from tests.system.operations.test_reload import checks, edit, reload
 from tests.system.operator_actions import quorumdog
-from watchdog.config.checks.parse import read_check
-from watchdog.config.checks.plan import check_row
+from watchdog.config.checks import check_row
+from watchdog.config.partial import read_check
 
 pytestmark = pytest.mark.root
 NODE = "alpha"

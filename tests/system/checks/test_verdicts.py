@@ -21,8 +21,7 @@ from tests.support import REPOSITORY
 from tests.system.ipc_clients import callers, line, row, unmoved, until
 from tests.system.observers import MS, HolderEvents, Scenario, scenario, timing
 from tests.system.operator_actions import quorumdog
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.observer import inside
+from watchdog.cli.demo.observer import inside, now_ns
 
 pytestmark = pytest.mark.root
 EXTERNAL = '[lifecheck]\nmethod = "external"\n'

@@ -13,7 +13,7 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.observers import MS, SECOND, ExitReleaseListener, Scenario, scenario, timing
-from watchdog.cli.demo.journal import now_ns
+from watchdog.cli.demo.observer import now_ns
 
 pytestmark = pytest.mark.root
 FREEZE_S: Final = 10.0

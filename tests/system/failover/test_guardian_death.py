@@ -16,7 +16,7 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.guardian.bench import is_alive
 from tests.system.observers import MS, SECOND, Scenario, scenario, timing
-from watchdog.cli.demo.journal import now_ns
+from watchdog.cli.demo.observer import now_ns
 
 pytestmark = pytest.mark.root
 ALONE: Final = 'gate = "none"\n'

@@ -10,7 +10,7 @@ from harness.cluster import own_pids, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.ipc_clients import unmoved
 from tests.system.observers import MS, scenario
-from watchdog.cli.demo.journal import now_ns
+from watchdog.cli.demo.observer import now_ns
 
 pytestmark = pytest.mark.root
 INTERRUPTION_S = 3.0

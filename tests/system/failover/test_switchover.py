@@ -8,7 +8,7 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.observers import MS, Scenario, scenario, timing
 from tests.system.operator_actions import quorumdog
-from watchdog.cli.demo.journal import now_ns
+from watchdog.cli.demo.observer import now_ns
 
 pytestmark = pytest.mark.root
 WITNESS = "gamma"

@@ -37,7 +37,7 @@ from watchdog.child.packets import (
     pack,
     unpack_to_node,
 )
-from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.cli.demo.lab import TooLateError
 from watchdog.guardian.directories import RunRecord, run_record_path
 from watchdog.timing.clock import now
 from watchdog.timing.instant import Instant

@@ -15,8 +15,7 @@ from harness.cluster import SystemCluster
 from harness.safety import SafetyViolation
 from tests.system.observers import SECOND
 from watchdog.cli.demo.cluster import children
-from watchdog.cli.demo.journal import now_ns
-from watchdog.cli.demo.observer import inside
+from watchdog.cli.demo.observer import inside, now_ns
 
 PORT: Final = 8780
 TABLES: Final = f'[http]\nlisten = "0.0.0.0:{PORT}"'

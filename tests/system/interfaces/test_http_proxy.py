@@ -16,8 +16,8 @@ from harness.deadlines import expect_in_time
 from tests.system.interfaces.health import PORT, TABLES, get, leaders
 from tests.system.observers import SECOND, Scenario, scenario
 from tests.system.operator_actions import quorumdog
-from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.cli.demo.journal import now_ns
+from watchdog.cli.demo.lab import TooLateError
+from watchdog.cli.demo.observer import now_ns
 
 pytestmark = pytest.mark.root
 FRONT: int = 5000

@@ -8,7 +8,7 @@ from harness.bgp import ROUTER, VIPS, run_bgp
 from harness.deadlines import expect_in_time
 from harness.safety import expect_safe
 from tests.system.operator_actions import quorumdog
-from watchdog.cli.demo.journal import now_ns
+from watchdog.cli.demo.observer import now_ns
 
 pytestmark = pytest.mark.root
 GRACEFUL = {" no bgp default": " bgp graceful-restart\n no bgp default"}

@@ -21,7 +21,7 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from tests.system.observers import MS, PORT, scenario, timing
 from watchdog.cli.demo.lab import Lab, run
-from watchdog.cli.setup.privileges import best_scheduling
+from watchdog.cli.setup.kernel import best_scheduling
 
 pytestmark = pytest.mark.root
 

@@ -23,7 +23,7 @@ import pytest
 from harness.deadlines import expect_in_time
 from harness.safety import SafetyViolation
 from tests.support import REPOSITORY
-from watchdog.cli.demo.journal import read
+from watchdog.cli.demo.observer import read_journal
 from watchdog.cli.demo.timeline import holders, outages
 
 pytestmark = pytest.mark.root
@@ -115,7 +115,7 @@ def test_the_demo_survives_its_faults_with_one_holder(folder: Path, tmp_path: Pa
     """
     code, printed = play(folder, "--keep", str(tmp_path / "kept"))
     assert code == 0, printed
-    seen = read(tmp_path / "kept" / "observations.jsonl")
+    seen = read_journal(tmp_path / "kept" / "observations.jsonl")
     assert holders(seen).most == 1
     assert "largest number of holders at any instant: 1" in printed
     found = outages(seen)

@@ -16,7 +16,7 @@ from harness.cluster import SystemCluster, run_cluster
 from tests.system.observers import MS, Scenario, scenario
 from tests.system.operator_actions import VERB_S, is_back, quorumdog, restart
 from watchdog import authkey
-from watchdog.cli.demo.scenes import ASK_MS
+from watchdog.cli.demo.scenario import ASK_MS
 
 pytestmark = pytest.mark.root
 PATIENT = ("--timeout", "30")

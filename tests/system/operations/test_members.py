@@ -15,7 +15,7 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.databases import Databases
 from tests.system.operator_actions import configure, members_only, restart
 from watchdog.cli.demo.lab import VIP
-from watchdog.cli.demo.scenes import ASK_MS
+from watchdog.cli.demo.scenario import ASK_MS
 
 pytestmark = pytest.mark.root
 PATIENCE_S = 60.0

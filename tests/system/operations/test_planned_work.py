@@ -10,7 +10,7 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.observers import MS, SECOND, Scenario, scenario
 from tests.system.operator_actions import is_back, quorumdog, restart
-from watchdog.cli.demo.scenes import ASK_MS
+from watchdog.cli.demo.scenario import ASK_MS
 
 pytestmark = pytest.mark.root
 

@@ -20,7 +20,7 @@ from ipc import client
 from tests.system.interfaces import health
 from tests.system.observers import Scenario, scenario
 from tests.system.operator_actions import configure, is_back, quorumdog
-from watchdog.cli.demo.scenes import ASK_MS
+from watchdog.cli.demo.scenario import ASK_MS
 
 pytestmark = pytest.mark.root
 FLAG = '[check.flag]\nfile = "{home}/flag"\nevery = "1s"\nfails = 1\n'

@@ -5,7 +5,7 @@ import pytest
 from harness.cluster import VIPS, SystemCluster, run_cluster
 from tests.system.operations.test_reload import edit, reload, undisturbed
 from tests.system.operator_actions import quorumdog
-from watchdog.cli.demo.scenes import ASK_MS
+from watchdog.cli.demo.scenario import ASK_MS
 
 pytestmark = pytest.mark.root
 ADDED = "192.0.2.77"

@@ -21,7 +21,7 @@ from harness.deadlines import expect_in_time, until
 from tests.system.observers import scenario
 from tests.system.operator_actions import is_back, quorumdog
 from watchdog.cli.demo.lab import VIP, LabError, run
-from watchdog.cli.demo.scenes import ASK_MS
+from watchdog.cli.demo.scenario import ASK_MS
 from watchdog.shell.handlers.history import BUSY, SILENT
 
 pytestmark = pytest.mark.root

@@ -19,9 +19,8 @@ from tests.system.interfaces.health import get
 from tests.system.interfaces.test_http_proxy import running
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_cluster import TABLE, all_follow
-from watchdog.cli.demo.journal import now_ns
 from watchdog.cli.demo.lab import VIP
-from watchdog.cli.demo.observer import inside
+from watchdog.cli.demo.observer import inside, now_ns
 
 pytestmark = pytest.mark.root
 GUIDE = Path(__file__).parents[3] / "docs/postgresql-load-balancer.md"

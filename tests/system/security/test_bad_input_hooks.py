@@ -19,7 +19,7 @@ from harness.deadlines import until
 from tests.system.security.refusal_checks import steady
 from tests.system.security.testbed import NodeSettings, SecurityTestbed, make_folder, opened
 from watchdog.cli.demo import lab as labs
-from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.cli.demo.lab import TooLateError
 
 pytestmark = pytest.mark.root
 

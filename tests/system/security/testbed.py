@@ -20,7 +20,7 @@ from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.cluster import ClusterLayout, RunningNode, stop_all
 from watchdog.cli.demo.lab import VIP
-from watchdog.cli.setup.privileges import best_scheduling
+from watchdog.cli.setup.kernel import best_scheduling
 
 CLUSTER: Final = "demo"
 STOP_S: Final = 10.0

@@ -14,8 +14,7 @@ import pytest
 from harness.cluster import VIPS, SystemCluster, run_cluster
 from harness.safety import SafetyViolation
 from tests.system.observers import scenario
-from watchdog.cli.demo.interrupt import TooLateError
-from watchdog.cli.demo.lab import LabError
+from watchdog.cli.demo.lab import LabError, TooLateError
 from watchdog.cli.demo.observer import inside
 
 pytestmark = pytest.mark.root

@@ -11,7 +11,7 @@ from tests.support import REPOSITORY
 from tests.system.__main__ import RETRIES_MAX, run
 from tests.system.failures import missed_deadline
 from tests.system.stall_sampler import STALL_MS, Sample, lost_ms
-from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.cli.demo.lab import TooLateError
 
 CONFTEST: Final = """
 from functools import partial

@@ -16,7 +16,7 @@ from harness.processes import put_script
 from harness.safety import expect_safe, guarded
 from ipc.client import RefusedError, UnreachableError, call
 from tests.system.operator_actions import configure, members_only, quorumdog
-from watchdog.cli.demo.interrupt import TooLateError
+from watchdog.cli.demo.lab import TooLateError
 from watchdog.guardian.directories import group_tag_of
 from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups

@@ -17,7 +17,7 @@ import click
 
 from ipc import client
 from watchdog.cli.common import clusters, local
-from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
+from watchdog.cli.common.arguments import DAEMON_PARAMS, HintingCommand
 from watchdog.cli.common.local import (
     REFUSED_CODE,
     DaemonOptions,

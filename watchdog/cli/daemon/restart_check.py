@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from watchdog import authkey
 from watchdog.cli.common.configured import flags_of
-from watchdog.cli.members import stored
+from watchdog.cli.setup import data_files
 from watchdog.cli.setup.preflight import ConfigReport, preflight, retired_key_problem
 from watchdog.config.errors import EXIT_UNREADABLE, ConfigDiagnostic, ConfigError
 from watchdog.config.load import LoadedConfig, validate
@@ -45,7 +45,7 @@ def inspect_files(running: Mapping[str, Any]) -> dict[str, Any]:
     options = options_of(loaded.config) if loaded else source["options"]
     stamps |= stamps_of(files.secret_files(options, os.environ))
     if loaded:
-        names = (stored.FILE_NAME, ACCEPTED_FILE)
+        names = (data_files.FILE_NAME, ACCEPTED_FILE)
         member_stamps = stamps_of(str(Path(loaded.config.cluster.data_dir, n)) for n in names)
         if errors := _host_errors(loaded, running):
             config_error = f"{errors[0].where}: cannot be used on this machine; {REMEDY}"

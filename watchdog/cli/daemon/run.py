@@ -14,10 +14,10 @@ from typing import Any, Final, NoReturn
 import click
 
 from watchdog.cli.common import inherited
+from watchdog.cli.common.arguments import HintingCommand
 from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, SET_HELP
-from watchdog.cli.common.hints import HintingCommand
 from watchdog.cli.common.local import fail
-from watchdog.cli.common.stderr import nonblocking_stderr
+from watchdog.cli.common.output import nonblocking_stderr
 from watchdog.cli.daemon.make_plan import plan_or_exit
 from watchdog.cli.setup import installation
 from watchdog.config.load import DEFAULT_FILE

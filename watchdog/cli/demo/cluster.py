@@ -23,8 +23,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ipc.client import RefusedError, UnreachableError, call
-from watchdog.cli.demo.interrupt import Interrupt
-from watchdog.cli.demo.lab import INTERFACE, Lab
+from watchdog.cli.demo.lab import INTERFACE, Interrupt, Lab
 from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
 from watchdog.system import procfs

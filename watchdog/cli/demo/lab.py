@@ -3,16 +3,78 @@
 The bridge has its own namespace, so the host's network is never touched and everything disappears
 with the namespaces. A partitioned node keeps its carrier: its frames are dropped at the bridge, as
 behind a broken switch. Namespace names have a prefix unique to the run. Needs root and `ip`.
+
+So that no namespace is left behind, the handler of Ctrl-C only sets a flag, which every wait in the
+demo polls many times per second. An exception raised by the handler could strike between creating a
+namespace and recording it for clean-up.
 """
 
 import signal
 import subprocess
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from types import FrameType
 from typing import Final
 
-from watchdog.cli.demo.interrupt import SIGNALS
+SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+POLL_S: Final = 0.02
+BACKOFF: Final = 0.05
+"""With backoff, the pause between two polls is this fraction of the time already waited."""
+POLL_MAX_S: Final = 0.1
+
+
+def backoff_s(waited_s: float) -> float:
+    """Return the pause before the next poll, so that a long wait takes little CPU time."""
+    return min(max(POLL_S, waited_s * BACKOFF), POLL_MAX_S)
+
+
+class InterruptedDemoError(Exception):
+    """The user interrupted the demo with a signal."""
+
+
+class TooLateError(Exception):
+    """A wait in the demo timed out."""
+
+
+class Interrupt:
+    """Catches termination signals until `release`; `requested` is True once one has arrived."""
+
+    def __init__(
+        self, signals: Sequence[signal.Signals] = SIGNALS, *, has_backoff: bool = False
+    ) -> None:
+        self.requested = False
+        self._has_backoff = has_backoff
+        self._previous = {number: signal.signal(number, self._on_signal) for number in signals}
+
+    def _on_signal(self, _number: int, _frame: FrameType | None) -> None:
+        self.requested = True
+
+    def release(self) -> None:
+        for number, handler in self._previous.items():
+            signal.signal(number, handler)
+
+    def check(self) -> None:
+        if self.requested:
+            raise InterruptedDemoError
+
+    def pause(self, seconds: float) -> None:
+        deadline = time.monotonic() + seconds
+        while (left := deadline - time.monotonic()) > 0:
+            self.check()
+            time.sleep(min(left, POLL_S))
+        self.check()
+
+    def wait(self, what: str, is_so: Callable[[], bool], seconds: float) -> None:
+        """Wait until `is_so()` is true. Raises TooLateError, mentioning `what`, after `seconds`."""
+        began = time.monotonic()
+        while not is_so():
+            waited_s = time.monotonic() - began
+            if waited_s > seconds:
+                raise TooLateError(f"waited {seconds:g} s, but not yet: {what}")
+            self.pause(backoff_s(waited_s) if self._has_backoff else POLL_S)
+
 
 SUBNET: Final = "10.77.0"
 SUBNET6: Final = "fd77::"

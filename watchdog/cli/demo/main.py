@@ -21,11 +21,10 @@ from typing import Final
 
 import click
 
-from watchdog.cli.demo import journal, scenario, scenes, timeline
-from watchdog.cli.demo.interrupt import Interrupt, InterruptedDemoError, TooLateError
-from watchdog.cli.demo.lab import LabError
+from watchdog.cli.demo import observer, scenario, timeline
+from watchdog.cli.demo.lab import Interrupt, InterruptedDemoError, LabError, TooLateError
 from watchdog.cli.setup import installation
-from watchdog.cli.setup.privileges import best_scheduling
+from watchdog.cli.setup.kernel import best_scheduling
 
 SIZE_MAX: Final = 40
 """Maximum length of the temporary directory's path, so that socket paths below it fit."""
@@ -117,7 +116,7 @@ def command(
 
 
 def _reexec_in_namespace() -> None:
-    wrapper, _ = scenes.enclosure()
+    wrapper, _ = scenario.enclosure()
     if wrapper:
         argv = [sys.executable, "-I", "-m", "watchdog", *sys.argv[1:], "--enclosed"]
         sys.stdout.flush()
@@ -176,11 +175,11 @@ def _context(
     if local:
         why = "not as root: " if os.geteuid() != 0 else ""
         click.echo(f"{why}three nodes on 127.0.0.1 to .3, hooks only ({scheduling})")
-        return scenes.loopback_scene(
+        return scenario.loopback_scene(
             folder, NAMES, scheduling, interrupt, _progress, enclosed=enclosed
         )
     click.echo(f"three nodes in network namespaces, with a real VIP (scheduling: {scheduling})")
-    return scenes.namespace_scene(
+    return scenario.namespace_scene(
         folder, NAMES, scheduling, interrupt, _progress, f"qd{os.getpid()}"
     )
 
@@ -204,7 +203,7 @@ def _quorumdog() -> str:
 
 def _report(folder: Path, failure: str | None) -> int:
     file = folder / "observations.jsonl"
-    observations = journal.read(file) if file.exists() else []
+    observations = observer.read_journal(file) if file.exists() else []
     click.echo(timeline.render(observations))
     found = timeline.problems(observations)
     if failure is not None:

@@ -1,4 +1,4 @@
-"""The demo's observer process: `python -m watchdog.cli.demo.observe SPEC`, with SPEC in JSON.
+"""The demo's observer process: `python -m watchdog.cli.demo.observer SPEC`, with SPEC in JSON.
 
 It enters each namespace only to open sockets there. A single loop then probes the VIP, answers on
 behalf of the nodes' services and records address changes, so all timestamps are comparable. The
@@ -8,6 +8,15 @@ With NETLINK_LISTEN_ALL_NSID, one socket receives the address changes of every n
 ID, in the order in which the kernel made them. Two simultaneous holders can therefore be
 distinguished from a fast handover, even if the messages are read late. A queue overflow (ENOBUFS)
 is recorded and invalidates the results.
+
+The client sends a datagram to the VIP every few milliseconds and records which node answered, and
+when. An echo service binds to the VIP in every node's namespace, even while the address is absent
+(IP_FREEBIND). Datagrams reach only the node that holds the VIP.
+
+All processes of the demo append what they observe to one journal, a JSON object per line. Its
+timestamp `t` is CLOCK_BOOTTIME in ns, which is the same in all namespaces. Each line is one write()
+to an O_APPEND descriptor, so lines never interleave. timeline.py computes the results from this
+file alone.
 """
 
 import ctypes
@@ -19,15 +28,107 @@ import socket
 import struct
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
-from watchdog.cli.demo.client import EchoService, VipClient
-from watchdog.cli.demo.journal import Journal, now_ns
+
+def now_ns() -> int:
+    return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+
+
+class Journal:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
+        self._fd = os.open(path, flags, 0o644)
+
+    def write(self, kind: str, t: int | None = None, **fields: object) -> None:
+        self.write_all([{"t": now_ns() if t is None else t, "kind": kind, **fields}])
+
+    def write_all(self, observations: Iterable[Mapping[str, object]]) -> None:
+        lines = [json.dumps(one, separators=(",", ":")) + "\n" for one in observations]
+        if lines:
+            os.write(self._fd, "".join(lines).encode())
+
+    def close(self) -> None:
+        os.close(self._fd)
+
+
+def read_journal(path: Path) -> list[dict[str, Any]]:
+    """Return all observations sorted by time. ValueError if a line is not JSON."""
+    lines = path.read_text(encoding="utf-8").splitlines()
+    return sorted((json.loads(line) for line in lines), key=lambda one: int(one["t"]))
+
+
+PORT: Final = 7777
+_IP_FREEBIND: Final = 15
+_SEQ: Final = struct.Struct("!Q")
+_BURST_MAX: Final = 256
+
+
+class EchoService:
+    """Replies to probes on the VIP with its node's name. Create it in that node's namespace."""
+
+    def __init__(self, vip: str, node: str) -> None:
+        self.node = node
+        self._socket = _udp(vip)
+        self._socket.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
+        self._socket.bind((vip, PORT))
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    def answer(self) -> None:
+        for data, sender in _receive(self._socket):
+            try:
+                self._socket.sendto(data[: _SEQ.size] + self.node.encode(), sender)
+            except OSError:  # the VIP was removed before the answer
+                continue
+
+
+class VipClient:
+    """A client that sends numbered UDP probes to the VIP. Create it in the bridge's namespace."""
+
+    def __init__(self, vip: str) -> None:
+        self._vip = vip
+        self._socket = _udp(vip)
+        self.asked = 0
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    def ask(self) -> int:
+        """Send the next probe and return its number. A send error counts as an unanswered probe."""
+        self.asked += 1
+        with suppress(OSError):  # no node has the address, so the neighbour lookup failed
+            self._socket.sendto(_SEQ.pack(self.asked), (self._vip, PORT))
+        return self.asked
+
+    def answers(self) -> Iterator[tuple[int, str]]:
+        """Yield (probe number, node name) for each pending reply."""
+        for data, _ in _receive(self._socket):
+            if len(data) > _SEQ.size:
+                yield _SEQ.unpack_from(data)[0], data[_SEQ.size :].decode(errors="replace")
+
+
+def _udp(address: str) -> socket.socket:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    sock = socket.socket(family, socket.SOCK_DGRAM)
+    sock.setblocking(False)
+    return sock
+
+
+def _receive(source: socket.socket) -> Iterator[tuple[bytes, tuple[str, int]]]:
+    for _ in range(_BURST_MAX):
+        try:
+            yield source.recvfrom(512)
+        except OSError:  # no datagram, or an ICMP error for an earlier probe
+            return
+
 
 GROUPS: Final = 0x10 | 0x100
 """The netlink multicast groups RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR."""
@@ -233,3 +334,7 @@ def main() -> None:
             0, os.SCHED_RR, os.sched_param(os.sched_get_priority_min(os.SCHED_RR))
         )
     ObserverLoop(ObserverSpec.from_json(sys.argv[1])).run()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,19 +1,32 @@
-"""The sequence of faults that the demo injects into its cluster.
+"""Sets up the demo's cluster, with or without root privileges, and injects a sequence of faults.
 
 Each fault is written to the journal before it is injected. The cluster must be healthy again before
 the next one, so each outage has a single cause. Every wait has a timeout; if it expires, the demo
 stops and reports a problem.
+
+As root, the demo has network namespaces, a real VIP and a client that probes the VIP.
+
+Without root, the nodes use loopback addresses and there is no real VIP. A node counts as the VIP
+holder between its `escalation` hook and its `de_escalation` hook, which record their runs.
+Partitioning a node requires a private network namespace. If the kernel does not allow unprivileged
+namespaces, the demo reports that it skips the partition.
 """
 
 import os
+import shutil
 import signal
-from collections.abc import Callable
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
 from typing import Final
 
-from watchdog.cli.demo.cluster import DemoCluster, DemoServices, RunningNode
-from watchdog.cli.demo.journal import Journal, now_ns
-from watchdog.cli.demo.lab import LabError, run
+from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster, DemoServices, RunningNode
+from watchdog.cli.demo.lab import VIP, VIP6, Interrupt, Lab, LabError, run
+from watchdog.cli.demo.observer import Journal, ObserverSpec, now_ns
 
 CALM_S: Final = 0.7
 CUT_S: Final = 1.0
@@ -128,3 +141,217 @@ def _recover(scene: DemoContext, other_than: str) -> str:
 def _wait_until_healthy(scene: DemoContext) -> None:
     scene.cluster.wait_healthy()
     scene.cluster.interrupt.pause(CALM_S)
+
+
+ASK_MS: Final = 5
+END_S: Final = 5.0
+
+
+class ObserverProcess:
+    """The child process that records address changes and probes the VIP."""
+
+    def __init__(self, spec: ObserverSpec) -> None:
+        command = [sys.executable, "-I", "-m", "watchdog.cli.demo.observer", spec.to_json()]
+        self._process = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
+        )
+        assert self._process.stdout is not None
+        if not self._process.stdout.readline():
+            self.close()
+            raise LabError("the observer did not start; its error is above")
+
+    def close(self) -> None:
+        """Stop the observer process by closing its stdin; kill it if it does not exit in time."""
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        self._process.stdin.close()
+        try:
+            self._process.wait(END_S)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            self._process.wait()
+        self._process.stdout.close()
+
+
+@contextmanager
+def built(lab: Lab) -> Iterator[None]:
+    """Build `lab`, and destroy it on exit together with all processes in it."""
+    try:
+        lab.build()
+        yield
+    finally:
+        for error in lab.destroy():
+            print(f"could not clean up: {error}", file=sys.stderr)
+
+
+@contextmanager
+def observed(
+    lab: Lab, journal: Path, vips: tuple[str, ...], *, serves: bool = True
+) -> Iterator[None]:
+    """Record VIP moves in `lab` from a child process; with `serves` it also answers on the VIPs."""
+    nodes = {place.nsid: (place.name, place.namespace) for place in lab.places.values()}
+    observer = ObserverProcess(ObserverSpec(str(journal), lab.network, nodes, vips, ASK_MS, serves))
+    try:
+        yield
+    finally:
+        observer.close()
+
+
+@contextmanager
+def namespace_scene(
+    folder: Path,
+    names: tuple[str, ...],
+    scheduling: str,
+    interrupt: Interrupt,
+    say: Callable[[str], None],
+    prefix: str,
+) -> Iterator[DemoContext]:
+    journal = Journal(folder / "observations.jsonl")
+    addresses = (VIP, VIP6)
+    lab = Lab(prefix, names)
+    with built(lab):
+        layout = ClusterLayout(
+            {name: place.address for name, place in lab.places.items()},
+            vips=(f"{VIP}/24", f"{VIP6}/64"),
+            scheduling=scheduling,
+            has_service=True,
+        )
+        cluster = DemoCluster(folder, layout, lab, interrupt)
+        services = DemoServices(cluster, (VIP,))
+
+        def plant(name: str, up: bool) -> None:
+            change = lab.add_address if up else lab.remove_address
+            change(name, f"{VIP}/24")
+
+        with observed(lab, journal.path, addresses, serves=False):
+            journal.write("start", mode="namespaces", vips=list(addresses), nodes=list(names))
+            try:
+                yield DemoContext(cluster, journal, lab.cut, lab.heal, plant, say, services)
+            finally:
+                end(cluster, journal)
+                services.end()
+
+
+def end(cluster: DemoCluster, journal: Journal) -> None:
+    """Record the end of the demo and stop the nodes; the shutdown is not counted as an outage."""
+    journal.write("end")
+    for name in cluster.stop_all():
+        journal.write("problem", text=f"{name} did not stop in time and was killed")
+
+
+TOOLS: Final = {
+    "unshare": "util-linux",
+    "mount": "mount",
+    "chroot": "coreutils",
+    "ip": "iproute2",
+    "nft": "nftables",
+}
+_OWN_ROOT: Final = """
+set -eu
+mount -t tmpfs -o mode=755 none /sys
+for entry in /* /.[!.]*; do
+    if [ "$entry" = /sys ]; then
+        continue
+    elif [ -L "$entry" ]; then
+        cp -P "$entry" /sys/
+    elif [ -d "$entry" ]; then
+        mkdir "/sys$entry"
+        mount --rbind "$entry" "/sys$entry"
+    fi
+done
+exec chroot /sys sh -c 'cd "$0" 2>/dev/null || true; exec "$@"' "$PWD" "$@"
+"""
+"""Shell script that runs its arguments in a chroot whose root directory belongs to the user.
+
+In a user namespace, /, /tmp and /home belong to an unmapped user, and the guardian refuses hooks
+below a directory that another user could modify. The new root is a tmpfs mounted over /sys, which
+the demo does not need.
+"""
+_HOOK: Final = """#!{python} -IS
+import json, os, time
+seen = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+line = {{"t": seen, "kind": "stamp", "node": os.environ["QUORUMDOG_NODE"],
+        "event": os.environ["QUORUMDOG_EVENT"], "epoch": os.environ["QUORUMDOG_EPOCH"]}}
+with open({journal!r}, "ab", buffering=0) as file:
+    file.write((json.dumps(line) + "\\n").encode())
+"""
+_TABLE: Final = """
+table inet quorumdog {
+    set cut { type ipv4_addr; }
+    chain input {
+        type filter hook input priority 0; policy accept;
+        ip saddr @cut drop
+        ip daddr @cut drop
+    }
+}
+"""
+
+
+def enclosure() -> tuple[list[str], str]:
+    """Return (command prefix for a private network namespace, ""), or ([], error) on failure."""
+    missing = [package for tool, package in TOOLS.items() if shutil.which(tool) is None]
+    if missing:
+        return [], f"it needs more packages (sudo apt install {' '.join(missing)})"
+    command = ["unshare", "--net"]
+    if os.geteuid() != 0:
+        command = ["unshare", "--user", "--map-current-user", "--keep-caps", "--net", "--mount"]
+        command += ["sh", "-c", _OWN_ROOT, "sh"]
+    try:
+        run([*command, "nft", "add", "table", "inet", "trial"])
+        run([*command, "ip", "link", "set", "lo", "up"])
+    except LabError:
+        return [], "this system does not allow unprivileged network namespaces; run it as root"
+    return command, ""
+
+
+@contextmanager
+def loopback_scene(
+    folder: Path,
+    names: tuple[str, ...],
+    scheduling: str,
+    interrupt: Interrupt,
+    say: Callable[[str], None],
+    *,
+    enclosed: bool,
+) -> Iterator[DemoContext]:
+    journal = Journal(folder / "observations.jsonl")
+    hook = _write_hook(folder, journal.path)
+    if enclosed:
+        run(["ip", "link", "set", "lo", "up"])
+        run(["nft", "-f", "-"], _TABLE)
+    addresses = {name: f"127.0.0.{number}" for number, name in enumerate(names, 1)}
+    layout = ClusterLayout(
+        addresses,
+        scheduling=scheduling,
+        tables=f'[hooks]\nescalation = "{hook}"\nde_escalation = "{hook}"',
+        has_service=True,
+    )
+    cluster = DemoCluster(folder, layout, None, interrupt)
+    services = DemoServices(cluster, ())
+
+    def change(action: str, name: str) -> None:
+        run(["nft", action, "element", "inet", "quorumdog", "cut", f"{{ {addresses[name]} }}"])
+
+    def plant(name: str, up: bool) -> None:
+        event = "escalation" if up else "de_escalation"
+        env = {"QUORUMDOG_NODE": name, "QUORUMDOG_EVENT": event, "QUORUMDOG_EPOCH": "0"}
+        subprocess.run([hook], env=env, check=True, timeout=10, start_new_session=True)
+
+    journal.write("start", mode="loopback", vips=[], nodes=list(names))
+    if not enclosed:
+        _, why = enclosure()
+        journal.write("left_out", text=f"the partition was skipped: {why or 'not requested'}")
+    cut = (lambda name: change("add", name)) if enclosed else None
+    try:
+        heal = partial(change, "delete")
+        yield DemoContext(cluster, journal, cut, heal, plant, say, services)
+    finally:
+        end(cluster, journal)
+        services.end()
+
+
+def _write_hook(folder: Path, journal: Path) -> Path:
+    hook = folder / "stamp"
+    hook.write_text(_HOOK.format(python=sys.executable, journal=str(journal)), encoding="utf-8")
+    hook.chmod(0o755)
+    return hook

@@ -8,7 +8,7 @@ import select
 import sys
 from pathlib import Path
 
-from watchdog.cli.demo.client import EchoService
+from watchdog.cli.demo.observer import EchoService
 
 
 def main() -> None:

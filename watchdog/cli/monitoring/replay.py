@@ -13,7 +13,7 @@ import click
 
 from watchdog import __version__
 from watchdog.child import packets
-from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.arguments import HintingCommand
 from watchdog.cli.common.local import UNREACHABLE_CODE, fail, printable
 from watchdog.core import effects, events, messages
 from watchdog.history.recording import (

@@ -1,17 +1,33 @@
-"""The options of `quorumdog status`. The entry point runs its common forms without this module."""
+"""`quorumdog status` and `wait`: report the state of the cluster, or block until it has one.
+
+Only the options of `status` are here. Its text is in `status_text`, so that the entry point can run
+the common forms without loading click. `wait` keeps waiting across restarts of the daemon.
+"""
 
 import sys
 import time
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, Unpack
+from typing import Any, Final, Unpack
 
 import click
 
-from watchdog.cli.common.hints import DAEMON_PARAMS, HintingCommand
-from watchdog.cli.common.local import DaemonOptions, find
-from watchdog.cli.common.stdout import has_reader
+from ipc.client import RefusedError, Subscription, UnreachableError, call
+from watchdog.cli.common import arguments
+from watchdog.cli.common.arguments import DAEMON_PARAMS, Duration, HintingCommand
+from watchdog.cli.common.local import (
+    REFUSED_CODE,
+    DaemonOptions,
+    fail,
+    find,
+    printable,
+)
+from watchdog.cli.common.output import has_reader
 from watchdog.cli.monitoring.status_text import screen, show
+from watchdog.status import health
+from watchdog.status.failover import FailoverCode
 from watchdog.status.health import exit_code
+from watchdog.status.parse import normalize
 
 REFRESH_S: Final = 1.0
 CLEAR: Final = "\x1b[H\x1b[2J"
@@ -21,7 +37,9 @@ CLEAR: Final = "\x1b[H\x1b[2J"
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
 @click.option("-v", "--verbose", is_flag=True, help="Add links, checks, services and alarms.")
 @click.option("--watch", is_flag=True, help="Refresh every second until interrupted.")
-def command(*, as_json: bool, verbose: bool, watch: bool, **where: Unpack[DaemonOptions]) -> None:
+def status_command(
+    *, as_json: bool, verbose: bool, watch: bool, **where: Unpack[DaemonOptions]
+) -> None:
     """Show the nodes, the VIPs, whether a failover would work, and each problem with its remedy.
 
     Exit code: 0 healthy, 1 degraded, 2 no quorum, 3 the daemon cannot be reached, 4 the answer
@@ -39,3 +57,210 @@ def command(*, as_json: bool, verbose: bool, watch: bool, **where: Unpack[Daemon
                 break
             body = daemon.status()
     sys.exit(exit_code(body))
+
+
+NAME: Final = "wait"
+USAGE_CODE: Final = 2
+RETRY_S: Final = 0.2
+STATES: Final = {
+    "LOADING": (1,),
+    "WAITING_FOR_QUORUM": (3,),
+    "COORDINATOR": (4,),
+    "STANDBY": (7, 6),
+    "IN_NW_TROUBLE": (9,),
+}
+"""The pgpool state numbers of each node state. A candidate (6) counts as a standby."""
+READY: Final = "LeaderReady"
+NO_QUORUM: Final = -1
+NOBODY: Final = "Not Set"
+
+Nodes = Mapping[str, Any]
+Condition = Callable[[Nodes], bool]
+
+
+@click.command(cls=HintingCommand)
+@click.option(
+    "--state", type=click.Choice(list(STATES), case_sensitive=False), help="This node's state."
+)
+@click.option("--coordinator", metavar="NODE", help="The node that must be the coordinator.")
+@click.option(
+    "--quorum",
+    type=click.Choice(["yes", "no"], case_sensitive=False),
+    help="Whether this node must have a quorum.",
+)
+@click.option(
+    "--ready",
+    is_flag=True,
+    help="The coordinator has its VIPs and services up, and its escalation hook has succeeded.",
+)
+@click.option("--healthy", is_flag=True, help="`quorumdog status` would exit with 0.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    default="30s",
+    show_default=True,
+    metavar="TIME",
+    type=Duration(),
+    help="How long to wait.",
+)
+def wait_command(
+    *,
+    state: str | None,
+    coordinator: str | None,
+    quorum: str | None,
+    ready: bool,
+    healthy: bool,
+    timeout_s: float,
+    **where: Unpack[DaemonOptions],
+) -> None:
+    """Wait until the local node reports the given cluster state.
+
+    All conditions must hold at the same time. The command also waits for a daemon that is starting
+    or restarting.
+
+    Exit code: 0 the conditions hold, 1 timed out, 3 the daemon is still unreachable at the timeout.
+    """
+    if state is None and coordinator is None and quorum is None and not ready and not healthy:
+        raise click.UsageError("specify --state, --coordinator, --quorum, --ready or --healthy")
+    deadline_s = time.monotonic() + timeout_s
+    subscription = _subscribe(where, deadline_s)
+    if coordinator is not None:
+        fields = {"name": "NodeName", "address": "HostName", "port": "WdPort"}
+        rows = [
+            {key: row[field] for key, field in fields.items()} for row in _rows(subscription.nodes)
+        ]
+        coordinator = arguments.node(coordinator, rows)
+    conditions = _conditions(state, coordinator, quorum)
+    if ready:
+        conditions.append(lambda nodes: bool(nodes.get(READY)))
+    names = [row["NodeName"] for row in _rows(subscription.nodes)]
+    if coordinator is not None and coordinator not in names:
+        subscription.close()
+        known = f"the nodes are: {', '.join(sorted(names))}"
+        fail(USAGE_CODE, f"no node is called {coordinator}", known)
+    if ready and READY not in subscription.nodes:
+        subscription.close()
+        fail(USAGE_CODE, "the daemon is too old to support --ready; upgrade and restart it")
+    seen = wait(where, subscription, conditions, deadline_s)
+    while healthy and _holds(seen, conditions) and (problem := _worst_problem(where)):
+        if time.monotonic() >= deadline_s:
+            fail(REFUSED_CODE, f"timed out after {timeout_s:g} s: {printable(problem)}")
+        time.sleep(RETRY_S)  # subscribers are not notified of problems
+        subscription = _subscribe(where, deadline_s, has_answered=True)
+        seen = wait(where, subscription, conditions, deadline_s)
+    if not _holds(seen, conditions):
+        hook = (
+            "; its escalation hook has not succeeded yet, or a service is not running"
+            if ready and not seen[READY]
+            else ""
+        )
+        hook = hook and (_missing_address(where) or hook)
+        fail(REFUSED_CODE, f"timed out after {timeout_s:g} s: {_summary(seen)}{hook}")
+    click.echo(_summary(seen))
+
+
+wait_command.params += DAEMON_PARAMS
+
+
+def wait(
+    where: DaemonOptions,
+    subscription: Subscription,
+    conditions: Sequence[Condition],
+    deadline_s: float,
+) -> Nodes:
+    """Wait until the daemon's node list meets all conditions or time is up; return the list."""
+    while True:
+        try:
+            with subscription:
+                return _watch(subscription, conditions, deadline_s)
+        except UnreachableError:
+            time.sleep(RETRY_S)
+        subscription = _subscribe(where, deadline_s, has_answered=True)
+
+
+def _subscribe(
+    where: DaemonOptions, deadline_s: float, *, has_answered: bool = False
+) -> Subscription:
+    """Subscribe to the daemon. Exit with code 3 if that keeps failing until the deadline.
+
+    A refusal is final, unless the daemon `has_answered` before: then it is probably stopping.
+    """
+    is_silent = not sys.stderr.isatty()
+    while True:
+        daemon = find(**where)  # the socket's name may be known only once the daemon runs
+        try:
+            return daemon.subscribe(NAME)
+        except UnreachableError as error:
+            last_error = error
+        except RefusedError as error:
+            if not has_answered:
+                fail(REFUSED_CODE, f"{NAME} refused: {printable(error.message)}")
+            last_error = UnreachableError(str(daemon.socket), error.message)
+        if (left_s := deadline_s - time.monotonic()) <= 0:
+            daemon.fail_unreachable(last_error)
+        if not is_silent:
+            click.echo(f"quorumdog: {last_error}; waiting for the daemon", err=True)
+            is_silent = True
+        time.sleep(min(RETRY_S, left_s))
+
+
+def _worst_problem(where: DaemonOptions) -> str:
+    """Return why `quorumdog status` would not exit with 0; "" if it would."""
+    daemon = find(**where)
+    try:
+        body = normalize(call(daemon.socket, "status", key=daemon.key))
+    except (UnreachableError, RefusedError) as error:
+        return str(error)
+    return health.problems(body)[0]["text"] if health.exit_code(body) else ""
+
+
+def _missing_address(where: DaemonOptions) -> str:
+    """Return a clause about an external address that has not arrived, or ""."""
+    daemon = find(**where)
+    try:
+        found = health.problems(normalize(call(daemon.socket, "status", key=daemon.key)))
+    except (UnreachableError, RefusedError):
+        return ""
+    absent = (one for one in found if one["code"] == FailoverCode.EXTERNAL_ABSENT)
+    return next((f"; {printable(one['text'])}" for one in absent), "")
+
+
+def _watch(subscription: Subscription, conditions: Sequence[Condition], deadline_s: float) -> Nodes:
+    while not _holds(subscription.nodes, conditions):
+        left_s = deadline_s - time.monotonic()
+        if left_s <= 0:
+            break
+        subscription.wait(left_s)
+    return subscription.nodes
+
+
+def _conditions(state: str | None, coordinator: str | None, quorum: str | None) -> list[Condition]:
+    found: list[Condition] = []
+    if state is not None:
+        numbers = STATES[state.upper()]
+        found.append(lambda nodes: _rows(nodes)[0]["State"] in numbers)
+    if coordinator is not None:
+        found.append(lambda nodes: bool(nodes["LeaderNodeName"] == coordinator))
+    if quorum is not None:
+        wanted = quorum.lower() == "yes"
+        found.append(lambda nodes: (nodes["QuorumStatus"] != NO_QUORUM) is wanted)
+    return found
+
+
+def _holds(nodes: Nodes, conditions: Sequence[Condition]) -> bool:
+    return all(condition(nodes) for condition in conditions)
+
+
+def _rows(nodes: Nodes) -> list[dict[str, Any]]:
+    rows: list[dict[str, Any]] = nodes["WatchdogNodes"]
+    return rows
+
+
+def _summary(nodes: Nodes) -> str:
+    local = _rows(nodes)[0]
+    names = (name for name, numbers in STATES.items() if local["State"] in numbers)
+    state = next(names, local["StateName"])
+    leader = nodes["LeaderNodeName"]
+    coordinator = "no coordinator" if leader == NOBODY else f"coordinator {leader}"
+    quorum = "no quorum" if nodes["QuorumStatus"] == NO_QUORUM else "quorum"
+    return printable(f"{local['NodeName']} is {state}, {coordinator}, {quorum}")

@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from watchdog.cli.common.table import NONE, cut, fitted, rough_duration, rough_size, wrapped
+from watchdog.cli.common.output import NONE, cut, fitted, rough_duration, rough_size, wrapped
+from watchdog.cli.monitoring import status_table
 from watchdog.cli.monitoring.status_table import endpoint
-from watchdog.cli.services import service_lines
 from watchdog.status import legacy, two_node
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import (
@@ -35,7 +35,7 @@ def details(body: StatusReply, width: int) -> Iterator[str]:
     losses = {edge["node"]: edge["loss_in_percent"] for edge in body["lifecheck"]["heartbeat"]}
     rows = [_node_row(row, body, losses.get(row["name"])) for row in body["nodes"]]
     nodes = fitted(HEADINGS, rows, width, SPARE)
-    for table in (nodes, _check_table(body, width), service_lines.table(body, width)):
+    for table in (nodes, _check_table(body, width), status_table.service_table(body, width)):
         if lines := [cut(line, width) for line in table]:
             yield from (*lines, "")
     for text in (*_present(body), *_past(body)):
@@ -106,7 +106,7 @@ def _present(body: StatusReply) -> Iterator[str]:
     yield from _links(body)
     yield from _vips(body["vips"])
     yield from postgresql_lines(body)
-    yield from service_lines.instance_lines(body)
+    yield from status_table.instance_lines(body)
     yield from _lifecheck(body["lifecheck"], [row["reason"] for row in body["nodes"]])
     yield from (f"alarm {alarm['name']}: {alarm['text']}" for alarm in body["alarms"])
     for row in body["nodes"]:

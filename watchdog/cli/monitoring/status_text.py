@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from watchdog.cli.common.local import DaemonSocket, printable
-from watchdog.cli.common.table import (
+from watchdog.cli.common.output import (
     DAY_S,
     HOUR_S,
     MINUTE_S,
@@ -21,8 +21,8 @@ from watchdog.cli.common.table import (
     rough_duration,
     wrapped,
 )
+from watchdog.cli.monitoring import status_table
 from watchdog.cli.monitoring.status_table import node_table
-from watchdog.cli.services import service_lines
 from watchdog.history.resignations import REASONS
 from watchdog.status import failover, health, legacy, symptoms
 from watchdog.status.failover import FailoverCode, Severity
@@ -207,10 +207,10 @@ def _evidence(reached: set[str]) -> str:
 def _work(body: StatusReply, now: datetime) -> Iterator[str]:
     """Yield what operators have begun and not finished, with the step that finishes it."""
     if body["planned_work"]:
-        from watchdog.cli.maintenance import options
+        from watchdog.cli.operations import maintenance
 
-        yield from options.lines(body, now)
-    yield from service_lines.stop_lines(body)
+        yield from maintenance.status_lines(body, now)
+    yield from status_table.stop_lines(body)
     yield from _changed_checks(body["lifecheck"]["checks"])
     yield from membership_lines(body)
 

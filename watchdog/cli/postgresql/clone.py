@@ -14,9 +14,9 @@ from typing import Final, NoReturn
 import click
 
 from watchdog.cli.common import clusters
-from watchdog.cli.common.hints import HintingCommand
+from watchdog.cli.common.arguments import HintingCommand
 from watchdog.cli.common.local import REFUSED_CODE, fail, printable
-from watchdog.cli.common.table import rough_duration, rough_size
+from watchdog.cli.common.output import rough_duration, rough_size
 from watchdog.cli.postgresql.shared import (
     OPTIONS,
     ServerNode,

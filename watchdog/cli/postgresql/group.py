@@ -2,7 +2,7 @@
 
 import click
 
-from watchdog.cli.common.hints import HintingGroup
+from watchdog.cli.common.arguments import HintingGroup
 from watchdog.cli.postgresql import clone
 from watchdog.cli.postgresql.prepare import prepare
 

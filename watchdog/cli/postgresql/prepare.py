@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 import click
 
 from watchdog.cli.common.local import DaemonSocket, find, printable
-from watchdog.cli.maintenance.options import user
+from watchdog.cli.operations.maintenance import user
 from watchdog.cli.postgresql import shared
 from watchdog.cli.postgresql.shared import ServerNode
 from watchdog.resources.postgresql import markers, postmaster

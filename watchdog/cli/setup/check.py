@@ -5,7 +5,7 @@ from typing import Any, Final
 import click
 
 from watchdog.cli.common import inherited
-from watchdog.cli.common.hints import is_file, list_subcommands
+from watchdog.cli.common.arguments import is_file, list_subcommands
 from watchdog.cli.common.local import CONFIG_FILE, SOCKET_HELP, DaemonSocket, find
 from watchdog.cli.setup import installation
 
@@ -68,8 +68,7 @@ def command(
     installation.require_package(installation.EXIT_REFUSED)
     installation.require_system_calls()
     inherited.restart_in_utf8()
-    from watchdog.cli.setup.check_file import check_file
-    from watchdog.cli.setup.check_result import format_json, format_text
+    from watchdog.cli.setup.check_file import check_file, format_json, format_text
 
     result = check_file(file, node, settings, strict=strict, accepts=accept_membership)
     click.echo(format_json(result) if as_json else format_text(result, verbose=verbose))
@@ -92,7 +91,7 @@ def try_check(
     Exit code: 0 the check would be UP, 1 DOWN, 2 errors or no such check, 3 no file.
     """
     installation.require_system_calls()
-    from watchdog.cli.checks.check_test import run_check
+    from watchdog.cli.workloads.check_test import run_check
 
     above = _above(ctx)
     run_check(name, file or above["file"], (*above["settings"], *settings), user)
@@ -126,7 +125,7 @@ def change(
     Exit code: 0 done, 1 refused (the reason is printed), 2 no such key or value, 3 no daemon.
     With --all, 1 also if a node has not confirmed it; the others keep the change.
     """
-    from watchdog.cli.checks.check_change import set_check
+    from watchdog.cli.workloads.check_change import set_check
 
     set_check(_daemon(ctx, file, socket), name, changes, is_all=is_all)
 
@@ -144,7 +143,7 @@ def restore(
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 no daemon.
     """
-    from watchdog.cli.checks.check_change import reset_check
+    from watchdog.cli.workloads.check_change import reset_check
 
     reset_check(_daemon(ctx, file, socket), name, is_all=is_all)
 

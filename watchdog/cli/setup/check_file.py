@@ -3,27 +3,31 @@
 The errors come from the preflight that `run` uses too; this module adds advice. Files that this
 user cannot read are listed as not checked. Notices need no change, so --strict ignores them. Exit
 codes: 0 ok, 1 warnings with --strict, 2 errors, 3 the file cannot be read.
+
+The result is printed as text or JSON. The JSON field names are a public interface, and every result
+has all top-level fields.
 """
 
 import json
 import os
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
 from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.common import clusters
 from watchdog.cli.common.configured import flags_of
-from watchdog.cli.setup.audit import audit_problem, is_recorded
-from watchdog.cli.setup.check_result import CheckResult, ClusterSummary, TimeBudget
 from watchdog.cli.setup.conflicts import shared
-from watchdog.cli.setup.preflight import VALIDATORS, ConfigReport, is_key_hidden, preflight
-from watchdog.cli.setup.privileges import (
+from watchdog.cli.setup.kernel import (
+    audit_problem,
+    is_recorded,
     scheduling_refusal,
 )
+from watchdog.cli.setup.preflight import VALIDATORS, ConfigReport, is_key_hidden, preflight
 from watchdog.config.budget import budget, failover_ms, summary
 from watchdog.config.derived import final_weights, socket_path
 from watchdog.config.errors import EXIT_INVALID, ConfigDiagnostic, ConfigError, OptionProblem
-from watchdog.config.links import ports_notice
 from watchdog.config.load import validate
 from watchdog.config.local.addresses import (
     find_node,
@@ -32,13 +36,16 @@ from watchdog.config.local.addresses import (
     machine_addresses,
     nat_notice,
 )
+from watchdog.config.local.agents import lag_notices
 from watchdog.config.local.files import key_fingerprint
-from watchdog.config.local.interfaces import interface_problems
-from watchdog.config.local.second_address import second_address_problems
-from watchdog.config.local.two_node import gateway_problems
+from watchdog.config.local.network import (
+    gateway_problems,
+    interface_problems,
+    second_address_problems,
+)
 from watchdog.config.plan import resolve, timing_ms
+from watchdog.config.rules import ports_notice
 from watchdog.config.schema import Config
-from watchdog.config.services.local import lag_notices
 from watchdog.config.two_node import active_mode
 from watchdog.guardian.programs.providers import ProviderCall
 from watchdog.plan.model import parse_plan
@@ -47,6 +54,87 @@ from watchdog.status import postgresql
 from watchdog.status.health import coded_warnings
 from watchdog.status.parse import normalize
 from watchdog.timing.intervals import round_trip_warning
+
+SCHEMA: Final = 1
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterSummary:
+    name: str
+    nodes: Sequence[str]
+    local_node: str | None
+    quorum_weight: int
+    total_weight: int
+    key_fingerprint: str | None
+    """None if this user may not read the key."""
+    two_node: str | None = None
+    """The two-node mode, unless it is off or dormant."""
+
+
+@dataclass(frozen=True, slots=True)
+class TimeBudget:
+    """The outage after a silent death of the coordinator, without fencing, and its explanation.
+
+    The times are None if the takeover needs an operator.
+    """
+
+    settings: str
+    explanation: Sequence[str]
+    failover_best_ms: int | None
+    failover_typical_ms: int | None
+    failover_worst_ms: int | None
+    summary: str
+
+
+@dataclass(frozen=True, slots=True)
+class CheckResult:
+    """Either the errors of a configuration, or everything else that is known about it."""
+
+    file: str
+    exit_code: int
+    errors: Sequence[ConfigDiagnostic] = ()
+    warnings: Sequence[ConfigDiagnostic] = ()
+    notices: Sequence[ConfigDiagnostic] = ()
+    not_checked: Sequence[str] = ()
+    cluster: ClusterSummary | None = None
+    budget: TimeBudget | None = None
+
+
+def format_json(result: CheckResult) -> str:
+    return json.dumps({"schema": SCHEMA, "ok": result.exit_code == 0, **asdict(result)}, indent=2)
+
+
+def format_text(result: CheckResult, *, verbose: bool = False) -> str:
+    return "\n".join(_lines(result, verbose=verbose))
+
+
+def _lines(result: CheckResult, *, verbose: bool) -> Iterator[str]:
+    cluster, budget = result.cluster, result.budget
+    if cluster is None or budget is None:
+        yield from map(str, result.errors)
+        yield _count(len(result.errors), "error")
+        return
+    nodes = _count(len(cluster.nodes), "node")
+    quorum = f"quorum {cluster.quorum_weight} of {cluster.total_weight}"
+    if cluster.two_node:
+        quorum = f"two_node {cluster.two_node}"
+    here = f"this is {cluster.local_node}" if cluster.local_node else "local node unknown"
+    yield f"{result.file}: ok ({nodes}, {quorum}, {here})"
+    if cluster.key_fingerprint is not None:
+        yield f"authkey: fingerprint {cluster.key_fingerprint}, which must match on every node"
+    yield from (f"not checked: {text}" for text in result.not_checked)
+    yield from (f"warning: {warning}" for warning in result.warnings)
+    yield from (f"notice: {notice}" for notice in result.notices)
+    if verbose:
+        yield f"time budget ({budget.settings}):"
+        yield from (f"  {line}" for line in budget.explanation)
+    else:
+        yield f"time budget: {budget.summary} (see --verbose)"
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'s' if number != 1 else ''}"
+
 
 STRICT_CODE: Final = 1
 ASK_S: Final = 1.0

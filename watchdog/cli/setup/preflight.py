@@ -13,15 +13,22 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog import authkey
-from watchdog.cli.members.stored import StoredState, read_stored_state
-from watchdog.cli.setup import data_files, in_use
-from watchdog.cli.setup.privileges import (
+from watchdog.cli.setup import conflicts, data_files
+from watchdog.cli.setup.data_files import StoredState, read_stored_state
+from watchdog.cli.setup.kernel import (
     reset_problems,
     scheduling_problem,
     vip_problem,
 )
 from watchdog.config.errors import EXIT_INVALID, ConfigDiagnostic, ConfigError, OptionProblem
 from watchdog.config.load import LoadedConfig
+from watchdog.config.local.agents import (
+    cgroup_problem,
+    fence_warnings,
+    password_warning,
+    service_problems,
+    service_warnings,
+)
 from watchdog.config.local.files import (
     USER,
     check_warnings,
@@ -40,13 +47,11 @@ from watchdog.config.local.membership import (
     reconcile,
     version_of,
 )
-from watchdog.config.local.two_node import mode_errors
+from watchdog.config.local.network import mode_errors
 from watchdog.config.plan import resolve
 from watchdog.config.postgresql import postgresql_warnings
 from watchdog.config.reloading import options_of
 from watchdog.config.schema import Config
-from watchdog.config.services.fence import fence_warnings, password_warning
-from watchdog.config.services.local import cgroup_problem, service_problems, service_warnings
 from watchdog.guardian import directories
 from watchdog.guardian.programs import users
 from watchdog.guardian.programs.children import account_for
@@ -133,7 +138,7 @@ def _key(report: ConfigReport) -> None:
 def _rotated_key(report: ConfigReport) -> None:
     if not os.path.lexists(Path(report.config.cluster.data_dir, authkey.RING_FILE)):
         return
-    from watchdog.cli.keys.stored_key import keys_of  # slow to import, and rarely needed
+    from watchdog.cli.setup.stored_key import keys_of  # slow to import, and rarely needed
     from watchdog.wire.keyring import KeyringError, RetiredKeyError
 
     path, file = ("cluster", "authkey_file"), report.config.cluster.authkey_file
@@ -304,10 +309,10 @@ def _start(report: ConfigReport) -> None:
         report.refuse([data_files.ledger_problem(node)])
     locked = list(data_files.lock_problems(node))
     # A running daemon has its ports, and a starting one kills the processes of its predecessor.
-    is_running = not report.is_start and in_use.runs_elsewhere(node, report.loaded.file)
-    if not (is_running or in_use.is_active(node)):
-        locked += in_use.other_daemons(plan)
-        report.refuse([in_use.port_problem(node), None if report.errors else _gate(plan)])
+    is_running = not report.is_start and conflicts.runs_elsewhere(node, report.loaded.file)
+    if not (is_running or conflicts.is_active(node)):
+        locked += conflicts.other_daemons(plan)
+        report.refuse([conflicts.port_problem(node), None if report.errors else _gate(plan)])
     if locked:
         report.refuse(locked)
         report.exit_code = EXIT_LOCKED

@@ -1,12 +1,24 @@
-"""Determines the commands that start the daemon on this machine, preferring systemd.
+"""Finds the daemon's systemd unit, to tell users how to start it and to test hooks in its sandbox.
 
-`make install` and the Debian package install the systemd units. A Python wheel only ships them,
-with an installer script, so the commands depend on how quorumdog was installed.
+`make install` and the Debian package install the units. A Python wheel only ships them, with an
+installer script, so the start commands depend on how quorumdog was installed.
+
+The sandbox's properties are queried from systemd, so drop-ins and specifiers apply as they do for
+the daemon. Properties that control starting, stopping and directory creation are omitted.
 """
 
+import contextlib
+import os
+import re
+import shutil
+import stat
+import subprocess
 import sysconfig
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
+
+from watchdog.cli.common.local import CONFIG_FILE
 
 UNIT: Final = "quorumdog.service"
 DIRECTORIES: Final = (
@@ -41,3 +53,122 @@ def start_commands(unit: str = UNIT, run: str = "quorumdog run") -> list[str]:
     if script is None:
         return [f"{run}    (no unit is installed on this machine)"]
     return [f"sh {script}    (installs the unit, which pip does not)", enable]
+
+
+BOOTED: Final = "/run/systemd/system"
+"""This directory exists if the host was booted with systemd (sd_booted(3))."""
+SYSTEMCTL_TIMEOUT_S: Final = 10.0
+_instance: Final = re.compile(r"/etc/quorumdog/([^/]+)/quorumdog\.conf").fullmatch
+SHARED: Final = (
+    "User", "Group", "SupplementaryGroups", "UMask",
+    "CapabilityBoundingSet", "AmbientCapabilities", "NoNewPrivileges", "SecureBits",
+    "ProtectSystem", "ProtectHome", "PrivateTmp", "PrivateDevices", "PrivateMounts",
+    "PrivateNetwork", "PrivateUsers", "DevicePolicy", "ProtectKernelTunables",
+    "ProtectKernelModules", "ProtectKernelLogs", "ProtectClock", "ProtectHostname",
+    "ProtectControlGroups", "ProtectProc", "ProcSubset", "RestrictNamespaces",
+    "RestrictSUIDSGID", "RestrictRealtime", "LockPersonality", "MemoryDenyWriteExecute",
+    "RestrictAddressFamilies", "SystemCallArchitectures", "SystemCallFilter",
+    "SystemCallErrorNumber", "ReadWritePaths", "ReadOnlyPaths", "InaccessiblePaths",
+    "LimitNOFILE", "LimitNPROC", "LimitFSIZE", "TasksMax", "MemoryMax",
+)  # fmt: skip
+"""The systemd unit properties that also restrict the programs that the service starts."""
+WRITABLE_DIRECTORIES: Final = {"RuntimeDirectory": "/run", "StateDirectory": "/var/lib"}
+"""Maps the unit's directory properties to their base paths; a tested hook may write there."""
+EMPTY_MEANS_NONE: Final = ("CapabilityBoundingSet",)
+"""Properties whose empty value means "none"; for the others it means "not set"."""
+
+
+OUTPUTS: Final = {1: "Output", 2: "Error"}
+
+
+class InstalledUnit(NamedTuple):
+    name: str
+    properties: tuple[str, ...]
+
+
+def unit_of(file: str) -> str:
+    """Return the name of the unit that uses the configuration `file`, or "" if there is none."""
+    path = os.path.normpath(Path(file).absolute())
+    if path == CONFIG_FILE:
+        return "quorumdog.service"
+    match = _instance(path)
+    return f"quorumdog@{match[1]}.service" if match else ""
+
+
+def installed(file: str) -> InstalledUnit | str:
+    """Return the unit for the configuration `file`, or a message on why it cannot be used."""
+    name = unit_of(file)
+    if not name:
+        return "no unit uses this configuration file"
+    if not Path(BOOTED).is_dir() or not shutil.which("systemd-run"):
+        return "this host does not run systemd"
+    names = ",".join(("LoadState", *SHARED, *WRITABLE_DIRECTORIES))
+    try:
+        answer = _systemctl("show", name, f"--property={names}")
+    except (OSError, subprocess.TimeoutExpired) as error:
+        return f"systemd does not answer: {error}"
+    values = dict(line.split("=", 1) for line in answer.splitlines() if "=" in line)
+    if values.get("LoadState") != "loaded":
+        return f"{name} is not installed"
+    if os.geteuid() != 0:
+        return f"only root can apply the restrictions of {name}"
+    return InstalledUnit(name, tuple(_properties(values)))
+
+
+def _properties(values: Mapping[str, str]) -> Iterator[str]:
+    for name in SHARED:
+        value = values.get(name, "")
+        if name in values and (value or name in EMPTY_MEANS_NONE):
+            yield f"{name}={value}"
+    for name, root in WRITABLE_DIRECTORIES.items():
+        for directory in values.get(name, "").split():
+            yield f"ReadWritePaths=-{root}/{directory.partition(':')[0]}"
+
+
+def run_in_sandbox(unit: InstalledUnit, argv: Sequence[str]) -> int:
+    """Run `argv` with the unit's restrictions and the caller's stdio, and return its exit code.
+
+    This uses a oneshot service and /proc paths, because systemd-run's --pipe and --wait need D-Bus,
+    which a minimal host may lack.
+    """
+    name = f"quorumdog-hook-test-{os.getpid()}.service"
+    properties = [f"--property=StandardInput=file:/proc/{os.getpid()}/fd/0"]
+    properties += [
+        f"--property=Standard{name}={_output_target(fd)}" for fd, name in OUTPUTS.items()
+    ]
+    properties += [f"--property={text}" for text in unit.properties]
+    properties.append("--property=KillMode=process")  # the hook's background processes must survive
+    properties.append("--property=DefaultDependencies=no")  # start only the hook, no other unit
+    escaped = [word.replace("$", "$$") for word in argv]  # systemd would replace variables
+    options = ["--quiet", f"--unit={name}", "--service-type=oneshot"]
+    try:
+        done = subprocess.run(["systemd-run", *options, *properties, "--", *escaped], check=False)
+    except KeyboardInterrupt:
+        _systemctl("kill", "--signal=KILL", name)
+        raise
+    for fd in OUTPUTS:  # the file offset is shared: move it past the hook's output
+        with contextlib.suppress(OSError):
+            os.lseek(fd, 0, os.SEEK_END)
+    if done.returncode == 0:
+        return 0
+    code = _systemctl("show", name, "--property=ExecMainStatus", "--value").strip()
+    _systemctl("reset-failed", name)
+    return int(code) if code.isdigit() and int(code) else done.returncode
+
+
+def _output_target(fd: int) -> str:
+    """Return the StandardOutput= value for `fd`: its /proc path, or the journal for a socket."""
+    is_socket = stat.S_ISSOCK(os.fstat(fd).st_mode)
+    return "journal" if is_socket else f"append:/proc/{os.getpid()}/fd/{fd}"
+
+
+def _systemctl(*argv: str) -> str:
+    """Return the output of systemctl. Raises OSError or TimeoutExpired if it does not answer."""
+    done = subprocess.run(
+        ["systemctl", *argv],
+        capture_output=True,
+        text=True,
+        timeout=SYSTEMCTL_TIMEOUT_S,
+        check=False,
+    )
+    return done.stdout

@@ -2,31 +2,112 @@
 
 A key that others can read or guess is an error. A program that cannot run is only a warning,
 because the daemon checks each program again before running it. The bytes of a key are not kept.
+
+Command checks that work only as root, or only with keepalived, are recognized by searching the
+command line and its script. This is a heuristic, so the result is only a warning.
 """
 
+import json
 import os
 import re
 import shlex
 import stat
 from collections.abc import Iterator, Mapping
-from pathlib import Path as FilePath
+from pathlib import Path
 from typing import Any, Final
 
 from ipc.key import clean
 from watchdog import authkey
-from watchdog.config.checks.schema import (
+from watchdog.config.check_schema import (
     CommandOptions,
     DiskOptions,
     LogGrowthOptions,
     LogMatchOptions,
     ProbeConfig,
 )
-from watchdog.config.errors import OptionProblem, Path, dotted
-from watchdog.config.local.root_checks import keepalived_warnings, root_warnings
+from watchdog.config.errors import OptionPath, OptionProblem, dotted
 from watchdog.config.schema import Config
 from watchdog.guardian.programs import users
 from watchdog.scripts import programs
 from watchdog.system import executables
+
+_COMMAND: Final = re.compile(
+    r"(?:^|[;&|(`!{]|\b(?:if|then|elif|else|do|while|until|exec|timeout +\S+) )\s*(?:/\S*/)?"
+    r"(killall|pkill|kill|sudo)[ \t]+([^;&|\n]*)",
+    re.MULTILINE,
+)
+_SIGNAL_0: Final = re.compile(r"(?:^|\s)(?:-0|(?:-s|--signal)[ =]?0)(?=\s|$)")
+_COMMENT: Final = re.compile(r"(?:^|\s)#.*", re.MULTILINE)
+_REDIRECTION: Final = re.compile(r"\s\d?[<>].*|[)`]\s*$")
+_PIDFILE: Final = re.compile(r"(?:cat |<)\s*[\"']?(/[\w./@-]+)")
+_PROCESS: Final = 'process = "..." with the start of its line in `ps -eo args`'
+_NO_SIGNAL: Final = "a check without `user` may not signal other users' processes"
+_STOPS_KEEPALIVED: Final = re.compile(
+    r"\b(?:stop|killall|pkill)[ \t]+(?:-\S+[ \t]+)*keepalived\b|\bkeepalived[ \t]+stop\b"
+)
+
+
+def root_warnings(path: OptionPath, what: str, argv: tuple[str, ...]) -> Iterator[OptionProblem]:
+    """Warn, at most once, if the check `argv` uses signal 0 or sudo."""
+    for place, text in _texts(argv):
+        for program, arguments in _COMMAND.findall(_COMMENT.sub("", text)):
+            if program == "sudo":
+                why = "a check without `user` cannot gain privileges, so it would always fail"
+                hint = 'add user = "root" and sandbox = false'
+                yield OptionProblem(path, f"{what} uses sudo{place}", why, hint)
+                return
+            if _SIGNAL_0.search(arguments) and (hint := _replacement(program, arguments)):
+                problem = f"{what} uses `{program} -0`{place}, which needs root"
+                yield OptionProblem(path, problem, _NO_SIGNAL, f'add user = "root"; or {hint}')
+                return
+
+
+def keepalived_warnings(
+    path: OptionPath, what: str, argv: tuple[str, ...]
+) -> Iterator[OptionProblem]:
+    """Warn if the check `argv` gives up the VIP by stopping keepalived."""
+    for place, text in _texts(argv):
+        if _STOPS_KEEPALIVED.search(_COMMENT.sub("", text)):
+            why = "that moves no VIP; only the result of the check counts"
+            hint = "make sure that it fails at that point, for example with `exit 1`"
+            yield OptionProblem(path, f"{what} stops keepalived{place}", why, hint)
+            return
+
+
+def _texts(argv: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+    """Yield the shell code that `argv` runs, each piece with a phrase that locates it."""
+    yield "", shlex.join(argv)
+    if argv[0].endswith("sh"):
+        yield from (("", word) for word in argv[2:3])  # sh -c CODE
+    script = executables.script_of(argv) or argv[0]
+    try:
+        if not Path(script).is_file():
+            return
+        with Path(script).open("rb") as file:
+            content = file.read(executables.WHOLE_SIZE)
+    except OSError:
+        return
+    if b"\0" not in content:
+        yield "" if script == argv[0] else f" in {script}", content.decode(errors="replace")
+
+
+def _replacement(program: str, arguments: str) -> str:
+    """Return the advice for a test by signal 0; "" if its process may be the check's own."""
+    if program == "kill":
+        found = _PIDFILE.search(arguments)
+        return f'write pidfile = "{found[1]}" instead of `command`' if found else ""
+    try:
+        words = shlex.split(_REDIRECTION.sub("", _SIGNAL_0.sub("", arguments)))
+    except ValueError:
+        words = []
+    if program == "killall":
+        names = [word for word in words if not word.startswith("-")]
+        # pgrep compares the kernel's name of a process, which has at most 15 characters.
+        words = ["-x", names[0][:15]] if len(names) == 1 and "/" not in names[0] else []
+    if not words or "$" in "".join(words):
+        return f"use `pgrep` instead, or write {_PROCESS}"
+    return f"write command = {json.dumps(['/usr/bin/pgrep', *words])}, or {_PROCESS}"
+
 
 USER: Final = "quorumdog"
 """The unprivileged account that runs the node process and the health checks, if it exists."""
@@ -54,7 +135,7 @@ def secret_files(options: Mapping[str, Any], env: Mapping[str, str]) -> list[str
 def key_in(file: str) -> bytes | None:
     """Return the authkey in `file`; None if the file cannot be read or has no valid key."""
     try:
-        return (authkey.read(_key_bytes(file)).key or None) if FilePath(file).is_file() else None
+        return (authkey.read(_key_bytes(file)).key or None) if Path(file).is_file() else None
     except OSError:
         return None
 
@@ -66,7 +147,7 @@ def key_problems(config: Config, env: Mapping[str, str]) -> Iterator[OptionProbl
 
 def authkey_problems(value: str, env: Mapping[str, str]) -> Iterator[OptionProblem]:
     """Yield the reasons to refuse the file that `cluster.authkey_file = value` refers to."""
-    path: Path = ("cluster", "authkey_file")
+    path: OptionPath = ("cluster", "authkey_file")
     if value.startswith(CREDENTIAL) and not env.get(CREDENTIALS_ENV):
         yield OptionProblem(
             path,
@@ -80,7 +161,7 @@ def authkey_problems(value: str, env: Mapping[str, str]) -> Iterator[OptionProbl
     yield from _key_file_problems(path, file, loose)
 
 
-def _key_file_problems(path: Path, file: str, loose: int) -> Iterator[OptionProblem]:
+def _key_file_problems(path: OptionPath, file: str, loose: int) -> Iterator[OptionProblem]:
     try:
         found = os.stat(file)  # noqa: PTH116 the message needs the errno
     except OSError as error:
@@ -110,7 +191,7 @@ def _key_file_problems(path: Path, file: str, loose: int) -> Iterator[OptionProb
     yield from _key_content(path, file)
 
 
-def _key_content(path: Path, file: str) -> Iterator[OptionProblem]:
+def _key_content(path: OptionPath, file: str) -> Iterator[OptionProblem]:
     try:
         content = _key_bytes(file)
     except OSError as error:
@@ -191,7 +272,7 @@ def _make_socket_key(file: str) -> str:
 
 
 def _key_bytes(file: str) -> bytes:
-    with FilePath(file).open("rb") as opened:
+    with Path(file).open("rb") as opened:
         return opened.read(authkey.SIZE_MAX + 1)
 
 
@@ -203,7 +284,7 @@ def pki_problems(config: Config) -> Iterator[OptionProblem]:
         file = getattr(pki, name)
         path = ("cluster", "pki", name)
         try:
-            mode = stat.S_IMODE(FilePath(file).stat().st_mode)
+            mode = stat.S_IMODE(Path(file).stat().st_mode)
         except OSError as error:
             yield OptionProblem(
                 path, f"`cluster.pki.{name}` {file} cannot be read: {error.strerror}"
@@ -228,7 +309,7 @@ def pki_warnings(config: Config) -> Iterator[OptionProblem]:
         if (place := users.unreadable(account, [file])) and not users.has_access_list(place):
             what = f"`cluster.pki.{name}` {file} cannot be read by the user {USER}"
             hint = f"chown {USER} {shlex.quote(file)}"
-            if FilePath(place).is_dir():
+            if Path(place).is_dir():
                 hint = f"that user may not enter {place}: move the file to /etc/quorumdog"
             yield OptionProblem(("cluster", "pki", name), what, "the node would not start", hint)
 
@@ -303,7 +384,7 @@ def program_problems(
     With `only_fatal`, report only errors that prevent a program from starting.
     """
     check = config.check[name]
-    path: Path
+    path: OptionPath
     if check.options.restart is not None:
         argv, user = check.options.restart, config.hooks.user
         path, what = ("check", name, "restart"), f"[check.{name}] restart {argv[0]}"
@@ -323,7 +404,7 @@ def program_problems(
 
 
 def _run_by_script_runner(
-    path: Path, what: str, options: CommandOptions, *, only_fatal: bool
+    path: OptionPath, what: str, options: CommandOptions, *, only_fatal: bool
 ) -> Iterator[OptionProblem]:
     try:
         argv = programs.prepare(options.command, options.user or "").argv
@@ -358,7 +439,7 @@ def _missing_files(probe: ProbeConfig) -> Iterator[OptionProblem]:
             return
     path, what = (*probe.path, probe.kind), f"[{dotted(probe.path)}] {probe.kind} {place}"
     try:
-        mode = FilePath(place).stat().st_mode
+        mode = Path(place).stat().st_mode
     except OSError as error:
         why = "the probe fails on this machine until the path exists"
         hint = "correct the path, or create it before the daemon starts"
@@ -371,7 +452,12 @@ def _missing_files(probe: ProbeConfig) -> Iterator[OptionProblem]:
 
 
 def _run_by_guardian(
-    path: Path, what: str, argv: tuple[str, ...], user: str | None, *, only_fatal: bool = False
+    path: OptionPath,
+    what: str,
+    argv: tuple[str, ...],
+    user: str | None,
+    *,
+    only_fatal: bool = False,
 ) -> Iterator[OptionProblem]:
     found = list(_program(path, what, argv[0], as_root=True))
     yield from found
@@ -391,7 +477,12 @@ def _run_by_guardian(
 
 
 def _run_by_lifecheck(
-    path: Path, what: str, argv: tuple[str, ...], account: users.Account | None, *, only_fatal: bool
+    path: OptionPath,
+    what: str,
+    argv: tuple[str, ...],
+    account: users.Account | None,
+    *,
+    only_fatal: bool,
 ) -> Iterator[OptionProblem]:
     """Yield reasons why `account` could not run a command probe's program without a shell."""
     found = list(_program(path, what, argv[0], as_root=False))
@@ -407,7 +498,7 @@ def _run_by_lifecheck(
 
 
 def _program_flaws(
-    path: Path, what: str, argv: tuple[str, ...], *, through_shell: bool, only_fatal: bool
+    path: OptionPath, what: str, argv: tuple[str, ...], *, through_shell: bool, only_fatal: bool
 ) -> Iterator[OptionProblem]:
     flaw = executables.flaw(argv[0], through_shell=through_shell, size=executables.WHOLE_SIZE)
     if flaw and (flaw.is_fatal or not only_fatal):
@@ -415,7 +506,7 @@ def _program_flaws(
     script = executables.script_of(argv)
     if not script:
         return
-    if not FilePath(script).is_file():
+    if not Path(script).is_file():
         yield OptionProblem(
             path, f"{what}: its script {script} does not exist", "", "correct the path"
         )
@@ -425,13 +516,13 @@ def _program_flaws(
         yield OptionProblem(path, f"{what}: its script {script} {flaw.what}", "", flaw.hint)
 
 
-def _program(path: Path, what: str, file: str, *, as_root: bool) -> Iterator[OptionProblem]:
+def _program(path: OptionPath, what: str, file: str, *, as_root: bool) -> Iterator[OptionProblem]:
     try:
-        found = FilePath(file).stat()
+        found = Path(file).stat()
     except OSError as error:
         program, *rest = file.split()
         hint = "correct the path"
-        if rest and FilePath(program).is_file():
+        if rest and Path(program).is_file():
             words = ", ".join(f'"{word}"' for word in (program, *rest))
             hint = f"write each argument separately: [{words}, ...]"
         yield OptionProblem(path, f"{what} cannot be run: {error.strerror}", "", hint)
@@ -440,7 +531,7 @@ def _program(path: Path, what: str, file: str, *, as_root: bool) -> Iterator[Opt
         yield OptionProblem(path, f"{what} is not a regular file", "", "name an executable file")
     elif not found.st_mode & 0o111:
         yield OptionProblem(path, f"{what} is not executable", "", f"chmod 755 {shlex.quote(file)}")
-    writable = _writable(FilePath(file)) if as_root else None
+    writable = _writable(Path(file)) if as_root else None
     if writable is not None:
         yield OptionProblem(
             path,
@@ -450,7 +541,7 @@ def _program(path: Path, what: str, file: str, *, as_root: bool) -> Iterator[Opt
         )
 
 
-def _writable(file: FilePath) -> FilePath | None:
+def _writable(file: Path) -> Path | None:
     """Return `file` or its directory if world-writable, else None. A sticky directory is safe."""
     for place in (file, file.parent):
         mode = place.stat().st_mode

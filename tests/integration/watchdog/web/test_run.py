@@ -11,7 +11,7 @@ import pytest
 from tests.integration.web import FakeNode, Stage, plan_of, play, until
 from watchdog.plan.model import HttpPlan
 from watchdog.web.log import HTTP, WebLog
-from watchdog.web.run import KeyFileError, read_key, run
+from watchdog.web.server import KeyFileError, read_key, run
 
 
 def test_the_health_port_serves_until_sigterm(

@@ -10,7 +10,7 @@ import pytest
 
 from bench.peers import observer
 from bench.peers.observer import SILENT_MIN, ArpProber
-from watchdog.cli.demo.journal import Journal
+from watchdog.cli.demo.observer import Journal
 
 VIP = "192.0.2.100"
 MAC = b"\x02\x00\x00\x00\x00\x01"

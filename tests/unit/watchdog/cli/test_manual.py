@@ -6,15 +6,16 @@ import click
 import pytest
 
 from tests.support import REPOSITORY
+from watchdog.cli import manual
 from watchdog.cli.group import VERBS, main
-from watchdog.cli.manual import pages
-from watchdog.cli.manual.commands import command_tree
+from watchdog.cli.manual import command_tree
 from watchdog.config.options import ANY, OPTIONS
 
 
 def test_every_command_has_a_section_with_its_visible_flags():
     sections = {
-        text.partition("\n")[0]: text for text in pages.command_page(command_tree()).split("\n.SS ")
+        text.partition("\n")[0]: text
+        for text in manual.command_page(command_tree()).split("\n.SS ")
     }
     ctx = click.Context(main)
     pending = [(verb, main.get_command(ctx, verb)) for verb in VERBS]
@@ -22,14 +23,14 @@ def test_every_command_has_a_section_with_its_visible_flags():
         name, command = pending.pop()
         pending += [(f"{name} {n}", sub) for n, sub in getattr(command, "commands", {}).items()]
         tags = " ".join(
-            re.findall(r"^\.TP\n(.*)", sections[f'"{pages.escape(name)}"'], re.MULTILINE)
+            re.findall(r"^\.TP\n(.*)", sections[f'"{manual.escape(name)}"'], re.MULTILINE)
         )
         for option in (param for param in command.params if isinstance(param, click.Option)):
-            assert (pages.bold(option.opts[-1]) in tags) != option.hidden, (name, option.opts)
+            assert (manual.bold(option.opts[-1]) in tags) != option.hidden, (name, option.opts)
 
 
 def test_every_option_of_the_schema_has_an_entry_with_its_type_and_default():
-    page = pages.configuration_page(
+    page = manual.configuration_page(
         (REPOSITORY / "docs/reference/configuration.md").read_text("utf-8")
     )
     tags = [
@@ -41,10 +42,10 @@ def test_every_option_of_the_schema_has_an_entry_with_its_type_and_default():
     assert sorted(timers) == sorted(path[1] for path in OPTIONS if path[0] == "timing")
     assert len(tags) + len(timers) == len(OPTIONS)
     for option in (option for path, option in OPTIONS.items() if path[0] != "timing"):
-        default = f" (default: {pages.bold(option.default)})" if option.default else ""
+        default = f" (default: {manual.bold(option.default)})" if option.default else ""
         note = " (required)" if option.required else default
         name = next(part for part in reversed(option.path) if part != ANY)
-        assert (name, pages.italic(option.kind) + note) in tags
+        assert (name, manual.italic(option.kind) + note) in tags
     assert not re.search(r"\\\(ga|\]\(|\*\*|^\|", page, re.MULTILINE), "Markdown is left"
 
 
@@ -59,4 +60,4 @@ def test_every_option_of_the_schema_has_an_entry_with_its_type_and_default():
     ],
 )
 def test_text_is_never_taken_for_a_roff_request(text, expected):
-    assert pages.inline(text) == expected
+    assert manual.inline(text) == expected

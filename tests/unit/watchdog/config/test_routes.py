@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.watchdog.config.samples import errors
 from tests.unit.watchdog.config.test_reloading import started
-from tests.unit.watchdog.config.test_vip_limits import with_vips
+from tests.unit.watchdog.config.test_vips import with_vips
 from watchdog.config import routes
 from watchdog.config.reloading import obstacles
 from watchdog.config.routes import parse_route

@@ -7,7 +7,7 @@ import pytest
 from tests.unit.watchdog.config.samples import errors, loaded
 from watchdog.config.budget import budget, failover_ms
 from watchdog.config.local.addresses import InterfaceAddress
-from watchdog.config.local.two_node import gateway_problems, mode_errors
+from watchdog.config.local.network import gateway_problems, mode_errors
 
 MANUAL = 'two_node = "manual"'
 FENCE = 'two_node = "fence"\nfence = ["/bin/true"]'

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.unit.watchdog.history.nodes import Cluster
-from watchdog.cli.monitoring.why import lines
+from watchdog.cli.monitoring.history import lines
 from watchdog.history.causes import Explanation, explain
 from watchdog.history.moves import find
 from watchdog.history.reading import near

@@ -7,7 +7,7 @@ import pytest
 
 from tests.unit.watchdog.history.nodes import START_MS, Cluster
 from tests.unit.watchdog.history.test_causes import why
-from watchdog.cli.monitoring.why import lines
+from watchdog.cli.monitoring.history import lines
 from watchdog.history.moves import Move, NodeHistory, find, in_order, joined, tenure
 from watchdog.history.reading import why_json
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.watchdog.history.answering import FakeDaemon
 from tests.unit.watchdog.history.nodes import Cluster, Node
-from watchdog.cli.monitoring.why import lines
+from watchdog.cli.monitoring.history import lines
 from watchdog.history.causes import explain
 from watchdog.history.moves import CurrentState, NodeHistory, find, joined
 from watchdog.history.reading import all_moves, last_move, nearest_move, run, why_json

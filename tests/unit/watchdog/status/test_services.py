@@ -5,7 +5,7 @@ import pytest
 from tests.unit.watchdog.status.normalizing import normalizing
 from tests.unit.watchdog.web.samples import body
 from watchdog.status import services as services_module
-from watchdog.status.causes import without_consequences
+from watchdog.status.health import without_consequences
 
 problems = normalizing(services_module.problems)
 services = normalizing(services_module.services)

@@ -3,8 +3,8 @@
 import pytest
 
 from lifecheck import settings
-from watchdog.cli.checks import check_change
-from watchdog.cli.common.times import Duration
+from watchdog.cli.common.arguments import Duration
+from watchdog.cli.workloads import check_change
 from watchdog.config.values import read_duration
 from watchdog.timing.duration import format_ms, in_ms
 

@@ -11,7 +11,7 @@ import pytest
 from ipc.messages import ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.cli.monitoring.test_status import body
-from watchdog.cli.common.stdout import NOT_WRITTEN_CODE
+from watchdog.cli.common.output import NOT_WRITTEN_CODE
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.status.reasons import Reason, ReasonCode
 

@@ -8,7 +8,7 @@ import termios
 
 import pytest
 
-from watchdog.cli.common.table import columns
+from watchdog.cli.common.output import columns
 
 
 def test_the_width_is_that_of_the_terminal_and_a_pipe_gets_the_default(

@@ -20,7 +20,7 @@ from watchdog.shell.views.pgpool import node_list
 def _stepping_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each reading takes 40 ms, so a timeout allows a fixed number of attempts."""
     stepping = SimpleNamespace(monotonic=itertools.count(0, 0.04).__next__, sleep=time.sleep)
-    monkeypatch.setattr("watchdog.cli.monitoring.wait.time", stepping)
+    monkeypatch.setattr("watchdog.cli.monitoring.status.time", stepping)
 
 
 def nodes(**core: Any) -> dict[str, object]:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.watchdog.cli.runs import configured
-from watchdog.cli.setup import audit
+from watchdog.cli.setup import kernel as audit
 from watchdog.config.load import load
 from watchdog.system import netlink
 

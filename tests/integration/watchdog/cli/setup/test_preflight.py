@@ -8,8 +8,8 @@ from contextlib import ExitStack
 import pytest
 
 from tests.integration.ports import free_port
-from tests.unit.watchdog.cli.members.test_stored import write_state
 from tests.unit.watchdog.cli.runs import configured, run
+from tests.unit.watchdog.cli.setup.test_data_files import write_state
 from watchdog.cli.common import clusters
 from watchdog.cli.daemon.make_plan import plan_or_exit
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.watchdog.cli.members.test_stored import write_state
 from tests.unit.watchdog.cli.runs import configured
+from tests.unit.watchdog.cli.setup.test_data_files import write_state
 from watchdog.cli.daemon.make_plan import plan_or_exit
 
 

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.watchdog.shell import samples
 from tests.unit.watchdog.shell.samples import core_status, plan
 from tests.unit.watchdog.status.normalizing import normalizing
-from watchdog.cli.common.table import rough_duration, wrapped
+from watchdog.cli.common.output import rough_duration, wrapped
 from watchdog.cli.monitoring import status_details, status_text
 from watchdog.cli.monitoring.status_text import WIDTH
 from watchdog.plan.model import LifecheckPlan
@@ -568,7 +568,7 @@ def test_joining_nodes_and_outdated_files_are_named() -> None:
     """Both need a step of the operator."""
     entries = [{"name": "d", "address": "10.0.0.14", "joining": True}]
     changing, joining, files = membership_text(
-        entries=entries, changing=True, file_differs=["alpha", "beta"]
+        seats=entries, changing=True, file_differs=["alpha", "beta"]
     )
     assert changing == "the members are changing to: d"
     assert joining == "d is joining: it gets its vote when it runs at 10.0.0.14"

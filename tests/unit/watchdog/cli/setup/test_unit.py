@@ -1,10 +1,54 @@
-"""The commands that start the daemon: by a unit, with a wheel's script, or by hand."""
+"""The commands that start the daemon: by a unit, with a wheel's script, or by hand.
+
+The systemd unit whose restrictions apply to a hook.
+"""
 
 from pathlib import Path
 
 import pytest
 
 from watchdog.cli.setup import unit
+
+
+@pytest.mark.parametrize(
+    ("file", "expected"),
+    [
+        ("/etc/quorumdog/quorumdog.conf", "quorumdog.service"),
+        ("/etc/quorumdog/../quorumdog/quorumdog.conf", "quorumdog.service"),
+        ("/etc/quorumdog/shop/quorumdog.conf", "quorumdog@shop.service"),
+        ("/srv/quorumdog.conf", ""),
+        ("/etc/quorumdog/shop/other.conf", ""),
+    ],
+)
+def test_the_unit_is_derived_from_the_configuration_path(file: str, expected: str) -> None:
+    """A file in another place has no unit, so its hooks are tested without restrictions."""
+    assert unit.unit_of(file) == expected
+
+
+def test_missing_restrictions_are_explained() -> None:
+    """A hook that works without them may fail later."""
+    assert unit.installed("/srv/quorumdog.conf") == "no unit uses this configuration file"
+
+
+def test_properties_are_passed_on_as_systemd_shows_them() -> None:
+    """An empty set of capabilities is a restriction, but an empty user is not."""
+    said = {
+        "User": "",
+        "CapabilityBoundingSet": "",
+        "ProtectSystem": "strict",
+        "ReadWritePaths": "/var/lib/quorumdog",
+        "RuntimeDirectory": "quorumdog-shop",
+        "StateDirectory": "quorumdog-shop:other",
+        "LoadState": "loaded",
+    }
+    assert list(unit._properties(said)) == [
+        "CapabilityBoundingSet=",
+        "ProtectSystem=strict",
+        "ReadWritePaths=/var/lib/quorumdog",
+        "ReadWritePaths=-/run/quorumdog-shop",
+        "ReadWritePaths=-/var/lib/quorumdog-shop",
+    ]
+
 
 ENABLE = "systemctl enable --now quorumdog"
 

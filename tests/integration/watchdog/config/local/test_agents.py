@@ -1,0 +1,127 @@
+"""Services against the agents of this machine."""
+
+import json
+
+import pytest
+
+from tests.integration.watchdog.resources.agents.test_agent import script
+from tests.unit.watchdog.config.samples import GOOD, loaded
+from tests.unit.watchdog.resources.agents.test_metadata import XML
+from watchdog.config.local.agents import service_problems, service_warnings
+from watchdog.config.plan import resolve, table_digests
+from watchdog.plan.model import parse_plan
+
+
+def with_agent(folder, lines="", xml=XML):
+    """Return a configuration with an OCF agent that prints `xml`."""
+    file = script(folder, f"echo '{xml}'")
+    return loaded(folder, f'{GOOD}[service.app]\nagent = "ocf:{file}"\n{lines}\n')
+
+
+def planned(file, node="alpha"):
+    """Return the plan of a node."""
+    return parse_plan(json.dumps(resolve(file, node))).node
+
+
+def test_the_meta_data_gives_what_the_file_does_not(tmp_path) -> None:
+    """Level 20 is left out, because its parameter is not set."""
+    (app,) = planned(with_agent(tmp_path)).services
+    assert (app.where, app.start_timeout_ms, app.pid_file) == ("promoted", 120_000, "/run/t.pid")
+    assert app.monitors == ((0, 5000, 30_000), (10, 60_000, 40_000))
+
+
+def test_the_file_overrides_the_meta_data(tmp_path) -> None:
+    lines = 'where="coordinator"\nstop_timeout="3s"\nevery="1s"\nlevels=[0,{level=20,timeout="2s"}]'
+    (app,) = planned(with_agent(tmp_path, lines)).services
+    assert (app.where, app.stop_timeout_ms) == ("coordinator", 3000)
+    assert app.monitors == ((0, 1000, 30_000), (20, 120_000, 2000))
+
+
+def test_a_misspelled_parameter_is_shown_with_those_that_exist(tmp_path) -> None:
+    """The agent would ignore it."""
+    wrong, missing = service_problems(with_agent(tmp_path, "params.devise = 1").config, "alpha")
+    assert wrong.hint == "did you mean `device`? its parameters are: device, pidfile, test20url"
+    assert "lacks the parameter `device`" in missing.what
+
+
+@pytest.mark.parametrize(
+    ("mode", "said"),
+    [(0o644, "not executable"), (0o777, "writable by others"), (0o755, "cannot be read")],
+)
+def test_an_agent_that_cannot_be_used_is_an_error(mode, said, tmp_path) -> None:
+    """Otherwise the error would only appear at the first failover."""
+    file = with_agent(tmp_path, xml="usage")
+    (tmp_path / "agent").chmod(mode)
+    (problem,) = service_problems(file.config, "alpha")
+    assert said in problem.what
+
+
+def test_only_a_witness_needs_no_agent(tmp_path) -> None:
+    file = loaded(tmp_path, f'{GOOD}[service.app]\nagent = "ocf:heartbeat:Nothing"')
+    (problem,) = service_problems(file.config, "alpha")
+    assert problem.what.startswith("unknown agent ocf:heartbeat:Nothing")
+    assert not list(service_problems(file.config, "gamma"))
+    assert planned(file, "gamma").services == ()
+
+
+def test_each_node_is_fenced_with_the_common_parameters_and_its_own(tmp_path) -> None:
+    """Parameters are in no digest, which other nodes could compare with guessed passwords."""
+    lines = 'fence = "/f"\nfence_params = { password = "x", beta = { plug = 2 } }\n[nodes]'
+    file = loaded(tmp_path, GOOD.replace("[nodes]", lines))
+    assert planned(file).fence.params["beta"] == {"password": "x", "plug": "2"}
+    assert table_digests(file.config) == table_digests(loaded(tmp_path).config)
+
+
+@pytest.mark.parametrize(("plug", "count"), [("1", 1), ("{node}", 0)])
+def test_a_fence_agent_with_arguments_must_be_told_its_target(plug, count, tmp_path) -> None:
+    """A fence agent with arguments does not read its standard input."""
+    lines = f'fence = ["/usr/sbin/fence_apc", "--plug={plug}"]\n[nodes]'
+    config = loaded(tmp_path, GOOD.replace("[nodes]", lines)).config
+    assert len(list(service_warnings(config, "alpha"))) == count
+
+
+@pytest.mark.parametrize(
+    ("agent", "what"), [("podman", "a container"), ("Xen", "a virtual machine")]
+)
+def test_an_agent_whose_resource_survives_a_kill_is_a_warning(agent, what, tmp_path) -> None:
+    """After a lost lease the resource would run on two nodes."""
+    config = loaded(tmp_path, f'{GOOD}[service.app]\nagent = "ocf:{tmp_path}/{agent}"').config
+    (warning,) = service_warnings(config, "alpha")
+    assert "[service.app] can run on two nodes" in warning.what
+    assert f"{agent} starts {what}" in warning.why
+    assert "`fence` or `watchdog_device`" in warning.hint
+
+
+@pytest.mark.parametrize(
+    ("cluster", "service"),
+    [
+        ('fence = "/f"', 'agent = "ocf:/a/docker"'),
+        ('watchdog_device = "/dev/watchdog"\ntiming = "watchdog"', 'agent = "ocf:/a/docker"'),
+        ("", 'agent = "ocf:/a/docker"\nwhere = "everywhere"'),
+        ("", 'agent = "ocf:/a/nginx"'),
+    ],
+    ids=["fence", "watchdog", "everywhere", "processes"],
+)
+def test_no_fencing_warning_where_fencing_is_unnecessary_or_configured(
+    cluster, service, tmp_path
+) -> None:
+    """A warning that cannot be resolved is soon ignored."""
+    text = GOOD.replace("[nodes]", f"{cluster}\n[nodes]") + f"[service.app]\n{service}"
+    assert not list(service_warnings(loaded(tmp_path, text).config, "alpha"))
+
+
+@pytest.mark.parametrize(
+    ("second", "count"),
+    [
+        ('agent = "systemd:shop"', 1),
+        ('agent = "/usr/local/bin/shop"\nunit = "shop.service"', 1),
+        ('agent = "systemd:shop@2.service"', 0),
+    ],
+    ids=["agent", "unit", "other"],
+)
+def test_two_services_with_the_same_unit_are_a_warning(second, count, tmp_path) -> None:
+    """A copied table would otherwise stop the running service as a stray."""
+    text = f'{GOOD}[service.app]\nagent = "systemd:shop.service"\n[service.copy]\n{second}'
+    warnings = service_warnings(loaded(tmp_path, text).config, "alpha")
+    expected = "[service.app] and [service.copy] both manage shop.service"
+    assert [one.what for one in warnings] == [expected] * count

@@ -1,1 +1,0 @@
-"""Commands that generate and rotate the authentication key."""

@@ -1,1 +1,0 @@
-"""Commands that move the coordinator or suspend failover."""

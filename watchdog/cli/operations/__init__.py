@@ -1,0 +1,1 @@
+"""Commands that change a running cluster: maintenance, membership, keys and recovery."""

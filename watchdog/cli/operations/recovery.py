@@ -1,0 +1,151 @@
+"""The commands that accept a risk to recover from a disaster: `form`, `takeover` and `rejoin`.
+
+`form` lets a cluster operate without missing or permanently lost nodes. An operator must decide
+this, because software cannot distinguish a dead machine from a partitioned one. If both sides of a
+partition continue, both hold the VIPs.
+
+`takeover` makes this node's PostgreSQL server the primary although commits may be lost. `rejoin`
+gives up this node's restored PostgreSQL data.
+"""
+
+import sys
+from typing import Final, Unpack
+
+import click
+
+from watchdog.cli.common.arguments import DAEMON_PARAMS, HintingCommand
+from watchdog.cli.common.local import (
+    REFUSED_CODE,
+    DaemonOptions,
+    DaemonSocket,
+    fail,
+    find,
+    printable,
+)
+from watchdog.status import two_node
+
+REFUSED: Final = 1
+TIMEOUT_S: Final = 35
+WITHOUT_HELP: Final = "Continue without these lost nodes, such as b,c."
+YES_HELP: Final = "Confirm that the lost nodes are off and stay off until they can reach this node."
+CONDITIONS: Final = """\
+The cluster will continue without {names} and revoke their votes. quorumdog cannot verify the
+following, so you must:
+
+  1. They are powered off or fully disconnected. If one of them still holds the VIP, it will be
+     held twice.
+  2. They stay off until they can reach a surviving node, from which they adopt the new member
+     list. If they start in isolation, they could elect a second coordinator.
+"""
+PAIR_CONDITIONS: Final = """\
+This node will take over from {names}. quorumdog cannot verify the following, so you must:
+
+  {names} is powered off or fully disconnected, and stays so until this command returns (about 6 s
+  with the default timing). If it still holds the VIP, it will be held twice.
+
+{names} keeps its vote. When it is back, it rejoins as the standby by itself.
+"""
+
+
+@click.command(cls=HintingCommand)
+@click.option("--without", metavar="NAMES", help=WITHOUT_HELP)
+@click.option("--yes", is_flag=True, help=YES_HELP)
+def form_command(*, without: str | None, yes: bool, **where: Unpack[DaemonOptions]) -> None:
+    """Form a cluster without missing or lost nodes.
+
+    If a configured node is missing at the very first start, run this without options on a node that
+    `quorumdog status` shows as waiting. A quorum of the nodes must be reachable.
+
+    If the quorum is permanently lost, run it with `--without b,c` on one surviving node to revoke
+    the votes of b and c. That is refused while one of them answers, even with another key, cluster
+    name or version. docs/operations.md describes this recovery and how to restore the nodes.
+
+    In a pair with `two_node`, `--without PEER` takes over from a peer that is off or frozen. The
+    peer keeps its vote, and rejoins by itself.
+
+    Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
+    """
+    daemon = find(**where)
+    daemon.require_node()
+    if without is None:
+        body = daemon.ask("form", timeout_s=TIMEOUT_S)
+    else:
+        names = [name.strip() for name in without.split(",") if name.strip()]
+        if not names:
+            fail(REFUSED, "--without needs the names of the lost nodes, as `--without b,c`")
+        body = _leave_out(daemon, names, is_confirmed=yes)
+    click.echo(printable(body.get("MESSAGE") or "accepted"))
+
+
+form_command.params += DAEMON_PARAMS
+
+
+def _leave_out(daemon: DaemonSocket, names: list[str], *, is_confirmed: bool) -> dict[str, object]:
+    listed = ", ".join(names)
+    if not is_confirmed:
+        status = daemon.status()
+        peer = status["two_node"]["peer"] if status["two_node"] else None
+        is_pair = bool(two_node.mode_in_effect(status))
+        if is_pair and names != [peer]:
+            fail(REFUSED, f"the other node is called {peer}", f"write --without {peer}")
+        click.echo((PAIR_CONDITIONS if is_pair else CONDITIONS).format(names=listed))
+        if not sys.stdin.isatty():
+            fail(
+                REFUSED,
+                "nothing was done: cannot prompt without a terminal",
+                "add --yes to confirm",
+            )
+        if (
+            click.prompt(f"Type `off` when {listed} is off", default="", show_default=False)
+            != "off"
+        ):
+            fail(REFUSED, "nothing was done")
+    return daemon.ask("leave_out", {"nodes": names}, timeout_s=TIMEOUT_S, typed="form")
+
+
+REPLY_TIMEOUT_S = 10.0
+ACCEPT_LOSS = click.Option(
+    ["--accept-loss"], is_flag=True, help="Proceed, and accept the reported data loss."
+)
+
+
+@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS, ACCEPT_LOSS])
+def takeover_command(*, accept_loss: bool, **where: Unpack[DaemonOptions]) -> None:
+    """Make this node's PostgreSQL server the primary although commits may be lost.
+
+    Use this on a standby when `quorumdog status` shows that the cluster waits for a lost primary,
+    or on a server that you have restored, upgraded or promoted yourself. It shows what would be
+    lost; confirm with --accept-loss. All other servers then become standbys, including a running
+    primary, and the commits that only they have are discarded.
+
+    Exit code: 0 the node stands for election, 1 refused or not confirmed (the reason is printed), 3
+    the daemon is unreachable.
+    """
+    choose_data("takeover", where, accept_loss=accept_loss)
+
+
+def choose_data(verb: str, where: DaemonOptions, *, accept_loss: bool) -> None:
+    """Send a command that loses data, and print the loss. Exit with 1 if it was only a preview."""
+    daemon = find(**where)
+    daemon.require_node()
+    answer = daemon.ask(verb, {"accept_loss": accept_loss}, timeout_s=REPLY_TIMEOUT_S)
+    for line in str(answer.get("MESSAGE", "")).split("\n"):
+        click.echo(printable(line))
+    if not accept_loss:
+        click.echo(f"to accept this, run `quorumdog {verb} --accept-loss`")
+        sys.exit(REFUSED_CODE)
+    click.echo(f"the {verb} has begun; `quorumdog status` shows its progress")
+
+
+@click.command(cls=HintingCommand, params=[*DAEMON_PARAMS, ACCEPT_LOSS])
+def rejoin_command(*, accept_loss: bool, **where: Unpack[DaemonOptions]) -> None:
+    """Discard this node's restored PostgreSQL data, and make the server a standby.
+
+    A server that was restored or promoted outside quorumdog is never rewound or re-cloned
+    automatically. This command shows what it would lose; confirm with --accept-loss. To keep its
+    data instead, run `quorumdog takeover`.
+
+    Exit code: 0 the rejoin has begun, 1 refused or not confirmed (the reason is printed), 3 the
+    daemon is unreachable.
+    """
+    choose_data("rejoin", where, accept_loss=accept_loss)

@@ -1,0 +1,1 @@
+"""Commands that test and control health checks, hooks, services and fence agents."""

@@ -1,1 +1,0 @@
-"""Parses and validates the health checks (`[check.NAME]`) of the configuration file."""

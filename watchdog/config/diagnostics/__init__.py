@@ -1,1 +1,0 @@
-"""Locates and explains errors in the configuration file."""

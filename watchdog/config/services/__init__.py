@@ -1,1 +1,0 @@
-"""Parses and validates the managed services (`[service.NAME]`) and the fence agent options."""
