@@ -144,7 +144,7 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
     if partial.lifecheck is not None:
         yield from lifecheck_warnings(partial.lifecheck, partial.check)
     has_workload = bool(partial.service or partial.external) or partial.postgresql is not None
-    if not partial.vip and not has_workload and partial.hooks.escalation is None:
+    if not (partial.vip or partial.notify or has_workload) and partial.hooks.escalation is None:
         yield OptionProblem(
             (),
             "there is neither a [vip.NAME] nor an escalation hook",

@@ -161,7 +161,6 @@ def _texts(value: object, path: OptionPath) -> Iterator[tuple[OptionPath, str, b
                     yield path, inner, place == 0
 
 
-SHELL: Final = ("/bin/sh", "-c")
 PROGRAMS: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 YES: Final = frozenset({"true", "yes", "on", "1", "enabled"})
 NO: Final = frozenset({"false", "no", "off", "0", "disabled", "none"})
@@ -410,7 +409,7 @@ def _command(text: str) -> Iterator[list[str]]:
         yield [text]
     if SHELL_SIGNS.difference("'\"\\~").intersection(text):
         if not _home(text):
-            yield [*SHELL, text]
+            yield ["/bin/bash" if "/dev/tcp/" in text else "/bin/sh", "-c", text]  # dash lacks it
         return
     with contextlib.suppress(ValueError):  # a quote that is not closed
         yield from _program(shlex.split(text))

@@ -42,6 +42,10 @@ _REDIRECTION: Final = re.compile(r"\s\d?[<>].*|[)`]\s*$")
 _PIDFILE: Final = re.compile(r"(?:cat |<)\s*[\"']?(/[\w./@-]+)")
 _PROCESS: Final = 'process = "..." with the start of its line in `ps -eo args`'
 _NO_SIGNAL: Final = "a check without `user` may not signal other users' processes"
+_STOPS_THE_UNIT: Final = re.compile(
+    r"\bsystemctl +stop +keepalived\b|\bservice +keepalived +stop\b"
+)
+UNIT_ALIAS: Final = Path("/etc/systemd/system/keepalived.service")
 _STOPS_KEEPALIVED: Final = re.compile(
     r"\b(?:stop|killall|pkill)[ \t]+(?:-\S+[ \t]+)*keepalived\b|\bkeepalived[ \t]+stop\b"
 )
@@ -63,13 +67,18 @@ def root_warnings(path: OptionPath, what: str, argv: tuple[str, ...]) -> Iterato
 
 
 def keepalived_warnings(
-    path: OptionPath, what: str, argv: tuple[str, ...]
+    path: OptionPath, what: str, argv: tuple[str, ...], alias: Path = UNIT_ALIAS
 ) -> Iterator[OptionProblem]:
-    """Warn if the check `argv` gives up the VIP by stopping keepalived."""
+    """Warn if the check `argv` stops keepalived, unless the link `alias` makes that stop us."""
+    has_alias = os.path.realpath(alias).endswith("/quorumdog.service")
     for place, text in _texts(argv):
-        if _STOPS_KEEPALIVED.search(_COMMENT.sub("", text)):
+        rest, unit_stops = _STOPS_THE_UNIT.subn("", _COMMENT.sub("", text))
+        bypasses_systemd = _STOPS_KEEPALIVED.search(rest)
+        if bypasses_systemd or (unit_stops and not has_alias):
             why = "that moves no VIP; only the result of the check counts"
             hint = "make sure that it fails at that point, for example with `exit 1`"
+            if not bypasses_systemd:
+                hint += "; or make keepalived.service an alias of quorumdog (docs/migrate.md)"
             yield OptionProblem(path, f"{what} stops keepalived{place}", why, hint)
             return
 

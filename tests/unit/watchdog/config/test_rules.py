@@ -277,3 +277,8 @@ def test_names_that_a_state_record_cannot_hold_are_refused(tmp_path: Path) -> No
     text = '[cluster]\nname = "c"\nauthkey_file = "/k"\n[nodes]\n' + "\n".join(rows)
     (found,) = [fault for fault in errors(tmp_path, text) if "too long in total" in fault]
     assert "use names of at most 49 characters" in found
+
+
+def test_notify_scripts_need_no_vip(tmp_path: Path) -> None:
+    text = nodes(3).partition("[vip")[0] + '[notify.VI_1]\nnotify_master = "true"\n'
+    assert loaded(tmp_path, text).warnings == ()

@@ -75,6 +75,20 @@ def test_a_script_that_stops_keepalived_must_fail_instead(code: str) -> None:
     assert "exit 1" in problem.hint
 
 
+def test_with_an_alias_of_the_unit_a_script_may_stop_keepalived_through_systemd(
+    tmp_path: Path,
+) -> None:
+    alias = tmp_path / "keepalived.service"
+
+    def advice(code: str) -> list[str]:
+        return [one.hint for one in keepalived_warnings((), "it", ("sh", "-c", code), alias)]
+
+    assert "alias" in advice("systemctl stop keepalived")[0]
+    alias.symlink_to("/usr/lib/systemd/system/quorumdog.service")
+    assert advice("systemctl stop keepalived.service") == advice("service keepalived stop") == []
+    assert "alias" not in advice("systemctl stop keepalived; killall keepalived")[0]
+
+
 def test_signal_0_gets_no_warning_with_a_user(tmp_path: Path) -> None:
     text = f"""{GOOD}[check.x]\ncommand = "sh -c 'killall -0 haproxy'"\nuser = "root"\n"""
     assert list(check_warnings(loaded(tmp_path, text).config, "alpha")) == []
