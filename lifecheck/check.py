@@ -10,7 +10,7 @@ import operator
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from lifecheck.detector import CheckVerdict, Detector, Thresholds
+from lifecheck.detector import REPEAT_MS, CheckVerdict, Detector, Thresholds
 from lifecheck.settings import FOR, SettingError, apply, read, shortened
 from watchdog.plan.model import CheckPlan, ProbePlan
 from watchdog.timing.instant import RestartBudget
@@ -88,7 +88,9 @@ class CheckImpact(NamedTuple):
 
 
 def thresholds_of(plan: ProbePlan) -> Thresholds:
-    return Thresholds(plan.fails, plan.rises, plan.window_ms, plan.start_delay_ms)
+    # A script from keepalived may have restarted its service, which needs the interval to come up.
+    retry_ms = plan.every_ms if plan.is_delegated else REPEAT_MS
+    return Thresholds(plan.fails, plan.rises, plan.window_ms, plan.start_delay_ms, retry_ms)
 
 
 def identity_of(plan: ProbePlan) -> tuple[str, Mapping[str, object]]:

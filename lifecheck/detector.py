@@ -2,7 +2,7 @@
 
 A probe is DOWN after `fails` consecutive failures or, if `window` is set, after `fails` failures
 within the window. It is UP again after `rises` consecutive successes. A probe that has failed but
-is not DOWN yet is retried within one second, so reaching DOWN takes about `fails` seconds. At
+is not DOWN yet is normally retried within one second, so DOWN takes about `fails` seconds. At
 start-up one success is enough for UP, because the probe was not DOWN before.
 
 Turns the number of running processes into the outcome of a process probe. No I/O.
@@ -38,6 +38,7 @@ class Thresholds(NamedTuple):
     """Failures within this period are added up; 0 means that they must be consecutive."""
     start_delay_ms: int
     """Failures are ignored for this long after the check becomes active or its service restarts."""
+    retry_ms: int = REPEAT_MS
 
 
 class Detector:
@@ -134,9 +135,9 @@ class Detector:
         return self.verdict is (CheckVerdict.UP if self._was_ok else CheckVerdict.DOWN)
 
     def pause_ms(self, every_ms: int) -> int:
-        """Return the probe interval: `every_ms`, but at most 1 s while failing but not yet DOWN."""
+        """Return `every_ms`, but at most `retry_ms` while the probe is failing but not yet DOWN."""
         is_unconfirmed = not self._was_ok and not self.is_settled
-        return min(every_ms, REPEAT_MS) if is_unconfirmed else every_ms
+        return min(every_ms, self.thresholds.retry_ms) if is_unconfirmed else every_ms
 
     def _record_success(self) -> None:
         self._passed += 1

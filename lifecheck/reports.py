@@ -53,13 +53,15 @@ def node_health(checks: Sequence[CheckState]) -> HealthSummary:
 def _elsewhere(impacts: Sequence[tuple[CheckState, CheckImpact]]) -> str | None:
     """Return which checks with on_fail="elsewhere" are DOWN, as a text for the operator.
 
-    Return "" if none is DOWN, and None if that is not known yet or there are no such checks.
+    Return "" if none is DOWN, and None if that is not known yet or there are no such checks. A
+    starting node is ineligible until it gets "", so that also waits for the awaited checks.
     """
     deciding = [pair for pair in impacts if pair[0].plan.on_fail.kind == "elsewhere"]
     if absent := [check for check, impact in deciding if impact.elsewhere]:
         return _texts(absent)
-    is_known = deciding and all(impact.elsewhere is not None for _, impact in deciding)
-    return "" if is_known else None
+    known = [impact.elsewhere is not None for _, impact in deciding]
+    known += [not impact.is_unknown for check, impact in impacts if check.plan.is_awaited]
+    return "" if known and all(known) else None
 
 
 def _texts(checks: Sequence[CheckState]) -> str:

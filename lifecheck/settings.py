@@ -74,7 +74,7 @@ def apply(probes: Sequence[ProbePlan], settings: Mapping[str, str]) -> list[Prob
             changed[index] = _change(changed[index], key, parts[2], text)
     for number, probe in enumerate(changed, 1):
         is_given = "timeout" in settings or f"{number}.timeout" in settings
-        if is_given and probe.timeout_ms > probe.every_ms:
+        if is_given and _is_timeout_too_long(probe):
             what = f"timeout ({probe.timeout_ms} ms) must not be longer than every"
             both = f"every={probe.every_ms}ms timeout={probe.every_ms}ms"
             raise SettingError(f"{what} ({probe.every_ms} ms): set both, for example {both}")
@@ -86,10 +86,15 @@ def shortened(probes: Sequence[ProbePlan]) -> dict[str, str]:
     found = {
         f"{number}.timeout": _format_ms(probe.every_ms)
         for number, probe in enumerate(probes, 1)
-        if probe.timeout_ms > probe.every_ms
+        if _is_timeout_too_long(probe)
     }
     values = set(found.values())
     return {"timeout": values.pop()} if len(found) == len(probes) and len(values) == 1 else found
+
+
+def _is_timeout_too_long(probe: ProbePlan) -> bool:
+    """As in keepalived, a command with a `user` may run for longer than its interval."""
+    return probe.timeout_ms > probe.every_ms and not probe.is_delegated
 
 
 def _format_ms(ms: int) -> str:

@@ -5,7 +5,7 @@ election round. docs/reference/configuration.md explains them.
 """
 
 from watchdog.config.check_schema import CheckConfig, LogGrowthOptions, ProbeConfig, ProcessOptions
-from watchdog.config.checks import AGAIN_MS
+from watchdog.config.checks import retry_ms
 from watchdog.config.derived import counts_gate, timing_of
 from watchdog.config.schema import ClusterConfig, Config, plain_values
 from watchdog.config.timing import in_ms, outage_ms
@@ -132,7 +132,7 @@ def _detection_time(probe: ProbeConfig) -> str:
     if isinstance(probe.options, ProcessOptions) and timing.fails == 1:
         absent_for = probe.options.absent_for
         return f"after {format_ms(absent_for)}" if absent_for else "at once"
-    again = max(min(timing.every, AGAIN_MS), timing.timeout)
+    again = max(retry_ms(probe), timing.timeout)
     worst = timing.every + timing.fails * again
     if isinstance(probe.options, LogGrowthOptions):
         worst += probe.options.within

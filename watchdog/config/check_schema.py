@@ -236,6 +236,11 @@ class ProbeConfig:
     options: BaseModel
     path: OptionPath
 
+    @property
+    def has_user(self) -> bool:
+        """True for a command with a `user`, which is timed like a script of keepalived."""
+        return isinstance(self.options, CommandOptions) and bool(self.options.user)
+
     def timing(self) -> ProbeTiming:
         default, explicit = DEFAULT_TIMINGS[self.kind], self.timing_options
         every = default.every if explicit.every is None else explicit.every

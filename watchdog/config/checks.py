@@ -40,6 +40,7 @@ from watchdog.config.schema import (
     NodeConfig,
 )
 from watchdog.config.values import AGENT_PORT, HTTP_PORT, HostPort, is_ipv6_link_local
+from watchdog.plan.model import is_awaited
 from watchdog.timing.duration import format_ms
 
 RETIRED: Final = ("heartbeat_port", "interval")
@@ -95,9 +96,15 @@ def _elsewhere(path: OptionPath, check: CheckConfig) -> Iterator[OptionProblem]:
         )
 
 
+def retry_ms(probe: ProbeConfig) -> int:
+    """Return the interval of `probe` while it has failed, but is not DOWN yet."""
+    every = probe.timing().every
+    return every if probe.has_user else min(every, AGAIN_MS)
+
+
 def _probe_timing(probe: ProbeConfig) -> Iterator[OptionProblem]:
     name, timing = dotted(probe.path), probe.timing()
-    if timing.timeout > timing.every:
+    if timing.timeout > timing.every and not probe.has_user:
         every, timeout = format_ms(timing.every), format_ms(timing.timeout)
         yield OptionProblem(
             (*probe.path, "timeout"),
@@ -105,7 +112,7 @@ def _probe_timing(probe: ProbeConfig) -> Iterator[OptionProblem]:
             "a probe would still run when its next one is due",
             f'write timeout = "{every}" or less',
         )
-    least = min(timing.every, AGAIN_MS) * (timing.fails - 1)
+    least = retry_ms(probe) * (timing.fails - 1)
     if 0 < probe.timing_options.window < least:
         yield OptionProblem(
             (*probe.path, "window"),
@@ -333,10 +340,15 @@ def lifecheck_part(config: Config, node: str) -> dict[str, Any] | None:
     }
 
 
+def _is_needed_to_lead(check: CheckConfig) -> bool:
+    on_fail, has_user = check.failure_action()[0], any(probe.has_user for probe in check.probes)
+    return on_fail == "elsewhere" or is_awaited(check.options.when, on_fail, has_user=has_user)
+
+
 def expectation(config: Config, node: str) -> dict[str, Any]:
     table = config.lifecheck
     checks = () if config.nodes[node].role == "witness" else config.check.values()
-    follows = any(check.failure_action()[0] == "elsewhere" for check in checks)
+    follows = any(map(_is_needed_to_lead, checks))
     return {
         **({"follows": True} if follows else {}),
         "expected": lifecheck_part(config, node) is not None,

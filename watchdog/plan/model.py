@@ -181,6 +181,17 @@ class CheckPlan:
     on_fail: OnFail
     probes: tuple[ProbePlan, ...]
 
+    @property
+    def is_awaited(self) -> bool:
+        """True if a starting node may not lead before this check has a verdict."""
+        has_user = any(probe.is_delegated for probe in self.probes)
+        return is_awaited(self.when, self.on_fail.kind, has_user=has_user)
+
+
+def is_awaited(when: str, on_fail: str, *, has_user: bool) -> bool:
+    """As in keepalived, `notify_master` must not run on a node whose script has never passed."""
+    return has_user and when == "always" and on_fail == "release"
+
 
 @dataclass(frozen=True, slots=True)
 class LifecheckPlan:
@@ -192,7 +203,7 @@ class LifecheckPlan:
     deadtime_ms: Annotated[int, PlanKey("node_process.lifecheck.deadtime_ms")]
     """How long the health-check process may stay silent before the `on_loss` action is taken."""
     follows: Annotated[bool, PlanKey("node_process.lifecheck.follows")] = False
-    """Whether a check decides which node gets the VIPs (on_fail = "elsewhere")."""
+    """Whether leading needs a check's verdict: on_fail = "elsewhere", or `CheckPlan.is_awaited`."""
     accelerators: Annotated[tuple[str, ...], PlanKey("lifecheck.accelerators")] = ()
     checks: Annotated[tuple[CheckPlan, ...], PlanKey("lifecheck.checks")] = ()
 

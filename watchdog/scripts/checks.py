@@ -26,6 +26,8 @@ GAP_MS: Final = 500
 """The least time between two starts of a command, unless its configured `every` needs less."""
 RUN_S: Final = 60.0
 """How much longer than its configured timeout a command may run, for `check set timeout=...`."""
+CLEANUP_S: Final = 1.0
+"""The time from SIGTERM to SIGKILL. A script that left its lock behind would fail forever."""
 REQUEST_S: Final = 1.0
 ACCEPT_GAP_S: Final = 0.001
 
@@ -53,6 +55,9 @@ class CheckCommand:
             return NOT_RUN, f"cannot run as {options['user']}: {error}".encode(errors="replace")
         try:
             code = await child.wait()
+        except asyncio.CancelledError:
+            await child.terminate(CLEANUP_S)
+            raise
         finally:
             output = programs.finish(child)
         return code, output
@@ -105,12 +110,15 @@ class CheckServer:
         next_start_s = loop.time() + min(GAP_MS, command.probe.every_ms / 2) / 1000
         with client:
             run = self._tasks.create_task(command.run())
-            loop.add_reader(client, run.cancel)  # the client hangs up when its timeout expires
+            over = asyncio.Event()
+            run.add_done_callback(lambda _: over.set())
+            loop.add_reader(client, over.set)  # the client hangs up when its timeout expires
             try:
-                await asyncio.wait((run,), timeout=command.probe.timeout_ms / 1000 + RUN_S)
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(over.wait(), command.probe.timeout_ms / 1000 + RUN_S)
             finally:
                 loop.remove_reader(client)
-                run.cancel()
+                run.cancel()  # only once: a second time would cut the cleanup short
             is_finished = run.done() and not run.cancelled()
             code, output = run.result() if is_finished else (NOT_RUN, b"timed out and was killed")
             with contextlib.suppress(OSError):

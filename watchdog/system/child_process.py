@@ -42,6 +42,7 @@ class ChildProcess:
         self._head_max, self._tail_max, self._spares_group = head_max, tail_max, spares_group
         self._head = self._tail = b""
         self._killed_at = 0.0
+        self._is_terminated = False
         self._exited = asyncio.Event()
         self.exit_code = UNKNOWN_EXIT
         with contextlib.ExitStack() as always, contextlib.ExitStack() as on_error:
@@ -66,6 +67,14 @@ class ChildProcess:
         """Wait for the program to exit; return its exit code, or the negated signal number."""
         await self._exited.wait()
         return self.exit_code
+
+    async def terminate(self, grace_s: float) -> None:
+        """Send the group SIGTERM, and wait up to `grace_s`. The program's exit kills the rest."""
+        if not self._exited.is_set():
+            self._is_terminated = True
+            with contextlib.suppress(OSError):  # includes TimeoutError
+                os.killpg(self._pid, signal.SIGTERM)
+                await asyncio.wait_for(self.wait(), grace_s)
 
     def output(self) -> str:
         return (self._head + self._tail).decode("utf-8", "replace")
@@ -132,7 +141,7 @@ class ChildProcess:
         with contextlib.suppress(ChildProcessError):
             if not os.waitid(os.P_PIDFD, self._pidfd, os.WEXITED | os.WNOHANG | os.WNOWAIT):
                 return
-            if not self._spares_group:
+            if self._is_terminated or not self._spares_group:
                 self._kill()
             self.exit_code = os.waitstatus_to_exitcode(os.waitpid(self._pid, 0)[1])
         self.forget()

@@ -96,6 +96,23 @@ def test_a_timeout_kills_the_command_and_its_children(cluster):
     assert not any(map(is_running, lines(f"{path}.pids")[0].split()))
 
 
+def test_a_command_that_times_out_can_remove_its_lock(cluster):
+    lock = """mkdir "$0.lock" || exit 1; trap 'sleep 0.1; rmdir "$0.lock"; exit 1' TERM"""
+    hang_once = 'mkdir "$0.hung" && sleep 300; rmdir "$0.lock"'
+    reload(cluster, NODE, tables=table("locks", script(cluster, "locks", f"{lock}; {hang_once}")))
+    wait_for(cluster, "locks", "up")
+    assert checks(cluster, NODE)["locks"]["fail_count"] == 1
+
+
+@pytest.mark.parametrize("start", ["trap '' TERM; sleep 300", "(trap '' TERM; exec sleep 300)"])
+def test_a_process_that_ignores_sigterm_is_killed(cluster, start):
+    path = script(cluster, f"deaf{len(start)}", f'{start} & echo $$ $! >> "$0.pids"; wait')
+    reload(cluster, NODE, tables=table("deaf", path, more='every = "1s"'))
+    cluster.wait("a second run", lambda: len(lines(f"{path}.pids")) > 1, 20)
+    first = lines(f"{path}.pids")[0].split()
+    cluster.wait("the end of the first", lambda: not any(map(is_running, first)), 10)
+
+
 def test_requests_choose_neither_the_command_nor_its_rate(cluster):
     path = script(cluster, "counted", 'echo "run$*" >> "$0.runs"')
     reload(cluster, NODE, tables=table("counted", path))
@@ -136,3 +153,16 @@ def test_a_restarted_service_survives_and_a_new_runner_fails_no_check(cluster):
         assert is_running(service)
     finally:
         os.kill(service, signal.SIGKILL)
+
+
+def test_a_starting_node_does_not_lead_until_its_script_has_passed(cluster):
+    path = script(cluster, "late", 'echo >> "$0.runs"; [ -e "$0.ok" ]')
+    assert cluster.stop(NODE) == 0
+    check = f'[check.late]\ncommand = "{path}"\nuser = "root"\nevery = "1s"\nfails = 100\n'
+    edit(cluster, NODE, tables=check)
+    cluster.start(NODE)
+    cluster.wait("several failures", lambda: len(lines(f"{path}.runs")) > 4, 30)
+    status = quorumdog(cluster, NODE, "status").stdout
+    Path(f"{path}.ok").touch()
+    cluster.wait_coordinator()
+    assert "nothing has been checked yet" in status

@@ -356,3 +356,16 @@ def test_a_failed_action_records_its_error() -> None:
 def test_no_restarts_allowed_means_given_up() -> None:
     """`restarts = 0` is the same as on_fail = "release"."""
     assert CheckRestarts(0, 1000).has_given_up
+
+
+def test_a_failing_command_with_a_user_keeps_its_interval() -> None:
+    """keepalived's `interval 3` and `fall 10` tolerate a restart of half a minute."""
+    subject = check("api", probe("command", every_ms=3000, fails=10, options={"user": "root"}))
+    fail(subject)
+    assert subject.detectors[0].pause_ms(3000) == 3000
+
+
+def test_an_override_leaves_the_long_timeout_of_a_command_with_a_user() -> None:
+    subject = check("api", probe("command", timeout_ms=10_000, options={"user": "root"}))
+    subject.set(0, {"fails": "9"})
+    assert subject.probes[0].timeout_ms == 10_000

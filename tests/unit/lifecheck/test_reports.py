@@ -15,7 +15,7 @@ from lifecheck.reports import (
     report_body,
     valid_ms,
 )
-from tests.unit.lifecheck.checks import RESTART, check, probe, process, quick
+from tests.unit.lifecheck.checks import RESTART, check, plan, probe, process, quick
 from watchdog.plan.model import OnFail
 
 ALIVE = HealthSummary("alive", "", 0, "", 0)
@@ -252,3 +252,13 @@ def test_a_check_that_is_up_shows_the_latest_detail() -> None:
     ):
         subject.record(now_ms, 0, ok=ok, detail=detail)
     assert check_row(subject, 3)["reason"] == "pid 206"
+
+
+def test_a_node_may_lead_only_when_its_check_with_a_user_has_a_verdict() -> None:
+    for ok, verdict in ((True, "alive"), (False, "dead")):
+        script = CheckState(plan("script", probe("command", fails=2, options={"user": "root"})), 0)
+        script.record(0, 0, ok=False, detail="")
+        assert health(script).elsewhere is None
+        script.record(0, 0, ok=ok, detail="")
+        found = health(script, quick("undecided", on_fail=OnFail("veto")))
+        assert (found.verdict, found.elsewhere) == (verdict, "")

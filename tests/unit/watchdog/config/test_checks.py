@@ -10,13 +10,17 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, errors, loaded
+from watchdog.config.checks import expectation
 from watchdog.config.errors import ConfigError
 from watchdog.config.plan import resolve, table_digests
 from watchdog.plan.model import Plan, parse_plan
 
 FIRST = GOOD.count("\n") + 1
+ROOT = '[check.api]\ncommand = "true"\nuser = "root"\nevery = "3s"\n'
 PG = '[check.pg]\ntcp = "127.0.0.1:1"\n'
 WRONG = [
+    (ROOT + 'window = "3s"\n', "3 failures take 6s at least", 4),
+    ('[check.x]\ncommand = "</dev/tcp/127.0.0.1/80"\nuser = "root"\n', "/bin/bash", 1),
     (PG + 'on_fail = "restart"\n', "no restart command", 2),
     (PG + 'restart = ["/bin/x"]\n', 'has no effect in [check.pg] without on_fail = "restart"', 2),
     (PG + 'on_fail = "report"\nrestarts = 4\n', "`restarts` has no effect", 3),
@@ -348,3 +352,15 @@ def test_the_path_of_a_pidfile_may_differ_between_machines(tmp_path: Path) -> No
     )
     assert one == other
     assert one != none
+
+
+def test_a_command_with_a_user_may_take_longer_than_its_interval(tmp_path: Path) -> None:
+    assert loaded(tmp_path, GOOD + ROOT + 'timeout = "10s"\n').warnings == ()
+
+
+@pytest.mark.parametrize("text", [ROOT, ROOT + 'on_fail = "veto"', ROOT + 'when = "escalated"', PG])
+def test_a_starting_node_awaits_only_a_releasing_check_with_a_user(
+    tmp_path: Path, text: str
+) -> None:
+    config = loaded(tmp_path, GOOD + text).config
+    assert ("follows" in expectation(config, "alpha")) == (text == ROOT)
