@@ -24,7 +24,7 @@ from lifecheck.detector import ProcessCountRule
 from lifecheck.probes import POSTPONED, PingSockets, Probe, ProbeOutcome, make
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.processes.matching import ProcessRule
-from lifecheck.processes.watch import ProcessWatch
+from lifecheck.processes.watch import ProcessWatch, is_set_within
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import ProbePlan
 from watchdog.timing import clock
@@ -140,7 +140,8 @@ class ProbeSchedule:
                 started_s = loop.time()
                 pause_ms = await self._run_once(group)
                 if pause_ms is not None:
-                    await self._sleep(started_s + pause_ms / 1000 - loop.time())
+                    left_s = started_s + pause_ms / 1000 - loop.time()
+                    await is_set_within(self._wake, max(0.0, left_s))
         finally:
             self._probe.close()
 
@@ -174,13 +175,6 @@ class ProbeSchedule:
                 pause_ms = self.take(ProbeOutcome(ok=False, detail=f"cannot be cancelled; {what}"))
             await asyncio.wait((run,), timeout=pause_ms / 1000)
         self._log.info("probe_freed", probe=self._name)
-
-    async def _sleep(self, seconds: float) -> None:
-        try:
-            async with asyncio.timeout(max(0.0, seconds)):
-                await self._wake.wait()
-        except TimeoutError:
-            return
 
 
 class ProcessWatcher(Protocol):

@@ -225,7 +225,7 @@ class ProcessWatch:
 
     async def _poll_loop(self) -> None:
         while True:
-            if await _within(self._must_hurry, self._pause_s()):
+            if await is_set_within(self._must_hurry, self._pause_s()):
                 self._must_hurry.clear()
                 continue  # start again with a short pause
             self._report_or_search(self._poll())
@@ -250,7 +250,7 @@ class ProcessWatch:
 
     async def _scan_loop(self) -> None:
         while True:
-            is_urgent = await _within(self._scan_wanted, SCAN_EVERY_S)
+            is_urgent = await is_set_within(self._scan_wanted, SCAN_EVERY_S)
             self._scan_wanted.clear()
             waiting, self._waiting = self._waiting, set()  # later requests wait for the next scan
             await self._scan(is_background=not is_urgent)
@@ -273,7 +273,7 @@ class ProcessWatch:
                 functools.partial(counter.inspect, part, measure)
             )
             self._report_or_search(counter.take(result))
-            if is_background and await _within(self._scan_wanted, result.cpu_s / SCAN_SHARE):
+            if is_background and await is_set_within(self._scan_wanted, result.cpu_s / SCAN_SHARE):
                 return
         self._covered = missed
 
@@ -299,7 +299,7 @@ class ProcessWatch:
                     self._lost(lost)
 
 
-async def _within(event: asyncio.Event, seconds: float) -> bool:
+async def is_set_within(event: asyncio.Event, seconds: float) -> bool:
     try:
         async with asyncio.timeout(seconds):
             return await event.wait()

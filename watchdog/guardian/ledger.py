@@ -10,7 +10,6 @@ listed from before it is added until it is confirmed gone. Addresses do not surv
 list from an earlier boot is ignored, and the file is not synced.
 """
 
-import _thread
 import contextlib
 import errno
 import json
@@ -21,6 +20,7 @@ from typing import Any, Final
 
 from watchdog.guardian import directories, scheduling
 from watchdog.guardian.directories import group_tag_of
+from watchdog.guardian.loop import start_thread
 from watchdog.guardian.network.routes import RouteSet
 from watchdog.guardian.network.vip import VipSet, packed_of
 from watchdog.guardian.programs import processes
@@ -34,7 +34,6 @@ from watchdog.system.slot_file import SlotFile
 FILE: Final = "guardian.ledger"
 SERVER: Final = "guardian.primary"
 SERVER_SIZE: Final = 2048
-STACK_SIZE: Final = 256 * 1024
 ANSWER_SIZE: Final = 512
 _RECORD: Final = struct.Struct(">QB")
 _DIRTY: Final = 1
@@ -147,8 +146,7 @@ class LedgerWriter:
         self._class = scheduling_class
         self._work, self._ask = os.pipe2(os.O_CLOEXEC)
         self.fd, self._answer = os.pipe2(os.O_CLOEXEC)
-        _thread.stack_size(STACK_SIZE)
-        _thread.start_new_thread(self._serve, ())
+        start_thread(self._serve)
 
     def save(self, ledger: LedgerRecord) -> None:
         record = _REQUEST.pack(

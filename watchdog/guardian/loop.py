@@ -18,7 +18,6 @@ from itertools import count
 from typing import Final
 
 from watchdog.guardian import scheduling
-from watchdog.guardian.ledger import STACK_SIZE
 from watchdog.guardian.rules.policy import Due
 from watchdog.system import libc
 from watchdog.timing import clock
@@ -131,6 +130,21 @@ class WakeupTimer:
         self.arm()
 
 
+# --- threads
+
+STACK_SIZE: Final = 256 * 1024
+NO_THREAD: Final = "the guardian cannot start a thread; see TasksMax of the service"
+
+
+def start_thread(function: Callable[..., None], *arguments: object) -> None:
+    """Run `function` in a new thread with a small stack. Raises RuntimeError.
+
+    Nothing joins the thread, so one that hangs cannot keep the interpreter from exiting.
+    """
+    _thread.stack_size(STACK_SIZE)
+    _thread.start_new_thread(function, arguments)
+
+
 class BackgroundJobs:
     """Runs one blocking job at a time in a thread, and reports its result to the loop."""
 
@@ -150,10 +164,9 @@ class BackgroundJobs:
         assert self._done is None, "two background jobs"
         self._done, self._why = done, "a background job of the guardian has failed; see the log"
         try:
-            _thread.stack_size(STACK_SIZE)
-            _thread.start_new_thread(self._serve, (work,))
+            start_thread(self._serve, work)
         except RuntimeError:
-            self._why = "the guardian cannot start a thread; see TasksMax of the service"
+            self._why = NO_THREAD
             os.eventfd_write(self._ended, 1)
 
     def _serve(self, work: Callable[[], str]) -> None:

@@ -4,7 +4,7 @@ import os
 import signal
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, NamedTuple, assert_never
+from typing import NamedTuple, assert_never
 
 from watchdog.child.packets import (
     STILL_VOTING,
@@ -65,12 +65,11 @@ from watchdog.guardian.resources.workloads import (
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import needs_restart, policy_of
+from watchdog.guardian.rules.supervisors import START_FAILED
 from watchdog.guardian.sentinel import ExitReleaseSender, Sentinel
 from watchdog.guardian.systemd_notify import SystemdNotifier
 from watchdog.plan.model import Plan, VipPlan
 from watchdog.system import libc
-
-START_FAILED: Final = 127
 
 
 class StartupState(NamedTuple):

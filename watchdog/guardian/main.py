@@ -35,6 +35,7 @@ from watchdog.guardian.resources import service_groups
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import policy_of
+from watchdog.guardian.rules.supervisors import EXIT_REFUSED
 from watchdog.log.history_sink import HistorySink
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 from watchdog.system import libc, procfs
@@ -42,7 +43,6 @@ from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
 EXIT_FAILURE: Final = 1
-EXIT_REFUSED: Final = 2
 STEPS_MAX: Final = 10_000
 """Maximum number of inputs per loop iteration. Reaching it indicates an infinite feedback loop."""
 OOM_SCORE: Final = -1000
@@ -220,9 +220,8 @@ def _run(
     except OSError as error:
         log.warning("history_interrupted", why=error.strerror or str(error))
     key = _key_memory(plan.node.authkey_file)  # after the fork, which must not inherit the key
-    mark = (
-        processes.set_new_mark()
-    )  # before any child is spawned: only marked processes may be killed
+    # Before any child is spawned: only marked processes may be killed.
+    mark = processes.set_new_mark()
     sentinel_process = _fork_sentinel(plan, guardian.tag, node_lock, lock, mark, history.entries)
     _write_run_record(plan, mark, sentinel_process, log)
     try:

@@ -54,14 +54,16 @@ from watchdog.guardian.directories import tag_of
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import Timer
 from watchdog.guardian.network import gate
+from watchdog.guardian.network.addresses import family_of
 from watchdog.guardian.network.routes import RouteSet
 from watchdog.guardian.network.vip import VipSet
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.orphans import OrphanKiller
 from watchdog.guardian.programs.spawning import separate
-from watchdog.guardian.resources.database import ProcessKiller
+from watchdog.guardian.resources.database import TEXT_SIZE_MAX, ProcessKiller
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
 from watchdog.guardian.rules.policy import Due, policy_of, wake_ns
+from watchdog.guardian.rules.supervisors import RELEASE_COPIES, RELEASE_GAP_NS
 from watchdog.log.history_sink import HistorySink
 from watchdog.plan.model import VIP_LIST_SIZE_MAX, Plan, RoutePlan, VipPlan, routes_from
 from watchdog.timing import clock
@@ -77,7 +79,7 @@ _NODE: Final = struct.Struct("=QQ")
 
 WATCHED_SIZE: Final = _WATCHED.size
 NODE_SIZE: Final = _NODE.size + PACKET_SIZE_MAX
-SERVER_SIZE: Final = 1024
+SERVER_SIZE: Final = TEXT_SIZE_MAX
 TARGETS_SIZE: Final = VIP_LIST_SIZE_MAX
 """Only the pages that are written use memory."""
 
@@ -231,7 +233,7 @@ class ExitReleaseSender:
 
     def send(self, exit_release: ArmExitRelease) -> None:
         for address, port in exit_release.addresses:
-            family = socket.AF_INET6 if ":" in address else socket.AF_INET
+            family = family_of(address)
             channel = self._sockets.get(family)
             if channel:
                 with contextlib.suppress(OSError):
@@ -247,8 +249,6 @@ FAST_RETRY_NS: Final = MS
 """Interval of the first retries; short, because systemd may soon kill the sentinel too."""
 RETRY_NS: Final = 50 * MS
 LOG_GAP_NS: Final = SECOND
-RELEASE_COPIES: Final = 3
-RELEASE_GAP_S: Final = 0.02
 COUNT_SIZE: Final = 8
 EXIT_DONE: Final = 0
 EXIT_FAILURE: Final = 1
@@ -480,7 +480,7 @@ class SentinelLoop:
                 sender = ExitReleaseSender()
                 for copy in range(RELEASE_COPIES):
                     if copy:
-                        clock.pause(RELEASE_GAP_S)
+                        clock.pause(RELEASE_GAP_NS / SECOND)
                     sender.send(exit_release)
 
 

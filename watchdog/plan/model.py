@@ -462,6 +462,7 @@ class Plan:
     vip_probes: Mapping[str, list[str]] | None = None
     """The ports and URLs to probe, by the name of the VIP. None if the guardian cannot probe."""
     externals: tuple[ExternalPlan, ...] = ()
+    notify: tuple[NotifyPlan, ...] = ()
 
     @property
     def held_externals(self) -> tuple[ExternalPlan, ...]:
@@ -476,8 +477,6 @@ class Plan:
     def announced_vips(self) -> tuple[VipPlan, ...]:
         routed = self.routed
         return tuple(vip for vip in self.vips if vip.address not in routed)
-
-    notify: tuple[NotifyPlan, ...] = ()
 
     @property
     def script_sandboxes(self) -> set[bool]:

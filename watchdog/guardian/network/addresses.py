@@ -112,6 +112,15 @@ def address_body(address: Address, lifetime_s: int = 0) -> bytes:
     return body
 
 
+def family_of(address: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def pack_ip(address: str) -> bytes:
+    """Return the 4 or 16 bytes of an IP address, or none for "". Raises OSError."""
+    return socket.inet_pton(family_of(address), address) if address else b""
+
+
 def is_link_local(packed: bytes) -> bool:
     """Return True for a link-local address, which may also exist on other interfaces."""
     if len(packed) == IP_SIZES[socket.AF_INET]:

@@ -33,7 +33,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.guardian import scheduling
+from watchdog.guardian.loop import start_thread
 from watchdog.guardian.network import nft_codec, ruleset
+from watchdog.guardian.network.addresses import SOL_NETLINK
 from watchdog.guardian.network.nft_codec import (
     FAMILIES,
     GETCHAIN,
@@ -146,7 +148,6 @@ def _text(kind: int, family: int, attributes: Sequence[tuple[int, bytes]]) -> st
 
 
 NETLINK_NETFILTER: Final = 12
-SOL_NETLINK: Final = 270
 NETLINK_CAP_ACK: Final = 10
 RECEIVE_SIZE: Final = 65536
 BUFFER_SIZE: Final = 1 << 20
@@ -523,7 +524,6 @@ def _text_of(error: OSError) -> str:
     return f"nf_tables: {error.strerror or error}"
 
 
-STACK_SIZE: Final = 256 * 1024
 END_S: Final = 2.0
 COUNT_SIZE: Final = 8
 TRIAL_MS: Final = 1000
@@ -570,7 +570,7 @@ def trial(vips: tuple[VipPlan, ...], tag: str) -> str:
             why = "a spent ticket armed the gate again"
         created.remove()
     except OSError as error:
-        return f"nf_tables: {error.strerror or error}"
+        return _text_of(error)
     finally:
         kernel.close()
     return why
@@ -615,8 +615,7 @@ class Gate:
         self._is_ended = False
         self._wake = os.eventfd(0, os.EFD_CLOEXEC)
         self.fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-        _thread.stack_size(STACK_SIZE)
-        _thread.start_new_thread(self._serve, ())
+        start_thread(self._serve)
 
     def open_ticket(self, no: int, round_no: int, timeout_ns: int) -> None:
         """Queue adding a ticket: a short-lived nftables entry that permits one lease renewal."""

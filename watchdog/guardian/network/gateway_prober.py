@@ -38,6 +38,7 @@ from watchdog.child.packets import (
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.network import arp
+from watchdog.guardian.network.addresses import pack_ip
 from watchdog.guardian.network.arp import (
     ETH_ARP,
     ETH_IP,
@@ -286,7 +287,7 @@ class GatewayProber:
         for packed, vip in self._vips.items():
             self._firsts.setdefault(vip.interface, {}).setdefault(vip.family, packed)
         known = {gateway.packed: gateway for gateway in self._gateways}
-        listed = [_packed(text) for text in plan.node.gateway] or list(known)
+        listed = [pack_ip(text) for text in plan.node.gateway] or list(known)
         self._gateways = [known.get(packed) or _Gateway(packed) for packed in listed]
         for gateway in self._gateways if self._vips else ():
             gateway.interface = _interface_of(gateway.packed, self._vips)
@@ -449,10 +450,6 @@ class GatewayProber:
         if self._reported is not None and self._reported[frame_type] < REPORTS_MAX:
             self._reported[frame_type] += 1
             self._feed(act.ProbeAnswered(answer))
-
-
-def _packed(text: str) -> bytes:
-    return socket.inet_pton(socket.AF_INET6 if ":" in text else socket.AF_INET, text)
 
 
 def _interface_of(gateway: bytes, vips: dict[bytes, VipPlan]) -> str:

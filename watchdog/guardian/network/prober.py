@@ -35,6 +35,7 @@ from watchdog.child.packets import CLAIMS_MAX, AddressResolved, ResolveAddress
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import BackgroundJobs, EventLoop
 from watchdog.guardian.network import arp
+from watchdog.guardian.network.addresses import family_of
 from watchdog.guardian.network.link import (
     FRAME_MAX,
     PACKET_OTHERHOST,
@@ -316,7 +317,7 @@ class AddressResolver:
         self._jobs.run(close, lambda _: None)
 
     def _send(self, asked: ResolveAddress, vips: set[str]) -> _Request:
-        family = socket.AF_INET6 if ":" in asked.address else socket.AF_INET
+        family = family_of(asked.address)
         ether_type = arp.ETH_ARP if family == socket.AF_INET else arp.ETH_IPV6
         packed = socket.inet_pton(family, asked.address)
         source = source_for(asked.interface, packed, 0, is_routed=asked.is_routed)

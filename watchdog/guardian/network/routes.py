@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from watchdog.guardian.network.addresses import AddressSocket
+from watchdog.guardian.network.addresses import AddressSocket, family_of, pack_ip
 from watchdog.plan.model import NextHop, RoutePlan, VipPlan
 from watchdog.system import netlink
 from watchdog.system.netlink import (
@@ -225,8 +225,8 @@ def dictates_source(address: str, interface: str, source: bytes) -> bool:
 
 
 def _look_up(kernel: AddressSocket, address: str, interface: int = 0) -> _Match | None:
-    packed = _packed(address)
-    body = _HEADER.pack(_family(address), 8 * len(packed), 0, 0, 0, RTM_F_FIB_MATCH)
+    packed = pack_ip(address)
+    body = _HEADER.pack(family_of(address), 8 * len(packed), 0, 0, 0, RTM_F_FIB_MATCH)
     body += attribute(RTA_DST, packed) + attribute(RTA_OIF, _U32.pack(interface))
     try:
         reply = kernel.execute(RTM_GETROUTE, 0, body)
@@ -247,25 +247,25 @@ def _body(route: RoutePlan, indexes: list[int]) -> bytes:
         raise OSError(errno.ENOENT, "its table is unknown")
     address, _, prefix = route.destination.partition("/")
     values = {
-        RTA_DST: _packed(address),
+        RTA_DST: pack_ip(address),
         RTA_TABLE: _U32.pack(route.table),
         RTA_PRIORITY: _U32.pack(route.metric),
-        RTA_PREFSRC: _packed(route.source),
+        RTA_PREFSRC: pack_ip(route.source),
         RTA_METRICS: b"".join(attribute(ROUTE_METRICS[k], _U32.pack(v)) for k, v in route.settings),
     }
     flags = 0
     if len(route.hops) == 1:
         flags = RTNH_F_ONLINK * route.hops[0].is_onlink
-        values |= {RTA_GATEWAY: _packed(route.hops[0].gateway), RTA_OIF: _U32.pack(indexes[0])}
+        values |= {RTA_GATEWAY: pack_ip(route.hops[0].gateway), RTA_OIF: _U32.pack(indexes[0])}
     else:
         values[RTA_MULTIPATH] = b"".join(map(_multipath_hop, route.hops, indexes))
     scope, kind = ROUTE_SCOPES[route.scope], ROUTE_TYPES[route.kind]
-    header = _HEADER.pack(_family(address), int(prefix), VIP_PROTOCOL, scope, kind, flags)
+    header = _HEADER.pack(family_of(address), int(prefix), VIP_PROTOCOL, scope, kind, flags)
     return header + b"".join(attribute(key, value) for key, value in values.items() if value)
 
 
 def _multipath_hop(hop: NextHop, index: int) -> bytes:
-    gateway = attribute(RTA_GATEWAY, _packed(hop.gateway)) if hop.gateway else b""
+    gateway = attribute(RTA_GATEWAY, pack_ip(hop.gateway)) if hop.gateway else b""
     size = _HOP.size + len(gateway)
     return _HOP.pack(size, RTNH_F_ONLINK * hop.is_onlink, hop.weight - 1, index) + gateway
 
@@ -276,7 +276,7 @@ def _is_direct(route: RoutePlan) -> bool:
 
 def _contains(network: str, address: str) -> bool:
     first, _, prefix = network.partition("/")
-    one, other = _packed(first), _packed(address)
+    one, other = pack_ip(first), pack_ip(address)
     differing = int.from_bytes(one) ^ int.from_bytes(other)
     return len(one) == len(other) and not differing >> (8 * len(one) - int(prefix))
 
@@ -286,11 +286,3 @@ def _index_of(interface: str) -> int:
         return socket.if_nametoindex(interface) if interface else 0
     except OSError:
         return 0
-
-
-def _family(address: str) -> socket.AddressFamily:
-    return socket.AF_INET6 if ":" in address else socket.AF_INET
-
-
-def _packed(address: str) -> bytes:
-    return socket.inet_pton(_family(address), address) if address else b""

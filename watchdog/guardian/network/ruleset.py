@@ -23,7 +23,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.guardian.network import nft_codec
-from watchdog.guardian.network.addresses import is_link_local
+from watchdog.guardian.network.addresses import is_link_local, pack_ip
 from watchdog.guardian.network.nft_codec import (
     ARP,
     DELCHAIN,
@@ -198,7 +198,7 @@ def _rules(setup: GateSetup) -> list[_Rule]:
     for version in (4, 6):
         vips = tuple(vip for vip in setup.vips if vip.family == version)
         # Other interfaces may have the same link-local address, so only netdev chains match it.
-        routed = tuple(vip for vip in vips if not is_link_local(_packed(vip)))
+        routed = tuple(vip for vip in vips if not is_link_local(pack_ip(vip.address)))
         rules += _host_rules(version, routed) if routed else []
         rules += _interface_rules(version, vips) if vips and setup.interfaces else []
     return rules
@@ -253,7 +253,7 @@ def _chain(setup: GateSetup, family: int, name: str, hook: int) -> NftRequest:
 def _rule_requests(setup: GateSetup) -> list[NftRequest]:
     requests = []
     for set_id, rule in enumerate(_rules(setup), _FIRST_ANONYMOUS_ID):
-        keys = tuple(dict.fromkeys(map(_packed, rule.vips)))
+        keys = tuple(dict.fromkeys(pack_ip(vip.address) for vip in rule.vips))
         if len(keys) == 1:
             match = nft_codec.payload(*rule.field, keys[0])
         else:
@@ -304,11 +304,6 @@ def _is_advertisement() -> bytes:
     return nft_codec.meta(nft_codec.META_L4PROTO, _ICMPV6) + nft_codec.payload(
         nft_codec.TRANSPORT, 0, _ADVERTISEMENT
     )
-
-
-def _packed(vip: VipPlan) -> bytes:
-    family = socket.AF_INET if vip.family == 4 else socket.AF_INET6
-    return socket.inet_pton(family, vip.address)
 
 
 TIMEOUT_MIN_MS: Final = 10

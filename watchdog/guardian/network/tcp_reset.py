@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from watchdog.guardian.network.arp import checksum_of
+from watchdog.guardian.network.routes import RTA_DST, RTA_OIF, RTM_GETROUTE, RTM_NEWROUTE
 from watchdog.guardian.network.vip import packed_of
 from watchdog.plan.model import VipPlan
 from watchdog.system import netlink, tcp_sockets
@@ -22,10 +23,6 @@ _HEADER: Final = struct.Struct(">HH8xHHH2x")
 """TCP header with both sequence numbers 0: ports, length and flags, window, checksum."""
 _BARE_ACK: Final = 0x5010
 _WINDOW: Final = 1024
-_RTM_NEWROUTE: Final = 24
-_RTM_GETROUTE: Final = 26
-_RTA_DST: Final = 1
-_RTA_OIF: Final = 4
 _RTN_LOCAL: Final = 2
 _ROUTE: Final = struct.Struct("=BB5xB4x")
 """rtmsg: family, prefix length of the destination, type."""
@@ -100,13 +97,13 @@ def _lacks_local_route(packed: bytes, interface: int) -> bool:
 
     A client's reply to a tickle ACK would then be lost, and Linux ignores further ones for 0.5 s.
     """
-    body = _ROUTE.pack(socket.AF_INET6, 128, 0) + netlink.attribute(_RTA_DST, packed)
-    body += netlink.attribute(_RTA_OIF, struct.pack("=I", interface))
+    body = _ROUTE.pack(socket.AF_INET6, 128, 0) + netlink.attribute(RTA_DST, packed)
+    body += netlink.attribute(RTA_OIF, struct.pack("=I", interface))
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
-        kernel.send(netlink.request(_RTM_GETROUTE, 0, 1, body))
+        kernel.send(netlink.request(RTM_GETROUTE, 0, 1, body))
         replies = netlink.messages(kernel.recv(netlink.RECEIVE_SIZE, socket.MSG_DONTWAIT))
     return not any(
-        reply.kind == _RTM_NEWROUTE and _ROUTE.unpack_from(reply.body)[2] == _RTN_LOCAL
+        reply.kind == RTM_NEWROUTE and _ROUTE.unpack_from(reply.body)[2] == _RTN_LOCAL
         for reply in replies
     )
 

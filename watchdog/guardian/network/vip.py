@@ -34,6 +34,7 @@ from watchdog.guardian.network.link import (
     source_for,
     why_ipv6_is_off,
 )
+from watchdog.guardian.network.routes import IFF_UP
 from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
 from watchdog.log.line import abridged
 from watchdog.plan.model import VipPlan
@@ -563,7 +564,6 @@ def _title(vip: VipPlan) -> str:
 GROUPS: Final = 0x1 | 0x10 | 0x100
 """RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR."""
 SIOCGIFFLAGS: Final = 0x8913
-IFF_UP: Final = 0x1
 IFF_RUNNING: Final = 0x40
 READS_MAX: Final = 16
 _REMOVAL, _NEWS = socket.htons(RTM_DELADDR), socket.htons(RTM_NEWLINK)

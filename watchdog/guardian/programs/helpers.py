@@ -38,6 +38,7 @@ from watchdog.guardian.rules.policy import Due
 from watchdog.guardian.rules.supervisors import (
     EXIT_REFUSED,
     HELPER_STOP_NS,
+    START_FAILED,
     HelperAction,
     HelperSupervisor,
 )
@@ -66,7 +67,6 @@ MEMORY_FD: Final = 6
 KEEPER_STATE: Final = "guardian.keeper"
 """File in the data directory where the PostgreSQL manager records which node was primary last."""
 RUNNER_STATE: Final = "guardian.services"
-START_FAILED: Final = 127
 PACKETS_MAX: Final = 100
 """Rate limit per helper, in packets per second."""
 CLOSE_NS: Final = HELPER_STOP_NS + SECOND // 2

@@ -158,7 +158,7 @@ class HookData(NamedTuple):
 
 def in_group(group: HookGroup, oom_score: int, argv: list[str]) -> list[str]:
     """Return a command that joins `group` and execs `argv`. The shell never parses `argv`."""
-    return ["/bin/sh", "-c", JOIN, "sh", group.join_file, str(oom_score), "0", *argv]
+    return command(tuple(argv), "", None, group.join_file, oom_score)
 
 
 def user_of(plan: Plan) -> users.Account | None:

@@ -91,7 +91,7 @@ class HookRunner:
         self._notify_wakeups = WakeupTimer(loop, self._notify_dues, self._time_out)
         self._notifies: deque[tuple[str, Notify]] = deque(maxlen=NOTIFIES_MAX)
         self._group = HookGroup(
-            f"quorumdog-hooks-{tag}", self._is_no_hook, is_used=policy_of(plan).has_hooks
+            f"{processes.HOOKS_GROUP}{tag}", self._is_no_hook, is_used=policy_of(plan).has_hooks
         )
         self._group.watch(loop.watch, self.poll)
         self._notify_group = HookGroup(
@@ -401,7 +401,7 @@ class RestartRunner:
         """The last refusal logged for each check, to suppress repetitions."""
         self._answer: Callable[[RestartEnded], None] | None = None
         self._is_stopping = False
-        self._group_name = f"quorumdog-restart-{tag}"
+        self._group_name = f"{processes.KEPT_GROUP}{tag}"
         self._group = HookGroup(self._group_name, lambda _: True, is_used=False)
         self._wakeups = WakeupTimer(loop, self._dues, self._poll_now)
         self.apply_plan(plan)

@@ -31,7 +31,7 @@ class OrphanKiller:
         self._tag = tag
         self._mark = mark
         self._guardian = guardian
-        name = f"quorumdog-hooks-{tag}"
+        name = f"{processes.HOOKS_GROUP}{tag}"
         self._group = HookGroup(name, lambda _: True, is_used=self._has_hooks)
         self._rescan: Due | None = None
 
@@ -78,7 +78,7 @@ class OrphanKiller:
         if score == processes.KEPT_OOM_SCORE or score in helpers:
             return True
         groups = _cgroups_of(pid)
-        return f"-{self._tag}" in groups and f"quorumdog-hooks-{self._tag}" not in groups
+        return f"-{self._tag}" in groups and f"{processes.HOOKS_GROUP}{self._tag}" not in groups
 
 
 def kill_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
@@ -117,7 +117,7 @@ def _kill_marked(pid: int, mark: int) -> bool:
 def _is_kept(pid: int) -> bool:
     is_kept = processes.oom_score_of(pid) == processes.KEPT_OOM_SCORE
     groups = _cgroups_of(pid)
-    return is_kept or "/quorumdog-restart-" in groups or f"/{service_groups.PREFIX}" in groups
+    return is_kept or f"/{processes.KEPT_GROUP}" in groups or f"/{service_groups.PREFIX}" in groups
 
 
 def _cgroups_of(pid: int) -> str:

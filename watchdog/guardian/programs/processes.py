@@ -222,6 +222,12 @@ def set_oom_score(pid: int | str, score: int) -> None:
         file.write(str(score))
 
 
+# --- groups of processes
+
+HOOKS_GROUP: Final = "quorumdog-hooks-"
+"""Name prefix of the cgroup whose processes are killed when this node releases the VIPs."""
+KEPT_GROUP: Final = "quorumdog-restart-"
+"""Name prefix of the cgroups whose processes may outlive both the lease and the guardian."""
 KILLS_MAX: Final = 100
 REMOVALS_MAX: Final = 30
 REMOVAL_PAUSE_S: Final = 0.01

@@ -78,7 +78,9 @@ class ScriptRunners:
         self._repeat: Due | None = None
         self._wakeups = WakeupTimer(loop, self._dues, self._poll)
         # The cgroup prefix of restart actions, whose processes also outlive the guardian.
-        self._group = HookGroup(f"quorumdog-restart-scripts-{tag}", lambda _: True, is_used=False)
+        self._group = HookGroup(
+            f"{processes.KEPT_GROUP}scripts-{tag}", lambda _: True, is_used=False
+        )
 
     def apply_plan(self, plan: Plan, handles: children.InheritedDescriptors) -> None:
         """Run exactly the runners that `plan` needs. Call at the start and after each reload."""

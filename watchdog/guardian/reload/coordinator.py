@@ -18,7 +18,6 @@ files and applies nothing. A successful reload supplies the same result. The nod
 into alarms; the guardian keeps it, so that it survives a restart of the node process.
 """
 
-import _thread
 import json
 import os
 import select
@@ -29,9 +28,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
 from watchdog.guardian import scheduling
-from watchdog.guardian.ledger import STACK_SIZE
 from watchdog.guardian.log import GuardianLog
-from watchdog.guardian.loop import EventLoop, WakeupTimer
+from watchdog.guardian.loop import NO_THREAD, EventLoop, WakeupTimer, start_thread
 from watchdog.guardian.programs import children, processes
 from watchdog.guardian.programs.children import NODE, PlanFeeds, SealedPlan, seal
 from watchdog.guardian.programs.helpers import LIFECHECK, RUNNER, helpers_of
@@ -69,8 +67,7 @@ class FileWatcher:
             on_change()
 
         loop.watch(changed, on_ready)
-        _thread.stack_size(STACK_SIZE)
-        _thread.start_new_thread(self._serve, (changed, scheduling_class))
+        start_thread(self._serve, changed, scheduling_class)
 
     def poll(self) -> bool:
         """True if a file has changed since it was validated, and the previous poll saw that too."""
@@ -122,8 +119,7 @@ class FileChecker:
         try:
             self._watcher.start(self._loop, self._scheduling, on_change)
         except RuntimeError:
-            why = "the guardian cannot start a thread; see TasksMax of the service"
-            self._log.warning("file_check_failed", why=why)
+            self._log.warning("file_check_failed", why=NO_THREAD)
 
     def check(self, plan_fd: int) -> None:
         """Start validating the files on disk, unless pending. `plan_fd` has the running plan."""

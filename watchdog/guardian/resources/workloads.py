@@ -232,7 +232,7 @@ class AdminLauncher:
         self._is_used = server is not None and server.takes_over and server.data != ""
         # Use the cgroup prefix of restart actions, whose processes also outlive the guardian.
         self._group = HookGroup(
-            f"quorumdog-restart-server-{tag}",
+            f"{processes.KEPT_GROUP}server-{tag}",
             lambda _: True,
             is_used=self._is_used and not is_under_systemd(),
         )

@@ -32,6 +32,23 @@ VOTING_MAX_NS: Final = 3600 * SECOND
 STOPPED: Final = act.ExitGuardian(0, "stopped as asked")
 EXIT_REFUSED: Final = 2
 """Exit code of a node process that rejects its configuration. It is not restarted."""
+START_FAILED: Final = 127
+"""Stands in for the exit code of a process that could not be spawned, as in a shell."""
+
+
+class RestartBackoff:
+    """The delay before a process is restarted. It doubles until a run lasts for STEADY_NS."""
+
+    def __init__(self) -> None:
+        self._failures = 0
+
+    def next_delay_ns(self, now: Instant, started_at: Instant | None) -> int:
+        """Count an exit and return the delay. `started_at` is None if the process never ran."""
+        if started_at is not None and Due(started_at, STEADY_NS).is_past(now):
+            self._failures = 0
+        delay_ns = min(RESTART_MIN_NS << min(self._failures, 16), RESTART_MAX_NS)
+        self._failures += 1
+        return delay_ns
 
 
 class NodeSupervisor:
@@ -48,7 +65,7 @@ class NodeSupervisor:
         self.stop_timeout_ns = policy.stop_timeout_ns
         self._is_starting = False
         self._started_at = now
-        self._failures = 0
+        self._backoff = RestartBackoff()
         self._start_at: Due | None = None
         self._exit_release: ArmExitRelease | None = None
         self._releases_pending: deque[ArmExitRelease] = deque(maxlen=RELEASES_MAX)
@@ -104,15 +121,12 @@ class NodeSupervisor:
 
     def on_exited(self, now: Instant, code: int) -> None:
         """Schedule a restart of the node process, and queue the release of its lease."""
-        was_steady = self.is_alive and Due(self._started_at, STEADY_NS).is_past(now)
+        delay = self._backoff.next_delay_ns(now, self._started_at if self.is_alive else None)
         self.is_alive = self.is_up = self._is_starting = False
         if self._exit_release:
             self._releases_pending.append(self._exit_release)
         self._exit_release = None
         self._stop_by = None
-        self._failures = 0 if was_steady else self._failures
-        delay = min(RESTART_MIN_NS << min(self._failures, 16), RESTART_MAX_NS)
-        self._failures += 1
         if code == EXIT_REFUSED and not self._exit:
             self._exit = act.ExitGuardian(
                 EXIT_REFUSED, "the node process refuses its configuration"
@@ -184,9 +198,6 @@ class NodeSupervisor:
         return []
 
 
-HELPER_RESTART_MIN_NS: Final = 50 * MS
-HELPER_RESTART_MAX_NS: Final = 5 * SECOND
-HELPER_STEADY_NS: Final = 10 * SECOND
 HELPER_REFUSED_NS: Final = 60 * SECOND
 HELPER_STOP_NS: Final = SECOND
 
@@ -203,7 +214,7 @@ class HelperSupervisor:
         self._is_stopping = False
         self._has_got_sigterm = False
         self._has_got_sigkill = False
-        self._failures = 0
+        self._backoff = RestartBackoff()
         self._changed_at: Instant | None = None
         self._start_at: Due | None = None
         self._kill_at: Due | None = None
@@ -223,7 +234,7 @@ class HelperSupervisor:
 
     def renew(self, now: Instant) -> None:
         """Start the helper process now for a reload, cancelling any restart backoff or stop."""
-        self._is_stopping, self._failures = False, 0
+        self._is_stopping, self._backoff = False, RestartBackoff()
         if not self.is_alive:
             self._start_at = Due(now, 0)
 
@@ -234,13 +245,9 @@ class HelperSupervisor:
 
     def on_exited(self, now: Instant, code: int) -> int | None:
         """Record an exit or a failed spawn. Return the restart delay in ns, or None if stopping."""
-        lived = self._changed_at if self.is_alive else None
-        was_steady = lived is not None and Due(lived, HELPER_STEADY_NS).is_past(now)
+        delay = self._backoff.next_delay_ns(now, self._changed_at if self.is_alive else None)
         self.is_alive, self._kill_at = False, None
         self._changed_at = now
-        self._failures = 0 if was_steady else self._failures
-        delay = min(HELPER_RESTART_MIN_NS << min(self._failures, 16), HELPER_RESTART_MAX_NS)
-        self._failures += 1
         if code == EXIT_REFUSED:
             delay = HELPER_REFUSED_NS
         self._start_at = None if self._is_stopping else Due(now, delay)
