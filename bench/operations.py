@@ -150,7 +150,7 @@ def _renewal() -> tuple[float, float]:
         direct = tables.GateTables("reference", VIPS, kernel)
         direct.make()
         gate = Gate(VIPS, "bench", "normal")
-        stack.callback(gate.end)
+        stack.callback(gate.destroy)
         return _cpu_ms(through_thread, 200), _cpu_ms(directly, 200)
 
 
@@ -170,7 +170,7 @@ def _kill() -> tuple[float, float]:
             assert server.stdout
             server.stdout.readline()
             with closing(ProcessKiller(identify(server.pid, 0, is_alone=False))) as killer:
-                return _cpu_ms(killer.end, 1)
+                return _cpu_ms(killer.kill, 1)
 
     alone_ms = statistics.median(kill_ms() for _ in range(REPS))
     with ExitStack() as others:

@@ -163,10 +163,10 @@ class Log:
     def __init__(self) -> None:
         self.events: list[str] = []
         """Warnings."""
-        self.told: dict[str, dict[str, str | float | bool | None]] = {}
+        self.fields_of: dict[str, dict[str, str | float | bool | None]] = {}
 
     def info(self, event: str, /, **fields: str | float | bool | None) -> None:
-        self.told[event] = fields
+        self.fields_of[event] = fields
 
     def warning(self, event: str, /, **fields: str | float | bool | None) -> None:
         self.events.append(event)

@@ -251,10 +251,11 @@ def kill_resources(directory: str) -> str:
         return str(error)
     file = Path(directory) / SERVER
     server, services = split_targets(read_server(str(file)))
-    targets = (ProcessKiller.of(server), ServiceGroups(services) if services else None)
+    killer, groups = ProcessKiller.of(server), ServiceGroups(services) if services else None
 
     def kill_all() -> str:
-        return " and ".join(filter(None, [target.end() for target in targets if target]))
+        survivors = (killer.kill() if killer else "", groups.kill_exclusive() if groups else "")
+        return " and ".join(filter(None, survivors))
 
     left = kill_all()
     if left:

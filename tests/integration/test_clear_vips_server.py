@@ -57,7 +57,9 @@ def test_vip_removal_does_not_wait_for_the_server_to_exit(
 
 def test_the_stored_server_and_the_services_are_both_killed(tmp_path, monkeypatch):
     killed = []
-    monkeypatch.setattr(ServiceGroups, "end", lambda groups: killed.append(groups.name) or "")
+    monkeypatch.setattr(
+        ServiceGroups, "kill_exclusive", lambda groups: killed.append(groups.name) or ""
+    )
     with running(tmp_path) as server:
         known = identify(server.pids[0], 0, is_alone=False)
         write_server(str(tmp_path / SERVER), f"{known.text}\n{PREFIX}test")

@@ -38,7 +38,7 @@ class Device:
             assert request == hw.GETTIMEOUT
         return self.timeout_s.to_bytes(4, "little")
 
-    def told(self) -> bytes:
+    def written(self) -> bytes:
         """All bytes that were written since the last call."""
         found = b""
         while readable(0.05, self._far):

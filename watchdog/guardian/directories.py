@@ -203,8 +203,8 @@ def read_run_record(run_dir: str, data_dir: str) -> RunRecord | None:
     numbers = _numbers(run_record_path(run_dir, data_dir), len(RunRecord._fields))
     if not numbers:
         return _read_legacy(run_dir)
-    note = RunRecord(*numbers)
-    return None if processes.is_alive(note.guardian, note.guardian_start) else note
+    record = RunRecord(*numbers)
+    return None if processes.is_alive(record.guardian, record.guardian_start) else record
 
 
 def running_legacy_guardian(run_dir: str) -> int:
@@ -412,26 +412,26 @@ def take_node_lock(data_dir: str, run_dir: str, inherited: int = 0) -> tuple[int
     """
     path = os.path.join(data_dir, NODE_LOCK)
     fd = _open(path, "data_dir")
-    note = read_run_record(run_dir, data_dir)
+    record = read_run_record(run_dir, data_dir)
     killed: list[int] = []
     if not _try_lock(fd):
-        if note:
-            killed = orphans.kill_marked(note.mark, inherited, spared=note.sentinel)
-        killed += _wait_for(fd, path, note)
-    if note:
+        if record:
+            killed = orphans.kill_marked(record.mark, inherited, spared=record.sentinel)
+        killed += _wait_for(fd, path, record)
+    if record:
         # The old guardian and its sentinel are gone; kill their remaining processes.
-        killed += orphans.kill_marked(note.mark, inherited)
+        killed += orphans.kill_marked(record.mark, inherited)
     return fd, killed
 
 
-def _wait_for(fd: int, path: str, note: RunRecord | None) -> list[int]:
+def _wait_for(fd: int, path: str, record: RunRecord | None) -> list[int]:
     killed: list[int] = []
     for waits in range(WAITS_MAX):
         if _try_lock(fd):
             return killed
-        if waits == SENTINEL_WAITS and note:
-            is_killed = processes.kill(note.sentinel, note.sentinel_start)
-            killed = [note.sentinel] if is_killed else []
+        if waits == SENTINEL_WAITS and record:
+            is_killed = processes.kill(record.sentinel, record.sentinel_start)
+            killed = [record.sentinel] if is_killed else []
         clock.pause(WAIT_S)
     os.close(fd)
     raise LockedError(

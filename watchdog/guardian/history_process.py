@@ -88,7 +88,7 @@ class HistoryProcess:
         context.reaper.expect(self.pid, lambda code: self._on_exited(context, code))
         context.loop.watch(self._pidfd, context.reaper.reap)
 
-    def end(self) -> None:
+    def close(self) -> None:
         with contextlib.suppress(OSError):
             self.start()  # records why the guardian did not get that far
         self.entries.close()

@@ -62,10 +62,10 @@ class LedgerFile:
 
     def load(self) -> tuple[LedgerRecord, str]:
         """Return the record, and a warning if the file was damaged. Raises LedgerError."""
-        ledger, note = self._load()
+        ledger, warning = self._load()
         self._server = read_server(self._server_path)
         server, services = split_targets(self._server)
-        return ledger._replace(server=server, has_services=bool(services)), note
+        return ledger._replace(server=server, has_services=bool(services)), warning
 
     def verify(self) -> None:
         """Raise LedgerError if `load` would refuse an existing file. Writes nothing."""
@@ -106,8 +106,8 @@ class LedgerFile:
             # The newest record may be the damaged one. So the epoch is only a lower bound, and the
             # de-escalation hook may still have to run.
             older = unpack_record(loaded.payload) if loaded.payload else LedgerRecord(0, dirty=True)
-            note = f"{self.path} is damaged ({loaded.detail}); it will be rewritten"
-            return older._replace(dirty=True), note
+            warning = f"{self.path} is damaged ({loaded.detail}); it will be rewritten"
+            return older._replace(dirty=True), warning
         return unpack_record(loaded.payload or bytes(_RECORD.size)), ""
 
     def save(self, ledger: LedgerRecord) -> None:

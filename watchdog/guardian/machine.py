@@ -122,7 +122,7 @@ class Machine:
         self._repeater = HookRepeater(plan.hooks.escalation, loop, self._hooks, feed)
         self._server = PostgresTerminator(loop, log, feed)
         self._admin = AdminLauncher(plan, self._reaper, log, tag)
-        handler = self._handler = KeeperHandler(self._server.name, self._admin)
+        handler = self._handler = KeeperHandler(self._server.register, self._admin)
         handler.hold_vips = lambda epoch: feed(act.PromotionAnnounced(epoch))
         handler.allow_vips = lambda epoch: feed(act.VipsAllowed(epoch))
         handler.services_ready = lambda epoch: feed(act.ServicesReady(epoch))
@@ -235,8 +235,8 @@ class Machine:
             return  # the sentinel removes what is left, and the nftables VIP filter expires
         if self._prepared.sentinel:
             self._loop.forget(self._prepared.sentinel.pidfd)
-            self._prepared.sentinel.end()
-        self._protected.end()
+            self._prepared.sentinel.stop()
+        self._protected.close()
 
     def abandon(self) -> None:
         """Remove the VIPs and kill all children, best effort, after an unhandled exception."""
@@ -284,9 +284,9 @@ class Machine:
             case act.KillHooks(ticket):
                 self._hooks.kill(ticket)
             case act.KillServer(server):
-                self._server.end(server)
+                self._server.kill(server)
             case act.KillServices():
-                self._services.end()
+                self._services.kill()
             case act.PermitServices(epoch):
                 self._services.permit(epoch)
             case act.OpenTicket(no, number, timeout_ns):

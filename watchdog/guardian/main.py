@@ -167,7 +167,7 @@ def run(
             return error.code
         return EXIT_FAILURE if isinstance(error, directories.LockedError) else EXIT_REFUSED
     finally:
-        history.end()
+        history.close()
 
 
 def _run(
@@ -183,9 +183,9 @@ def _run(
     os.umask(0o077)
     _keep_descriptors()
     processes.set_oom_score("self", OOM_SCORE)
-    account, note = children.account_for(plan.node.user)
-    if note:
-        log.warning("privileges_kept", why=note)
+    account, warning = children.account_for(plan.node.user)
+    if warning:
+        log.warning("privileges_kept", why=warning)
     lock, run_lock = _lock_directories(plan)
     held.callback(os.close, lock)
     held.callback(os.close, run_lock)
@@ -212,9 +212,9 @@ def _run(
     for pid in killed:
         log.warning("orphan_killed", pid=pid)
     file = ledger.LedgerFile(plan.node.data_dir, plan.node.cluster_id, plan.node.name)
-    record, note = file.load()
-    if note:
-        log.warning("ledger", why=note)
+    record, warning = file.load()
+    if warning:
+        log.warning("ledger", why=warning)
     try:
         history.start()
     except OSError as error:
@@ -228,7 +228,7 @@ def _run(
         kernel_gate = _make_gate(plan, directories.tag_of(plan.node.data_dir), log)
     except GuardianStartError:
         if sentinel_process:
-            sentinel_process.end()  # otherwise it would report this refusal as a guardian crash
+            sentinel_process.stop()  # otherwise it would report this refusal as a guardian crash
         raise
     _store_vips(plan, log)
     policy = replace(
@@ -253,7 +253,7 @@ def _run(
         history=history,
     )
     log.info("guardian_started", pid=os.getpid(), scheduling=plan.node.scheduling)
-    code = _turn(guardian, Deadline(policy, record, clock.now()), prepared, log)
+    code = _run_loop(guardian, Deadline(policy, record, clock.now()), prepared, log)
     for reservation in reserved:
         reservation.close()
     return code
@@ -354,17 +354,19 @@ def _keep_descriptors() -> None:
                 os.set_inheritable(int(name), False)
 
 
-def _turn(guardian: Guardian, deadline: Deadline, prepared: StartupState, log: GuardianLog) -> int:
+def _run_loop(
+    guardian: Guardian, deadline: Deadline, prepared: StartupState, log: GuardianLog
+) -> int:
     gc.collect()
     gc.freeze()  # keeps later collections short: they skip all objects that exist now
     try:
-        end = guardian.run(deadline, prepared)
+        result = guardian.run(deadline, prepared)
     except BaseException:
         # Nothing may stay active without a process that enforces the lease.
         guardian.machine.abandon()
         raise
-    log.info("guardian_ended", code=end.code, why=end.why)
-    return end.code
+    log.info("guardian_ended", code=result.code, why=result.why)
+    return result.code
 
 
 def _key_memory(path: str) -> int:

@@ -425,8 +425,8 @@ class SentinelLoop:
         """Remove the VIPs; kill hooks, PostgreSQL and services. Describe what remains, or ""."""
         vip = self._vips.remove()
         # A primary that quorumdog has not taken over yet may run without a lease, and is spared.
-        server = self._killer.end() if self._killer and self._watched.is_on else ""
-        services = self._services.end() if self._services and self._watched.is_on else ""
+        server = self._killer.kill() if self._killer and self._watched.is_on else ""
+        services = self._services.kill_exclusive() if self._services and self._watched.is_on else ""
         rest = self._orphans.kill(node, is_again=is_again)
         self._routes.remove()  # if one is left, the guardian or its successor reports that
         return "; ".join(problem for problem in (vip, server, services, rest) if problem)
@@ -462,7 +462,7 @@ class SentinelLoop:
     def _kill_everything(self) -> str:
         left = self._tear_down(0, is_again=False)
         node = self._node
-        if node.pid and not processes.end(node.pid, node.start):
+        if node.pid and not processes.ensure_dead(node.pid, node.start):
             return left or f"the node process, pid {node.pid}, does not exit"
         return left
 
@@ -535,7 +535,7 @@ def start(
     created = Sentinel(pid, page, wake)
     problem = _wait_until_ready(readable)
     if problem:
-        created.end()
+        created.stop()
         raise SentinelError(problem)
     return created
 
@@ -557,7 +557,7 @@ def _wait_until_ready(readable: int) -> str:
 
 
 class Sentinel:
-    """The guardian's handle on its backup (sentinel) process. Only the method `end` blocks."""
+    """The guardian's handle on its backup (sentinel) process. Only the method `stop` blocks."""
 
     def __init__(self, pid: int, page: SharedPage, wake: int) -> None:
         self.pid = pid
@@ -612,7 +612,7 @@ class Sentinel:
         self._page.write_targets(targets)
         os.eventfd_write(self._wake, 1)
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Kill and reap the backup process, even if stopped. The VIPs must be released first."""
         with contextlib.suppress(OSError):  # the process has already exited
             signal.pidfd_send_signal(self.pidfd, signal.SIGKILL)

@@ -23,7 +23,7 @@ class FakeCounts:
     detail: str = "pid 7"
 
 
-class Stage:
+class ProberRig:
     """One process probe."""
 
     def __init__(self, when: Any = "always", on_fail: Any = None, **fields: Any) -> None:
@@ -58,12 +58,12 @@ def test_an_exit_is_evaluated_in_the_call_that_reports_it() -> None:
     """No other task runs in between."""
 
     async def story() -> None:
-        stage = Stage()
-        stage.see(1)
-        stage.see(0)
-        assert stage.check.verdict is CheckVerdict.DOWN
-        stage.see(1)
-        assert stage.check.verdict is CheckVerdict.UP
+        rig = ProberRig()
+        rig.see(1)
+        rig.see(0)
+        assert rig.check.verdict is CheckVerdict.DOWN
+        rig.see(1)
+        assert rig.check.verdict is CheckVerdict.UP
 
     play(story)
 
@@ -72,9 +72,9 @@ def test_a_process_that_has_begun_to_exit_counts_as_gone() -> None:
     """A large process is reported early."""
 
     async def story() -> None:
-        stage = Stage()
-        stage.see(1, exiting=1)
-        assert stage.check.verdict is CheckVerdict.DOWN
+        rig = ProberRig()
+        rig.see(1, exiting=1)
+        assert rig.check.verdict is CheckVerdict.DOWN
 
     play(story)
 
@@ -83,11 +83,11 @@ def test_a_restart_waits_until_the_process_has_fully_exited() -> None:
     """The old process still has its port. A new one would fail, and use up one of the restarts."""
 
     async def story() -> None:
-        stage = Stage(on_fail=RESTART)
-        stage.see(1, exiting=1)
-        assert stage.check.verdict is CheckVerdict.UP
-        stage.see(0)
-        assert stage.check.verdict is CheckVerdict.DOWN
+        rig = ProberRig(on_fail=RESTART)
+        rig.see(1, exiting=1)
+        assert rig.check.verdict is CheckVerdict.UP
+        rig.see(0)
+        assert rig.check.verdict is CheckVerdict.DOWN
 
     play(story)
 
@@ -96,10 +96,10 @@ def test_nothing_is_evaluated_before_the_first_scan() -> None:
     """Until then it is unknown whether the process runs."""
 
     async def story() -> None:
-        stage = Stage()
-        stage.counts = None
-        stage.watched.evaluate()
-        assert stage.outcomes == []
+        rig = ProberRig()
+        rig.counts = None
+        rig.watched.evaluate()
+        assert rig.outcomes == []
 
     play(story)
 
@@ -108,10 +108,10 @@ def test_a_disarmed_check_evaluates_nothing_and_sets_no_timer() -> None:
     """Its service is expected to be stopped on this node."""
 
     async def story() -> None:
-        stage = Stage(when="escalated")
-        stage.see(0)
-        assert stage.outcomes == []
-        assert stage.watched._timer is None
+        rig = ProberRig(when="escalated")
+        rig.see(0)
+        assert rig.outcomes == []
+        assert rig.watched._timer is None
 
     play(story)
 
@@ -120,11 +120,11 @@ def test_an_absence_counts_after_the_grace_period() -> None:
     """absent_for: a supervisor may restart the process in time."""
 
     async def story() -> None:
-        stage = Stage(options={"absent_for_ms": 50})
-        stage.see(1)
-        stage.see(0)
-        assert stage.check.verdict is CheckVerdict.UP
-        await eventually(lambda: stage.check.verdict is CheckVerdict.DOWN)
+        rig = ProberRig(options={"absent_for_ms": 50})
+        rig.see(1)
+        rig.see(0)
+        assert rig.check.verdict is CheckVerdict.UP
+        await eventually(lambda: rig.check.verdict is CheckVerdict.DOWN)
 
     play(story)
 
@@ -133,28 +133,28 @@ def test_a_restart_within_the_grace_period_is_not_a_failure() -> None:
     """The VIP does not move, and no failure is counted."""
 
     async def story() -> None:
-        stage = Stage(options={"absent_for_ms": 50})
-        stage.see(1)
-        stage.see(0)
-        stage.see(1)
+        rig = ProberRig(options={"absent_for_ms": 50})
+        rig.see(1)
+        rig.see(0)
+        rig.see(1)
         await asyncio.sleep(0.08)
-        assert stage.check.verdict is CheckVerdict.UP
-        assert stage.check.fail_count == 0
+        assert rig.check.verdict is CheckVerdict.UP
+        assert rig.check.fail_count == 0
 
     play(story)
 
 
-def test_a_verdict_that_needs_more_outcomes_gets_them() -> None:
+def test_the_count_is_evaluated_again_until_the_verdict_is_settled() -> None:
     """The process watch reports only changes, so the probe must repeat the outcome."""
 
     async def story() -> None:
-        stage = Stage(fails=3, rises=2)
-        stage.see(0)
-        await eventually(lambda: stage.check.verdict is CheckVerdict.DOWN)
-        assert stage.outcomes == [False] * 3
-        stage.see(1)
-        await eventually(lambda: stage.check.verdict is CheckVerdict.UP)
-        assert stage.watched._timer is None
+        rig = ProberRig(fails=3, rises=2)
+        rig.see(0)
+        await eventually(lambda: rig.check.verdict is CheckVerdict.DOWN)
+        assert rig.outcomes == [False] * 3
+        rig.see(1)
+        await eventually(lambda: rig.check.verdict is CheckVerdict.UP)
+        assert rig.watched._timer is None
 
     play(story)
 
@@ -163,10 +163,10 @@ def test_a_suspended_probe_sets_no_timer() -> None:
     """The service is being restarted."""
 
     async def story() -> None:
-        stage = Stage(options={"absent_for_ms": 20})
-        stage.see(0)
-        stage.watched.hold()
+        rig = ProberRig(options={"absent_for_ms": 20})
+        rig.see(0)
+        rig.watched.hold()
         await asyncio.sleep(0.05)
-        assert stage.outcomes == []
+        assert rig.outcomes == []
 
     play(story)

@@ -13,7 +13,7 @@ from watchdog.child.packets import RestartEnded, pack
 from watchdog.plan.model import OnFail
 
 
-def test_a_dead_process_is_on_the_socket_before_the_callback_returns(tmp_path: Path) -> None:
+def test_a_process_exit_is_reported_before_the_callback_returns(tmp_path: Path) -> None:
     """No other task runs between the process watch and the socket."""
     rig = LifecheckRig(tmp_path, (plan("postgres", process()),))
 

@@ -41,7 +41,7 @@ class FakeProbe:
         self.closed += 1
 
 
-class Stage:
+class ScheduleRig:
     """A `ProbeSchedule` with its probe and the recorded outcomes."""
 
     def __init__(self, probe: FakeProbe, every_ms: int = 20, timeout_ms: int = 1000) -> None:
@@ -67,21 +67,23 @@ class Stage:
                 await self._came.wait()
 
 
-def play(make: Callable[[], Stage], story: Callable[[Stage], Awaitable[None]]) -> Stage:
+def play(
+    make: Callable[[], ScheduleRig], story: Callable[[ScheduleRig], Awaitable[None]]
+) -> ScheduleRig:
     """Run `story` while the schedule is running."""
 
-    async def run() -> Stage:
-        stage = make()
+    async def run() -> ScheduleRig:
+        rig = make()
         async with asyncio.TaskGroup() as group:
-            task = group.create_task(stage.slot.serve(group))
+            task = group.create_task(rig.slot.serve(group))
             try:
-                await story(stage)
+                await story(rig)
             finally:
-                stage.probe.free.set()
+                rig.probe.free.set()
                 task.cancel()
-                if stage.slot._run is not None:
-                    stage.slot._run.cancel()
-        return stage
+                if rig.slot._run is not None:
+                    rig.slot._run.cancel()
+        return rig
 
     return asyncio.run(run())
 
@@ -89,93 +91,93 @@ def play(make: Callable[[], Stage], story: Callable[[Stage], Awaitable[None]]) -
 def test_the_first_run_is_immediate_and_the_next_follows_the_interval() -> None:
     """A node that has just started needs a result soon."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ScheduleRig) -> None:
         started = asyncio.get_running_loop().time()
-        await stage.until(1)
+        await rig.until(1)
         assert asyncio.get_running_loop().time() - started < 0.01
-        await stage.until(3)
+        await rig.until(3)
         assert asyncio.get_running_loop().time() - started >= 0.04
 
-    assert play(lambda: Stage(FakeProbe()), story).probe.closed == 1
+    assert play(lambda: ScheduleRig(FakeProbe()), story).probe.closed == 1
 
 
 def test_a_run_is_cancelled_at_its_timeout_and_counts_as_failed() -> None:
     """A service that hangs counts as one that is down."""
 
-    async def story(stage: Stage) -> None:
-        await stage.until(2)
+    async def story(rig: ScheduleRig) -> None:
+        await rig.until(2)
 
-    stage = play(lambda: Stage(FakeProbe(60), timeout_ms=30), story)
-    assert stage.outcomes[0] == ProbeOutcome(False, "timed out after 30 ms: thinking")
-    assert stage.probe.at_a_time_max == 1
+    rig = play(lambda: ScheduleRig(FakeProbe(60), timeout_ms=30), story)
+    assert rig.outcomes[0] == ProbeOutcome(False, "timed out after 30 ms: thinking")
+    assert rig.probe.at_a_time_max == 1
 
 
 def test_a_run_that_cannot_be_cancelled_counts_as_failed_until_it_ends() -> None:
     """It may hang in the kernel, and a second one would hang too."""
 
-    async def story(stage: Stage) -> None:
-        await stage.until(3)
-        assert (stage.probe.runs, stage.slot.abandoned) == (1, 1)
-        stage.probe.run_s = 0
-        stage.probe.free.set()
-        await eventually(lambda: stage.outcomes[-1].ok)
+    async def story(rig: ScheduleRig) -> None:
+        await rig.until(3)
+        assert (rig.probe.runs, rig.slot.abandoned) == (1, 1)
+        rig.probe.run_s = 0
+        rig.probe.free.set()
+        await eventually(lambda: rig.outcomes[-1].ok)
 
-    stage = play(lambda: Stage(FakeProbe(60, lets_go=False), timeout_ms=30), story)
-    assert "cannot be cancelled; timed out after 30 ms: thinking" in stage.outcomes[0].detail
-    assert stage.log.events == ["probe_stuck", "probe_freed"]
-    assert stage.probe.at_a_time_max == 1
+    rig = play(lambda: ScheduleRig(FakeProbe(60, lets_go=False), timeout_ms=30), story)
+    assert "cannot be cancelled; timed out after 30 ms: thinking" in rig.outcomes[0].detail
+    assert rig.log.events == ["probe_stuck", "probe_freed"]
+    assert rig.probe.at_a_time_max == 1
 
 
 def test_a_suspended_probe_does_not_run_until_it_is_woken() -> None:
     """Probes of a disarmed check do not run."""
 
-    async def story(stage: Stage) -> None:
-        stage.slot.hold()
+    async def story(rig: ScheduleRig) -> None:
+        rig.slot.hold()
         await asyncio.sleep(0.06)
-        assert stage.outcomes == []
-        stage.slot.wake()
-        await stage.until(1)
+        assert rig.outcomes == []
+        rig.slot.wake()
+        await rig.until(1)
 
-    assert play(lambda: Stage(FakeProbe()), story).probe.runs >= 1
+    assert play(lambda: ScheduleRig(FakeProbe()), story).probe.runs >= 1
 
 
 def test_the_outcome_of_a_run_is_dropped_if_the_probe_was_suspended() -> None:
     """The service may have been stopped on purpose during this run."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ScheduleRig) -> None:
         await asyncio.sleep(0.01)
-        stage.slot.hold()
+        rig.slot.hold()
         await asyncio.sleep(0.01)
-        assert stage.probe.at_a_time == 0
-        stage.probe.run_s = 0
-        stage.slot.wake()
-        await stage.until(1)
+        assert rig.probe.at_a_time == 0
+        rig.probe.run_s = 0
+        rig.slot.wake()
+        await rig.until(1)
 
-    stage = play(lambda: Stage(FakeProbe(60)), story)
-    assert stage.outcomes[0] == FINE
+    rig = play(lambda: ScheduleRig(FakeProbe(60)), story)
+    assert rig.outcomes[0] == FINE
 
 
 def test_waking_runs_once_more_after_the_present_run() -> None:
     """`check reset` needs an outcome of a run that began after it."""
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ScheduleRig) -> None:
         await asyncio.sleep(0.01)
-        stage.slot.wake()
-        await stage.until(2)
+        rig.slot.wake()
+        await rig.until(2)
 
-    stage = play(lambda: Stage(FakeProbe(0.03), every_ms=60_000), story)
-    assert stage.probe.at_a_time_max == 1
+    rig = play(lambda: ScheduleRig(FakeProbe(0.03), every_ms=60_000), story)
+    assert rig.probe.at_a_time_max == 1
 
 
-def test_a_probe_that_raises_ends_everything() -> None:
+def test_an_exception_in_a_probe_is_propagated() -> None:
     """A bug in lifecheck must not move a service, and must be noticed."""
 
     class Broken(FakeProbe):
         async def run(self) -> ProbeOutcome:
             raise ZeroDivisionError
 
-    async def story(stage: Stage) -> None:
+    async def story(rig: ScheduleRig) -> None:
         await asyncio.sleep(5)
 
     with pytest.raises(ExceptionGroup):
-        play(lambda: Stage(Broken()), story)
+        play(lambda: ScheduleRig(Broken()), story)

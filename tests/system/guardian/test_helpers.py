@@ -37,7 +37,7 @@ def program(bench: Bench, name: str, text: str) -> list[str]:
 
 def test_helpers_start_when_the_node_is_up_with_the_normal_class(bench: Bench) -> None:
     """They do not inherit the guardian's scheduling class or OOM score."""
-    out = bench.folder / "told"
+    out = bench.folder / "recorded"
     text = f"(ls /proc/self/fd; env; chrt -p $$; cat /proc/$$/oom_score_adj; echo $*) > {out}\n"
     bench.helpers["web"] = program(bench, "web", text + "exec sleep 60\n")
     bench.start(http={"port": 1}, scheduling="rt")
@@ -45,12 +45,12 @@ def test_helpers_start_when_the_node_is_up_with_the_normal_class(bench: Bench) -
     time.sleep(0.2)
     assert not out.exists(), "the control socket would not be there yet"
     node.greet()
-    wait_for("it told", lambda: out.exists() and "--plan-fd" in out.read_text())
-    told = out.read_text()
-    assert told.split("\n")[:5] == ["0", "1", "2", "3", "4"], "4 is the listing's own"
-    assert "HOME=" not in told
-    assert "SCHED_OTHER" in told
-    assert told.split("\n")[-3:] == ["21", "--plan-fd 3", ""]
+    wait_for("it recorded", lambda: out.exists() and "--plan-fd" in out.read_text())
+    recorded = out.read_text()
+    assert recorded.split("\n")[:5] == ["0", "1", "2", "3", "4"], "4 is the listing's own"
+    assert "HOME=" not in recorded
+    assert "SCHED_OTHER" in recorded
+    assert recorded.split("\n")[-3:] == ["21", "--plan-fd 3", ""]
     (pid,) = pids_of(bench.folder / "web.pids")
     assert os.getsid(pid) == pid
     assert bench.stop() == 0

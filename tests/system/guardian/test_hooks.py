@@ -53,10 +53,10 @@ def alive(file: Path) -> bool:
 
 def test_hooks_get_the_documented_data_and_run_in_order(bench: Bench) -> None:
     """Environment, JSON on stdin and arguments are as docs/hooks.md says."""
-    out = bench.folder / "told"
+    out = bench.folder / "recorded"
     text = f'cat >> {out}\nenv >> {out}.env\necho "$1" >> {out}.args\necho said\n'
     text += f"ls /proc/self/fd > {out}.fds; umask > {out}.umask; pwd >> {out}.umask\n"
-    argv = hook(bench, "told.sh", text)
+    argv = hook(bench, "recorded.sh", text)
     timing = PATIENT_TIMING | {"deesc": 3000}
     node = start(bench, timing, escalation=argv, de_escalation=argv)
     node.escalate(epoch=11)
@@ -80,12 +80,12 @@ def test_hooks_get_the_documented_data_and_run_in_order(bench: Bench) -> None:
 
 def test_the_escalation_hook_runs_again_after_a_vip_was_put_back(bench: Bench) -> None:
     """The kernel deletes routes together with their source address. Services of the hook go on."""
-    pids, told, route = bench.folder / "pids", bench.folder / "told", "192.0.2.0/24"
-    text = f"""echo "$QUORUMDOG_EVENT $QUORUMDOG_REASON" >> {told}
+    pids, recorded, route = bench.folder / "pids", bench.folder / "recorded", "192.0.2.0/24"
+    text = f"""echo "$QUORUMDOG_EVENT $QUORUMDOG_REASON" >> {recorded}
 ip route replace {route} via 10.77.0.2 src {VIP} || exit 1
 setsid sleep 60 & echo $! >> {pids}
 [ $QUORUMDOG_REASON = elected ]"""
-    changed = hook(bench, "changed", f'echo "$QUORUMDOG_EVENT" >> {told}\n')
+    changed = hook(bench, "changed", f'echo "$QUORUMDOG_EVENT" >> {recorded}\n')
     node = start(bench, PATIENT_TIMING, escalation=hook(bench, "up", text), state_change=changed)
     node.escalate(epoch=1)
     assert node.hear(HookEnded).ok
@@ -93,9 +93,9 @@ setsid sleep 60 & echo $! >> {pids}
     wait_for("the VIP is back", bench.has_all_vips)
     wait_for("the route is back", lambda: route in ip("-n", bench.inside, "route"))
     wait_for("its failure is said", lambda: bench.logged("hook_not_repeated"))
-    wait_for("the state_change hook", lambda: "vip_put_back" in told.read_text().splitlines())
+    wait_for("the state_change hook", lambda: "vip_put_back" in recorded.read_text().splitlines())
     node.keep_on(epoch=1, seconds=0.3)
-    assert sorted(told.read_text().splitlines()) == [
+    assert sorted(recorded.read_text().splitlines()) == [
         "escalation elected", "escalation vip_put_back", "vip_put_back",
     ]  # fmt: skip
     first, second = map(int, pids.read_text().split())

@@ -52,7 +52,7 @@ class Hardware:
             if not select.select([self._far], [], [], 0.005)[0]:
                 continue
             try:
-                told = os.read(self._far, 100)
+                received = os.read(self._far, 100)
             except OSError:  # the other side is closed
                 if last == b"V":
                     deadline, self.armed_at = 0.0, 0.0
@@ -60,7 +60,7 @@ class Hardware:
                 last = b""
                 time.sleep(0.005)
                 continue
-            last = told[-1:]
+            last = received[-1:]
             deadline = time.monotonic() + TIMEOUT_S
             self.armed_at = self.armed_at or time.monotonic()
 

@@ -34,14 +34,14 @@ def test_a_restart_action_gets_the_documented_data_and_runs_like_a_hook(
 
     Nothing comes from a packet.
     """
-    out = bench.folder / "told"
+    out = bench.folder / "recorded"
     text = f'cat > {out}\nenv > {out}.env\necho "$1" > {out}.args\n'
     text += f"ulimit -t >> {out}.args\necho hi\n"
     start(bench, check("db", hook(bench, "again", text)))
     assert relayed.next().restart("db") == (1, True, "exit code 0")
-    told = json.loads(out.read_text())
-    assert (told["event"], told["check"], told["when"]) == ("restart", "db", "always")
-    assert told["deadline_ms"] == 2000
+    recorded = json.loads(out.read_text())
+    assert (recorded["event"], recorded["check"], recorded["when"]) == ("restart", "db", "always")
+    assert recorded["deadline_ms"] == 2000
     environment = Path(f"{out}.env").read_text().splitlines()
     assert "QUORUMDOG_EVENT=restart" in environment
     assert "QUORUMDOG_CHECK=db" in environment

@@ -34,10 +34,10 @@ def test_a_second_guardian_with_the_same_vip_is_refused(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize(
-    ("shared", "told"), [("data", "pid {} holds"), ("run", "is used by pid {} with")]
+    ("shared", "expected"), [("data", "pid {} holds"), ("run", "is used by pid {} with")]
 )
 def test_a_second_guardian_on_the_same_directory_is_refused(
-    bench: Bench, shared: str, told: str
+    bench: Bench, shared: str, expected: str
 ) -> None:
     """It names the first one, changes nothing, and exits."""
     bench.start()
@@ -55,7 +55,7 @@ def test_a_second_guardian_on_the_same_directory_is_refused(
         node.keep_on(epoch=1, seconds=0.05)
     assert bench.process.poll() == 1
     bench.process = first
-    bench.wait_logged(told.format(first.pid))
+    bench.wait_logged(expected.format(first.pid))
     assert node.extend(epoch=1)
     assert bench.has_all_vips()
 

@@ -165,7 +165,7 @@ class GateTestbed:
     def remove(self) -> None:
         """End the gates and delete the namespaces."""
         for driver in self._hands:
-            driver.gate.end()
+            driver.gate.destroy()
         for name in (self.inside, self.outside):
             ip("netns", "del", name, check=False)
 

@@ -60,7 +60,7 @@ def test_rules_of_other_programs_do_not_change(stage: GateTestbed) -> None:
     shown = stage.nft("-a", "list", "ruleset")
     assert stage.table in shown
     assert before in shown
-    driver.gate.end()
+    driver.gate.destroy()
     assert stage.nft("-a", "list", "ruleset") == before
 
 
@@ -237,7 +237,7 @@ def test_two_clusters_on_one_machine_have_gates_of_their_own(stage: GateTestbed)
     assert other.renew(30_000).ok
     with in_namespace(stage.inside):
         assert gate.clear(f"{stage.tag}c") == ""
-        one.gate.end()
+        one.gate.destroy()
         assert gate.clear(f"{stage.tag}a") == ""
     assert stage.nft("list", "tables").count("\n") == 3
     other.gate.check()

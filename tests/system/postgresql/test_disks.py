@@ -114,7 +114,7 @@ def test_a_blocked_process_counts_as_dead_only_if_no_backend_was_missed(tmp_path
         server.first.kill()
         server.first.wait()
         for _ in range(4):
-            assert killer.end(), "its backends work in another directory, and still run"
+            assert killer.kill(), "its backends work in another directory, and still run"
             time.sleep(SEARCH_GAP_NS / 1e9)
         server.close()
         end(killer)

@@ -43,7 +43,7 @@ def survivors(bench: Bench) -> list[int]:
 
 def expire(bench: Bench) -> None:
     """Do what the guardian does when the lease ends."""
-    wait(lambda: not bench.groups.end())
+    wait(lambda: not bench.groups.kill_exclusive())
 
 
 @pytest.mark.parametrize("has_pid_file", [False, True])

@@ -43,7 +43,7 @@ def test_the_new_instance_is_adopted_and_killed_with_the_lease(bench: Bench) -> 
             assert await examined == ("running", "")
             new = worker.pid
             assert new not in (0, old)
-            bench.groups.end()
+            bench.groups.kill_exclusive()
             await wait_for_exit(new)
 
     asyncio.run(scenario())

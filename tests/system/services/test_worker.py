@@ -114,7 +114,7 @@ def test_a_service_without_processes_has_a_pending_stop(bench: Bench) -> None:
     """Already during its start, which fails here otherwise."""
     bench.agent(start=f"[ -d {bench.groups.root}/owed/_app ] || exit 1")
     assert bench.run(START) == ["running"]
-    bench.groups.end()
+    bench.groups.kill_exclusive()
     assert bench.groups.owed() == ["app"]
     assert bench.run(LATE_STOP) == ["stopped"]
     assert not bench.groups.owed()

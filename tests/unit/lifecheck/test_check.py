@@ -272,7 +272,7 @@ def test_an_expiry_needs_a_setting_to_expire() -> None:
         check().set(0, {"for": "10m"})
 
 
-def test_a_timeout_that_is_not_given_follows_every() -> None:
+def test_an_unspecified_timeout_is_capped_at_the_probe_interval() -> None:
     """As in the file. A timeout that stayed short could fail a healthy service later."""
     subject = check("web", probe(timeout_ms=2000), probe(timeout_ms=500))
     for every, timeouts_ms, said in (
@@ -317,7 +317,7 @@ def test_old_restarts_leave_the_window() -> None:
     assert restarts.is_due(1000)
 
 
-def test_having_given_up_outlasts_the_window() -> None:
+def test_restarts_do_not_resume_when_their_time_window_has_passed() -> None:
     """The service did not recover, so time alone must not bring it back."""
     restarts = CheckRestarts(1, 1000)
     run(restarts, 0, 1)

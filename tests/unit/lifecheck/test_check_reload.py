@@ -49,7 +49,7 @@ def test_a_reload_keeps_failures_and_drops_overrides() -> None:
     assert str(subject.overrides) == ""
 
 
-def test_used_restarts_stay_used() -> None:
+def test_a_reload_keeps_the_restart_count() -> None:
     """Otherwise each reload would restart a broken service again."""
     subject = quick(on_fail=replace(RESTART, restarts=1))
     subject.restarts.started(0, 1)

@@ -22,7 +22,7 @@ def test_enough_processes_pass() -> None:
     assert ProcessCountRule(2, 0).evaluate(0, alive=2, exiting=0) == OK
 
 
-def test_too_few_fail_at_once() -> None:
+def test_too_few_processes_fail_the_probe_immediately() -> None:
     """Each millisecond of delay here adds to the outage."""
     assert ProcessCountRule(2, 0).evaluate(0, alive=1, exiting=0) == GONE
 
@@ -37,7 +37,7 @@ def test_one_exiting_process_among_many_is_not_a_failure() -> None:
     assert ProcessCountRule(1, 0).evaluate(0, alive=5, exiting=4) == OK
 
 
-def test_an_absence_waits_for_a_supervisor() -> None:
+def test_a_missing_process_is_tolerated_during_the_grace_period() -> None:
     """The supervisor may restart the service faster than the VIP moves."""
     presence = ProcessCountRule(1, 2000)
     assert presence.evaluate(100, alive=0, exiting=0) == ProcessCountOutcome(None, 2100)
@@ -46,7 +46,7 @@ def test_an_absence_waits_for_a_supervisor() -> None:
     assert presence.evaluate(2200, alive=0, exiting=0) == GONE
 
 
-def test_a_return_ends_the_absence() -> None:
+def test_a_restarted_process_resets_the_grace_period() -> None:
     """Two short absences must not add up to a long one."""
     presence = ProcessCountRule(1, 2000)
     presence.evaluate(0, alive=0, exiting=0)
@@ -224,7 +224,7 @@ def test_failures_between_successes_are_pending_with_a_window() -> None:
     assert detector.pending(60_000) == ""
 
 
-def test_an_absence_is_pending_while_it_may_still_end() -> None:
+def test_a_missing_process_is_shown_as_pending_during_the_grace_period() -> None:
     """With absent_for a supervisor has time, and the operator sees that it is needed."""
     detector = Detector(thresholds(), 0)
     feed(detector, "+")

@@ -66,7 +66,7 @@ def test_several_failures_give_the_first_reason_and_the_names_of_the_others() ->
     assert health(failed("a"), failed("b"), failed("c")).reason == "a: gone (also: b, c)"
 
 
-def test_dead_beats_unknown() -> None:
+def test_a_failed_check_takes_precedence_over_an_undecided_one() -> None:
     """One dead service is enough."""
     assert health(quick("db"), failed("web")).verdict == "dead"
 
@@ -183,7 +183,7 @@ def test_a_process_probe_is_shown_as_running_continuously() -> None:
     )
 
 
-def test_on_fail_reads_as_it_was_written() -> None:
+def test_on_fail_is_shown_as_configured() -> None:
     """Users compare it with the file. For restarts it shows how many were used."""
     assert check_row(quick(on_fail=OnFail("priority", by=3)), 0)["on_fail"] == "priority:-3"
     assert check_row(quick(on_fail=RESTART), 0)["on_fail"] == "restart 0/2"

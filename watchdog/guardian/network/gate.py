@@ -595,7 +595,7 @@ def clear(tag: str) -> str:
 class Gate:
     """The nftables VIP filter and its worker thread. `fd` is readable when replies are waiting.
 
-    The filter initially blocks VIP traffic. Only `end` and the constructor (raises OSError) block.
+    It starts closed. Only `destroy` and the constructor (raises OSError) block.
     """
 
     def __init__(self, vips: tuple[VipPlan, ...], tag: str, scheduling_class: str) -> None:
@@ -658,7 +658,7 @@ class Gate:
             else:
                 feed(answer)
 
-    def end(self) -> None:
+    def destroy(self) -> None:
         """Delete the nftables tables, waiting a limited time for the worker thread.
 
         If that times out, the tables remain, and they block the VIPs when the lease expires.

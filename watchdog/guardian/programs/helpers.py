@@ -275,8 +275,9 @@ class Helper:
             return
         try:
             if self.name in (KEEPER, RUNNER):
-                take = self._handler.take if self.name == KEEPER else self._handler.handle_runner
-                take(data, self._answer)
+                handler = self._handler
+                handle = handler.handle_keeper if self.name == KEEPER else handler.handle_runner
+                handle(data, self._answer)
                 return
             wanted = unpack_from_lifecheck(data)
         except PacketError as error:

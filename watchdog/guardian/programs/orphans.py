@@ -127,4 +127,4 @@ def _cgroups_of(pid: int) -> str:
 
 def _kill_now(pid: int) -> bool:
     found = processes.stat_of(pid)
-    return not found or processes.end(pid, found.start)
+    return not found or processes.ensure_dead(pid, found.start)

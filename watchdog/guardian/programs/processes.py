@@ -143,7 +143,7 @@ def kill(pid: int, start: int) -> bool:
     return True
 
 
-def end(pid: int, start: int) -> bool:
+def ensure_dead(pid: int, start: int) -> bool:
     """SIGKILL the process with this pid and start time. Return True once it is dead or a zombie."""
     try:
         fd = os.pidfd_open(pid)

@@ -119,11 +119,11 @@ class ProtectedVips:
 
         self._jobs.run(lambda: ledger.write_vips(self._node.data_dir, vips, routes), on_stored)
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Delete the nftables filter, VIP file and reservations. The VIPs must be released."""
         if self.gate:
             self._loop.forget(self.gate.fd)
-            self.gate.end()
+            self.gate.destroy()
         if self._targets.had_vips:
             ledger.forget_vips(self._node.data_dir)
         self._reserve(())

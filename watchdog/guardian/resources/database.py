@@ -141,7 +141,7 @@ class ProcessKiller:
             os.close(self._pidfd)
             self._pidfd = -1
 
-    def end(self) -> str:
+    def kill(self) -> str:
         """SIGKILL the server's remaining processes. Describe them, or return "" if none can run."""
         left = "" if self.blocked else self._kill_remaining()
         now_ns = clock.boot_ns()

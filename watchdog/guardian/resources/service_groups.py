@@ -89,7 +89,7 @@ class ServiceGroups:
         for kind in (HELD, PERMIT):
             make(f"{self.root}/{kind}{epoch}")
 
-    def end(self) -> str:
+    def kill_exclusive(self) -> str:
         """Forbid starts and SIGKILL all coordinator-only services. Return what remains, or ""."""
         for permit in _below(self.root, PERMIT):
             remove(permit)
@@ -122,7 +122,7 @@ class ServiceGroups:
     def tidy(self) -> None:
         """Remove the tree when the guardian exits, briefly waiting for its last processes."""
         for _ in range(REMOVALS_MAX):
-            is_left = self.end()
+            is_left = self.kill_exclusive()
             if self.owed():
                 return
             if not is_left:

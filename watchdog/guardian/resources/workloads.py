@@ -75,7 +75,7 @@ class PostgresTerminator:
     def is_killing(self) -> bool:
         return bool(self._killing)
 
-    def name(self, found: ServerFound) -> str:
+    def register(self, found: ServerFound) -> str:
         """Register a primary to kill at lease expiry. Return why that is impossible, or ""."""
         text = ""
         if found.is_primary:
@@ -97,7 +97,7 @@ class PostgresTerminator:
         self._feed(ServerRegistered(text))
         return ""
 
-    def end(self, text: str) -> None:
+    def kill(self, text: str) -> None:
         """Kill the server with the serialized identity `text`, and report when it has exited."""
         if text != self._killing:
             self._killing = text
@@ -107,7 +107,7 @@ class PostgresTerminator:
     def _poll_now(self) -> None:
         killer = self._killers.get(self._killing)
         is_first = killer is not None and not killer.has_killed
-        left = killer.end() if killer else ""
+        left = killer.kill() if killer else ""
         if left and is_first:
             self._log.warning("server_killed", left=left)
         if left:
@@ -135,7 +135,7 @@ class PostgresTerminator:
 def kill_leftover(server: str, log: GuardianLog) -> None:
     """Send SIGKILL to a dead guardian's primary. The first teardown waits for its exit."""
     if killer := ProcessKiller.of(server):
-        if left := killer.end():
+        if left := killer.kill():
             log.warning("server_killed", left=left)
         killer.close()
 
@@ -173,11 +173,11 @@ class ServiceTerminator:
         except OSError as error:
             self._feed(VipsAdded(ok=False, why=f"no cgroup for the services: {error}"))
 
-    def end(self) -> None:
+    def kill(self) -> None:
         """Kill the coordinator-only services, even a previous guardian's; repeat until all exit."""
         groups = self._groups = self._groups or ServiceGroups(self._tree)
         had_killed = groups.has_killed
-        self.is_killing = bool(groups.end())
+        self.is_killing = bool(groups.kill_exclusive())
         if groups.has_killed and not had_killed:
             self._log.warning("services_killed")
         if self.is_killing and not self._is_waiting:
@@ -193,7 +193,7 @@ class ServiceTerminator:
     def _poll_again(self) -> None:
         self._is_waiting = False
         if self.is_killing:
-            self.end()
+            self.kill()
 
 
 ADMIN_COMMANDS: Final = ("adopt", "start", "resume", "rejoin", "declare")
@@ -333,7 +333,7 @@ class KeeperHandler:
         self.hold_vips: Callable[[int], None] = lambda _: None
         self.is_server_bound: Callable[[int], bool] = lambda _: False
 
-    def take(self, data: bytes, answer: Answer) -> None:
+    def handle_keeper(self, data: bytes, answer: Answer) -> None:
         """Handle a request of the PostgreSQL manager process. Raises PacketError."""
         request = unpack_from_keeper(data)
         match request:

@@ -378,7 +378,7 @@ class ClaimState:
         self.out += self.epochs.save()
         if self.phase in ACTIVE:
             self.out.append(act.PermitServices(self._claim.epoch))
-        if self.phase is ClaimPhase.ADDING:  # with services, `_is_on` does not send it
+        if self.phase is ClaimPhase.ADDING:  # with services, `_enter_on` does not send it
             self.out.append(act.SendToNode(Escalated(self._claim.n)))
 
     def on_vips_changed(self, how: str, *, is_any_added: bool) -> None:
@@ -558,7 +558,7 @@ class ClaimState:
         if self.policy.has_vips:
             self.out.append(act.AddVips(self._claim.lifetime_s))
         else:
-            self._is_on()
+            self._enter_on()
 
     def on_vips_added(self, added: act.VipsAdded) -> None:
         """Handle the result of adding or refreshing the VIPs. An error releases them all."""
@@ -571,7 +571,7 @@ class ClaimState:
         if self._holds:
             return  # a late reply from an earlier period of leadership
         if self.phase is ClaimPhase.ADDING:
-            self._is_on()
+            self._enter_on()
         elif added.put_back:
             self.out += self._reconciler.put_back(self._now, added.put_back, self.epochs.last)
         if added.put_back or added.is_moved:
@@ -582,7 +582,7 @@ class ClaimState:
     def report_routes(self, error: str) -> None:
         self.out += self._reconciler.report_routes(error)
 
-    def _is_on(self) -> None:
+    def _enter_on(self) -> None:
         assert self._claim, "on without a claim"
         self.phase, self._is_hook_ok, self._is_hook_stale = ClaimPhase.ON, False, False
         if self._server != self.epochs.server:
@@ -676,7 +676,7 @@ class ClaimState:
         self, *, s: Instant, hard_ns: int, why: str, is_escalation_running: bool
     ) -> None:
         self.gating.forget()
-        self.out += self._reconciler.end()
+        self.out += self._reconciler.stop()
         self.gating.close()
         self._claim = self._hook_by = None
         self._holds.clear()

@@ -75,7 +75,7 @@ class VipReconciler:
         is_early = self._next_extra_check and not self._next_extra_check.is_past(now)
         self._extra_check = self._next_extra_check if is_early else Due(now, 0)
 
-    def end(self) -> list[act.Action]:
+    def stop(self) -> list[act.Action]:
         self._announce = self._refresh = None
         return self.leave_out("")
 

@@ -39,8 +39,8 @@ def test_an_ocf_agent_finds_its_shell_functions() -> None:
 
 def test_the_output_must_match_as_well() -> None:
     assert once(_sh("echo x; echo ready", output="^ready$")).ok
-    told = "no '^ready$' in its output: exit code 0: not ready"
-    assert once(_sh("echo not ready", output="^ready$")) == (False, told)
+    expected = "no '^ready$' in its output: exit code 0: not ready"
+    assert once(_sh("echo not ready", output="^ready$")) == (False, expected)
     assert not once(_sh("echo ready; exit 1", output="ready")).ok
     evil = once(_sh("printf '%060d' 0 | tr 0 a; echo b", output="(a+)+$"))
     assert "takes longer" in evil.detail
@@ -60,8 +60,8 @@ def test_a_command_that_hangs_is_shown_with_its_last_output() -> None:
         async with asyncio.TaskGroup() as tasks:
             run = tasks.create_task(subject.run())
             await until(lambda: "database" in subject.doing)
-            told = "running /bin/sh; its last output: connecting to the database"
-            assert subject.doing == told
+            expected = "running /bin/sh; its last output: connecting to the database"
+            assert subject.doing == expected
             run.cancel()
 
     asyncio.run(story())
@@ -79,7 +79,7 @@ def test_only_the_program_name_is_ever_shown(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("make", "told"),
+    ("make", "expected"),
     [
         (lambda file: None, "no such file"),
         (lambda file: file.mkdir(), "not a file"),
@@ -94,14 +94,14 @@ def test_only_the_program_name_is_ever_shown(tmp_path: Path) -> None:
     ids=["missing", "folder", "mode", "fifo", "junk", "interpreter"],
 )
 def test_the_error_for_a_program_that_cannot_be_started_names_the_reason(
-    tmp_path: Path, make: Any, told: str
+    tmp_path: Path, make: Any, expected: str
 ) -> None:
     """The probe fails, and lifecheck keeps running."""
     file = tmp_path / "check"
     make(file)
     outcome = once(_command(str(file)))
     assert not outcome.ok
-    assert outcome.detail.endswith(f"cannot be started: {told}")
+    assert outcome.detail.endswith(f"cannot be started: {expected}")
 
 
 def test_the_error_for_a_missing_program_has_the_searched_path() -> None:

@@ -40,7 +40,7 @@ def test_a_log_must_grow_in_time(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("kind", ["log_growth", "log_match"])
 @pytest.mark.parametrize(
-    ("make", "told"),
+    ("make", "expected"),
     [
         (lambda path: None, "does not exist"),
         (Path.mkdir, "not a regular file"),
@@ -50,7 +50,7 @@ def test_a_log_must_grow_in_time(tmp_path: Path) -> None:
     ids=["missing", "folder", "fifo", "loop"],
 )
 def test_a_path_that_is_not_a_log_fails_with_a_reason(
-    tmp_path: Path, kind: str, make: object, told: str
+    tmp_path: Path, kind: str, make: object, expected: str
 ) -> None:
     """A wrong path must not look healthy."""
     path = tmp_path / "log"
@@ -62,7 +62,7 @@ def test_a_path_that_is_not_a_log_fails_with_a_reason(
         else probe("log_match", path=str(path), pattern="x", hold_ms=1)
     )
     assert not outcome.ok
-    assert told in outcome.detail
+    assert expected in outcome.detail
 
 
 def test_a_file_must_be_there_and_new_enough(tmp_path: Path) -> None:

@@ -51,8 +51,8 @@ def test_an_unexpected_status_fails() -> None:
 def test_a_redirect_is_not_followed() -> None:
     """It would test a different URL than the configured one."""
     answer = saying(b"HTTP/1.1 302 F\r\nLocation: http://127.0.0.1/\r\n\r\n")
-    told = "http://HOST/x answered 302: redirects are not followed"
-    assert _ask(answer) == (False, told)
+    expected = "http://HOST/x answered 302: redirects are not followed"
+    assert _ask(answer) == (False, expected)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_a_huge_body_is_read_only_in_part() -> None:
 
 
 @pytest.mark.parametrize(
-    ("talk", "told"),
+    ("talk", "expected"),
     [
         (_closing, "http://HOST/x closed after saying nothing"),
         (saying(b"HTTP/1.1 2"), "http://HOST/x closed after saying 'HTTP/1.1 2'"),
@@ -98,9 +98,9 @@ def test_a_huge_body_is_read_only_in_part() -> None:
     ],
     ids=["nothing", "cut", "garbage", "smtp", "headers for ever"],
 )
-def test_an_invalid_answer_fails_with_a_reason(talk: Talk, told: str) -> None:
+def test_an_invalid_answer_fails_with_a_reason(talk: Talk, expected: str) -> None:
     """Another program may listen on the port."""
-    assert _ask(talk) == (False, told)
+    assert _ask(talk) == (False, expected)
 
 
 def test_a_listener_that_never_answers_blocks_the_run_until_it_is_cancelled() -> None:

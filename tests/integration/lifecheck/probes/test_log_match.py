@@ -70,8 +70,8 @@ def test_a_temporarily_missing_log_is_not_a_failure(tmp_path: Path) -> None:
         subject = _match(log, "PANIC")
         await look(subject)
         log.unlink()
-        told = f"{log} (does not exist now): 0 new lines, no match"
-        assert await look(subject) == (True, told)
+        expected = f"{log} (does not exist now): 0 new lines, no match"
+        assert await look(subject) == (True, expected)
         subject.close()
 
     asyncio.run(story())

@@ -121,8 +121,8 @@ def test_a_send_string_without_a_newline_gets_a_hint() -> None:
         async with listening(silence) as port:
             subject = probe("tcp", host="127.0.0.1", port=port, send="PING", expect="PONG")
             doing = await cancelled(subject)
-            told = f"127.0.0.1:{port} said nothing (`send` has no line end), not 'PONG'"
-            assert doing == told
+            expected = f"127.0.0.1:{port} said nothing (`send` has no line end), not 'PONG'"
+            assert doing == expected
 
     asyncio.run(story())
 

@@ -25,7 +25,7 @@ def test_an_unavailable_accelerator_is_reported_with_its_reason() -> None:
             async with watching(prefix(name), given=Accelerators(NAMES)) as watched:
                 await watched.until_alive(1)
                 assert watched.watch.accelerators() == [EXITING_POLL]
-                said = watched.log.told["accelerators_opened"]
+                said = watched.log.fields_of["accelerators_opened"]
                 assert said["used"] == EXITING_POLL
                 assert "process_connector: the guardian could not" in str(said["without"])
                 assert "exit_tracepoint: the guardian could not" in str(said["without"])
@@ -44,7 +44,7 @@ def test_a_descriptor_of_the_wrong_kind_is_refused(name: str) -> None:
         async with watching(prefix(title()), given=given) as watched:
             is_poll = name == EXITING_POLL
             assert watched.watch.accelerators() == ([name] if is_poll else [])
-            said = watched.log.told["accelerators_opened"]
+            said = watched.log.fields_of["accelerators_opened"]
             assert said["used"] == (name if is_poll else None)
             assert str(said["without"]).startswith("None" if is_poll else f"{name}: ")
 

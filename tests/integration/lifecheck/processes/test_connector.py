@@ -34,14 +34,14 @@ TRIES = 10
 
 def heard(connector: Connector, until_pid: int) -> set[int] | None:
     """The pids that it reports, until this one. None if events were lost."""
-    told: set[int] = set()
-    while until_pid not in told:
+    reported: set[int] = set()
+    while until_pid not in reported:
         assert readable(10, connector)
         changed, _, is_lost = connector.drain()
         if is_lost:
             return None
-        told |= changed
-    return told
+        reported |= changed
+    return reported
 
 
 def heard_of_a_storm(connector: Connector) -> set[int] | None:
@@ -52,11 +52,11 @@ def heard_of_a_storm(connector: Connector) -> set[int] | None:
         made = {int(pid) for pid in storm.communicate()[0].split()}
     assert (storm.returncode, len(made)) == (0, 600)
     with sleeper(title()) as last:
-        told = heard(connector, last.pid)
-    if told is None:
+        reported = heard(connector, last.pid)
+    if reported is None:
         return None
-    assert storm.pid in told
-    return told & made
+    assert storm.pid in reported
+    return reported & made
 
 
 def test_forks_threads_and_exits_do_not_wake_the_watch() -> None:
@@ -64,10 +64,10 @@ def test_forks_threads_and_exits_do_not_wake_the_watch() -> None:
     connector = Connector(open_process_connector())
     try:
         for _ in range(TRIES):  # other programs that start now may fill the queue
-            told = heard_of_a_storm(connector)
-            if told is not None:
+            reported = heard_of_a_storm(connector)
+            if reported is not None:
                 break
-        assert told == set()
+        assert reported == set()
     finally:
         connector.close()
 

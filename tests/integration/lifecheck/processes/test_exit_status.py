@@ -41,10 +41,15 @@ def test_the_signal_is_logged_after_the_exit_is_reported(names):
             async with watching(prefix(name), names=names) as watched:
                 await watched.until_alive(1)
                 at_report = []
-                watched.on_change = lambda: at_report.append("process_ended" in watched.log.told)
+                watched.on_change = lambda: at_report.append(
+                    "process_ended" in watched.log.fields_of
+                )
                 os.kill(child.pid, signal.SIGTERM)
-                await until(lambda: "process_ended" in watched.log.told)
-                assert watched.log.told["process_ended"] == {"pid": child.pid, "how": "signal 15"}
+                await until(lambda: "process_ended" in watched.log.fields_of)
+                assert watched.log.fields_of["process_ended"] == {
+                    "pid": child.pid,
+                    "how": "signal 15",
+                }
                 assert at_report[0] is False
                 assert state(child.pid) == "Z"
 
@@ -62,7 +67,10 @@ def test_the_process_connector_has_the_status_on_a_kernel_without_pidfd_info(mon
                 await watched.until_alive(1)
                 child.kill()
                 child.wait()
-                await until(lambda: "process_ended" in watched.log.told)
-                assert watched.log.told["process_ended"] == {"pid": child.pid, "how": "signal 9"}
+                await until(lambda: "process_ended" in watched.log.fields_of)
+                assert watched.log.fields_of["process_ended"] == {
+                    "pid": child.pid,
+                    "how": "signal 9",
+                }
 
     asyncio.run(story())

@@ -46,14 +46,14 @@ def test_an_exit_is_reported_by_one_of_the_rings() -> None:
     """The exit of a single thread is not reported."""
     fds = open_exit_tracepoint()
     rings = [PerfRingBuffer(fd) for fd in fds]
-    told: list[int] = []
+    reported: list[int] = []
     try:
         with sleeper(title()) as child:
             child.kill()
-            while child.pid not in told:
+            while child.pid not in reported:
                 assert readable(10, *fds)
-                told += [pid for one in rings for pid in one.drain()]
-        assert told.count(child.pid) == 1
+                reported += [pid for one in rings for pid in one.drain()]
+        assert reported.count(child.pid) == 1
     finally:
         for one in rings:
             one.close()

@@ -47,7 +47,7 @@ def test_a_file_in_place_of_the_directory_is_refused(tmp_path: Path) -> None:
         directories.prepare(str(file), directories.DATA_MODE, os.geteuid(), os.getegid())
 
 
-def test_the_node_gets_its_files_and_we_keep_ours(tmp_path: Path) -> None:
+def test_all_files_but_the_guardians_are_chowned_to_the_node_user(tmp_path: Path) -> None:
     """When the user of the service changes.
 
     Hard links may lead to any file, so they are left alone.
@@ -168,10 +168,10 @@ def test_a_second_guardian_in_the_same_run_directory_is_refused_with_a_remedy(
     """Both would have the same control socket. The first one is not disturbed."""
     first = directories.take_run_lock(str(tmp_path), "/var/lib/one", is_shared=False)
     for is_shared in (False, True):
-        with pytest.raises(directories.LockedError, match=r"another cluster\.run_dir") as told:
+        with pytest.raises(directories.LockedError, match=r"another cluster\.run_dir") as refusal:
             directories.take_run_lock(str(tmp_path), "/var/lib/two", is_shared=is_shared)
-        assert f"{tmp_path} is used by pid {os.getpid()}" in str(told.value)
-        assert "/var/lib/one" in str(told.value)
+        assert f"{tmp_path} is used by pid {os.getpid()}" in str(refusal.value)
+        assert "/var/lib/one" in str(refusal.value)
     os.close(first)
     os.close(directories.take_run_lock(str(tmp_path), "/var/lib/two", is_shared=False))
 

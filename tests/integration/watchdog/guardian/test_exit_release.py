@@ -6,7 +6,7 @@ from watchdog.child.packets import ArmExitRelease
 from watchdog.guardian.sentinel import ExitReleaseSender
 
 
-def test_each_peer_gets_the_datagram() -> None:
+def test_each_peer_gets_the_exit_release() -> None:
     """Also those after an address that cannot be reached."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as peer:
         peer.bind(("127.0.0.1", 0))

@@ -44,7 +44,7 @@ def test_a_saved_record_is_found(tmp_path: Path) -> None:
         assert load(tmp_path) == (LedgerRecord(epoch, dirty=epoch % 2 == 0), "")
 
 
-def test_damage_leaves_a_lower_bound_and_a_pending_hook(tmp_path: Path) -> None:
+def test_a_damaged_ledger_yields_the_older_epoch_and_a_pending_hook(tmp_path: Path) -> None:
     """The newest record may be lost. The next save repairs the file."""
     file = LedgerFile(str(tmp_path), CLUSTER, "alpha")
     file.load()
@@ -222,7 +222,7 @@ VIPS = tuple(VipPlan(f"v{last}", f"10.8.0.{last}", 32, 4, "lo") for last in (1, 
         ("", "", 0o666),
     ],
 )
-def test_an_untrusted_list_is_ignored(tmp_path: Path, old: str, new: str, mode: int) -> None:
+def test_an_untrusted_vip_file_is_ignored(tmp_path: Path, old: str, new: str, mode: int) -> None:
     """It is of an earlier boot, damaged, or open to other users."""
     assert ledger.write_vips(str(tmp_path), VIPS) == ""
     assert ledger.read_vips(str(tmp_path)) == VIPS

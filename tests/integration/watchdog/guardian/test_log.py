@@ -79,7 +79,7 @@ def test_a_socket_is_written_without_waiting() -> None:
     theirs.close()
 
 
-def test_a_line_is_cut() -> None:
+def test_a_long_log_line_is_truncated() -> None:
     """So that it fits into a pipe as a whole."""
     readable, writable = os.pipe()
     GuardianLog(writable, is_json=False, node="alpha").info(

@@ -29,7 +29,7 @@ def test_a_deadline_wakes_the_loop() -> None:
     assert turns
 
 
-def test_calls_come_in_their_order_and_once(monkeypatch) -> None:
+def test_timers_fire_once_and_in_order(monkeypatch) -> None:
     """Not before their time."""
     loop, said = EventLoop(), []
     now = clock.now()
@@ -90,7 +90,7 @@ def test_the_callback_runs_at_the_earliest_deadline_and_not_before() -> None:
     assert seen == [True]
 
 
-def test_a_thousand_changes_make_few_calls() -> None:
+def test_frequent_deadline_changes_create_few_timers() -> None:
     """The loop has a limited number of them, and a faulty helper may cause many changes."""
     loop = EventLoop()
     dues = [Due(clock.now(), 60 * SECOND)]

@@ -28,7 +28,7 @@ def test_nothing_is_opened_before_the_first_pet() -> None:
         assert not dog.is_armed
         assert dog.close() == ""
         assert not made.is_open()
-        assert made.told() == b""
+        assert made.written() == b""
 
 
 def test_the_first_pet_arms_the_device_with_the_configured_timeout() -> None:
@@ -39,7 +39,7 @@ def test_the_first_pet_arms_the_device_with_the_configured_timeout() -> None:
         assert dog.is_armed
         assert made.timeout_s == 2
         assert dog.pet() == ""
-        assert made.told() == b"\0\0"
+        assert made.written() == b"\0\0"
         dog.close()
 
 
@@ -50,10 +50,10 @@ def test_the_device_is_disarmed_by_magic_close_and_can_be_armed_again() -> None:
         assert dog.close() == ""
         assert not dog.is_armed
         assert not made.is_open()
-        assert made.told() == b"\0V"
+        assert made.written() == b"\0V"
         assert dog.pet() == ""
         assert dog.close() == ""
-        assert made.told() == b"\0V"
+        assert made.written() == b"\0V"
 
 
 def test_no_child_inherits_the_device() -> None:
@@ -87,7 +87,7 @@ def test_an_unsuitable_device_is_refused_and_disarmed(
         assert sentence in fault
         assert not dog.is_armed
         assert not made.is_open()
-        assert made.told() == b"V"
+        assert made.written() == b"V"
 
 
 def test_a_device_with_a_fixed_timeout_is_used_if_it_fits() -> None:
@@ -158,7 +158,7 @@ def test_an_unsuitable_device_is_refused_without_opening_it(
     with device() as made:
         fault = watchdog_problem(made.path, 2, made.class_folder(tmp_path, **attributes))
         assert sentence in fault
-        assert made.told() == b""
+        assert made.written() == b""
 
 
 def test_a_start_tries_a_device_that_can_be_disarmed_again(tmp_path: Path) -> None:
@@ -166,11 +166,11 @@ def test_a_start_tries_a_device_that_can_be_disarmed_again(tmp_path: Path) -> No
     with device() as made:
         sysfs = made.class_folder(tmp_path, nowayout="0", min_timeout="1", max_timeout="0")
         assert watchdog_problem(made.path, 2, sysfs) == ""
-        assert made.told() == b"\0V"
+        assert made.written() == b"\0V"
         assert not made.is_open()
         made.options = 0x8080
         assert "has no magic close" in watchdog_problem(made.path, 2, sysfs)
-        assert made.told() == b"V"
+        assert made.written() == b"V"
 
 
 def test_a_start_does_not_open_a_device_that_may_stay_armed(
@@ -180,7 +180,7 @@ def test_a_start_does_not_open_a_device_that_may_stay_armed(
     with device() as made:
         assert watchdog_problem(made.path, 2, str(tmp_path)) == ""
         assert watchdog_problem(made.path, 2, str(tmp_path / "none")) == ""
-        assert made.told() == b""
+        assert made.written() == b""
 
 
 def test_a_start_refuses_a_path_that_is_no_device(tmp_path: Path) -> None:

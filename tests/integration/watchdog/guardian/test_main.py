@@ -19,7 +19,7 @@ class FakeGuardian:
         print("kept" if first() else "freed")
         return main.act.ExitGuardian(0, "")
 
-main._turn(FakeGuardian(), None, None, types.SimpleNamespace(info=lambda *_, **__: None))
+main._run_loop(FakeGuardian(), None, None, types.SimpleNamespace(info=lambda *_, **__: None))
 """
 
 

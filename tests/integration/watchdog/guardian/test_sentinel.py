@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.sentinel_stage import (
+from tests.integration.sentinel_rig import (
     PATIENCE_S,
     SLACK_MS,
     VIPS,
-    Stage,
+    SentinelRig,
     is_alive,
-    stage,
+    rig,
     wait_for,
 )
 from watchdog.guardian import directories
@@ -40,27 +40,27 @@ def root() -> None:
 
 
 @pytest.fixture
-def well(tmp_path: Path, root: None) -> Iterator[Stage]:
+def well(tmp_path: Path, root: None) -> Iterator[SentinelRig]:
     """A guardian with VIPs and no hooks."""
-    with stage(tmp_path) as made:
+    with rig(tmp_path) as made:
         yield made
 
 
 @pytest.fixture
-def hooked(tmp_path: Path, root: None) -> Iterator[Stage]:
+def hooked(tmp_path: Path, root: None) -> Iterator[SentinelRig]:
     """A guardian with VIPs and an escalation hook."""
-    with stage(tmp_path, escalation=True) as made:
+    with rig(tmp_path, escalation=True) as made:
         yield made
 
 
 @pytest.fixture
-def owing(tmp_path: Path, root: None) -> Iterator[Stage]:
+def owing(tmp_path: Path, root: None) -> Iterator[SentinelRig]:
     """A guardian with VIPs and a de-escalation hook."""
-    with stage(tmp_path, escalation=True, de_escalation=True) as made:
+    with rig(tmp_path, escalation=True, de_escalation=True) as made:
         yield made
 
 
-def _listener(made: Stage) -> socket.socket:
+def _listener(made: SentinelRig) -> socket.socket:
     def make() -> socket.socket:
         listener = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         listener.bind(("127.0.0.1", 0))
@@ -79,14 +79,14 @@ def _heard(listener: socket.socket) -> list[bytes]:
             return found
 
 
-def _wait_ended(made: Stage) -> None:
+def _wait_ended(made: SentinelRig) -> None:
     wait_for("the sentinel ended", lambda: not is_alive(made.pid))
 
 
 # --- the guardian is killed
 
 
-def test_a_killed_guardian_leaves_no_vip(well: Stage) -> None:
+def test_a_killed_guardian_leaves_no_vip(well: SentinelRig) -> None:
     """Long before `hard`. Then the sentinel exits."""
     well.go_on(LONG_MS)
     well.signal(signal.SIGKILL)
@@ -95,7 +95,7 @@ def test_a_killed_guardian_leaves_no_vip(well: Stage) -> None:
     assert well.logged("event=sentinel_acted")
 
 
-def test_vips_are_also_removed_if_no_lease_was_watched(well: Stage) -> None:
+def test_vips_are_also_removed_if_no_lease_was_watched(well: SentinelRig) -> None:
     """Removing what should not be there does no harm."""
     well.order("add")
     well.signal(signal.SIGKILL)
@@ -103,7 +103,7 @@ def test_vips_are_also_removed_if_no_lease_was_watched(well: Stage) -> None:
     assert well.vips == 0
 
 
-def test_a_write_torn_by_the_kill_changes_nothing(well: Stage) -> None:
+def test_a_write_torn_by_the_kill_changes_nothing(well: SentinelRig) -> None:
     """The last complete record counts."""
     well.go_on(LONG_MS)
     well.order("tear")
@@ -113,7 +113,7 @@ def test_a_write_torn_by_the_kill_changes_nothing(well: Stage) -> None:
 
 
 def test_the_sentinel_holds_the_node_lock_until_done_and_never_the_guardian_lock(
-    well: Stage,
+    well: SentinelRig,
 ) -> None:
     """The next guardian must not start while the sentinel still acts."""
     held = {fd.readlink() for fd in Path(f"/proc/{well.pid}/fd").iterdir()}
@@ -129,7 +129,9 @@ def test_the_sentinel_holds_the_node_lock_until_done_and_never_the_guardian_lock
     _wait_ended(well)
 
 
-def test_a_stopped_sentinel_of_a_dead_guardian_is_killed_by_the_successor(well: Stage) -> None:
+def test_a_stopped_sentinel_of_a_dead_guardian_is_killed_by_the_successor(
+    well: SentinelRig,
+) -> None:
     """The next guardian has removed everything before it takes this lock."""
     os.kill(well.pid, signal.SIGSTOP)
     well.signal(signal.SIGKILL)
@@ -139,7 +141,9 @@ def test_a_stopped_sentinel_of_a_dead_guardian_is_killed_by_the_successor(well: 
     assert killed == [well.pid]
 
 
-def test_a_surviving_node_process_is_killed_before_its_exit_release_is_sent(well: Stage) -> None:
+def test_a_surviving_node_process_is_killed_before_its_exit_release_is_sent(
+    well: SentinelRig,
+) -> None:
     pid = well.order("spawn", *SLEEPER)
     well.order("node", pid)
     well.signal(signal.SIGKILL)
@@ -150,7 +154,7 @@ def test_a_surviving_node_process_is_killed_before_its_exit_release_is_sent(well
 # --- the guardian is stopped
 
 
-def test_a_stopped_guardian_leaves_no_vip_beyond_hard(well: Stage) -> None:
+def test_a_stopped_guardian_leaves_no_vip_beyond_hard(well: SentinelRig) -> None:
     """The sentinel waits as long as possible, because the guardian may only be slow."""
     began = clock.now().boot_ns
     well.go_on(HARD_MS)
@@ -164,7 +168,7 @@ def test_a_stopped_guardian_leaves_no_vip_beyond_hard(well: Stage) -> None:
     assert is_alive(well.guardian.pid)
 
 
-def test_the_deadline_follows_lease_renewals(well: Stage) -> None:
+def test_the_deadline_follows_lease_renewals(well: SentinelRig) -> None:
     """Renewals do not wake the sentinel, and the newest one counts."""
     hard_ms = 3000
     well.go_on(hard_ms)
@@ -176,13 +180,15 @@ def test_the_deadline_follows_lease_renewals(well: Stage) -> None:
     wait_for("off", lambda: well.vips == 0)
 
 
-def test_a_lease_that_has_already_expired_is_torn_down_immediately(well: Stage) -> None:
+def test_a_lease_that_has_already_expired_is_torn_down_immediately(well: SentinelRig) -> None:
     well.order("add")
     well.order("watch", 10_000, HARD_MS)
     wait_for("off", lambda: well.vips == 0)
 
 
-def test_a_vip_that_comes_back_while_the_guardian_is_late_is_removed_again(well: Stage) -> None:
+def test_a_vip_that_comes_back_while_the_guardian_is_late_is_removed_again(
+    well: SentinelRig,
+) -> None:
     """The guardian may have been stopped while it added a VIP, and then run for a moment."""
     well.go_on(HARD_MS)
     wait_for("off", lambda: well.vips == 0)
@@ -190,7 +196,7 @@ def test_a_vip_that_comes_back_while_the_guardian_is_late_is_removed_again(well:
     wait_for("off again", lambda: well.vips == 0)
 
 
-def test_the_sentinel_does_not_disturb_a_new_tenure(well: Stage) -> None:
+def test_the_sentinel_does_not_disturb_a_new_tenure(well: SentinelRig) -> None:
     """What was removed for an old tenure does not matter for a new one."""
     well.go_on(HARD_MS)
     wait_for("off", lambda: well.vips == 0)
@@ -201,7 +207,7 @@ def test_the_sentinel_does_not_disturb_a_new_tenure(well: Stage) -> None:
     assert well.vips == len(VIPS)
 
 
-def test_the_sentinel_does_nothing_while_the_page_says_off(well: Stage) -> None:
+def test_the_sentinel_does_nothing_while_the_page_says_off(well: SentinelRig) -> None:
     """While the page says off, old times in it do not matter."""
     well.order("watch", 0, HARD_MS)
     well.order("unwatch")
@@ -214,7 +220,7 @@ def test_the_sentinel_does_nothing_while_the_page_says_off(well: Stage) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
-def test_processes_in_the_hooks_cgroup_are_killed(hooked: Stage, number: int) -> None:
+def test_processes_in_the_hooks_cgroup_are_killed(hooked: SentinelRig, number: int) -> None:
     """If there is a cgroup, it alone shows which processes belong to hooks."""
     procs = hooked.hook_group / "cgroup.procs"
     with subprocess.Popen(SLEEPER, start_new_session=True) as unmarked:
@@ -226,7 +232,9 @@ def test_processes_in_the_hooks_cgroup_are_killed(hooked: Stage, number: int) ->
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
-def test_processes_of_hooks_are_found_without_their_parents(hooked: Stage, number: int) -> None:
+def test_processes_of_hooks_are_found_without_their_parents(
+    hooked: SentinelRig, number: int
+) -> None:
     """Also a daemon that forked twice, in a session of its own, without the hook's environment."""
     file = hooked.folder / "daemon"
     script = f"setsid env -i sh -c 'sleep 300 & echo $! > {file}; wait' & exit 0"
@@ -240,9 +248,9 @@ def test_processes_of_hooks_are_found_without_their_parents(hooked: Stage, numbe
     wait_for("off", lambda: hooked.vips == 0)
 
 
-def test_unrelated_processes_are_spared(hooked: Stage) -> None:
+def test_unrelated_processes_are_spared(hooked: SentinelRig) -> None:
     """Processes that the guardian has not started have no mark, whatever their name is."""
-    with stage(_folder(hooked, "other"), escalation=True) as other:
+    with rig(_folder(hooked, "other"), escalation=True) as other:
         pid = other.order("spawn", *SLEEPER)
         hooked.go_on(LONG_MS)
         hooked.signal(signal.SIGKILL)
@@ -250,7 +258,7 @@ def test_unrelated_processes_are_spared(hooked: Stage) -> None:
         assert is_alive(pid)
 
 
-def _folder(made: Stage, name: str) -> Path:
+def _folder(made: SentinelRig, name: str) -> Path:
     folder = made.folder / name
     folder.mkdir()
     return folder
@@ -259,7 +267,7 @@ def _folder(made: Stage, name: str) -> Path:
 # --- the exit release
 
 
-def test_the_exit_release_is_sent_three_times_after_the_guardian_dies(well: Stage) -> None:
+def test_the_exit_release_is_sent_three_times_after_the_guardian_dies(well: SentinelRig) -> None:
     listener = _listener(well)
     pid = well.order("spawn", *SLEEPER)
     well.order("node", pid)
@@ -272,7 +280,7 @@ def test_the_exit_release_is_sent_three_times_after_the_guardian_dies(well: Stag
     listener.close()
 
 
-def test_the_exit_release_of_a_reaped_node_process_is_sent_too(well: Stage) -> None:
+def test_the_exit_release_of_a_reaped_node_process_is_sent_too(well: SentinelRig) -> None:
     """The guardian died before it could send it, and there is no newer node process."""
     listener = _listener(well)
     well.order("node", well.order("spawn", *SLEEPER))
@@ -284,7 +292,7 @@ def test_the_exit_release_of_a_reaped_node_process_is_sent_too(well: Stage) -> N
     listener.close()
 
 
-def test_a_new_node_process_does_not_inherit_the_previous_exit_release(well: Stage) -> None:
+def test_a_new_node_process_does_not_inherit_the_previous_exit_release(well: SentinelRig) -> None:
     listener = _listener(well)
     for _ in range(2):
         well.order("node", well.order("spawn", *SLEEPER))
@@ -296,7 +304,7 @@ def test_a_new_node_process_does_not_inherit_the_previous_exit_release(well: Sta
     listener.close()
 
 
-def test_no_exit_release_is_sent_for_a_stopped_guardian(well: Stage) -> None:
+def test_no_exit_release_is_sent_for_a_stopped_guardian(well: SentinelRig) -> None:
     """Its node process may be alive, and the guardian may continue."""
     listener = _listener(well)
     well.order("node", well.order("spawn", *SLEEPER))
@@ -311,7 +319,7 @@ def test_no_exit_release_is_sent_for_a_stopped_guardian(well: Stage) -> None:
 
 @pytest.mark.parametrize("is_on", [True, False])
 def test_no_exit_release_is_sent_while_a_de_escalation_hook_is_pending(
-    owing: Stage, *, is_on: bool
+    owing: SentinelRig, *, is_on: bool
 ) -> None:
     """What the hook stops may run on another host. A node that never escalated needs no hook."""
     listener = _listener(owing)
@@ -330,21 +338,21 @@ def test_no_exit_release_is_sent_while_a_de_escalation_hook_is_pending(
 # --- stopping the sentinel
 
 
-def test_a_clean_stop_of_the_sentinel_leaves_the_vip_alone(well: Stage) -> None:
+def test_a_clean_stop_of_the_sentinel_leaves_the_vip_alone(well: SentinelRig) -> None:
     well.go_on(LONG_MS)
     well.order("end")
     assert not is_alive(well.pid)
     assert well.vips == len(VIPS)
 
 
-def test_a_frozen_sentinel_can_be_stopped(well: Stage) -> None:
+def test_a_frozen_sentinel_can_be_stopped(well: SentinelRig) -> None:
     """The stop of the daemon must not wait for it."""
     os.kill(well.pid, signal.SIGSTOP)
     well.order("end")
     assert not is_alive(well.pid)
 
 
-def test_the_sentinel_ignores_signals_of_the_service_manager(well: Stage) -> None:
+def test_the_sentinel_ignores_signals_of_the_service_manager(well: SentinelRig) -> None:
     """At a stop every process of the unit gets a signal.
 
     The sentinel must first finish its work.
@@ -361,7 +369,7 @@ def test_a_real_time_sentinel_has_a_higher_priority_than_the_guardian(
     tmp_path: Path, root: None
 ) -> None:
     """Its memory is locked, too."""
-    with stage(tmp_path, scheduling="rt") as made:
+    with rig(tmp_path, scheduling="rt") as made:
         assert os.sched_getscheduler(made.pid) == os.SCHED_RR
         assert os.sched_getparam(made.pid).sched_priority == 11
         status = Path(f"/proc/{made.pid}/status").read_text()

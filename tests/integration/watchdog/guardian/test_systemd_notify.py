@@ -31,7 +31,7 @@ def nothing() -> None:
     """Called after each callback of the loop."""
 
 
-def test_the_state_arrives(tmp_path: Path, manager: socket.socket) -> None:
+def test_a_notification_reaches_the_systemd_socket(tmp_path: Path, manager: socket.socket) -> None:
     """systemd expects one datagram."""
     SystemdNotifier(environment(tmp_path)).send("READY=1")
     assert manager.recv(100) == b"READY=1"
@@ -48,7 +48,7 @@ def test_abstract_addresses_work_too() -> None:
         assert manager.recv(100) == b"STOPPING=1\nEXTEND_TIMEOUT_USEC=25000000"
 
 
-def test_without_a_manager_nothing_happens(tmp_path: Path) -> None:
+def test_nothing_is_sent_without_a_notify_socket(tmp_path: Path) -> None:
     """The daemon was started manually, or the service manager has exited."""
     SystemdNotifier({}).send("READY=1")
     SystemdNotifier({"NOTIFY_SOCKET": str(tmp_path / "gone")}).send("READY=1")

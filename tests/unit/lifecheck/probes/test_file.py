@@ -12,6 +12,6 @@ def test_a_file_must_not_be_older_than_allowed() -> None:
     assert evaluate("/f", 1e9, None).ok
 
 
-def test_a_file_from_the_future_is_new() -> None:
+def test_a_modification_time_in_the_future_counts_as_recent() -> None:
     """After the clock was set back, a file may be newer than now."""
     assert evaluate("/f", -500.0, 1) == (True, "/f was written 0.0 s ago")

@@ -43,7 +43,7 @@ def test_too_many_new_pids_are_not_read_one_by_one() -> None:
 
 
 @given(st.lists(st.integers(1, 40), max_size=50))
-def test_no_number_is_missed_or_given_twice(steps: list[int]) -> None:
+def test_every_new_pid_is_returned_exactly_once(steps: list[int]) -> None:
     """This includes the step from the highest pid to the lowest."""
     new, last, expected, seen = NewPidTracker(TOP - 200, TOP), TOP - 200, [], []
     for step in steps:

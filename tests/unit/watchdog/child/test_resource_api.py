@@ -48,12 +48,12 @@ def test_a_report_reaches_the_core_and_never_calls_the_node_unhealthy():
     ]
 
 
-def test_no_record_differs_from_an_unknown_one_which_a_manager_of_0_2_0_has():
+def test_an_empty_record_differs_from_the_unknown_record_of_version_0_2_0():
     assert [parsed(ResourceReport(record=one)).manager.record for one in ("", None)] == ["", None]
     assert parse_verb({"verb": "report", "own": {"verdict": "alive"}}).own.manager.record is None
 
 
-def test_during_a_change_a_quorum_is_one_of_both_lists() -> None:
+def test_a_membership_change_needs_a_quorum_of_the_old_and_the_new_voters() -> None:
     """Otherwise the next voters might not remember the line."""
     cluster_view = ClusterView(
         need=2, weight=1, others=(PeerView("b", 1, ""), PeerView("c", 1, ""))

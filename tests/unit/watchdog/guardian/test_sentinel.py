@@ -31,12 +31,12 @@ def _record() -> tuple[bytearray, SharedRecord]:
     return memory, SharedRecord(memoryview(memory), SIZE)
 
 
-def test_nothing_written_is_nothing_read() -> None:
+def test_an_unwritten_shared_record_has_no_value() -> None:
     """Zeros are not an empty payload."""
     assert _record()[1].read() is None
 
 
-def test_the_newest_is_read() -> None:
+def test_a_shared_record_returns_the_latest_write() -> None:
     """Also if it is empty, or has the maximum size."""
     _, record = _record()
     for payload in (b"one", b"", b"x" * SIZE, b"four"):
@@ -62,7 +62,7 @@ def test_an_interrupted_write_leaves_the_previous_value() -> None:
 
 @pytest.mark.slow
 @given(st.binary(max_size=SIZE), st.binary(max_size=SIZE), st.data())
-def test_any_mixture_of_two_writes_is_one_of_them(
+def test_a_torn_write_yields_either_the_old_or_the_new_value(
     first: bytes, second: bytes, data: st.DataObject
 ) -> None:
     """On some processors bytes become visible in another order."""

@@ -23,22 +23,24 @@ def _network() -> Iterator[None]:
 
 def test_a_change_of_the_interface_is_reported_when_it_can_be_used() -> None:
     """A new hardware address, a carrier that is back, and a new interface with the same name."""
-    told: list[object] = []
-    changes = AddressMonitor((VIP,), lambda: told.append("removed"), lambda *how: told.append(how))
+    reported: list[object] = []
+    changes = AddressMonitor(
+        (VIP,), lambda: reported.append("removed"), lambda *how: reported.append(how)
+    )
 
     def after(act: Callable[[], None]) -> list[object]:
-        told.clear()
+        reported.clear()
         act()
         changes.take()
-        return list(told)
+        return list(reported)
 
-    def until_told(act: Callable[[], None]) -> list[object]:
+    def until_reported(act: Callable[[], None]) -> list[object]:
         after(act)
         end = time.monotonic() + PATIENCE_S
-        while not told and time.monotonic() < end:
+        while not reported and time.monotonic() < end:
             time.sleep(0.02)
             changes.take()
-        return list(told)
+        return list(reported)
 
     try:
         assert after(lambda: ip("address add 10.77.0.100/24 dev v0")) == []
@@ -50,12 +52,12 @@ def test_a_change_of_the_interface_is_reported_when_it_can_be_used() -> None:
         assert after(lambda: ip("link set v1 down")) == []
         while "state UP" in ip("link show v0"):  # the kernel reports a carrier late
             time.sleep(0.02)
-        assert until_told(lambda: ip("link set v1 up")) == [("v0 is up again", False)]
+        assert until_reported(lambda: ip("link set v1 up")) == [("v0 is up again", False)]
         ip("link set v0 down")
-        assert until_told(lambda: ip("link set v0 up")) == [("v0 is up again", True)]
+        assert until_reported(lambda: ip("link set v0 up")) == [("v0 is up again", True)]
         assert after(lambda: ip("link del v0")) == []
         ip("link add v0 type veth peer name v1")
         ip("link set v1 up")
-        assert until_told(lambda: ip("link set v0 up")) == [("v0 is a new interface", False)]
+        assert until_reported(lambda: ip("link set v0 up")) == [("v0 is a new interface", False)]
     finally:
         changes.close()

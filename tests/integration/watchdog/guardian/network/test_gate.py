@@ -32,7 +32,7 @@ def made() -> Iterator[Gate]:
     with private_network():
         found = Gate(VIPS, "test", "normal")
         yield found
-        found.end()
+        found.destroy()
 
 
 def answers(made: Gate, count: int) -> list[act.Input]:
@@ -118,13 +118,13 @@ def test_destroying_a_gate_has_a_timeout(made: Gate, monkeypatch: pytest.MonkeyP
     """The guardian must exit in time, even if the kernel is blocked."""
     monkeypatch.setattr(gate, "END_S", 0.1)
     stuck = Stuck(made)
-    made.end()
+    made.destroy()
     assert "quorumdog_test" in listed()
     stuck.let_go()
     monkeypatch.setattr(gate, "END_S", PATIENCE_S)
-    made.end()
+    made.destroy()
     assert listed() == ""
-    made.end()
+    made.destroy()
     made.open_ticket(1, 9, 5000 * MS)
     made.check()
 

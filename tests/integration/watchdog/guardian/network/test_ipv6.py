@@ -9,7 +9,7 @@ from watchdog.guardian.network import link
 
 
 @pytest.mark.root
-def test_the_true_reason_is_given() -> None:
+def test_the_reason_why_an_interface_has_no_ipv6_is_reported() -> None:
     """IPv6 is switched off, or the MTU is too small for it."""
     with private_cable():
         assert link.why_ipv6_is_off("v0") == ""
@@ -20,6 +20,6 @@ def test_the_true_reason_is_given() -> None:
         assert link.why_ipv6_is_off("v0") == "its MTU is 1200, and IPv6 needs 1280"
 
 
-def test_a_kernel_without_ipv6_is_named() -> None:
+def test_a_kernel_without_ipv6_is_reported() -> None:
     """A deleted interface looks the same here, but is another error."""
     assert link.why_ipv6_is_off("no-such-link") == "the kernel of this machine runs without IPv6"

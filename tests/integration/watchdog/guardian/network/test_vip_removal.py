@@ -123,7 +123,9 @@ def test_a_vip_on_another_interface_or_with_another_prefix_is_found_and_removed(
     assert kernel.addresses == [STRANGER]
 
 
-def test_deletions_come_first_and_one_whole_list_is_enough(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_vips_are_deleted_first_and_verified_by_one_complete_dump(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """A list of thousands of addresses takes longer than all else, and there is little time."""
     kernel = FakeKernel(at(V4), at(V6))
     assert vips_on(kernel, monkeypatch).remove() == ""

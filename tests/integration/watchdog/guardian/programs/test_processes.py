@@ -33,17 +33,17 @@ def _start_of(pid: int) -> int:
 
 def test_a_killed_process_counts_as_gone_even_as_a_zombie(sleeper: subprocess.Popen[bytes]) -> None:
     start = _start_of(sleeper.pid)
-    processes.end(sleeper.pid, start)
+    processes.ensure_dead(sleeper.pid, start)
     os.waitid(os.P_PID, sleeper.pid, os.WEXITED | os.WNOWAIT)
-    assert processes.end(sleeper.pid, start)
+    assert processes.ensure_dead(sleeper.pid, start)
     assert sleeper.wait() == -signal.SIGKILL
-    assert processes.end(sleeper.pid, start)
+    assert processes.ensure_dead(sleeper.pid, start)
 
 
 def test_a_process_that_has_reused_the_pid_is_spared(
     sleeper: subprocess.Popen[bytes],
 ) -> None:
-    assert processes.end(sleeper.pid, _start_of(sleeper.pid) - 1)
+    assert processes.ensure_dead(sleeper.pid, _start_of(sleeper.pid) - 1)
     assert sleeper.poll() is None
 
 
@@ -88,7 +88,7 @@ def test_only_our_own_descendants_are_found_without_spared_ones() -> None:
             child.wait()
 
 
-def test_a_child_from_before_our_mark_is_not_ours() -> None:
+def test_a_child_started_before_the_mark_was_set_is_not_listed() -> None:
     """The start script of a container may start a service, and then become the daemon by exec."""
     program = (
         "import subprocess; from watchdog.guardian.programs import processes;"

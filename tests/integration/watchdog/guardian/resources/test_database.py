@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration import fake_postgresql
-from tests.integration.sentinel_stage import is_alive, wait_for
+from tests.integration.sentinel_rig import is_alive, wait_for
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.processes import find_cgroup_mount
 from watchdog.guardian.resources.database import ProcessKiller, ServerIdentity, identify, read
@@ -83,17 +83,17 @@ def found(server: Running, group: Path | None) -> ServerIdentity:
     return known
 
 
-def end(ender: ProcessKiller) -> list[str]:
+def kill_until_gone(killer: ProcessKiller) -> list[str]:
     """Kill the server. Return what was left at each poll."""
-    said: list[str] = []
+    remaining: list[str] = []
 
     def is_over() -> bool:
-        said.append(ender.end())
-        return not said[-1]
+        remaining.append(killer.kill())
+        return not remaining[-1]
 
     wait_for("the end", is_over)
-    ender.close()
-    return said
+    killer.close()
+    return remaining
 
 
 def test_every_process_and_program_of_a_server_is_killed(
@@ -101,9 +101,9 @@ def test_every_process_and_program_of_a_server_is_killed(
 ) -> None:
     """A program may write elsewhere."""
     with running(tmp_path, group) as server:
-        said = end(ProcessKiller(found(server, group)))
+        remaining = kill_until_gone(ProcessKiller(found(server, group)))
         assert server.alive == []
-        assert said[0] == f"processes of the database server with pid {server.pids[0]}"
+        assert remaining[0] == f"processes of the database server with pid {server.pids[0]}"
 
 
 def test_a_server_that_exits_meanwhile_is_not_an_error(
@@ -111,24 +111,24 @@ def test_a_server_that_exits_meanwhile_is_not_an_error(
 ) -> None:
     """It may be shutting down cleanly when the lease expires."""
     with running(tmp_path, group) as server:
-        ender = ProcessKiller(found(server, group))
+        killer = ProcessKiller(found(server, group))
         os.kill(server.pids[0], signal.SIGKILL)
         server.first.wait()
         with monkeypatch.context() as patch:
             patch.setattr(processes, "has_exited", lambda _: False)  # as it was a moment ago
-            ender.end()
-        end(ender)
+            killer.kill()
+        kill_until_gone(killer)
         assert server.alive == []
 
 
 def test_processes_without_their_postmaster_are_killed(tmp_path: Path, group: Path | None) -> None:
     """They may still confirm commits."""
     with running(tmp_path, group) as server:
-        ender = ProcessKiller(found(server, group))
+        killer = ProcessKiller(found(server, group))
         server.first.kill()
         server.first.wait()
         assert len(server.alive) == 2 * CHILDREN
-        end(ender)
+        kill_until_gone(killer)
         assert server.alive == []
 
 
@@ -138,12 +138,12 @@ def test_after_a_clean_shutdown_the_next_server_is_spared(
     """It may be a standby now, in the same directory and cgroup."""
     with running(tmp_path, group) as old:
         known = found(old, group)
-        ender = ProcessKiller(known)
+        killer = ProcessKiller(known)
         old.first.terminate()
         old.first.wait()
         with running(tmp_path, group) as new:
-            for one in (ender, ProcessKiller(known)):
-                assert end(one) == [""]
+            for one in (killer, ProcessKiller(known)):
+                assert kill_until_gone(one) == [""]
             assert len(new.alive) == len(new.pids)
 
 
@@ -152,7 +152,7 @@ def test_a_server_in_the_cgroup_of_others_is_killed_alone(tmp_path: Path) -> Non
     with running(tmp_path) as server, running(tmp_path.parent) as other:
         known = identify(server.pids[0], 0, is_alone=True)
         assert known.group == ""
-        end(ProcessKiller(known))
+        kill_until_gone(ProcessKiller(known))
         assert server.alive == []
         assert len(other.alive) == len(other.pids)
 
@@ -161,7 +161,7 @@ def test_another_process_with_the_pid_is_spared(tmp_path: Path) -> None:
     """Pids are used again, also by another server."""
     with running(tmp_path) as server:
         known = found(server, None)
-        assert end(ProcessKiller(known._replace(start=known.start - 1))) == [""]
+        assert kill_until_gone(ProcessKiller(known._replace(start=known.start - 1))) == [""]
         assert len(server.alive) == len(server.pids)
 
 
@@ -182,19 +182,19 @@ def test_an_identity_from_a_previous_boot_is_ignored(text: str) -> None:
 def test_killing_a_running_server_does_not_search_all_processes(tmp_path, monkeypatch) -> None:
     """The guardian does nothing else meanwhile."""
     with running(tmp_path) as server:
-        ender = ProcessKiller(found(server, None))
+        killer = ProcessKiller(found(server, None))
         monkeypatch.setattr("watchdog.system.procfs.pids", lambda: pytest.fail("it lists /proc"))
-        assert ender.end()
+        assert killer.kill()
         wait_for("the server's exit", lambda: not server.alive)
-        ender.close()
+        killer.close()
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=["alone", "with backends"])
 def test_an_exiting_postmaster_counts_as_gone_unless_backends_remain(tmp_path, monkeypatch, number):
     with running(tmp_path) as server:
-        ender = ProcessKiller(found(server, None))
+        killer = ProcessKiller(found(server, None))
         os.kill(server.pids[0], number)
         os.waitid(os.P_PID, server.pids[0], os.WEXITED | os.WNOWAIT)
         monkeypatch.setattr(processes, "has_exited", lambda _: False)  # its memory is being freed
-        assert bool(ender.end()) == (number == signal.SIGKILL)
-        ender.close()
+        assert bool(killer.kill()) == (number == signal.SIGKILL)
+        killer.close()

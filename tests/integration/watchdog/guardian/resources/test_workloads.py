@@ -24,7 +24,7 @@ from watchdog.guardian.resources.workloads import KeeperHandler, PostgresTermina
 from watchdog.guardian.rules.actions import Input, ServerKilled, ServerRegistered
 
 
-class Stage:
+class TerminatorRig:
     """An event loop that records what is sent to `Deadline` and to the sentinel."""
 
     def __init__(self) -> None:
@@ -32,12 +32,12 @@ class Stage:
         self.fed: list[Input] = []
         self.stored: list[str] = []
         log = GuardianLog(os.open(os.devnull, os.O_WRONLY), is_json=False, node="a")
-        self.end = PostgresTerminator(self.loop, log, self.fed.append)
-        self.end.store = self.stored.append
+        self.terminator = PostgresTerminator(self.loop, log, self.fed.append)
+        self.terminator.store = self.stored.append
 
-    def name(self, server: Running, *, is_primary: bool = True) -> str:
+    def register(self, server: Running, *, is_primary: bool = True) -> str:
         """Register a server as the keeper does. Return the error message."""
-        return self.end.name(ServerFound(1, server.pids[0], is_primary, is_alone=False))
+        return self.terminator.register(ServerFound(1, server.pids[0], is_primary, is_alone=False))
 
     def wait(self) -> Input:
         """Run the loop until the deadline gets an input."""
@@ -54,44 +54,44 @@ def named(event: Input) -> str:
 
 def test_a_registered_primary_is_killed_on_request(tmp_path: Path) -> None:
     """The answer comes when no process is left."""
-    stage = Stage()
+    rig = TerminatorRig()
     with running(tmp_path) as server:
-        assert stage.name(server) == ""
-        text = named(stage.fed.pop())
-        assert stage.stored == [text]
-        stage.end.end(text)
-        assert stage.end.is_killing
-        stage.end.end(text)  # Deadline repeats the request
-        assert stage.wait() == ServerKilled(text)
+        assert rig.register(server) == ""
+        text = named(rig.fed.pop())
+        assert rig.stored == [text]
+        rig.terminator.kill(text)
+        assert rig.terminator.is_killing
+        rig.terminator.kill(text)  # Deadline repeats the request
+        assert rig.wait() == ServerKilled(text)
         assert server.alive == []
-        assert not stage.end.is_killing
+        assert not rig.terminator.is_killing
 
 
 def test_registering_a_standby_replaces_the_primary(tmp_path: Path) -> None:
-    stage = Stage()
+    rig = TerminatorRig()
     with running(tmp_path) as old, running(tmp_path) as new:
-        stage.name(old)
-        stage.name(new, is_primary=False)
-        assert [named(event) != "" for event in stage.fed] == [True, False]
-        assert stage.stored[-1] == ""
+        rig.register(old)
+        rig.register(new, is_primary=False)
+        assert [named(event) != "" for event in rig.fed] == [True, False]
+        assert rig.stored[-1] == ""
 
 
 def test_a_server_stored_by_a_previous_guardian_can_be_killed(tmp_path: Path) -> None:
     with running(tmp_path) as server:
-        before, after = Stage(), Stage()
-        before.name(server)
+        before, after = TerminatorRig(), TerminatorRig()
+        before.register(server)
         text = named(before.fed.pop())
-        after.end.end(text)
+        after.terminator.kill(text)
         assert after.wait() == ServerKilled(text)
         assert server.alive == []
-        after.end.end("of another version")
+        after.terminator.kill("of another version")
         assert after.wait() == ServerKilled("of another version")
 
 
 def test_a_primary_that_cannot_be_killed_is_refused() -> None:
-    stage = Stage()
-    assert "no process" in stage.end.name(ServerFound(1, 2**22 + 1, True, is_alone=False))
-    assert stage.fed == []
+    rig = TerminatorRig()
+    assert "no process" in rig.terminator.register(ServerFound(1, 2**22 + 1, True, is_alone=False))
+    assert rig.fed == []
 
 
 FOUND = ServerFound(7, 70, is_primary=True, is_alone=True)
@@ -117,7 +117,7 @@ def test_a_server_is_registered_and_the_keeper_gets_a_reply(why: str) -> None:
     named: list[ServerFound] = []
     answers: list[RequestEnded] = []
     handler = KeeperHandler(lambda found: named.append(found) or why, Work())
-    handler.take(pack(FOUND), answers.append)
+    handler.handle_keeper(pack(FOUND), answers.append)
     assert named == [FOUND]
     assert answers == [RequestEnded(7, not why, why)]
 
@@ -125,7 +125,9 @@ def test_a_server_is_registered_and_the_keeper_gets_a_reply(why: str) -> None:
 def test_a_packet_of_lifecheck_is_an_error() -> None:
     """Its sender has a bug, and is killed."""
     with pytest.raises(PacketError):
-        KeeperHandler(lambda _: "", Work()).take(pack(RestartWanted(1, "c")), lambda _: None)
+        KeeperHandler(lambda _: "", Work()).handle_keeper(
+            pack(RestartWanted(1, "c")), lambda _: None
+        )
 
 
 def test_an_admin_command_is_passed_to_the_launcher() -> None:
@@ -133,7 +135,7 @@ def test_an_admin_command_is_passed_to_the_launcher() -> None:
     work, answers = Work(), []
     handler = KeeperHandler(lambda _: "", work)
     wanted = ServerWanted(8, "start", "beta")
-    handler.take(pack(wanted), answers.append)
+    handler.handle_keeper(pack(wanted), answers.append)
     assert (work.wanted, answers) == ([wanted], [RequestEnded(8, ok=True, detail="")])
     handler.drop_pending_replies()
     assert work.is_forgotten

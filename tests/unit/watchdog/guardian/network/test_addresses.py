@@ -18,7 +18,7 @@ def test_an_address_reads_back(address: Address) -> None:
     assert parse_address(address_body(address, lifetime_s=3)) == address
 
 
-def test_the_lifetime_is_there_and_ipv6_comes_without_waiting() -> None:
+def test_an_address_has_a_lifetime_and_ipv6_skips_duplicate_address_detection() -> None:
     """IPv6: no duplicate address detection. Deprecated, so that no connection starts from it."""
     assert struct.pack("=IIII", 3, 3, 0, 0) in address_body(V4, 3)
     assert struct.pack("=IIII", 0, 3, 0, 0) in address_body(V6, 3)
@@ -26,7 +26,7 @@ def test_the_lifetime_is_there_and_ipv6_comes_without_waiting() -> None:
     assert address_body(V6)[2] == 0x02
 
 
-def test_families_that_we_do_not_know_are_left_alone() -> None:
+def test_an_unknown_address_family_is_ignored() -> None:
     """The kernel lists addresses of all families."""
     assert parse_address(struct.pack("=BBBBI", 99, 0, 0, 0, 1)) is None
     assert parse_address(struct.pack("=BBBBI", socket.AF_INET, 24, 0, 0, 1)) is None

@@ -64,7 +64,7 @@ def read(frame: bytes) -> ChallengeReply | None:
         pytest.param(HolderEvidence(0, 4, is_forwarder=True), False, id="proxy"),
     ],
 )
-def test_a_holder_is_told_from_a_cache_and_a_proxy(
+def test_a_holder_is_distinguished_from_a_cache_and_a_proxy(
     evidence: HolderEvidence, is_holder: bool
 ) -> None:
     assert evidence.is_holder is is_holder

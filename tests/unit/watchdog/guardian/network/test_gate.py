@@ -46,7 +46,7 @@ def test_foreign_tables_are_ignored() -> None:
     assert gate.objects([table(name="y"), rule(1, name="y")], "x") == []
 
 
-def test_differences_are_named() -> None:
+def test_a_change_of_the_tables_is_described() -> None:
     """So an operator can search for the program that has changed it."""
     made = gate.objects([rule(1, "prerouting"), rule(2)], "x")
     assert gate.difference(made, made[:1]) == "its inet rule in chain output is gone or was changed"
@@ -55,7 +55,7 @@ def test_differences_are_named() -> None:
     assert gate.difference(made, more) == "something was added to its tables"
 
 
-def test_a_generation_is_a_number() -> None:
+def test_the_ruleset_generation_is_parsed() -> None:
     """It counts the changes of all rules in the network namespace."""
     answer = NftReply(nft_codec.NEWGEN, 0, nft_codec.u32(1, 77) + nft_codec.u32(2, 5))
     assert gate.generation([answer]) == 77

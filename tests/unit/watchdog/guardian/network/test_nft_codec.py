@@ -134,7 +134,7 @@ def test_a_batch_is_framed_and_numbered_and_only_its_last_is_acknowledged() -> N
     assert (end.kind, end.flags, end.seq, end.body.hex()) == (0x11, 1, 3, "0000000a")
 
 
-def test_outcomes_tell_the_messages_apart() -> None:
+def test_batch_errors_carry_the_sequence_number_of_their_message() -> None:
     """They name the message that failed, and its error."""
     data = outcome(1, errno.ENOENT) + outcome(2, 0)
     assert nft_codec.outcome(data) == [(1, errno.ENOENT), (2, 0)]
@@ -156,7 +156,7 @@ def test_an_invalid_outcome_is_an_error(data: bytes) -> None:
         nft_codec.outcome(data)
 
 
-def test_answers_come_until_the_end() -> None:
+def test_query_replies_are_collected_until_the_final_message() -> None:
     """A list ends with DONE, a single answer with an acknowledgement."""
     thing = netlink.request(0xA00, 0, 7, b"\x01\0\0\0" + nft_codec.text(1, "x"))
     expected = nft_codec.NftReply(nft_codec.NEWTABLE, nft_codec.INET, nft_codec.text(1, "x"))
@@ -183,7 +183,7 @@ def test_an_invalid_answer_is_an_error(data: bytes) -> None:
         nft_codec.answers(data, 7)
 
 
-def test_a_list_that_changed_meanwhile_is_marked() -> None:
+def test_an_interrupted_dump_is_detected() -> None:
     """The caller asks again then."""
     whole = netlink.request(0xA00, 0, 7, bytes(4))
     torn = netlink.request(0xA00, netlink.NLM_F_DUMP_INTR, 7, bytes(4))

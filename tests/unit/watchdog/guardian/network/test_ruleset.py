@@ -58,7 +58,7 @@ def test_a_new_ticket_replaces_an_older_one() -> None:
     assert kinds == [nft_codec.NEWSETELEM, nft_codec.DELSETELEM, nft_codec.NEWSETELEM]
 
 
-def test_a_renewal_may_put_the_ticket_of_the_next_round() -> None:
+def test_a_renewal_can_add_the_ticket_of_the_next_round() -> None:
     """First in the same transaction. A second one would be another line in the audit log."""
     requests = ruleset.arming("x", FAMILIES, is_ahead=True)
     ahead, *rest = filled(requests, 1, 2, 900, 3, 350)[1:-1]
@@ -69,7 +69,7 @@ def test_a_renewal_may_put_the_ticket_of_the_next_round() -> None:
     assert ahead.body.endswith(ruleset.elements("x", "tickets", ticket))
 
 
-def test_closing_names_no_element() -> None:
+def test_closing_the_gate_flushes_whole_sets() -> None:
     """All elements are deleted, and an empty set is no error."""
     messages = list(
         netlink.messages(bytes(ruleset.BatchTemplate(ruleset.closing("x", FAMILIES)).data))
@@ -117,7 +117,7 @@ def bodies(kind: int, setup: ruleset.GateSetup = SETUP) -> list[str]:
 
 
 @pytest.mark.parametrize("words", captured_rules.RULES)
-def test_there_is_this_rule(words: str) -> None:
+def test_the_ruleset_contains_each_expected_rule(words: str) -> None:
     """With the same family, chain and expressions."""
     family, chain = words.split()[:2]
     found = []

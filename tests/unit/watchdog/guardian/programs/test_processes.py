@@ -11,7 +11,7 @@ Max pending signals       96365                96365                signals
 """
 
 
-def test_the_hard_limit_is_the_mark() -> None:
+def test_the_mark_is_read_from_the_hard_limit_of_file_locks() -> None:
     """A program may change its soft limit, but cannot raise the hard one."""
     assert mark_in(LIMITS) == 4294967297
 

@@ -235,7 +235,7 @@ def test_a_suspend_causes_teardown() -> None:
     assert only(act.WriteLog, got)[0] == act.WriteLog("going_off", "clock_jump")
 
 
-def test_an_extension_moves_the_end_and_an_older_one_does_not() -> None:
+def test_only_a_newer_renewal_extends_the_lease() -> None:
     """Grants may come in any order."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.wait(500)
@@ -501,7 +501,7 @@ def test_the_escalation_hook_runs_again_when_the_interface_was_switched_off(was_
     assert len(only(act.RepeatHook, got)) == was_down
 
 
-def test_the_escalation_hook_runs_again_when_the_vip_went_behind_the_own_address() -> None:
+def test_the_escalation_hook_runs_again_after_the_addresses_were_reordered() -> None:
     """It was removed for a moment, and so were its routes."""
     rig = Rig().start().on()
     got = rig.feed(act.VipsAdded(True, "", is_moved=True))
@@ -520,7 +520,7 @@ def test_a_hook_that_still_runs_is_repeated_when_it_has_succeeded(ok: bool) -> N
     assert len(only(act.RepeatHook, got)) == ok
 
 
-def test_a_repetition_that_fails_is_an_alarm_and_moves_nothing() -> None:
+def test_a_failed_rerun_of_the_hook_raises_an_alarm_but_keeps_the_vips() -> None:
     """A hook that starts a service may fail because the service is running."""
     rig = Rig().start().on()
     got = rig.feed(act.HookRepeated(False, "exit code 1"))

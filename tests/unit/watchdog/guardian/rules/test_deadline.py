@@ -63,7 +63,7 @@ def renew(rig: Rig) -> list[act.Action]:
     return rig.extend()
 
 
-def test_each_step_waits_for_the_one_before() -> None:
+def test_each_step_of_a_reload_waits_for_the_previous_one() -> None:
     """The VIPs that stay are not touched. The added one is announced, and the hooks learn of it."""
     rig = Rig().start().on()
     rig.seen.clear()
@@ -81,7 +81,7 @@ def test_each_step_waits_for_the_one_before() -> None:
     assert (notify.event, notify.packet.reason) == ("vips_changed", f"added {ADD.added}")
 
 
-def test_a_standby_neither_probes_nor_adds() -> None:
+def test_a_reload_on_a_standby_neither_probes_nor_adds_vips() -> None:
     """The machine that answers may be the coordinator."""
     rig = Rig().start()
     got = rig.feed(ADD, COVERED, SWITCHED, UNCOVERED)
@@ -102,7 +102,7 @@ def test_a_removal_does_not_repeat_the_escalation_hook() -> None:
     assert not only(act.RepeatHook, got)
 
 
-def test_takeover_does_not_probe() -> None:
+def test_a_reload_skips_the_probe_with_on_conflict_takeover() -> None:
     """The regular probe of the coordinator raises the alarm afterwards."""
     got = Rig().start().on().feed(ADD._replace(takeover=True), COVERED)
     assert steps(got) == ["ProtectVips", "SwitchVips"]
@@ -116,7 +116,9 @@ def test_takeover_does_not_probe() -> None:
         [COVERED, FREE, act.VipsSwitched("no")],
     ],
 )
-def test_a_refusal_at_any_step_keeps_the_plan_and_the_lead(story: list[act.Input]) -> None:
+def test_a_reload_refused_at_any_step_keeps_the_old_plan_and_the_lease(
+    story: list[act.Input],
+) -> None:
     """The backstops release the VIP again, and the next change can begin."""
     rig = Rig().start().on()
     assert steps(rig.feed(ADD, *story, UNCOVERED))[-2:] == ["UnprotectVips", "ReplyToPlanChange"]
@@ -145,7 +147,7 @@ def test_nothing_is_added_after_the_lease_has_ended() -> None:
     assert only(act.SwitchVips, rig.feed(act.VipsRemoved(True, ""))) == [act.SwitchVips(0)]
 
 
-def test_a_node_that_escalates_meanwhile_probes_first() -> None:
+def test_a_node_that_escalates_during_a_reload_probes_the_new_vips_first() -> None:
     """The probe of its election has not asked for the added VIP."""
     rig = Rig().start()
     rig.feed(ADD)
@@ -175,7 +177,7 @@ def test_processes_of_a_removed_hook_are_killed_at_teardown() -> None:
     assert "StartHook" not in names(rig.on(6, 2).seen)
 
 
-def test_a_hanging_disk_gets_one_answer_and_no_late_switch() -> None:
+def test_a_reload_that_times_out_on_the_disk_is_refused_once_and_never_applied() -> None:
     """The operator was told that nothing has changed."""
     rig = Rig().start()
     rig.feed(ADD)

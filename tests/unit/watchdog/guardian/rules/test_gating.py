@@ -52,7 +52,7 @@ def test_urgent_jobs_come_first() -> None:
     assert not backlog.refused
 
 
-def test_a_newer_arm_replaces_one_that_waits() -> None:
+def test_a_newer_renewal_replaces_a_queued_one() -> None:
     """The older one is answered too, because every one is."""
     backlog = GateJobQueue()
     for number in (1, 2, 3):
@@ -351,7 +351,7 @@ def test_a_renewal_is_one_transaction() -> None:
 
 
 @pytest.mark.parametrize("age_ms", [LEAD_MS - 2, LEAD_MS + TICKET_MS // 2 + 1])
-def test_a_ticket_of_another_age_is_replaced(age_ms: int) -> None:
+def test_a_ticket_that_is_too_young_or_too_old_is_replaced(age_ms: int) -> None:
     """A younger one could arm the gate too late (I6). An older one may expire before the grants."""
     rig = renewed()
     rig.pass_to(rig.ms + age_ms)
@@ -359,7 +359,7 @@ def test_a_ticket_of_another_age_is_replaced(age_ms: int) -> None:
     assert only(act.OpenTicket, opening) == [act.OpenTicket(1, 2, TICKET_MS * MS)]
 
 
-def test_the_age_of_a_ticket_is_that_by_the_slower_clock() -> None:
+def test_the_minimum_age_of_a_ticket_is_measured_by_the_slower_clock() -> None:
     """The kernel's timers follow a clock that may be slewed."""
     rig = renewed()
     rig.ms += LEAD_MS + 10

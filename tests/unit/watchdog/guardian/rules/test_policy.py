@@ -13,7 +13,7 @@ from watchdog.plan.services import FencePlan, ServicePlan
 from watchdog.timing.instant import MS, SECOND
 
 
-def test_the_faster_clock_counts() -> None:
+def test_a_deadline_expires_by_the_faster_clock() -> None:
     """The guardian holds a lease, so it must err on the early side."""
     due = Due(at(100), 50 * MS)
     assert not due.is_past(at(149, 140))

@@ -43,8 +43,8 @@ def test_the_sentinel_learns_of_every_renewal_and_of_teardown() -> None:
     rig = watched().on()
     rig.wait(200)
     rig.open()
-    told_it = only(act.WatchClaim, rig.extend())
-    assert [claim.hard_ns for claim in told_it] == [HARD_MS * MS]
+    claims = only(act.WatchClaim, rig.extend())
+    assert [claim.hard_ns for claim in claims] == [HARD_MS * MS]
     ended = names(rig.deescalate())
     assert ended.index("RemoveVips") < ended.index("UnwatchClaim")
 
@@ -138,7 +138,7 @@ def test_a_guardian_that_was_stalled_past_hard_does_not_fence_immediately() -> N
     assert rig.deadline.phase is ClaimPhase.OFF
 
 
-def test_nothing_is_fenced_unless_it_is_wanted() -> None:
+def test_the_machine_is_not_reset_unless_self_fence_is_configured() -> None:
     """A reset is the operator's decision."""
     rig = watched().on()
     rig.vip_fault = "still there"

@@ -122,11 +122,11 @@ class Obeying:
 
     def do_end(self) -> None:
         """Stop the sentinel cleanly."""
-        self._sentinel.end()
+        self._sentinel.stop()
 
 
 def _tag(pid: int) -> str:
-    return f"stage{pid}"
+    return f"rig{pid}"
 
 
 def _address(vip: VipPlan) -> Address:
@@ -146,7 +146,7 @@ def main() -> None:
         print(json.dumps(obeying.obey(word, *values)), flush=True)
 
 
-class Stage:
+class SentinelRig:
     """The test side: controls the guardian process and inspects its network namespace."""
 
     def __init__(self, folder: Path, **options: Any) -> None:
@@ -157,7 +157,7 @@ class Stage:
         self.log = folder / "log"
         with self.log.open("ab") as log:
             self.guardian = subprocess.Popen(
-                [sys.executable, "-m", "tests.integration.sentinel_stage", argument],
+                [sys.executable, "-m", "tests.integration.sentinel_rig", argument],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
@@ -230,9 +230,9 @@ class Stage:
 
 
 @contextmanager
-def stage(folder: Path, **options: Any) -> Iterator[Stage]:
+def rig(folder: Path, **options: Any) -> Iterator[SentinelRig]:
     """Run a guardian with a sentinel, and stop both afterwards."""
-    made = Stage(folder, **options)
+    made = SentinelRig(folder, **options)
     try:
         yield made
     finally:
