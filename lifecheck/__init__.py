@@ -1,7 +1,7 @@
 """The health-check process, which tests this node's services and reports to the node process.
 
-`processes` and `probes` test services. `detector` turns the outcomes of one probe into a verdict,
-`check` combines the probes of a check, and `summary` combines all checks into one report. `runner`
-connects these parts. `watchdog.child.node_link` is the connection to the node process and
-`restart_client` the one to the guardian. docs/lifecheck.md is the user documentation.
+`processes` and `probes` test services, and `probers` decides when. `detector` turns the outcomes of
+one probe into a verdict, `check` combines the probes of a check, and `reports` combines all checks.
+`runner` connects these parts to the node process and the guardian. docs/lifecheck.md is the user
+documentation.
 """

@@ -40,7 +40,10 @@ class CheckRestarts:
         return len(self.budget.spent)
 
     def change(self, limit: int, within_ms: int) -> None:
-        """Allow `limit` restarts per `within_ms`. Past restarts and a reached limit still count."""
+        """Apply a reloaded limit of `limit` restarts per `within_ms`.
+
+        Past restarts still count, and a check that has used up its restarts does not resume them.
+        """
         if not limit or not self.budget.limit:
             self.has_given_up = limit == 0
         self.budget.limit, self.budget.window = limit, within_ms
@@ -173,7 +176,10 @@ class CheckState:
         return wants and is_down and self.restarts.is_due(now_ms)
 
     def restart_ended(self, now_ms: int, ticket: int, *, ok: bool, detail: str) -> bool:
-        """Record a restart's result; reset the verdict. False if request `ticket` is obsolete."""
+        """Record the result of the restart with request ID `ticket`, and reset the verdict.
+
+        Return False and change nothing if the check is not waiting for that restart.
+        """
         if not self.restarts.ended(ticket, ok=ok, detail=detail):
             return False
         self._start_over(now_ms)
@@ -201,6 +207,7 @@ class CheckState:
             self.change(probes)
 
     def restore(self) -> None:
+        """Drop the operator's overrides, and return to the configured settings."""
         self.overrides = CheckOverrides()
         self.change(list(self.plan.probes))
 
@@ -247,6 +254,7 @@ class CheckState:
             detector.reset()
 
     def impact(self) -> CheckImpact:
+        """Return how the verdict affects the node, according to the check's `on_fail` setting."""
         kind = self.plan.on_fail.kind
         if not self.is_armed or self.overrides.is_muted:
             return CheckImpact()
@@ -281,7 +289,10 @@ class CheckState:
 
     @property
     def is_overdue(self) -> bool:
-        """True if only the operator's temporary overrides keep the check from being DOWN."""
+        """True if a probe has reached its configured failure limit, but is not DOWN.
+
+        That happens when an operator has raised the limit with `quorumdog check set fails=N`.
+        """
         pairs = zip(self.detectors, self.plan.probes, strict=True)
         return self.is_counting and any(found.has_failed(probe.fails) for found, probe in pairs)
 

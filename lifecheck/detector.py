@@ -5,8 +5,7 @@ within the window. It is UP again after `rises` consecutive successes. A probe t
 is not DOWN yet is normally retried within one second, so DOWN takes about `fails` seconds. At
 start-up one success is enough for UP, because the probe was not DOWN before.
 
-Turns the number of running processes into the outcome of a process probe. No I/O.
-
+For a process probe, `ProcessCountRule` first turns the number of processes into an outcome.
 Processes that have begun to exit do not count. With `absent_for`, missing processes are a failure
 only after that grace period, so that a supervisor can restart them.
 """
@@ -124,7 +123,7 @@ class Detector:
         return f"works, but failed {count} of {self.thresholds.fails} times lately"
 
     def has_failed(self, fails: int) -> bool:
-        """True if not DOWN despite at least `fails` failures in a row or in the time window."""
+        """True if at least `fails` failures are counted, but the verdict is not DOWN yet."""
         return self.verdict is not CheckVerdict.DOWN and len(self._failed_at_ms) >= fails
 
     @property
@@ -180,7 +179,10 @@ def _seconds(ms: int) -> str:
 
 
 class ProcessCountOutcome(NamedTuple):
-    """Whether enough processes run; `ok` is None while a shortfall is tolerated, until `due_ms`."""
+    """Whether enough processes run.
+
+    `ok` is None while too few run but the grace period, which ends at `due_ms`, is not over.
+    """
 
     ok: bool | None
     due_ms: int | None

@@ -1,16 +1,14 @@
-"""Probe `process`: turns the number of matching processes into results for a health check.
+"""Decides when each probe runs: on a process event, or periodically.
 
-The probe is event-driven: it runs in the process monitor's callback whenever a count changes. It
-sets a timer in only two cases: while missing processes may still return (`absent_for`), and while
-the verdict needs more outcomes (`fails`, `rises`, `start_delay`).
+`ProcessProber` turns the number of matching processes into results for a health check. The probe is
+event-driven: it runs in the process monitor's callback whenever a count changes. It sets a timer in
+only two cases: while missing processes may still return (`absent_for`), and while the verdict needs
+more outcomes (`fails`, `rises`, `start_delay`).
 
-Runs one probe periodically, starting immediately. Runs have a timeout and never overlap.
-
-A run that times out is cancelled and counts as failed. If the cancelled run is still active 0.25 s
-later, the probe keeps failing and is not started again until that run finishes. Each outcome is
-passed to a callback, which returns the time until the next run.
-
-Interfaces and factories for the probes and the process monitor, so tests can use fakes.
+`ProbeSchedule` runs any other probe periodically, starting immediately. Runs have a timeout and
+never overlap. A run that times out is cancelled and counts as failed. If the cancelled run is still
+active 0.25 s later, the probe keeps failing and is not started again until that run finishes. Each
+outcome is passed to a callback, which returns the time until the next run.
 """
 
 import asyncio
@@ -203,6 +201,8 @@ MakeWatch = Callable[
 
 @dataclass(frozen=True, slots=True)
 class ProbeFactories:
+    """Creates the probes and the process monitor. Tests substitute fakes."""
+
     probe: Callable[[ProbePlan, PingSockets], Probe] = make
     watch: MakeWatch = ProcessWatch
 

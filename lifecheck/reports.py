@@ -1,13 +1,12 @@
-"""Combines all checks into one health report for this node. No I/O.
+"""Builds the node's health report, and the details of its checks for `status`. No I/O.
 
-If several checks are DOWN, the report gives the reason of the first in the configuration file.
-However, checks that apply only while this node holds the VIPs come last, because their verdicts
-become invalid when the node steps down.
+The health report combines all checks. If several checks are DOWN, the report gives the reason of
+the first in the configuration file. However, checks that apply only while this node holds the VIPs
+come last, because their verdicts become invalid when the node steps down.
 
-Builds the per-check and per-probe rows that `status` shows. Times are BOOTTIME. No I/O.
-
-The reply must fit in one frame of the control socket. If it is too long, texts are shortened first,
-then probe rows are omitted, then checks; `cut` is the number of omitted checks.
+The details have a row for each check and probe, with times in CLOCK_BOOTTIME. The reply must fit in
+one frame of the control socket. If it is too long, texts are shortened first, then probe rows are
+omitted, then checks; `cut` is the number of omitted checks.
 """
 
 from collections.abc import Sequence
@@ -23,6 +22,12 @@ VALID_MAX_MS: Final = 5_000
 
 
 class HealthSummary(NamedTuple):
+    """The combined result of all checks. `verdict` is "alive", "dead" or "unknown".
+
+    `veto` describes failed checks with `on_fail = "veto"`, and `handicap` is subtracted from the
+    node's priority. `epoch` is not 0 if the failure counts only in that period of holding the VIPs.
+    """
+
     verdict: str
     reason: str
     epoch: int
@@ -93,6 +98,8 @@ def report_body(health: HealthSummary, valid_ms: int) -> dict[str, object]:
     return {"verb": "report", "own": own, "peers": {}, "mute": 1, "valid_ms": valid_ms}
 
 
+# --- details for `status`
+
 SHORT: Final = 60
 ROOM_BYTES: Final = 1024
 """Bytes reserved in the frame for the reply's other fields and the IPC key."""
@@ -145,7 +152,7 @@ def check_row(check: CheckState, now_ms: int) -> dict[str, object]:
 
 
 def _last_run_ms(kind: str, detector: Detector, now_ms: int) -> int | None:
-    """Return when a probe last ran, or None; `now_ms` for the always active `process` kind."""
+    """Return when a probe last ran, or None. A process probe counts as running all the time."""
     is_watched = kind == "process" and detector.last_ms is not None
     return now_ms if is_watched else detector.last_ms
 

@@ -5,10 +5,10 @@ The path from a detected process exit to the control socket is one chain of sync
 afterwards. All tasks share one TaskGroup; if one crashes, the process exits and the guardian
 restarts it.
 
-Asks the privileged (guardian) process to restart a service whose health check has failed.
-
-Each request and each reply is one packet on a socketpair. Without a reply, the restart counts as
-failed 10 s after its timeout. EOF means that the guardian has exited; this process then exits too.
+`RestartClient` asks the guardian, the privileged parent process, to restart a service whose check
+has failed. Each request and each reply is one packet on a socketpair. Without a reply, the restart
+counts as failed 10 s after its timeout. EOF means that the guardian has exited; this process then
+exits too.
 """
 
 import asyncio
@@ -217,6 +217,7 @@ class CheckRunner:
         return None if self._watch is None else self._watch.counts(rule_index)
 
     def _record_outcome(self, check: CheckState, index: int, outcome: ProbeOutcome) -> int:
+        """Apply an outcome of probe `index`, and return the milliseconds until its next run."""
         now_ms = clock.now_ms()
         is_change = check.record(now_ms, index, ok=outcome.ok, detail=outcome.detail)
         needs_restart = check.restart_is_due(now_ms)
@@ -353,6 +354,7 @@ class CheckRunner:
     # --- enabling the checks of coordinator-only services
 
     def _arm(self, epoch: int) -> None:
+        """Enable the checks that apply only to the holder of the VIPs; epoch 0 disables them."""
         self._epoch = epoch
         now_ms = clock.now_ms()
         for check in self._checks:

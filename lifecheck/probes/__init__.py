@@ -70,6 +70,8 @@ def make_delegated(plan: ProbePlan, node: NodePlan) -> Probe:
 
 def make(plan: ProbePlan, ping_sockets: PingSockets) -> Probe:
     """Create a probe of any kind except `process`. Raises ValueError for invalid settings."""
+    # Unused probes cost no memory. Keep these module paths: after a package upgrade, a running
+    # process imports them when a reload adds a probe.
     match plan.kind:
         case "tcp":
             from lifecheck.probes.tcp import make as make_tcp

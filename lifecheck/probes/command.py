@@ -40,7 +40,8 @@ REPLY: Final = struct.Struct("=i")
 NOT_RUN: Final = 1000
 """In place of an exit code: the command has no result, and the reason follows."""
 REFUSALS_MAX: Final = 100
-"""Attempts, 0.1 s apart, for which a script runner that starts or reloads fails no check."""
+"""How many attempts to reach the script runner may fail before the probe does. They are 0.1 s
+apart, which gives a runner that starts or reloads 10 s."""
 
 
 class CommandProbe:

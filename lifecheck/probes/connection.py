@@ -1,11 +1,9 @@
-"""Opens TCP connections for probes, without leaking a socket if the run is cancelled.
+"""TCP, TLS and minimal HTTP clients for probes, which leak no socket if a run is cancelled.
 
 Plain non-blocking sockets are used instead of asyncio transports, because they close immediately.
-Names are resolved in a thread, because the resolver may hang (see `offload`).
+Names are resolved in a thread, because the resolver may hang (see `limits`).
 
-Plain and TLS byte streams over a socket, avoiding asyncio transports, which close late.
-
-URLs, requests and status lines of HTTP probes. The node process uses these without h11.
+The node process also uses this module, so it must not import the h11 library.
 """
 
 import asyncio

@@ -1,14 +1,14 @@
-"""Runs calls that may hang in the kernel, such as stat() on a dead mount, in a daemon thread.
+"""Keeps hung system calls and slow regular expressions from blocking the event loop.
 
-No second thread is started while the first hangs, and neither the event loop nor process exit waits
-for it. Until the call returns, only its thread may touch the data that it works on.
+`ThreadRunner` runs calls that may hang in the kernel, such as stat() on a dead mount, in a daemon
+thread. No second thread is started while the first hangs, and neither the event loop nor process
+exit waits for it. Until the call returns, only its thread may touch the data that it works on.
 
-User-supplied regular expressions, with a CPU time limit on each search.
-
-Some patterns backtrack almost indefinitely, which would block the event loop. A timer signal
-therefore aborts a search after 50 ms of CPU time, by raising an exception in the signal handler. A
-wall-clock limit would fail checks on a busy machine. Python runs signal handlers only in the main
-thread, where the event loop runs, so searches in other threads have no limit.
+`BoundedPattern` limits the CPU time of user-supplied regular expressions. Some patterns backtrack
+almost indefinitely, which would block the event loop. A timer signal therefore aborts a search
+after 50 ms of CPU time, by raising an exception in the signal handler. A wall-clock limit would
+fail checks on a busy machine. Python runs signal handlers only in the main thread, where the event
+loop runs, so searches in other threads have no limit.
 """
 
 import asyncio

@@ -38,7 +38,7 @@ class LogFollower:
 
     Lines that exist when reading starts are skipped. After a rotation, the old file is read to its
     end, and then the new file from its beginning. Any method may hang on a dead mount, so all of
-    them run in the probe's thread (see `offload`).
+    them run in the probe's thread (see `limits`).
     """
 
     def __init__(self, path: str) -> None:

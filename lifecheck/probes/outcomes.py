@@ -1,8 +1,8 @@
-"""Formats received bytes and OS errors as short, printable messages for probe results.
+"""Turns received bytes, OS errors and exit codes into short, printable probe results.
 
-Interprets a command's exit status by a convention: plain, Nagios, LSB, OCF or Heartbeat.
-
-Death by a signal, or an exit code that the convention does not define, is always a failure.
+A command's exit status is interpreted by a convention (*style*): plain, Nagios, LSB, OCF or
+Heartbeat. Death by a signal, or an exit code that the convention does not define, is always a
+failure.
 """
 
 import errno

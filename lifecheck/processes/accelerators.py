@@ -5,8 +5,6 @@ alive, and /proc decides whether it has begun to exit. An event therefore does n
 lost, late, or meant for an earlier process with the same pid. Each accelerator can be disabled by
 name.
 
-Detects process events sooner than a pidfd or a scan of /proc would, from optional sources.
-
 The pidfd of a killed process becomes readable only after its memory has been freed, which takes
 about 80 ms per GiB. The kernel's exit tracepoint fires before that, and is read from one perf ring
 buffer per CPU. Whoever opens those must set the filter `group_dead==1`, so that only the last
@@ -45,6 +43,8 @@ PAUSE_S: Final = 0.005
 
 
 class Accelerators:
+    """The configured accelerators, their inherited descriptors, and which of them work."""
+
     def __init__(
         self,
         wanted: Sequence[str] = (),
@@ -87,6 +87,8 @@ class Accelerators:
             os.close(fd)
         self.perf_fds = ()
 
+
+# --- the process connector
 
 EXEC: Final = 0x2
 COMM: Final = 0x200
@@ -135,7 +137,10 @@ class Connector:
         return self._socket.fileno()
 
     def restrict(self, pids: frozenset[int]) -> None:
-        """Pass only the events of `pids`; all events if there are none or many. Raises OSError."""
+        """Receive only the events of `pids`. Raises OSError.
+
+        If `pids` is empty or too large for the filter, the events of all processes are received.
+        """
         only = pids if len(pids) <= FILTERED_MAX else frozenset()
         if only != self._only:
             _attach(self._socket, [*_only(only), *program()])
@@ -211,6 +216,8 @@ def _attach(sock: socket.socket, steps: list[tuple[int, int, int, int]]) -> None
     sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, head)
 
 
+# --- the exit tracepoint
+
 PAGES: Final = 8
 """Number of data pages, a power of two; one more page holds the ring's metadata."""
 _PAGE: Final = mmap.PAGESIZE
@@ -251,6 +258,8 @@ class PerfRingBuffer:
         self._map.close()
 
 
+# --- polling large processes
+
 BIG: Final = 256 << 20
 """Processes with at least this resident size, in bytes, are polled for signs of exiting."""
 EVERY_S: Final = 0.1
@@ -260,6 +269,8 @@ POLLED_MAX: Final = 256
 
 
 class ExitingPoll:
+    """Polls large processes for the start of their exit, which their pidfd reports late."""
+
     def __init__(self, sizes: Callable[[int], int] | None = None) -> None:
         self._size = sizes or rss
         self._big: dict[int, None] = {}
@@ -288,12 +299,20 @@ def rss(pid: int) -> int:
     return 0 if found is None else found.rss
 
 
+# --- all sources together
+
 SMALL: Final = 16 << 20
 """Below this resident size, a pidfd reports an exit about 1 ms after the tracepoint at most."""
 MEASURED_MAX: Final = 16
 
 
 class AcceleratorSet:
+    """Reads all usable accelerators on the event loop.
+
+    It calls `renamed(pids)` after an exec or rename, `begun(pids)` when processes begin to exit,
+    `failed(pid, status)` after a non-zero exit, and `lost()` if events were dropped.
+    """
+
     def __init__(
         self,
         accelerators: Accelerators,
@@ -377,6 +396,7 @@ class AcceleratorSet:
             self._follow_exits(is_wanted=is_wanted)
 
     def widen(self) -> None:
+        """Undo `narrow`, because any new process may replace one that is missing."""
         self._restrict(frozenset())
         self._follow_exits(is_wanted=True)
 

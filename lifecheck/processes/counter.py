@@ -1,17 +1,15 @@
 """Counts the processes that match each process probe. It has no event loop or timer of its own.
 
 A "rule" holds the criteria of one probe. Each command-line prefix of a rule is counted separately
-and is called a "target"; a rule without prefixes is a single target. Methods that may change a
-count return the affected targets. `inspect` and `polled_changed` only read, so they may run in a
-thread.
+and is called a "target" or "pattern"; a rule without prefixes is a single target. Methods that may
+change a count return the affected targets. `inspect` and `polled_changed` only read, so they may
+run in a thread.
 
-Tracks processes through pidfds, and counts them for each pattern that they match.
-
-The kernel may reuse a pid immediately, even with the same start time, so only a pidfd identifies a
-process. The pidfd is opened first, and then the command line is read. The command line is trusted
-only if the pidfd shows that the process is still alive afterwards. A pidfd becomes readable when
-the last thread has exited, whether or not the process is reaped. A stop, an exec or the exit of the
-main thread does not make it readable.
+Matching processes are tracked through pidfds. The kernel may reuse a pid immediately, even with the
+same start time, so only a pidfd identifies a process. The pidfd is opened first, and then the
+command line is read. The command line is trusted only if the pidfd shows that the process is still
+alive afterwards. A pidfd becomes readable when the last thread has exited, whether or not the
+process is reaped. A stop, an exec or the exit of the main thread does not make it readable.
 
 Only the parent of a process is told its exit status. Others can get it from three sources:
 
@@ -167,8 +165,11 @@ def raise_limit() -> int:
     return max(soft - RESERVE, 0)
 
 
+# --- exit statuses
+
 DELAYS_S: Final = (0.02, 0.2, 0.8, 2.0)
-"""The delays before each attempt. The first leaves the CPU to the failover."""
+"""The delay before each attempt to read an exit status. Even the first attempt waits, so that it
+does not compete with the failover for the CPU."""
 PENDING_MAX: Final = 16
 _GET_INFO: Final = 3 << 30 | 64 << 16 | 0xFF << 8 | 11
 """PIDFD_GET_INFO with a struct pidfd_info of 64 bytes (linux/pidfd.h)."""
@@ -256,8 +257,11 @@ def zombie_status(pid: int, fd: int) -> int | None:
     return int(fields[_EXIT_CODE_FIELD]) or None
 
 
+# --- counting
+
 FEW: Final = 16
-"""Up to this many matches are rechecked after an exit, as a child may have inherited its title."""
+"""When processes are missing, the remaining matches are rechecked if there are at most this many.
+One may be a child that matched only by its parent's command line."""
 PIDS_MAX: Final = 64
 Targets = frozenset[int] | set[int]
 
@@ -384,6 +388,7 @@ class ProcessCounter:
         return ScanResult(new, changed, (time.thread_time_ns() - started_ns) / 1e9)
 
     def take(self, result: ScanResult) -> set[int]:
+        """Apply the result of `inspect`; return the indexes of the affected patterns."""
         touched: set[int] = set()
         for found in result.new:
             process = self.table.by_pid.get(found.pid)

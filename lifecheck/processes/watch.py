@@ -300,6 +300,7 @@ class ProcessWatch:
 
 
 async def is_set_within(event: asyncio.Event, seconds: float) -> bool:
+    """Wait for `event`. Return False if it is not set within `seconds`."""
     try:
         async with asyncio.timeout(seconds):
             return await event.wait()

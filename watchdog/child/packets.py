@@ -34,7 +34,8 @@ STILL_VOTING: Final = 1 << 62
 """The request ID of a CheckReady with which a stopping voter asks for more time, because the
 coordinator may need its vote. An older guardian treats the request as an ordinary check."""
 RESTARTING: Final = STILL_VOTING + 1
-"""The request ID in the guardian's reply to that request, which it sends only during a restart."""
+"""The request ID with which the guardian answers STILL_VOTING if the daemon is being restarted
+rather than stopped."""
 ASK_NONE: Final = 0
 ASK_ECHO: Final = 1
 ASK_NEIGHBOUR: Final = 2
@@ -116,11 +117,11 @@ class ProbeVip(NamedTuple):
 
 
 class ProbeGateway(NamedTuple):
-    """Asks the guardian to send a request to a gateway, and to broadcast one for a VIP.
+    """Asks the guardian to probe the gateway, and to broadcast an ARP or NDP request for a VIP.
 
-    A `rank` other than 0 marks the latter as a contender's. Once the VIPs are up, the guardian
-    then broadcasts that it holds them instead. An older guardian rejects this packet, but its plan
-    never has `two_node = "gateway"`.
+    A `rank` other than 0 tells the peer that this node is about to take the VIPs. Once they are up,
+    the guardian broadcasts that it holds them instead. An older guardian rejects this packet, but
+    its plan never has `two_node = "gateway"`.
     """
 
     rid: int
@@ -274,7 +275,7 @@ class VipClaims(NamedTuple):
 
 
 class AddressResolved(NamedTuple):
-    """The answers to the ResolveAddress with ID `rid`, as in VipClaims. The core never gets it."""
+    """The MAC address and VIP of each machine that answered the ResolveAddress with ID `rid`."""
 
     rid: int
     was_sent: bool
@@ -296,7 +297,7 @@ class VipAnswered(NamedTuple):
 
 
 class ContenderSeen(NamedTuple):
-    """The peer has broadcast a request for a VIP, marked with its `rank`."""
+    """The peer has broadcast that it is about to take the VIPs. `rank` breaks a tie."""
 
     rank: int
 
@@ -320,7 +321,7 @@ class ExternalState(NamedTuple):
 
     key: str
     epoch: int
-    """0 unless this node holds the lease."""
+    """The epoch in which this node holds the lease; 0 on a standby."""
     location: str
     """The result of the last successful call; `unknown` if there was none in this epoch."""
     is_contested: bool

@@ -1,22 +1,24 @@
-"""Creates the data and run directories, for which the node process lacks the privileges.
+"""Prepares and locks the data and run directories, so that only one guardian uses them.
 
-The data directory is private (0700), and the run directory is searchable by the IPC group (0750).
-Both belong to the node process's user. The set-group-ID bit gives the control socket the
-directory's group; the node process is not in that group, so it could not chgrp the socket itself.
+The guardian creates them, because the node process lacks the privileges. The data directory is
+private (0700), and the run directory is searchable by the IPC group (0750). Both belong to the node
+process's user. The set-group-ID bit gives the control socket the directory's group; the node
+process is not in that group, so it could not chgrp the socket itself.
 
-The run record: a file by which the next guardian recognizes the orphans of a dead one.
+The *run record* is a file by which the next guardian recognizes the orphans of a dead one. No
+process is killed because of its pid or path alone. The record's file name is derived from the data
+directory, and its reader holds that directory's lock. The record is ignored while its writer is
+alive. Only processes that inherited the record's mark are killed.
 
-No process is killed because of its pid or path alone. The record's file name is derived from the
-data directory, and its reader holds that directory's lock. The record is ignored while its writer
-is alive. Only processes that inherited the record's random tag (`mark`) are killed.
+The locks allow one guardian per directory, and one node process. An flock is held until its last
+descriptor is closed. So `guardian.lock` is held while the guardian lives. The node process and the
+sentinel inherit `node.lock`, so it is held while either lives. If only `node.lock` is held, a dead
+guardian has left processes behind. They are identified by the mark that it recorded, never by pid
+or path alone, and are killed. Its sentinel may still be cleaning up, and is killed only if it takes
+too long.
 
-Locks that allow one guardian per data directory and run directory, and one node process.
-
-An flock is held until its last descriptor is closed. So `guardian.lock` is held while the guardian
-lives. The node process and the backup (sentinel) process inherit `node.lock`, so it is held while
-either lives. If only `node.lock` is held, a dead guardian has left processes behind. They are
-identified by the tag that it recorded, never by pid or path alone, and are killed. Its backup
-process may still be cleaning up, and is killed only if it takes too long.
+The *sentinel* is the process that releases VIPs and resources if the guardian fails. The *mark* is
+a random number that all descendants of a guardian inherit.
 """
 
 import contextlib
@@ -122,7 +124,10 @@ def take_over(node: NodePlan, account: Account | None) -> None:
 
 
 def take_back(node: NodePlan, account: Account | None) -> None:
-    """Chown data and run directory and control socket again. Raises DirectoryError or OSError."""
+    """Restore the ownership of both directories and of the control socket.
+
+    Raises DirectoryError or OSError.
+    """
     take_over(node, account)
     directory, found = os.stat(node.run_dir), os.lstat(node.ipc.path)
     if stat.S_ISSOCK(found.st_mode) and found.st_nlink == 1:
@@ -163,13 +168,18 @@ def _chown_state(path: str, uid: int, gid: int) -> None:
         os.close(fd)
 
 
+# --- the run record
+
 LEGACY_RECORD: Final = "sentinel"
-"""Name of the file in which release 0.1.0 records its backup process and its process tag."""
+"""The name of the run record in release 0.1.0."""
 RECORD_SIZE_MAX: Final = 4096
 
 
 class RunRecord(NamedTuple):
-    """Identifies a guardian, its backup process (0: none) and the tag its descendants inherit."""
+    """Identifies a guardian and its sentinel (0 if none), each by pid and start time.
+
+    `mark` is the number that all descendants of that guardian inherit.
+    """
 
     mark: int
     guardian: int
@@ -183,7 +193,7 @@ def run_record_path(run_dir: str, data_dir: str) -> str:
 
 
 def write_run_record(run_dir: str, data_dir: str, mark: int, sentinel: int) -> None:
-    """Store our pid, our descendants' tag `mark` and the pid `sentinel` (or 0). Raises OSError."""
+    """Store this guardian's `RunRecord`; `sentinel` is a pid, or 0. Raises OSError."""
     numbers = [mark]
     for pid in (os.getpid(), sentinel):
         found = processes.stat_of(pid) if pid else None
@@ -199,7 +209,10 @@ def write_run_record(run_dir: str, data_dir: str, mark: int, sentinel: int) -> N
 
 
 def read_run_record(run_dir: str, data_dir: str) -> RunRecord | None:
-    """Return what identifies a dead guardian's processes, or None. Hold `guardian.lock` first."""
+    """Return the record of the previous guardian; None if there is none, or it still runs.
+
+    The caller must hold `guardian.lock`.
+    """
     numbers = _numbers(run_record_path(run_dir, data_dir), len(RunRecord._fields))
     if not numbers:
         return _read_legacy(run_dir)
@@ -249,13 +262,16 @@ def _numbers(path: str, count: int) -> list[int]:
     return [int(word) for word in parts] if is_valid else []
 
 
+# --- locks
+
 GUARDIAN_LOCK: Final = "guardian.lock"
 NODE_LOCK: Final = "node.lock"
 RUN_LOCK: Final = "guardian.run.lock"
 WAIT_S: Final = 0.01
 WAITS_MAX: Final = 500
 SENTINEL_WAITS: Final = 100
-"""Polls before a dead guardian's backup process is killed. The VIPs are already removed by then."""
+"""How often the lock is polled before a dead guardian's sentinel is killed. That is safe, because
+the new guardian has already removed the VIPs."""
 OWNER_SIZE_MAX: Final = 4096
 DRAINED_MAX: Final = 16
 """Maximum number of connections dropped per call. The listen backlog holds 128."""
@@ -371,6 +387,7 @@ def vip_taken(vip: VipPlan) -> LockedError:
 
 
 def name_of(vip: VipPlan) -> str:
+    """Return the abstract socket name that reserves `vip`."""
     return f"\0quorumdog-vip-{identity_of(vip)}"
 
 
@@ -394,6 +411,7 @@ def drain_connections(reserved: Iterable[socket.socket]) -> None:
 
 
 def _owner_of(name: str) -> int | None:
+    """Return the uid that listens on the abstract socket `name`, or None."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
         client.setblocking(False)
         try:
@@ -407,8 +425,9 @@ def _owner_of(name: str) -> int | None:
 def take_node_lock(data_dir: str, run_dir: str, inherited: int = 0) -> tuple[int, list[int]]:
     """Take `node.lock`, killing a dead guardian's orphans. Return (descriptor, killed pids).
 
-    `inherited` is this process's initial tag (see `marks`); processes with that tag are spared.
-    Raises LockedError if the lock is still held after 5 s.
+    `inherited` is the mark with which this process started. Processes with that mark are spared,
+    because a hook of the dead guardian may have started this one. Raises LockedError if the lock is
+    still held after 5 s.
     """
     path = os.path.join(data_dir, NODE_LOCK)
     fd = _open(path, "data_dir")

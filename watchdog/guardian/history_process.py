@@ -3,6 +3,8 @@
 It is forked from the guardian before any thread exists, which saves the start-up time and memory of
 another interpreter. If it dies, forking is no longer safe, so its successor is spawned. It exits
 when all other processes of the node have exited and their entries are written.
+
+The *sentinel* is the process that releases VIPs and resources if the guardian fails.
 """
 
 import contextlib
@@ -36,6 +38,8 @@ END_WITHIN_MS: Final = 300
 
 
 class RestartContext(NamedTuple):
+    """What is needed to spawn a new history process. `plan_fd()` returns the current plan."""
+
     loop: EventLoop
     reaper: Reaper
     log: GuardianLog
@@ -89,6 +93,7 @@ class HistoryProcess:
         context.loop.watch(self._pidfd, context.reaper.reap)
 
     def close(self) -> None:
+        """Close the sockets, and briefly wait for the process to write the last entries."""
         with contextlib.suppress(OSError):
             self.start()  # records why the guardian did not get that far
         self.entries.close()

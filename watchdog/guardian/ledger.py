@@ -1,13 +1,14 @@
-"""The guardian's state file (ledger): the last epoch, and whether the de-escalation hook is due.
+"""The files that tell the next guardian what this one may have left behind.
+
+The state file (*ledger*) has the last epoch, and whether the de-escalation hook still has to run.
 
 A second file lists what must be killed, one line each: the identity of the PostgreSQL server, and
 the name of the services' cgroup tree. It is valid only until the next boot, so it is not synced.
 
-The on-disk list of VIPs and routes that this guardian may have added, for use after a crash.
-
-The configuration file is not reliable for that, because it may have been edited since. A VIP is
-listed from before it is added until it is confirmed gone. Addresses do not survive a reboot, so a
-list from an earlier boot is ignored, and the file is not synced.
+A third file lists the VIPs and routes that this guardian may have added. The configuration file is
+not reliable for that, because it may have been edited since. A VIP is listed from before it is
+added until it is confirmed gone. Addresses do not survive a reboot, so a list from an earlier boot
+is ignored, and the file is not synced.
 """
 
 import contextlib
@@ -38,7 +39,8 @@ ANSWER_SIZE: Final = 512
 _RECORD: Final = struct.Struct(">QB")
 _DIRTY: Final = 1
 _TENTATIVE: Final = 2
-"""The flags of a record. Versions before 0.3.0 read any flag as `_DIRTY`."""
+"""Flag bits for `LedgerRecord.dirty` and `is_tentative`. Versions before 0.3.0 read any flag as
+`_DIRTY`."""
 _REQUEST: Final = struct.Struct(">Q???")
 
 
@@ -128,6 +130,7 @@ class LedgerFile:
                 self._write(_RECORD.pack(0, False))
 
     def _write(self, record: bytes) -> None:
+        # A failed write leaves the contents unknown, so the next one must not be skipped.
         if record != self._synced:
             self._synced = None
             self._file.write(record)
@@ -175,6 +178,7 @@ class LedgerWriter:
 
 
 def read_server(path: str) -> str:
+    """Return the stored list of workloads to kill, for `split_targets`."""
     return read_own(path, SERVER_SIZE).partition("\0")[0]
 
 
@@ -219,10 +223,13 @@ def unpack_record(payload: bytes) -> LedgerRecord:
     )
 
 
+# --- the list of VIPs
+
 VIPS_FILE: Final = "guardian.vips"
 VIPS_SIZE_MAX: Final = VIP_LIST_SIZE_MAX
 VIP_FIELDS: Final = 5
-"""Released versions reject a longer row. A VIP can be removed without its label."""
+"""How many fields of a `VipPlan` are stored. The label is omitted, because released versions reject
+a longer row, and a removal does not need it."""
 
 
 def write_vips(data_dir: str, vips: tuple[VipPlan, ...], routes: tuple[RoutePlan, ...] = ()) -> str:

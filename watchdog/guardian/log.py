@@ -19,6 +19,8 @@ QUEUE_MAX: Final = 256
 
 
 class GuardianLog:
+    """Writes log events to the descriptor `fd` without ever waiting for its reader."""
+
     def __init__(self, fd: int, *, is_json: bool, node: str, also: Also | None = None) -> None:
         """`also` receives a copy of each event and must not block."""
         self._fd = fd
@@ -63,6 +65,7 @@ class GuardianLog:
             self.warning("log_dropped", count=dropped)
 
     def _write(self, line: bytes) -> bool:
+        """Write or discard one line. Return False if it must be retried later."""
         try:
             if self._socket:
                 self._socket.send(line, socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)

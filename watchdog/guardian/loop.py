@@ -3,9 +3,8 @@
 The inputs that a callback produces are processed before the next callback runs. The loop blocks
 only in poll(2), and its timers use CLOCK_BOOTTIME.
 
-Runs blocking work (disk, user database, kernel) in a thread, off the event loop.
-
-The thread uses the guardian's scheduling class, so that it is not preempted while holding the GIL.
+Blocking work (disk, user database, kernel) runs in a thread; see `BackgroundJobs`. The thread uses
+the guardian's scheduling class, so that it is not preempted while holding the GIL.
 """
 
 import _thread
@@ -75,12 +74,17 @@ class EventLoop:
             self._poll.unregister(fd)
 
     def call_in(self, delay_ns: int, callback: Callback) -> None:
+        """Call `callback` once after `delay_ns`. The call cannot be cancelled."""
         assert len(self._calls) < CALLS_MAX, "too many timers"
         at_ns = clock.boot_ns() + delay_ns
         heapq.heappush(self._calls, (at_ns, next(self._order), callback))
 
     def turn(self, deadline_ns: int | None, after_each: Callback) -> None:
-        """Run one iteration: wait until `deadline_ns` at most, then run the ready callbacks."""
+        """Run one iteration: wait until `deadline_ns` at most, then run the ready callbacks.
+
+        `after_each` runs first and after every callback, so an expired lease never waits behind
+        other work.
+        """
         first = self._calls[0][0] if self._calls else None
         instants = [at for at in (first, deadline_ns) if at is not None]
         self._timer.arm(min(instants) if instants else None)

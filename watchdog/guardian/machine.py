@@ -1,4 +1,12 @@
-"""Executes the lease state machine's actions on this host, and feeds the results back to it."""
+"""Executes the lease state machine's actions on this host, and feeds the results back to it.
+
+The state machine (`rules.deadline.Deadline`) does no I/O. `Machine` owns the components that do:
+addresses, hooks, child processes and workloads. `Machine.perform` passes each action to one of
+them. Packets of the node process also arrive here.
+
+The *sentinel* is the process that releases VIPs and resources if the guardian fails. The *gate* is
+the nftables filter that blocks VIP traffic without a lease.
+"""
 
 import os
 import signal
@@ -73,7 +81,7 @@ from watchdog.system import libc
 
 
 class StartupState(NamedTuple):
-    """Resources created at start-up: child commands, descriptors, backup process and VIP filter."""
+    """What `main` has created before the event loop starts, and hands over to `Machine`."""
 
     command: tuple[str, ...]
     handles: InheritedDescriptors
@@ -152,7 +160,7 @@ class Machine:
 
     @property
     def has_gate(self) -> bool:
-        """True if the nftables VIP filter exists. A reload adding the first VIP may create it."""
+        """True if the gate exists. A reload adding the first VIP may create it."""
         return self._protected.gate is not None
 
     def clean(self, server: str, *, had_vips: bool) -> None:
@@ -225,6 +233,7 @@ class Machine:
         self._hooks.poll()
 
     def close(self) -> None:
+        """Stop all children at exit. Keep the sentinel and the gate if anything is still active."""
         self.reloads.stop()
         self._helpers.close()
         self._admin.close()
@@ -232,7 +241,7 @@ class Machine:
         self._restarts.close()
         self._hooks.close()
         if self._vips.present() != 0 or self._server.is_killing or self._services.is_killing:
-            return  # the sentinel removes what is left, and the nftables VIP filter expires
+            return  # the sentinel removes what is left, and the gate expires
         if self._prepared.sentinel:
             self._loop.forget(self._prepared.sentinel.pidfd)
             self._prepared.sentinel.stop()
@@ -249,7 +258,10 @@ class Machine:
         self._log.alarm("abandoned", left=problem or "nothing")
 
     def gate_server(self, *, is_gated: bool) -> None:
-        """Apply `Deadline.is_port_gated`. Call it after each step, before that step's actions."""
+        """Set whether the gate also covers the port of the PostgreSQL primary.
+
+        Call this after each step of the state machine, before that step's actions are executed.
+        """
         if self._protected.gate:
             self._protected.gate.cover_ports(self._server.ports if is_gated else ())
 
@@ -412,6 +424,7 @@ class Machine:
             self._plan_change.begin()
 
     def _follow(self, plan: Plan, hook_user: Account | None) -> None:
+        """Pass a reloaded configuration to the components that manage VIPs and hooks."""
         self._plan = plan
         self._starter.follow(plan, hook_user)
         self._hooks.follow(plan)
@@ -571,6 +584,7 @@ class Machine:
         return self._deadline.last_epoch if self._deadline and self._deadline.has_vips else 0
 
     def _on_claim(self, detail: str, claim: VipClaim) -> None:
+        """Handle an ARP or NDP frame in which another host says that it has a VIP."""
         self._prober.on_claim(detail, claim)
         self._gateways.on_claim(claim)
         self._feed(act.VipClaimed(detail))

@@ -1,15 +1,15 @@
-"""The hardware watchdog: a timer that resets this machine unless it is fed (`pet`) in time.
+"""Resets this machine as a last resort, by a hardware watchdog or by self-fencing.
 
-Opening the device arms it, so the first `pet` opens it. Closing it after writing the magic `V`
-disarms it. A device without magic close is disarmed by any close, and one with `nowayout` by none.
+The hardware watchdog is a timer that resets the machine unless it is fed (`pet`) in time. Opening
+the device arms it, so the first `pet` opens it. Closing it after writing the magic `V` disarms it.
+A device without magic close is disarmed by any close, and one with `nowayout` by none.
 `rules/teardown.py` decides when to feed it (docs/internals/election.md, I5). See the kernel's
 Documentation/watchdog/watchdog-api.
 
-Self-fencing: resets this machine, if so configured, when it cannot release the VIPs in time.
-
-Nothing is cleaned up or synced first, because whatever is still running is the danger. See the
-kernel's Documentation/admin-guide/sysrq (`b`: reboot without sync or unmount). The trigger file
-works for root regardless of kernel.sysrq.
+Self-fencing resets the machine, if so configured, when it cannot release the VIPs in time. Nothing
+is cleaned up or synced first, because whatever is still running is the danger. See the kernel's
+Documentation/admin-guide/sysrq (`b`: reboot without sync or unmount). The trigger file works for
+root regardless of kernel.sysrq.
 """
 
 import contextlib
@@ -207,6 +207,8 @@ def _why_not_opened(error: OSError) -> str:
         )
     return error.strerror or str(error)
 
+
+# --- self-fencing
 
 TRIGGER: Final = "/proc/sysrq-trigger"
 RESET: Final = b"b"

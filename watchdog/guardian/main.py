@@ -2,6 +2,8 @@
 
 The state machine in `rules.deadline` makes all decisions and `machine` executes them. This module
 defines the start-up order (docs/internals/election.md, G8) and the input queue between the two.
+
+The *mark* is a random number that all descendants of a guardian inherit.
 """
 
 import contextlib
@@ -63,6 +65,8 @@ class ChildCommands(NamedTuple):
 
 
 class Guardian:
+    """Connects the state machine, its executor `Machine`, signals and the event loop."""
+
     def __init__(self, plan: Plan, log: GuardianLog) -> None:
         self._loop = EventLoop()
         self._inputs: deque[act.Input] = deque()
@@ -179,6 +183,11 @@ def _run(
     *,
     held: contextlib.ExitStack,
 ) -> int:
+    """Take the locks, clean up after the previous guardian, and run until stopped.
+
+    The order matters: nothing is removed before the directories are locked, and both forks precede
+    the first thread.
+    """
     os.chdir("/")
     os.umask(0o077)
     _keep_descriptors()
@@ -271,7 +280,7 @@ def _fork_sentinel(
 def _write_run_record(
     plan: Plan, mark: int, sentinel_process: sentinel.Sentinel | None, log: GuardianLog
 ) -> None:
-    """Store the tag `mark` that our descendants inherit, so the next guardian can kill them."""
+    """Store this guardian's mark, so that its successor can kill the processes it leaves."""
     try:
         pid = sentinel_process.pid if sentinel_process else 0
         directories.write_run_record(plan.node.run_dir, plan.node.data_dir, mark, pid)
@@ -322,6 +331,7 @@ def _lock_directories(plan: Plan) -> tuple[int, int]:
 
 
 def _check_backstops(plan: Plan) -> None:
+    """Raise GuardianStartError if self-fencing, cgroups or the watchdog are needed but unusable."""
     policy = policy_of(plan)
     why = machine_reset.self_fence_problem(policy.self_fence)
     is_in_use = False
@@ -348,6 +358,7 @@ def _check_capabilities(plan: Plan) -> None:
 
 
 def _keep_descriptors() -> None:
+    """Make inherited descriptors close-on-exec, so that no hook or helper gets them."""
     for name in os.listdir("/proc/self/fd"):
         if int(name) > sys.stderr.fileno():
             with contextlib.suppress(OSError):  # the descriptor that listdir itself used

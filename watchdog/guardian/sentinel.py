@@ -1,32 +1,29 @@
-"""The shared memory through which the guardian controls its backup (sentinel) process.
+"""The *sentinel*: a process that releases VIPs and resources if the guardian fails to.
 
-It holds the lease deadline, the node process's pid, that process's lease release message, the
-PostgreSQL server to kill, and the list of VIPs if a reload has changed it.
+It acts if the guardian has died, or has not confirmed the release shortly before the lease expires
+(docs/internals/election.md, G10). It removes the VIPs and kills the hooks, the PostgreSQL primary
+and the services. Until they are confirmed gone, it makes no call that another program could block.
+If the guardian is dead, it then tells the peers that the lease is given up, deletes the gate and
+exits, so that the next guardian can start. A guardian that was only stalled detects the expired
+lease by its own timer.
+
+`start` forks it, which must happen before any thread exists. `SentinelLoop` runs in the child, and
+`Sentinel` is the guardian's handle on it.
+
+The guardian controls the sentinel through shared memory (`SharedPage`). It holds the lease
+deadline, the node process's pid, its exit release, the PostgreSQL server to kill, and the list of
+VIPs if a reload has changed it.
 
 The guardian may be killed or stopped in the middle of a write. Each record therefore has two slots
 that are written alternately, and a slot is valid only if its sequence number, size and CRC match.
 The reader gets the newest valid slot. At worst that is the previous value, which is safe because
 its deadline is earlier. Writing needs no system call.
 
-Sends the datagram that gives up the lease of a dead node process.
+The *exit release* is the datagram that gives up the lease of a dead node process. The node process
+prepared the datagram in advance. It is sent several times and is not acknowledged. If all copies
+are lost, the peers wait for the lease to expire.
 
-The node process prepared the datagram in advance. It is sent several times and is not acknowledged.
-If all copies are lost, the peers wait for the lease to expire.
-
-The backup (sentinel) process, which releases VIPs and resources if the guardian fails to.
-
-It acts if the guardian has died, or has not confirmed the release shortly before the lease expires
-(docs/internals/election.md, G10). It removes the VIPs and kills the hooks, the PostgreSQL primary
-and the services. Until they are confirmed gone, it makes no call that another program could block.
-If the guardian is dead, it then tells the peers that the lease is given up, deletes the nftables
-VIP filter and exits, so that the next guardian can start. A guardian that was only stalled detects
-the expired lease by its own timer.
-
-Starts the backup (sentinel) process and controls it through shared memory.
-
-If the guardian dies, or is stalled when its lease expires, the sentinel removes the VIPs and kills
-the hooks, the PostgreSQL primary and the services. `sentinel_loop` is the code of that process. It
-must be forked before any thread exists.
+The *gate* is the nftables filter that blocks VIP traffic without a lease.
 """
 
 import contextlib
@@ -69,6 +66,8 @@ from watchdog.plan.model import VIP_LIST_SIZE_MAX, Plan, RoutePlan, VipPlan, rou
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND, Instant
 
+# --- shared memory
+
 READS_MAX: Final = 16
 """Read attempts for a record under concurrent writes. Each write leaves one slot intact."""
 SLOTS: Final = 2
@@ -81,11 +80,11 @@ WATCHED_SIZE: Final = _WATCHED.size
 NODE_SIZE: Final = _NODE.size + PACKET_SIZE_MAX
 SERVER_SIZE: Final = TEXT_SIZE_MAX
 TARGETS_SIZE: Final = VIP_LIST_SIZE_MAX
-"""Only the pages that are written use memory."""
+"""Room for the `CleanupTargets`. It is large, but only written pages use memory."""
 
 
 class WatchedClaim(NamedTuple):
-    """The lease that the backup process enforces if `is_on`. It was last renewed at time `s`."""
+    """The lease that the sentinel enforces if `is_on`. It was last renewed at time `s`."""
 
     is_on: bool
     s: Instant
@@ -103,7 +102,7 @@ class NodeRecord(NamedTuple):
 
 
 class CleanupTargets(NamedTuple):
-    """What the backup process must clean up after a reload has changed the configuration."""
+    """What the sentinel must clean up after a reload has changed the configuration."""
 
     vips: tuple[VipPlan, ...]
     has_hooks: bool
@@ -163,7 +162,7 @@ def _sum(number: int, payload: bytes) -> int:
 
 
 class SharedPage:
-    """Memory shared by the guardian and its backup process. Create it before the fork."""
+    """Memory shared by the guardian and its sentinel. Create it before the fork."""
 
     def __init__(self) -> None:
         watched_size = record_size(WATCHED_SIZE)
@@ -223,6 +222,8 @@ class SharedPage:
 
 
 class ExitReleaseSender:
+    """Sends one copy of an exit release to each peer, without blocking. Errors are ignored."""
+
     def __init__(self) -> None:
         self._sockets: dict[socket.AddressFamily, socket.socket] = {}
         for family in (socket.AF_INET, socket.AF_INET6):
@@ -240,6 +241,8 @@ class ExitReleaseSender:
                     channel.sendto(exit_release.datagram, (address, port))
 
 
+# --- the sentinel process
+
 NAME: Final = "qd-sentinel"
 READY: Final = b"ready"
 PRIORITY: Final = 11
@@ -255,7 +258,7 @@ EXIT_FAILURE: Final = 1
 
 
 class SentinelContext(NamedTuple):
-    """The state that the backup (sentinel) process inherits from the guardian through fork."""
+    """The state that the sentinel inherits from the guardian through fork."""
 
     plan: Plan
     tag: str
@@ -270,8 +273,9 @@ class SentinelContext(NamedTuple):
 
 
 def run_sentinel(context: SentinelContext) -> Never:
-    """Run the backup process in the forked child. Never returns, so no guardian code runs there."""
+    """Run the sentinel in the forked child. Never returns, so no guardian code runs there."""
     try:
+        # The next guardian must be able to take this lock while the sentinel cleans up.
         os.close(context.guardian_lock)
         problem = _separate(context)
         node = context.plan.node
@@ -319,8 +323,8 @@ def _run_child(context: SentinelContext, log: GuardianLog, problem: str) -> int:
 def may_send_exit_release(watched: WatchedClaim, now: Instant, *, has_de_escalation: bool) -> bool:
     """Return True if peers may be told that the lease is given up. Call once the VIPs are gone.
 
-    The backup process cannot run the de-escalation hook, which may have to stop something on
-    another host. So if that hook is configured, the result is False until the lease expires.
+    The sentinel cannot run the de-escalation hook, which may have to stop something on another
+    host. So if that hook is configured, the result is False until the lease expires.
     """
     if not has_de_escalation or not watched.hard_ns:
         return True
@@ -328,7 +332,7 @@ def may_send_exit_release(watched: WatchedClaim, now: Instant, *, has_de_escalat
 
 
 class SentinelLoop:
-    """The event loop of the backup (sentinel) process. `guardian` is a pidfd of the guardian."""
+    """The event loop of the sentinel. `guardian` is a pidfd of the guardian."""
 
     def __init__(self, context: SentinelContext, guardian: int, log: GuardianLog) -> None:
         self._plan = context.plan
@@ -402,7 +406,7 @@ class SentinelLoop:
             self._log.alarm("sentinel_acted", why="the guardian did not de-escalate in time")
 
     def _read(self) -> None:
-        """Reread the guardian's shared memory. On failure, the earlier deadline safely remains."""
+        """Reread the shared memory. A record that cannot be read keeps its previous value."""
         self._watched = self._page.read_watched() or self._watched
         self._node = self._page.read_node() or self._node
         targets = self._page.read_targets()
@@ -462,6 +466,7 @@ class SentinelLoop:
     def _kill_everything(self) -> str:
         left = self._tear_down(0, is_again=False)
         node = self._node
+        # A surviving node process could still use the lease that the exit release gives up.
         if node.pid and not processes.ensure_dead(node.pid, node.start):
             return left or f"the node process, pid {node.pid}, does not exit"
         return left
@@ -483,6 +488,8 @@ class SentinelLoop:
                         clock.pause(RELEASE_GAP_NS / SECOND)
                     sender.send(exit_release)
 
+
+# --- the guardian's side
 
 READY_WITHIN_MS: Final = 10_000
 ERROR_SIZE_MAX: Final = 4096
@@ -506,7 +513,7 @@ def start(
     mark: int,
     entries: socket.socket | None = None,
 ) -> "Sentinel":
-    """Fork the backup (sentinel) process and wait until it is ready. Raises SentinelError.
+    """Fork the sentinel and wait until it is ready. Raises SentinelError.
 
     `mark` is the number that identifies this guardian's descendants. `entries` is the socket to the
     event history.
@@ -557,7 +564,7 @@ def _wait_until_ready(readable: int) -> str:
 
 
 class Sentinel:
-    """The guardian's handle on its backup (sentinel) process. Only the method `stop` blocks."""
+    """The guardian's handle on its sentinel. Only the method `stop` blocks."""
 
     def __init__(self, pid: int, page: SharedPage, wake: int) -> None:
         self.pid = pid
@@ -569,35 +576,36 @@ class Sentinel:
         self._last = (Instant(0, 0), 0)
 
     def watch(self, s: Instant, hard_ns: int) -> None:
-        """Make the backup process enforce a lease that expires `hard_ns` after the time `s`.
+        """Make the sentinel enforce a lease that expires `hard_ns` after the time `s`.
 
         Call this before acquiring the VIPs and before each lease renewal.
         """
         self._last = (s, hard_ns)
         self._page.write_watched(WatchedClaim(is_on=True, s=s, hard_ns=hard_ns))
+        # A renewal needs no wake-up: the sentinel rereads the page at the old deadline.
         if not self._watched:
             self._watched = True
             os.eventfd_write(self._wake, 1)
 
     def unwatch(self) -> None:
-        """Cancel the backup process's deadline, as VIPs and resources are confirmed released."""
+        """Cancel the sentinel's deadline, as VIPs and resources are confirmed released."""
         s, hard_ns = self._last
         self._watched = False
         self._page.write_watched(WatchedClaim(is_on=False, s=s, hard_ns=hard_ns))
 
     def node_started(self, pid: int) -> None:
-        """Tell the backup process that the unreaped child `pid` is the node process."""
+        """Tell the sentinel that the unreaped child `pid` is the node process."""
         found = processes.stat_of(pid)
         self._node = NodeRecord(pid, found.start if found else 0, b"")
         self._page.write_node(self._node)
 
     def node_gone(self) -> None:
-        """Tell the backup process that the node process exited; keep its lease release message."""
+        """Tell the sentinel that the node process exited; keep its exit release."""
         self._node = self._node._replace(pid=0, start=0)
         self._page.write_node(self._node)
 
     def arm_exit_release(self, exit_release: ArmExitRelease) -> None:
-        """Store the lease release that the backup process sends to peers if the guardian dies."""
+        """Store the lease release that the sentinel sends to peers if the guardian dies."""
         self._node = self._node._replace(exit_release=pack(exit_release))
         self._page.write_node(self._node)
 
@@ -608,12 +616,12 @@ class Sentinel:
             os.eventfd_write(self._wake, 1)
 
     def assign(self, targets: CleanupTargets) -> None:
-        """Replace the VIPs and hooks that the backup process cleans up if the guardian fails."""
+        """Replace the VIPs and hooks that the sentinel cleans up if the guardian fails."""
         self._page.write_targets(targets)
         os.eventfd_write(self._wake, 1)
 
     def stop(self) -> None:
-        """Kill and reap the backup process, even if stopped. The VIPs must be released first."""
+        """Kill and reap the sentinel, even if it is frozen. The VIPs must be released first."""
         with contextlib.suppress(OSError):  # the process has already exited
             signal.pidfd_send_signal(self.pidfd, signal.SIGKILL)
         processes.has_exited(self.pidfd, END_WITHIN_MS)

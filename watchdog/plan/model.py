@@ -33,7 +33,7 @@ STORED_NOTICE: Final = "running with the stored membership, not the file's: "
 """Prefix of the `status` notice that the stored member list overrides the configured one."""
 
 NO_PROBES: Final = "off"
-"""The only target of a VIP with `probe = false`."""
+"""The value in `Plan.vip_probes` for a VIP with `probe = false`."""
 
 When = Literal["always", "escalated"]
 
@@ -62,7 +62,8 @@ class MemberPlan:
     is_witness: Annotated[bool, PlanKey("witness")]
     pgpool_port: int = 9999
     second_address: str = ""
-    """Only in the configuration file: it is not part of the stored member list."""
+    """The address for a redundant link, or "". It always comes from the configuration file, because
+    the stored member list lacks it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -229,7 +230,7 @@ class VipPlan(NamedTuple):
 class NextHop(NamedTuple):
     gateway: str
     interface: str
-    """Empty if the kernel chooses it."""
+    """The outgoing interface; empty if the kernel chooses it."""
     weight: int = 1
     is_onlink: bool = False
 
@@ -242,7 +243,7 @@ class RoutePlan(NamedTuple):
     source: str
     metric: int
     table: int | str
-    """A name only if this machine has no number for it."""
+    """The number of the routing table, or its name if this machine cannot resolve it."""
     kind: str
     scope: str
     settings: tuple[tuple[str, int], ...]
@@ -277,11 +278,11 @@ class ExternalPlan:
     provider: tuple[str, ...]
     """A command line, or only the name of a provider that comes with quorumdog."""
     params: Mapping[str, str]
-    """This node's values. Unprivileged processes can read them."""
+    """The provider's parameters for this node. Unprivileged processes can read them."""
     interface: str = ""
     """The interface on which the address is also a VIP; empty if the machine never has it."""
     credentials: str = ""
-    """The path of a file that only the daemon's main process needs to be able to read."""
+    """The path of the provider's secret. Only the guardian's user needs access to it."""
     user: str = ""
     every_ms: int = 60_000
     """How often the coordinator verifies the address long after a move."""
@@ -396,7 +397,8 @@ class NodePlan:
     number: Annotated[int, PlanKey("source.number")] = 0
     """The number of reloads since the daemon started."""
     watched_files: tuple[tuple[str, str], ...] = ()
-    """The path and start-up stamp of each file that a restart needs; () with older guardians."""
+    """The path of each file that a restart needs, and its metadata at start-up, to detect changes.
+    Empty with older guardians."""
     reset_connections: bool = False
     """Whether to reset TCP connections after a VIP move. Older guardians cannot, hence False."""
     probes_neighbours: bool = False
@@ -422,6 +424,7 @@ class NodePlan:
 
     @property
     def has_runner(self) -> bool:
+        """True if this node needs the process that runs services and fence agents."""
         needs_fence = self.is_witness or self.postgresql is not None or self.two_node == "fence"
         is_fencing = self.fence is not None and needs_fence
         return bool(self.services) or is_fencing or self.had_runner
@@ -434,7 +437,10 @@ class NodePlan:
 
     @property
     def handover_limit_ms(self) -> int:
-        """`handover_ms`, allowing for services that still stop as defined before a reload."""
+        """The longer of the handover times before and after the last reload.
+
+        A running service may still be stopped with its old timeouts.
+        """
         return max(self.handover_ms, self.earlier_handover_ms)
 
     @property
@@ -491,6 +497,7 @@ class Plan:
 
     @property
     def held_vips(self) -> tuple[VipPlan, ...]:
+        """The VIPs that this node adds as coordinator; none on a witness."""
         return () if self.node.is_witness else self.vips
 
     @property

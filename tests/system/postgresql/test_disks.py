@@ -17,7 +17,11 @@ from harness.pair import run_pair
 from harness.postgresql import psql
 from harness.safety import expect_rows, expect_safe
 from harness.slow_disk import slow_disk
-from tests.integration.watchdog.guardian.resources.test_database import end, found, running
+from tests.integration.watchdog.guardian.resources.test_database import (
+    found,
+    kill_until_gone,
+    running,
+)
 from tests.nemesis.disks import Disk
 from tests.system.postgresql.test_cluster import TABLE, all_follow, lose, rows, wait_for_insert
 from tests.system.postgresql.test_replay import configure, cut_off_receiver, wait_for
@@ -117,7 +121,7 @@ def test_a_blocked_process_counts_as_dead_only_if_no_backend_was_missed(tmp_path
             assert killer.kill(), "its backends work in another directory, and still run"
             time.sleep(SEARCH_GAP_NS / 1e9)
         server.close()
-        end(killer)
+        kill_until_gone(killer)
         assert writer.poll() is None
     assert writer.wait(30) == -signal.SIGKILL
 

@@ -1,1 +1,1 @@
-"""The guardian's network operations: addresses, announcements and the nftables VIP filter."""
+"""The guardian's network operations: addresses, announcements and the gate."""

@@ -1,4 +1,4 @@
-"""Builds the frames that announce or probe a VIP, and a BPF filter for the answers. No I/O.
+"""Builds and parses the frames that announce, probe and verify a VIP, and their filters. No I/O.
 
 IPv4 uses ARP (RFC 826). An announcement is sent as both a request and a reply, because some
 receivers accept only one of them (RFC 5227, 3). A probe has the sender 0.0.0.0, so it claims no
@@ -6,10 +6,9 @@ address. IPv6 announces by neighbour advertisements with the override flag, and 
 solicitations from `::` (RFC 4861, 4.3, 4.4, 7.2.6). An advertisement without that flag comes from a
 proxy and does not claim the address (7.2.8).
 
-Decides whether an ARP or NDP answer for a VIP comes from a host that has the address. Pure.
-
-A switch may answer from a cache, with the MAC address of a dead node, and a router may answer as a
-proxy, with its own. Each answering MAC address therefore gets these challenges:
+An answer for a VIP does not prove that a host has the address. A switch may answer from a cache,
+with the MAC address of a dead node, and a router may answer as a proxy, with its own. Each
+answering MAC address therefore gets these challenges:
 
 - Ping and a TCP SYN. Any IP packet from the VIP proves that a host has it.
 - A *direct* ARP or NDP request, unicast to that MAC address. A host answers it even if its firewall
@@ -215,6 +214,8 @@ def _assembled(program: list[_Instruction]) -> bytes:
     return b"".join(struct.pack("=HBBI", *step) for step in [*program, (_RETURN, 0, 0, 0)])
 
 
+# --- challenges
+
 ETH_IP: Final = 0x0800
 _ICMP: Final = 1
 _TCP: Final = 6
@@ -245,7 +246,7 @@ _V6: Final = _Family(ETH_IPV6, 40, 6, 8, 16, ICMPV6, 128, 129, 1, 3)
 
 
 class ChallengeSource(NamedTuple):
-    """The source MAC, binary IP and TCP port (also the ping ID) for testing who has a VIP."""
+    """The sender of a challenge: MAC, binary IP address and TCP port (also the ping ID)."""
 
     mac: bytes
     packed: bytes
@@ -262,7 +263,7 @@ class ReplyKind(Enum):
 
 
 class ChallengeReply(NamedTuple):
-    """A reply to a test of who has a VIP. For kind FORWARDED, `number` is the ping's sequence."""
+    """A reply to a challenge. For kind FORWARDED, `number` is the ping's sequence number."""
 
     kind: ReplyKind
     claim: VipClaim

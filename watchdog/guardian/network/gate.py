@@ -1,4 +1,4 @@
-"""The nftables VIP filter (gate), which passes VIP traffic only while the lease is valid.
+"""The *gate*: nftables rules that pass VIP traffic only while this node's lease is valid.
 
 In nftables, the lease is a set element with a timeout. Each renewal must consume a *ticket*: a
 short-lived element that was added before the heartbeat was sent. A stalled process finds its ticket
@@ -11,10 +11,10 @@ no server is promoted without them.
 All nftables calls run in a thread, because other programs' transactions may delay them. Each
 request to add a ticket or the lease gets exactly one reply, in order, signalled through `fd`.
 
-Creates, updates, verifies and deletes the nftables tables that block VIPs without a lease.
-
-Only one thread may use the tables. New tables block VIP traffic. Tables that another program has
-changed are recreated, not repaired. An empty error message (`why`) means success.
+`Gate` is the interface for the event loop. In its thread, `GateTables` creates, updates, verifies
+and deletes the tables. Only one thread may use the tables. New tables block VIP traffic. Tables
+that another program has changed are recreated, not repaired. An empty error message (`why`) means
+success.
 
 The kernel gives every created or replaced object a new handle and never reuses one. So the same
 handles in the same order, on the same netfilter hooks, mean the same rules.
@@ -60,10 +60,14 @@ from watchdog.plan.model import VipPlan
 from watchdog.system import netlink
 from watchdog.timing.instant import MS
 
+# --- listing and comparing objects
+
 GENERATION: Final = NftRequest(GETGEN, 0, 0, b"")
 
 
 class _Shape(NamedTuple):
+    """The numbers of the netlink attributes that identify one kind of nftables object."""
+
     word: str
     name: int
     handle: int
@@ -81,11 +85,14 @@ _TABLE: Final = 1
 
 
 class NftObject(NamedTuple):
+    """A table, chain, set or rule. `known_by` has the attributes that change if it is modified."""
+
     text: str
     known_by: tuple[bytes, ...]
 
 
 def questions(table: str, families: Sequence[int], interfaces: Sequence[str]) -> list[NftRequest]:
+    """Return the queries that list all objects of the gate's tables."""
     found = []
     of_table = nft_codec.text(_TABLE, table)
     for family in families:
@@ -127,6 +134,7 @@ def generation(answers: Sequence[NftReply]) -> int:
 
 
 def difference(created: Sequence[NftObject], found: Sequence[NftObject]) -> str:
+    """Describe how the objects `found` in the kernel differ from those that were `created`."""
     if not found:
         return "all its tables are gone"
     for item in created:
@@ -146,6 +154,8 @@ def _text(kind: int, family: int, attributes: Sequence[tuple[int, bytes]]) -> st
     name = nft_codec.name(nft_codec.only(attributes, shape.name))
     return f"{FAMILIES.get(family, family)} {shape.word} {name}"
 
+
+# --- the netlink socket
 
 NETLINK_NETFILTER: Final = 12
 NETLINK_CAP_ACK: Final = 10
@@ -249,16 +259,18 @@ class NftSocket:
         return self._socket
 
 
+# --- the tables
+
 FAILED_CHECKS_MAX: Final = 5
-"""Number of consecutive failed checks after which the VIP filter counts as unusable."""
+"""Number of consecutive failed checks after which the gate counts as unusable."""
 _GENERATIONS: Final = 1 << 32
 
 
 class GateResult(NamedTuple):
-    """The result of changing the nftables VIP filter. `why` is the error, or "" on success.
+    """The result of changing the gate. `why` is the error, or "" on success.
 
-    `remade` is the reason if the tables were recreated. `is_lost` means that the filter is
-    unusable. It stays False if only deleting the lease entry failed, as that entry expires anyway.
+    `remade` is the reason if the tables were recreated. `is_lost` means that the gate is unusable.
+    It stays False if only deleting the lease entry failed, as that entry expires anyway.
     """
 
     why: str
@@ -267,7 +279,7 @@ class GateResult(NamedTuple):
 
 
 class GateTables:
-    """The nftables tables of one VIP filter. Nothing exists in the kernel until `make` is run."""
+    """The nftables tables of one gate. Nothing exists in the kernel until `make` is run."""
 
     def __init__(self, table: str, vips: tuple[VipPlan, ...], kernel: NftSocket) -> None:
         self._table = table
@@ -281,7 +293,8 @@ class GateTables:
         self._commits = 0
         """How many transactions we have committed since reading the ruleset's generation number."""
         self._is_counted = False
-        """False after a possible no-op transaction, which does not increment the generation."""
+        """True if `_commits` is exact. It is not after a transaction that may have changed nothing,
+        because the kernel does not count those."""
         self._is_proven = False
         self._unanswered = 0
 
@@ -347,6 +360,7 @@ class GateTables:
             self._created = ()  # another program interfered; the next check recreates the tables
 
     def open(self, no: int, round_no: int, timeout_ms: int) -> GateResult:
+        """Add the ticket for renewal `round_no` of leadership period `no`."""
         self._opening.fill(no, round_no, timeout_ms)
         try:
             self._transact(self._opening)
@@ -364,14 +378,15 @@ class GateTables:
     ) -> GateResult:
         """Let VIP traffic pass for `timeout_ms`, as lease renewal number `round_no`.
 
-        This consumes the entry (ticket) that permits the renewal; without it, nothing changes. If
-        `ahead` is not 0, a ticket for renewal number `ahead` is added too, valid for `ahead_ms`.
+        This consumes the renewal's ticket; without it, nothing changes. If `ahead` is not 0, a
+        ticket for renewal number `ahead` is added too, valid for `ahead_ms`.
         """
         how = self._renewing if ahead else self._arming
         how.fill(no, round_no, timeout_ms, ahead, ahead_ms)
         try:
             self._transact(how)
         except NftRefusedError as error:
+            # The last message of the transaction deletes the ticket.
             if error.errors == [(how.size, errno.ENOENT)]:
                 return GateResult(f"the ticket of round {round_no} has expired or was spent")
             if error.errno != errno.ENOENT:
@@ -385,7 +400,7 @@ class GateTables:
         return GateResult(self._prove())
 
     def close(self) -> GateResult:
-        """Atomically block VIP traffic and delete the nftables entries that permit renewals."""
+        """Block VIP traffic, by deleting the lease and all tickets in one transaction."""
         self._is_proven = False
         self._is_counted = False  # a no-op transaction does not increment the generation
         try:
@@ -414,6 +429,7 @@ class GateTables:
         remove_tables(self._kernel, self._table)
 
     def _missing(self) -> str:
+        """Describe what has changed since the tables were created, or return "". Raises OSError."""
         moved = _interface_difference(self._interfaces, _present(self._vips))
         if moved:
             return moved
@@ -449,7 +465,10 @@ class GateTables:
         return GateResult("", remade)
 
     def _prove(self) -> str:
-        """Read the lease back from nftables, once after unblocking VIPs. Return an error or ""."""
+        """Verify that the kernel has the lease element. Return an error message, or "".
+
+        Only the first renewal after the gate was closed or its rules were replaced is verified.
+        """
         if self._is_proven:
             return ""
         for family in self._families:
@@ -524,6 +543,8 @@ def _text_of(error: OSError) -> str:
     return f"nf_tables: {error.strerror or error}"
 
 
+# --- the gate and its thread
+
 END_S: Final = 2.0
 COUNT_SIZE: Final = 8
 TRIAL_MS: Final = 1000
@@ -542,7 +563,7 @@ UNAVAILABLE: Final = "{why}; a frozen machine may answer beyond its lease"
 def attempt(
     vips: tuple[VipPlan, ...], tag: str, scheduling_class: str
 ) -> "tuple[Gate | None, str]":
-    """Create the nftables VIP filter, initially blocking. Return (filter, "") or (None, reason)."""
+    """Test the kernel's support and create a closed gate. Return (gate, "") or (None, reason)."""
     why = trial(vips, tag)
     if why:
         return None, why
@@ -556,7 +577,7 @@ def trial(vips: tuple[VipPlan, ...], tag: str) -> str:
     """Test nftables support with temporary tables. Return an error message, or "".
 
     The test creates all chains on the loopback interface, then adds and renews a lease. It also
-    verifies that the single-use entry that permits a renewal cannot be used twice.
+    verifies that a ticket cannot be used twice.
     """
     kinds = sorted({vip.family for vip in vips})
     harmless = tuple(VipPlan(f"v{kind}", *_TRIAL_VIPS[kind], kind, "lo") for kind in kinds)
@@ -593,7 +614,7 @@ def clear(tag: str) -> str:
 
 
 class Gate:
-    """The nftables VIP filter and its worker thread. `fd` is readable when replies are waiting.
+    """The gate and its worker thread. `fd` is readable when replies are waiting.
 
     It starts closed. Only `destroy` and the constructor (raises OSError) block.
     """
@@ -618,13 +639,13 @@ class Gate:
         start_thread(self._serve)
 
     def open_ticket(self, no: int, round_no: int, timeout_ns: int) -> None:
-        """Queue adding a ticket: a short-lived nftables entry that permits one lease renewal."""
+        """Queue adding the ticket for renewal `round_no` of leadership period `no`."""
         self._ask(act.OpenTicket(no, round_no, timeout_ns))
 
     def arm(
         self, no: int, round_no: int, timeout_ns: int, ahead: int = 0, ahead_ns: int = 0
     ) -> None:
-        """Queue a lease renewal in nftables. It consumes the entry that `open_ticket` added."""
+        """Queue a lease renewal, which consumes the ticket that `open_ticket` added."""
         self._ask(act.ArmGate(no, round_no, timeout_ns, ahead, ahead_ns))
 
     def close_lease(self) -> None:
@@ -642,7 +663,10 @@ class Gate:
         self._ask(UpdateTables(vips))
 
     def cover_ports(self, ports: tuple[int, ...]) -> None:
-        """Filter these local TCP ports from the next renewal on. Without any, unblock them now."""
+        """Set the local TCP ports that the gate covers, from the next lease renewal on.
+
+        An empty tuple takes effect without a renewal, because none may follow.
+        """
         is_freed, self._ports = bool(self._ports and not ports), ports
         if is_freed:
             self.check()

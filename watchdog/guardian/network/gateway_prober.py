@@ -1,8 +1,10 @@
 """Sends the probes of `two_node = "gateway"`, and reports the answers to the node process.
 
-A gateway is asked only on an interface that has a VIP, and each request follows a broadcast on
-that interface. So its answer shows that the network of the VIP works. A probe asks one gateway and
-for one VIP, however many there are; it asks all gateways only after an unanswered request.
+In this mode, a node without its peer uses a router (gateway) as a tie-breaker. A *holder* has the
+VIPs, a *contender* is about to take them, and their *rank* breaks a tie. A gateway is asked only on
+an interface that has a VIP, and each request follows a broadcast on that interface. So its answer
+shows that the network of the VIP works. A probe asks one gateway and for one VIP, however many
+there are; it asks all gateways only after an unanswered request.
 
 Every answer for that VIP counts, because a proxy may answer instead of forwarding the broadcast.
 For the other VIPs, machines that are known to be outside the cluster are ignored.
@@ -86,6 +88,8 @@ class NeighbourFrame(NamedTuple):
 
 
 class HolderFrame(NamedTuple):
+    """A broadcast in which a node states that it holds a VIP in `epoch`."""
+
     claim: VipClaim
     epoch: int
     rank: int
@@ -97,6 +101,8 @@ class EchoReply(NamedTuple):
 
 
 class ContenderFrame(NamedTuple):
+    """A request for `vip` from a node that is about to take it."""
+
     vip: bytes
     rank: int
 
@@ -170,7 +176,7 @@ _ETHER_TYPES: Final = ((ETH_ARP, 4), (ETH_IP, 4), (ETH_IPV6, 16), (ETH_HOLDER, N
 
 
 class GatewaySockets:
-    """Passes each frame to `received`, with True if it was unicast to this host."""
+    """The packet sockets of one interface. Calls `received(frame, is_unicast)` for each frame."""
 
     def __init__(
         self, interface: str, loop: EventLoop, echo_id: int, received: Callable[[bytes, bool], None]
@@ -203,7 +209,7 @@ class GatewaySockets:
         return packet
 
     def send(self, frame: bytes) -> None:
-        """Raises OSError, after which `listen` binds the sockets again."""
+        """Send a frame. Raises OSError, after which `listen` binds the sockets again."""
         bound, self._bound = self._bound, None
         self._sockets[int.from_bytes(frame[12:14])].send(frame)
         self._bound = bound
@@ -236,15 +242,17 @@ class _Gateway:
     interface: str = ""
     mac: bytes | None = None
     rid: int | None = None
-    """The probe of the latest ARP or NDP request, until it is answered. Replies carry no ID."""
+    """The ID of the probe whose ARP or NDP request is unanswered; None if there is none. It is
+    stored because the reply carries no ID."""
     misses: int = 0
     """How many ARP or NDP requests in a row were not answered."""
     source: bytes = b""
     """This host's address toward the gateway, as of the latest ARP or NDP request."""
     ignored_source: bytes | None = None
-    """An address of this host with which only ARP requests without a sender were answered."""
+    """A source address that this gateway seems to ignore: while this host had it, the gateway
+    answered a request from 0.0.0.0 instead."""
     echoes: deque[tuple[int, int]] = field(default_factory=lambda: deque(maxlen=ECHOES_MAX))
-    """The sequence number and the probe of the latest echo requests."""
+    """(ICMP sequence number, probe ID) of the latest unanswered pings."""
 
 
 class GatewayProber:
@@ -264,7 +272,8 @@ class GatewayProber:
         self._sockets: dict[str, GatewaySockets] = {}
         self._gateways: list[_Gateway] = []
         self._answering: _Gateway | None = None
-        """The gateway that has answered, until two requests in a row remain unanswered."""
+        """The gateway that answered last. Only it is asked, until it misses two requests in a
+        row."""
         self._unanswered = 0
         self._claimed: bytes | None = None
         """The VIP for which another machine has answered since the last probe."""
@@ -275,12 +284,16 @@ class GatewayProber:
         self._reported: Counter[type] | None = None
         """How many frames of each type were reported since the last probe; None before any."""
         self._holder_frames: dict[str, bytes] = {}
-        """What the last probe broadcast as a holder on each interface, until a rival is seen."""
+        """The holder frame last sent on each interface, kept to answer another holder once."""
         self._error = ""
         self.follow(plan)
 
     def follow(self, plan: Plan) -> None:
-        """Use the VIPs and gateways of `plan`. The mode may outlast its removal from the file."""
+        """Switch to the VIPs and gateways of a reloaded configuration.
+
+        If it lists no gateway, the old ones are kept, because the cluster may still be in gateway
+        mode.
+        """
         self._vips = {packed_of(vip): vip for vip in plan.held_vips}
         self._firsts: dict[str, dict[int, bytes]] = {}
         """The first VIP of each family on each interface."""
@@ -302,7 +315,7 @@ class GatewayProber:
     # --- requests
 
     def ignore(self, outsiders: tuple[bytes, ...]) -> None:
-        """Name the machines outside the cluster, from the next probe until the one after it."""
+        """Set the hosts outside the cluster whose answers the next probe may ignore."""
         self._next_outsiders = outsiders
 
     def send(self, probe: ProbeGateway, *, has_vips: bool) -> None:

@@ -1,20 +1,20 @@
-"""Announces and probes the VIPs on one interface, and detects other hosts that announce them.
+"""Sends and receives raw frames on a VIP's interface, and reads its settings.
 
-There is one AF_PACKET socket per interface and family. It stays open, because closing it waits for
-an RCU grace period. The MAC address is reread before each frame, because a bond or bridge may
-change it. A socket filter passes only announcements of our VIPs. Frames sent by this host are
-ignored, even if they return on another interface. So are frames that are not addressed to this
-host, such as those of a foreign VLAN.
+`PacketSocket` announces and probes the VIPs, and detects other hosts that announce them. There is
+one AF_PACKET socket per interface and family. It stays open, because closing it waits for an RCU
+grace period. The MAC address is reread before each frame, because a bond or bridge may change it. A
+socket filter passes only announcements of our VIPs. Frames sent by this host are ignored, even if
+they return on another interface. So are frames that are not addressed to this host, such as those
+of a foreign VLAN.
 
-Reads the IPv6 settings of an interface: whether it forwards, and why it has no IPv6.
+Whether an interface has IPv6 is checked before an address is added, because the kernel's errors
+mislead: "permission denied" if IPv6 is disabled, "invalid argument" if the MTU is too small. See
+netdevice(7).
 
-The latter is checked before an address is added, because the kernel's errors mislead: "permission
-denied" if IPv6 is disabled, "invalid argument" if the MTU is too small. See netdevice(7).
-
-Tests whether the MAC addresses that answered for a VIP really have it (see `challenge`).
-
-The frames bypass this host's neighbour table and firewall. IP replies are accepted on every
-interface, because the holder's route back may differ. Everything here blocks: use a background job.
+`find_holders` tests whether the MAC addresses that answered for a VIP (*suspects*) really have it.
+Module `arp` explains its challenges. The frames bypass this host's neighbour table and firewall. IP
+replies are accepted on every interface, because the holder's route back may differ. The test
+blocks, so it needs a background job.
 """
 
 import contextlib
@@ -72,6 +72,8 @@ def _mtu(interface: str) -> int:
     return int(struct.unpack_from("@i", answer, 16)[0])
 
 
+# --- announcements and probes
+
 SO_ATTACH_FILTER: Final = 26
 SO_SNDBUFFORCE: Final = 32
 SO_RCVBUFFORCE: Final = 33
@@ -85,7 +87,8 @@ BURST: Final = 3
 """Copies of each announcement, because a frame may be lost."""
 NEIGHBOURS_MAX: Final = 32
 LOOPBACK_MAC: Final = bytes(6)
-"""`lo` returns every frame to its sender, which is no sign of a cache."""
+"""The MAC address of `lo`, which returns every frame to its sender. Those frames must not be
+mistaken for answers of an ARP cache."""
 MACS_MAX: Final = 8
 """Number of previous hardware addresses remembered, since frames sent with them may return."""
 
@@ -110,7 +113,7 @@ class PacketSocket:
         self._socket = packet
         self._macs: deque[bytes] = deque([self.mac], maxlen=MACS_MAX)
         self._neighbours: dict[bytes, Callable[[], None] | None] = {}
-        """The other addresses that pass the filter, and what to call at their next answer."""
+        """The addresses asked for by `probe_neighbour`, each with its callback until it answers."""
         self.own_claims: set[arp.VipClaim] = set()
         """Received claims with this interface's MAC address: from a cache, or reflected frames."""
 
@@ -167,6 +170,7 @@ class PacketSocket:
         return mac
 
     def claims(self) -> list[arp.VipClaim]:
+        """Read waiting frames, and return those in which other hosts say that they have a VIP."""
         found = []
         for _ in range(16):
             try:
@@ -224,8 +228,10 @@ def attach_filter(packet: socket.socket, program: bytes) -> None:
     )
 
 
+# --- verifying answers
+
 ROUNDS: Final = 4
-"""Copies of each decoy and of each direct request, because frames may be lost."""
+"""How often each request to a suspect is sent, because frames may be lost."""
 ROUND_S: Final = 0.09
 ALL_HOSTS: Final = {
     socket.AF_INET: socket.inet_aton("224.0.0.1"),
@@ -287,6 +293,8 @@ def source_for(interface: str, packed: bytes, port: int, *, is_routed: bool) -> 
 
 
 class _Examination:
+    """One run of `find_holders`: sends the challenges and counts the replies."""
+
     def __init__(
         self, packet: socket.socket, suspects: Sequence[Suspect], port: int | None
     ) -> None:
@@ -310,7 +318,10 @@ class _Examination:
         self._poll.register(packet, select.POLLIN)
 
     def run(self, *, by_ip: bool) -> list[HolderEvidence]:
-        """Query an unused MAC address, then the tested ones; only timing tells replies apart."""
+        """Send the requests to an unused MAC address (the decoy), and then to each suspect.
+
+        The replies look the same, so the two phases must not overlap.
+        """
         sources = [self._source(interface, claim.packed) for interface, claim in self._suspects]
         if by_ip and any(one.packed in self._numbers or not any(one.packed) for one in sources):
             raise OSError("this node has no address of its own on that network")

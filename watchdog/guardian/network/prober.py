@@ -1,8 +1,8 @@
 """Probes by ARP or NDP whether other hosts have a VIP, at the request of the node process.
 
 A short probe reports every answer. If a new coordinator gets one, it continues with long probes.
-These verify each answer (module `challenge`) and omit those of caches and proxies. An answer that
-could not be verified counts as coming from a host that has the VIP.
+These verify each answer (module `arp`) and omit those of caches and proxies. An answer that could
+not be verified counts as coming from a host that has the VIP.
 
 A coordinator also verifies answers that carry its own MAC address. If a successor would mistake
 them for a live host, failover would be blocked, so the coordinator raises an alarm in advance.
@@ -10,18 +10,16 @@ them for a live host, failover would be blocked, so the coordinator raises an al
 `on_conflict = "takeover"` is for routers that answer for every address. With it, a coordinator
 reports a conflict only with a machine that also replies to IP packets for the VIP.
 
-Selects the VIPs for which their holder asks in its periodic search for other holders.
+The coordinator also searches periodically for other holders (`ProbeRotation`). Dynamic ARP
+inspection shuts a port down at 15 ARP frames per second by default. So a probe asks only for a few
+IPv4 VIPs in turn, and for those that another host has answered for or announced since the previous
+probe. The first probe of an epoch asks for all.
 
-Dynamic ARP inspection shuts a port down at 15 ARP frames per second by default. So a probe asks
-only for a few IPv4 VIPs in turn, and for those that another host has answered for or announced
-since the previous probe. The first probe of an epoch asks for all.
-
-Asks by ARP or NDP which machines have a VIP, for the probes in `shell/probes`.
-
-The request bypasses this host's routes, neighbour table and IP firewall, so it needs no address on
-the interface. It never has a VIP as its sender, and the holder of the VIPs does not ask for them,
-so it cannot cause a conflict. The sockets are read only when a request's time is over, so no
-frame wakes the guardian.
+`AddressResolver` asks which machines have a VIP, for the reachability probes in `shell/probes`. The
+request bypasses this host's routes, neighbour table and IP firewall, so it needs no address on the
+interface. It never has a VIP as its sender, and the holder of the VIPs does not ask for them, so it
+cannot cause a conflict. The sockets are read only when a request's time is over, so no frame wakes
+the guardian.
 """
 
 import contextlib
@@ -54,6 +52,8 @@ IN_TURN: Final = 4
 
 
 class ProbeRotation:
+    """Chooses which VIPs each periodic probe asks for, to stay below ARP rate limits."""
+
     def __init__(self) -> None:
         self._epoch = 0
         self._position = 0
@@ -80,10 +80,11 @@ PROBES: Final = 2
 """Number of ARP or neighbour requests per VIP in one probe; a frame may be lost."""
 LONG_PROBE_NS: Final = SECOND
 CHALLENGE_AFTER_NS: Final = 200 * MS
-"""How long a long probe collects answers before it challenges them."""
+"""How long a long probe collects answers before it verifies them."""
 SUSPECTS_MAX: Final = 3 * VIPS_MAX
 SELF_TEST_GAP_NS: Final = 300 * SECOND
-"""Shorter than the ten minutes for which the node process shows an alarm."""
+"""The interval between tests for ARP caches and proxies. It is shorter than the ten minutes for
+which `status` shows an alarm, so a lasting problem stays visible."""
 
 
 @dataclass(eq=False, slots=True)
@@ -95,7 +96,7 @@ class _RunningProbe:
     """The hosts that answered, with a description of each answer."""
     disproved: set[arp.VipClaim] = field(default_factory=set)
     waits: int = 1
-    """How many of its timer and its challenges are still pending."""
+    """How many events must still occur before the reply: the timer, and a running verification."""
 
 
 class VipProber:
@@ -185,7 +186,10 @@ class VipProber:
 
     @property
     def _overrides_answers(self) -> bool:
-        """True if no answer blocks a failover. A pair's takeover test ignores `on_conflict`."""
+        """True if a successor would take the VIPs even though another host answers for them.
+
+        `on_conflict = "takeover"` allows that, except in the two-node modes `fence` and `gateway`.
+        """
         plan = self._plan()
         is_pair = len(plan.node.file_members or plan.node.members) == 2
         return plan.takeover and not (is_pair and plan.node.two_node in ("fence", "gateway"))
@@ -264,10 +268,12 @@ class VipProber:
         self._jobs.run(work, on_ended)
 
 
+# --- reachability probes
+
 REQUESTS_MAX: Final = 16
 WAIT_MAX_MS: Final = 1000
 FRAMES_MAX: Final = 512
-"""More than fit into a socket's default buffer."""
+"""The most frames read in one call. That is enough to empty a socket's default buffer."""
 
 
 class _Request(NamedTuple):
@@ -300,7 +306,11 @@ class AddressResolver:
         self._reply(AddressResolved(asked.rid, was_sent=False, claims=()))
 
     def retire(self) -> None:
-        """Close the sockets soon. Each would delay the exit of a killed holder by an RCU period."""
+        """Close the sockets soon, because this node now holds the VIPs and does not need them.
+
+        If the guardian were killed, each open packet socket would delay its exit by an RCU grace
+        period.
+        """
         if self._sockets:
             self._loop.call_in(WAIT_MAX_MS * MS, self._close)
 

@@ -14,6 +14,8 @@ Each renewal consumes a ticket, which is a short-lived set element. The last mes
 transaction deletes it, so a failure of only that message means that the ticket had expired. The
 lease element is added, deleted and added again, because adding an existing element may keep its old
 timeout. docs/internals/election.md explains when the kernel reads its clock.
+
+The *gate* is the nftables filter that blocks VIP traffic without a lease.
 """
 
 import functools
@@ -93,7 +95,7 @@ _CHAINS: Final = {
 
 
 class GateSetup(NamedTuple):
-    """The table name, VIPs and interfaces of the VIP filter. Missing interfaces get no chain."""
+    """The table name, VIPs and interfaces of the gate. Missing interfaces get no chain."""
 
     table: str
     vips: tuple[VipPlan, ...]
@@ -103,7 +105,7 @@ class GateSetup(NamedTuple):
 
     @property
     def families(self) -> tuple[int, ...]:
-        """The nftables families that need a table; inet is first and holds the renewal permits."""
+        """The nftables families that need a table. `inet` is first, and holds the tickets."""
         has_v4 = any(vip.family == 4 for vip in self.vips)
         return (INET, ARP, NETDEV) if has_v4 else (INET, NETDEV)
 
@@ -144,6 +146,11 @@ def object_count(setup: GateSetup) -> int:
 
 
 def _containers(setup: GateSetup) -> list[NftRequest]:
+    """Return the requests that recreate the tables with their sets and chains, but no rules.
+
+    Each table is added before it is deleted, because deleting a missing one would abort the
+    transaction.
+    """
     requests = []
     for family in setup.families:
         table = _table(setup.table, family)
@@ -264,7 +271,10 @@ def _rule_requests(setup: GateSetup) -> list[NftRequest]:
 
 
 def _port_requests(setup: GateSetup) -> list[NftRequest]:
-    """Loopback is not exempt, because a proxy or a pooler on this host connects through it."""
+    """Return the rules that block PostgreSQL's ports without a lease.
+
+    Loopback is not exempt, because a proxy or a pooler on this host connects through it.
+    """
     requests, is_tcp = [], nft_codec.meta(nft_codec.META_L4PROTO, bytes([socket.IPPROTO_TCP]))
     for port in setup.ports:
         is_from, is_to = (
@@ -312,11 +322,11 @@ TIMEOUT_MAX_MS: Final = 600_000
 NO_MAX: Final = 1 << 64
 
 _MARK: Final = bytes.fromhex("a5c3d2e1f0968778")
-"""Placeholder bytes that mark where a lease renewal's set key is patched into a transaction."""
+"""Placeholder for a ticket's key in a `BatchTemplate`. `_MARK_TIME` stands for a timeout."""
 _MARK_TIME: Final = int.from_bytes(bytes.fromhex("5ac33c2d1e0f6987"), "big")
 _AHEAD: Final = bytes.fromhex("b7d4e3f201a97889")
 _AHEAD_TIME: Final = int.from_bytes(bytes.fromhex("6bd44d3e2f107a98"), "big")
-"""Placeholders for the key and timeout of the element that permits the next lease renewal."""
+"""Placeholders for the key and the timeout of the next renewal's ticket."""
 _WORDS: Final = 0xFFFFFFFF
 
 
@@ -326,6 +336,8 @@ class BatchOffsets(NamedTuple):
 
 
 class BatchTemplate:
+    """A transaction that is encoded once, because it is sent at every heartbeat."""
+
     def __init__(self, requests: Sequence[NftRequest]) -> None:
         self.size = len(requests)
         self.data = bytearray(batch(requests))
@@ -355,6 +367,7 @@ def ticket_key(no: int, round_no: int) -> bytes:
 
 
 def opening(table: str) -> list[NftRequest]:
+    """Return the requests that add a ticket, replacing one with the same key."""
     ticket = elements(table, TICKETS, element(_MARK, _MARK_TIME))
     put = NftRequest(NEWSETELEM, NLM_F_CREATE, INET, ticket)
     old = NftRequest(DELSETELEM, 0, INET, elements(table, TICKETS, element(_MARK)))
@@ -362,9 +375,9 @@ def opening(table: str) -> list[NftRequest]:
 
 
 def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> list[NftRequest]:
-    """Return the nftables requests that renew the lease and delete the entry that permits this.
+    """Return the requests that renew the lease and consume its ticket.
 
-    With `is_ahead`, they also add the entry (ticket) for the next renewal, unless it exists.
+    With `is_ahead`, they also add the ticket for the next renewal, unless it exists.
     """
     requests = []
     if is_ahead:
@@ -379,11 +392,13 @@ def arming(table: str, families: Sequence[int], *, is_ahead: bool = False) -> li
 
 
 def closing(table: str, families: Sequence[int]) -> list[NftRequest]:
+    """Return the requests that delete the lease and all tickets."""
     requests = [NftRequest(DELSETELEM, 0, family, elements(table, LEASE)) for family in families]
     return [*requests, NftRequest(DELSETELEM, 0, INET, elements(table, TICKETS))]
 
 
 def question(table: str, family: int) -> NftRequest:
+    """Return the query for the lease element, which fails if there is none."""
     return NftRequest(GETSETELEM, 0, family, elements(table, LEASE, element(ZERO)))
 
 

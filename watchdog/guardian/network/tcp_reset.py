@@ -3,6 +3,8 @@
 See `shell/connection_reset`. The records come from an unprivileged process, so those that do not
 belong to a VIP are ignored. Errors are ignored too: a client that is not reached is no worse off
 than before.
+
+The *gate* is the nftables filter that blocks VIP traffic without a lease.
 """
 
 import contextlib

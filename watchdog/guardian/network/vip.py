@@ -8,9 +8,8 @@ still find the VIP, only later. Other addresses are never removed along with a V
 The guardian's loop waits for each operation, so interfaces are queried once per operation, not once
 per VIP.
 
-Monitors rtnetlink for the removal of a VIP and for changes of its interface.
-
-A notification only triggers a check of the current state. A socket filter passes only address
+`AddressMonitor` watches rtnetlink for the removal of a VIP and for changes of its interface. A
+notification only triggers a check of the current state. A socket filter passes only address
 removals and link changes; otherwise each refresh of the VIPs would wake the guardian. See
 rtnetlink(7), linux/if_link.h.
 """
@@ -128,6 +127,8 @@ class VipSet:
         added, removed, fresh = difference(self._vips, vips)
         if added and not self._netlink:
             self._netlink = AddressSocket()
+        # New addresses come first, so that a failure leaves the old ones in place. A modified VIP
+        # can only be added after its old form is removed.
         tried = fresh
         why = self._add_only(fresh, lifetime_s) or self._remove_only(removed)
         if not why:
@@ -159,6 +160,7 @@ class VipSet:
 
     @contextlib.contextmanager
     def _only(self, vips: tuple[VipPlan, ...]) -> Iterator[None]:
+        """Temporarily restrict all operations to `vips`."""
         whole, self._vips = self._vips, vips
         try:
             yield
@@ -312,7 +314,10 @@ class VipSet:
         return self._each_link(lambda link: link.probe(only))
 
     def probe_neighbour(self, interface: str, address: str, answered: Callable[[], None]) -> None:
-        """Ask by ARP or NDP for another host on the interface of a VIP. An error is no answer."""
+        """Send an ARP or NDP request for `address`, and call `answered` if it replies.
+
+        `interface` must have a VIP. Errors are ignored, so they look like a missing reply.
+        """
         key = interface, 6 if ":" in address else 4
         vip = next((vip for vip in self._announced if _link_key(vip) == key), None)
         if vip is None:
@@ -357,7 +362,11 @@ class VipSet:
         return found
 
     def _remove_each(self, addresses: list[Address]) -> list[str]:
-        """Remove the last address first: for a subnet's first, the kernel re-routes all others."""
+        """Remove `addresses`, and return the errors.
+
+        They are removed in reverse order, because removing a subnet's primary address makes the
+        kernel rebuild the routes of all others.
+        """
         kept: set[int] = set()
         return [why for address in reversed(addresses) if (why := self._remove_one(address, kept))]
 
@@ -561,6 +570,8 @@ def _title(vip: VipPlan) -> str:
     return f"VIP {vip.name} {vip.address}/{vip.prefix} on {vip.interface}"
 
 
+# --- notifications from the kernel
+
 GROUPS: Final = 0x1 | 0x10 | 0x100
 """RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR."""
 SIOCGIFFLAGS: Final = 0x8913
@@ -625,6 +636,7 @@ class AddressMonitor:
         self._states = {name: known[name] if name in known else self._query(name) for name in names}
 
     def take(self) -> None:
+        """Read the waiting notifications, and run the callbacks."""
         is_removed = is_link = False
         for _ in range(READS_MAX):
             try:

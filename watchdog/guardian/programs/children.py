@@ -1,24 +1,25 @@
-"""Starts the node process with its descriptors, user and scheduling class.
+"""Starts the node process, and passes the configuration and the key to the guardian's children.
 
-The child gets only two environment variables and these descriptors: socketpair, configuration, key,
-node.lock, reload socket and two history sockets. The guardian monitors it through a pidfd. The
-kernel kills it when the guardian dies: the child sets PR_SET_PDEATHSIG itself, because changing the
-user clears it, and then verifies that its parent is still alive.
+The node process gets only two environment variables and these descriptors: socketpair,
+configuration, key, node.lock, reload socket and two history sockets. The guardian monitors it
+through a pidfd. The kernel kills it when the guardian dies: the child sets PR_SET_PDEATHSIG itself,
+because changing the user clears it, and then verifies that its parent is still alive.
 
 Of the children, only the node process keeps CAP_IPC_LOCK. A process cannot trace or inspect one
 that has a capability which it lacks. This protects the key from other processes of the same user
 from the exec on, before the node process can make itself undumpable.
 
-Sealed memfds that pass the configuration and the cluster key to less privileged processes.
+The configuration and the cluster key are passed in sealed memfds. The seals make them read-only, so
+one process cannot modify the data that another reads. Only two root processes get the passwords of
+services and fence agent: the service runner, and the process that reads the configuration file for
+a reload.
 
-The seals make them read-only, so one process cannot modify the data that another reads. Only two
-root processes get the passwords of services and fence agent: the service manager, and the process
-that reads the configuration file for a reload.
+Reloaded configurations are sent over sockets (`PlanFeeds`). Each child process gets its own socket
+(`watchdog.plan.feed`). If a child sends an invalid packet, its socket is closed, and it counts as
+not having applied the next configuration.
 
-The guardian's ends of the sockets over which children receive reloaded configurations.
-
-Each child process gets its own socket (`watchdog.plan.feed`). If a child sends an invalid packet,
-its socket is closed, and it counts as not having applied the next configuration.
+The *keeper* is the process that manages PostgreSQL. The *service runner* is the process that
+manages services and fencing.
 """
 
 import contextlib
@@ -86,10 +87,14 @@ def seal(document: bytes) -> SealedPlan:
         raise
 
 
+# --- reload sockets
+
 NODE: Final = "node"
 
 
 class PlanFeeds:
+    """The guardian's ends of the reload sockets, by the name of the child."""
+
     def __init__(self, loop: EventLoop, *, is_used: bool) -> None:
         self._loop = loop
         self._is_used = is_used
@@ -135,6 +140,8 @@ class PlanFeeds:
         else:
             self.close(name)
 
+
+# --- starting processes
 
 PYTHON: Final = (sys.executable, "-I", "-X", "no_debug_ranges")
 """The interpreter for long-lived processes. Column numbers for tracebacks would cost 0.5 MiB."""
@@ -311,9 +318,10 @@ def account_for(user: str) -> tuple[users.Account | None, str]:
 
 
 def keeper_account(data: str, run_dir: str) -> users.Account | None:
-    """Return the owner of PGDATA (`data`) to run the PostgreSQL manager as; None to keep our user.
+    """Return the account for the keeper, which is the owner of PGDATA (`data`).
 
-    The run directory's group is added, so that the manager can open the control socket.
+    The run directory's group is added, so that the keeper can open the control socket. Return None
+    if that user cannot be used.
     """
     if os.geteuid() != 0 or not users.setpriv():
         return None

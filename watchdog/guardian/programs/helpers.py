@@ -1,9 +1,12 @@
-"""Supervises the helper processes: health checks, web, PostgreSQL manager and service manager.
+"""Supervises the helper processes: health checks, web, keeper and service runner.
 
 No lease deadline depends on a helper. Helpers use the normal scheduling class, and all except the
-service manager are unprivileged. Their descendants are killed with them. The health-check process
+service runner are unprivileged. Their descendants are killed with them. The health-check process
 may request restart commands, and the two managers privileged operations. A helper that violates the
 protocol is killed and restarted after a delay.
+
+The *keeper* is the process that manages PostgreSQL. The *service runner* is the process that
+manages services and fencing.
 """
 
 import contextlib
@@ -65,7 +68,7 @@ GUARD_FD: Final = 4
 HISTORY_FD: Final = 5
 MEMORY_FD: Final = 6
 KEEPER_STATE: Final = "guardian.keeper"
-"""File in the data directory where the PostgreSQL manager records which node was primary last."""
+"""File in the data directory where the keeper records which node was primary last."""
 RUNNER_STATE: Final = "guardian.services"
 PACKETS_MAX: Final = 100
 """Rate limit per helper, in packets per second."""
@@ -97,6 +100,12 @@ class HelperSetup(NamedTuple):
 
 
 class Helper:
+    """One helper process: starts and signals it, and answers its requests.
+
+    `oom_score` is unique to the helper and inherited, so it identifies descendants without a
+    cgroup.
+    """
+
     def __init__(
         self,
         name: str,
@@ -146,6 +155,7 @@ class Helper:
                     assert_never(action)
 
     def clean(self) -> None:
+        """SIGKILL the helper's cgroup or, without one, the orphans that it has left."""
         if self.has_cgroup:
             self._group.kill()
             return
@@ -198,9 +208,9 @@ class Helper:
         return self._exec(parts, handles, feed)
 
     def _spawn_keeper(self, setup: HelperSetup, link: int, feed: int | None) -> int:
-        """Spawn the PostgreSQL or service manager, passing its state file as a descriptor.
+        """Spawn the keeper or the service runner, passing its state file as a descriptor.
 
-        The PostgreSQL manager runs as the database's owner, who cannot open the guardian's files.
+        The keeper runs as the database's owner, who cannot open the guardian's files.
         """
         if self.name == RUNNER:
             command = OUTSIDE if is_under_systemd() else setup.commands[RUNNER]
@@ -324,6 +334,8 @@ class Helper:
 
 
 class Helpers:
+    """All helper processes that the configuration needs."""
+
     def __init__(
         self,
         names: tuple[str, ...],
@@ -385,7 +397,8 @@ class Helpers:
     def stop(self, *, spares_keeper: bool = False) -> None:
         """Ask the helper processes to exit, without waiting.
 
-        `spares_keeper` lets the PostgreSQL and service managers run on, to stop their workloads.
+        With `spares_keeper`, the keeper and the service runner continue, to stop their workloads
+        cleanly.
         """
         self._is_stopping = True
         for helper in self._helpers:

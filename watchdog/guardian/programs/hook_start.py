@@ -29,7 +29,8 @@ JOIN: Final = (
 )
 """Fixed shell code that joins the cgroup, sets OOM score and process limit, and execs the hook."""
 PROCESSES_MAX: Final = {"state_change": 4096}
-"""RLIMIT_NPROC (ineffective for root), only for hooks that start no service to inherit it."""
+"""The process limit (RLIMIT_NPROC) by hook; it has no effect on root. The other hooks have none,
+because a service that they start would inherit it."""
 OUTPUTS_MAX: Final = 64
 """Maximum number of output pipes that processes left by earlier hooks may keep open."""
 NOT_KEPT: Final = (
@@ -185,6 +186,7 @@ def command(
     join_file: str = "/dev/null",
     oom_score: int = 0,
 ) -> list[str]:
+    """Return the command line that joins a cgroup, switches to `account` and execs `argv`."""
     whose = users.prefix(account, keeps_nothing=False) if account else []
     numbers = [str(oom_score), str(PROCESSES_MAX.get(event, 0))]
     return ["/bin/sh", "-c", JOIN, "sh", join_file, *numbers, *whose, *argv]

@@ -1,23 +1,22 @@
-"""Runs the hooks, and "guests": other programs that are killed when the VIPs are released.
+"""Runs the hooks and the restart commands of health checks.
 
-The lease state machine decides when a hook is started and killed. A hook has finished when its main
-process exits. Processes that it leaves behind stay in its group and keep its output pipe, except
-those of the state_change hook, which are killed. No guest runs concurrently with the de-escalation
-hook. docs/hooks.md describes the guarantees.
+`HookRunner` runs the hooks, and *guests*: other programs that are killed when the VIPs are
+released. The lease state machine decides when a hook is started and killed. A hook has finished
+when its main process exits. Processes that it leaves behind stay in its group and keep its output
+pipe, except those of the state_change hook, which are killed. No guest runs concurrently with the
+de-escalation hook. docs/hooks.md describes the guarantees.
 
-Reruns the escalation hook after a VIP was restored, so that it can recreate its routes.
+`HookRepeater` reruns the escalation hook after a VIP was restored, so that it can recreate its
+routes. The VIPs are kept whatever the result; a failure only raises an alarm. Processes left by the
+first run are spared. The rerun is in the hooks' group, so it is killed before the de-escalation
+hook starts. Requests during a run are coalesced into one more run (docs/hooks.md).
 
-The VIPs are kept whatever the result; a failure only raises an alarm. Processes left by the first
-run are spared. The rerun is in the hooks' group, so it is killed before the de-escalation hook
-starts. Requests during a run are coalesced into one more run (docs/hooks.md).
-
-Runs the restart command of a failed check at the request of the health-check process.
-
-The request contains only the check's name. The command, its timeout and its rate limit come from
-the guardian's own configuration. With `when = "always"`, the restarted service must survive when
-the hooks are killed at the end of the lease, so the command runs in a separate cgroup. With
-`when = "escalated"`, the command is killed with the hooks, and runs only while this node holds the
-VIPs and its escalation hook has succeeded (docs/hooks.md).
+`RestartRunner` runs the restart command of a failed check, at the request of the health-check
+process. The request contains only the check's name. The command, its timeout and its rate limit
+come from the guardian's own configuration. With `when = "always"`, the restarted service must
+survive when the hooks are killed at the end of the lease, so the command runs in a separate cgroup.
+With `when = "escalated"`, the command is killed with the hooks, and runs only while this node holds
+the VIPs and its escalation hook has succeeded (docs/hooks.md).
 """
 
 import contextlib
@@ -103,6 +102,7 @@ class HookRunner:
         return bool(self._group.path)
 
     def follow(self, plan: Plan) -> None:
+        """Switch to a reloaded configuration, and create the cgroups that new hooks need."""
         self._plan = plan
         if policy_of(plan).has_hooks:
             self._group.use()
@@ -123,6 +123,7 @@ class HookRunner:
 
     def start(self, action: StartHook) -> None:
         """Start a hook. Its exit, or its failure to start, is reported as HookExited."""
+        # A guest could restart what the de-escalation hook stops, so it must exit first.
         if self._guests and action.kind is HookKind.DE_ESCALATION:
             self._waiting_action = action
             for pid in self._guests:
@@ -153,6 +154,7 @@ class HookRunner:
         self.poll()
 
     def warn(self) -> None:
+        """Log each hook that cannot be run, so that the operator learns of it before a failover."""
         plan = self._plan.hooks
         for argv in (plan.escalation, plan.de_escalation, plan.state_change):
             text = self._starter.problem(argv) if argv else ""
@@ -364,6 +366,8 @@ class HookRepeater:
         if action and self.is_settled():
             self.run(action)
 
+
+# --- restart commands
 
 RESTART_EVENT: Final = "restart"
 

@@ -1,8 +1,10 @@
 """Finds and kills a guardian's hook processes from outside its process tree.
 
-The backup (sentinel) process and the next guardian use this module. The hooks' cgroup is killed if
-it exists. Processes outside it (just spawned, or no cgroup is available) are found by a tag that
-they inherit in RLIMIT_LOCKS. A process counts as gone only when the kernel reports its exit.
+The sentinel and the next guardian use this module. The hooks' cgroup is killed if it exists.
+Processes outside it (just spawned, or no cgroup is available) are found by the *mark*, a number
+that they inherit in RLIMIT_LOCKS. A process counts as gone only when the kernel reports its exit.
+
+The *sentinel* is the process that releases VIPs and resources if the guardian fails.
 """
 
 import os
@@ -42,7 +44,11 @@ class OrphanKiller:
             self._group.use()
 
     def kill(self, node: int, *, is_again: bool) -> str:
-        """SIGKILL all hook processes, sparing pid `node`. Return what remains, or ""."""
+        """SIGKILL all hook processes, sparing pid `node`. Return what remains, or "".
+
+        `is_again` means that the previous call found none left. /proc is then scanned only once a
+        second.
+        """
         if not self._has_hooks:
             return ""
         left = self._is_group_left()
@@ -85,8 +91,8 @@ def kill_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
     """SIGKILL the processes that a dead guardian tagged with `mark`, and return their pids.
 
     Restart commands that may outlive the lease are spared. So are services, which are killed
-    through their cgroups instead. `inherited` is the tag that the caller started with. If it equals
-    `mark`, the caller descends from that guardian, and nothing is killed.
+    through their cgroups instead. `inherited` is the mark that the caller started with. If it
+    equals `mark`, the caller descends from that guardian, and nothing is killed.
     """
     if mark in {0, inherited, processes.own_mark()}:
         return []

@@ -1,17 +1,15 @@
-"""Inspects and kills other processes through /proc and pidfds.
+"""Identifies, groups and kills other processes, through /proc, pidfds and cgroups.
 
 Pids are reused, so a process is identified by (pid, start time). The pidfd is opened first, then
 the start time is compared, and only then is the signal sent.
 
-Tags this guardian's descendants with a number (mark), so that the next guardian can find them.
-
+A guardian's descendants carry a number, the *mark*, so that the next guardian can find them.
 Without a cgroup, only the parent chain shows what a hook has started, and the guardian's death
 breaks that chain. So a random number is stored as the RLIMIT_LOCKS limit, which has had no effect
 since Linux 2.6. The limit is inherited across exec and setsid, and raising it needs
 CAP_SYS_RESOURCE.
 
-Groups the processes started by hooks or other child programs, to kill them together.
-
+A `HookGroup` holds the processes started by hooks or other child programs, to kill them together.
 The group is a cgroup v2 where possible; that needs no controller and contains double-forking
 daemons. Otherwise it consists of the guardian's descendants, and the guardian becomes a subreaper
 to inherit orphans. A group counts as empty only when the kernel shows no process in it, not when
@@ -32,6 +30,8 @@ from watchdog.guardian import scheduling
 from watchdog.system import procfs
 from watchdog.timing import clock
 
+# --- marks
+
 RLIMIT_LOCKS: Final = 10
 MARK_MIN: Final = 1 << 32
 MARK_MAX: Final = 1 << 56
@@ -40,7 +40,7 @@ _LIMITS_SIZE_MAX: Final = 4096
 
 
 def set_new_mark() -> int:
-    """Tag this process and its future children with a random number. Return it, or 0 on failure."""
+    """Give this process and its future children a random mark. Return it, or 0 on failure."""
     _, hard = resource.getrlimit(RLIMIT_LOCKS)
     ceiling = MARK_MAX if hard == resource.RLIM_INFINITY else min(hard, MARK_MAX)
     if ceiling <= MARK_MIN:
@@ -58,7 +58,7 @@ def own_mark() -> int:
 
 
 def mark_in(limits: bytes) -> int:
-    """Parse the hard RLIMIT_LOCKS, used to tag a guardian's descendants; 0 if it has no number."""
+    """Return the mark in the text of /proc/PID/limits, or 0 if there is none."""
     for line in limits.splitlines():
         if line.startswith(_MARK_LINE):
             hard = line[len(_MARK_LINE) :].split()[1:2]
@@ -78,6 +78,8 @@ def _limits_of(pid: int) -> bytes:
     with scheduling.lowest_priority():
         return procfs.read(f"/proc/{pid}/limits", _LIMITS_SIZE_MAX)
 
+
+# --- single processes
 
 IGNORED: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
 """Signals often sent to daemons, which must not kill a process. Only the guardian uses SIGHUP."""
@@ -183,7 +185,7 @@ def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
     """Return {pid: start time} of our descendants, except the subtrees of spared children.
 
     Children that the guardian did not start, such as those of a container's entry script, must not
-    be killed and are skipped too. They lack the RLIMIT_LOCKS value that it passes on (`marks`).
+    be killed and are skipped too. They lack its mark.
     """
     ours = own_mark()
     families: dict[int, list[int]] = {}
@@ -207,7 +209,11 @@ def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
 
 
 def oom_score_of(pid: int) -> int | None:
-    """Return the oom_score_adj of `pid`, or None. We tag children by it, as reads never block."""
+    """Return the oom_score_adj of `pid`, or None if it cannot be read.
+
+    The guardian recognizes kinds of children by this value: it is inherited, and reading it never
+    blocks.
+    """
     try:
         with scheduling.lowest_priority(), open(f"/proc/{pid}/oom_score_adj") as file:
             return int(file.read())

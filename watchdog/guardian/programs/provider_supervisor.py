@@ -38,8 +38,9 @@ from watchdog.timing.instant import MS, SECOND
 
 SHIPPED: Final = (sys.executable, "-I", "-m", "watchdog.providers")
 NOBODY: Final = users.Account("nobody", 65534, 65530, (65530,))
-"""Not the user `quorumdog`, who can obtain the cluster key. The group is an unassigned one, because
-the kernel lets a process inspect another only if both their user and their group are equal."""
+"""The default account for providers. It is not the user `quorumdog`, who can obtain the cluster
+key. The group is an unassigned one, because the kernel lets a process inspect another only if both
+their user and their group are equal."""
 CREDENTIALS_FD: Final = 8
 SIZE_MAX: Final = 64 * 1024
 TEXT_MAX: Final = 400
@@ -173,7 +174,10 @@ def _read_credentials(path: str) -> bytes:
 
 
 def _read_until_exit(pid: int, pipes: tuple[int, int], permit: Permit) -> dict[int, bytes]:
-    """Return the end of each output. There is no EOF, because this process has the write ends."""
+    """Read `pipes` until the provider exits, and return the last SIZE_MAX bytes of each.
+
+    EOF never arrives, because this process also has the write ends.
+    """
     output, exited = dict.fromkeys(pipes, b""), os.pidfd_open(pid)
     while True:
         has_exited = exited in select.select([0, exited, *pipes], [], [], permit.left_s())[0]

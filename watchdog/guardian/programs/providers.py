@@ -32,7 +32,8 @@ SUPERVISOR: Final = (sys.executable, "-I", "-m", "watchdog.guardian.programs.pro
 LEASE_END: Final = struct.Struct(">Q")
 ANSWER_SIZE_MAX: Final = 4096
 GRACE_NS: Final = 10 * SECOND
-"""Added to the timeout for a supervisor that hangs itself, as on a failed disk."""
+"""How long after a call's timeout its supervising process is killed. That process enforces the
+timeout, but may hang on a failed disk."""
 SUPERVISORS_MAX: Final = 3 * EXTERNALS_MAX
 HUNG: Final = Answer(State.UNKNOWN, "the provider's files cannot be read in time")
 
@@ -144,7 +145,7 @@ class ProviderRunner:
             self._apply_lease()
 
     def resend(self) -> None:
-        """Bring a new node process up to date."""
+        """Send the state of every address again, because the node process has restarted."""
         for address in self._addresses.values():
             address.sent = None
             self._publish(address)

@@ -34,7 +34,8 @@ COMMAND: Final = (*children.PYTHON, "-m", "watchdog.scripts")
 PLAN_FD, GUARD_FD, HISTORY_FD = 3, 4, 5
 REPEAT_NS: Final = SECOND
 STATES_AT_STOP: Final = 4
-"""The most states whose scripts a stop waits for: a running one, BACKUP, FAULT and STOP."""
+"""The most state changes whose scripts can be pending at shutdown: the current one, BACKUP, FAULT
+and STOP. Each gets its full timeout."""
 START_NS: Final = 5 * SECOND
 """Extra time at a stop for a runner that has only just been started."""
 

@@ -1,14 +1,15 @@
-"""Spawns a process without stalling the guardian, which is suspended until the child execs.
+"""Spawns and reaps child processes without stalling the guardian.
 
-On a busy host, a child in the normal scheduling class could wait seconds for a CPU. So a real-time
-guardian starts the child as real-time too, at a lower priority, and moves it to the normal class
-right after the exec. The executed program is part of this package and does not fork. The sentinel
-and the history process are not spawned but forked; see `separate`.
+The guardian is suspended until a spawned child execs. On a busy host, a child in the normal
+scheduling class could wait seconds for a CPU. So a real-time guardian starts the child as real-time
+too, at a lower priority, and moves it to the normal class right after the exec. The executed
+program is part of this package and does not fork. The sentinel and the history process are not
+spawned but forked; see `separate`.
 
-Reaps exited children and runs their registered callbacks.
+`Reaper` reaps exited children and runs their callbacks. This is the only module that calls
+waitpid(-1). If the guardian is a subreaper, it also reaps orphans of hooks, which have no callback.
 
-This is the only module that calls waitpid(-1). If the guardian is a subreaper, it also reaps
-orphans of hooks, which have no callback.
+The *sentinel* is the process that releases VIPs and resources if the guardian fails.
 """
 
 import contextlib
@@ -111,6 +112,7 @@ class Reaper:
         self._waiting: dict[int, Ended] = {}
 
     def expect(self, pid: int, ended: Ended) -> None:
+        """Call `ended` with the exit code once the child `pid` has been reaped."""
         self._waiting[pid] = ended
 
     def knows(self, pid: int) -> bool:

@@ -4,11 +4,9 @@ Privileges are dropped only if the user exists and can read the interpreter and 
 the process keeps the guardian's privileges and a warning is logged, because that is better than a
 node that does not start.
 
-Checks that a hook's file is safe to run: only trusted users may be able to change it.
-
-The file and all its parent directories must belong to root, the guardian's user or the hooks' user,
-and must not be writable by others. Symbolic links are followed. A sticky directory may be writable,
-because it protects its entries.
+A hook is run only if no untrusted user can change its file. The file and all its parent directories
+must belong to root, the guardian's user or the hooks' user, and must not be writable by others.
+Symbolic links are followed. A sticky directory may be writable, because it protects its entries.
 """
 
 import grp
@@ -33,9 +31,10 @@ class Account(NamedTuple):
 
 
 def owner_of(place: str, also_in: str, default: str = "") -> Account | None:
-    """Return the owner of path `place`, also in the group of path `also_in`; None if unknown.
+    """Return the account that owns the path `place`, or None if it is unknown.
 
-    The user `default` stands in while `place` is missing or belongs to root.
+    The group of the path `also_in` is added to the account's groups. If `place` is missing or
+    belongs to root, the user `default` is taken instead.
     """
     try:
         is_unowned = default and not (os.path.exists(place) and os.stat(place).st_uid)

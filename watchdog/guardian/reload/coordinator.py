@@ -6,16 +6,11 @@ error leaves everything unchanged. Each child then receives the configuration on
 and a helper process that does not acknowledge it is restarted. One reload runs at a time. Requests
 that arrive meanwhile share the next one, because the file may have changed since it was read.
 
-Polls the configuration and key files for changes, in a thread, because stat(2) may block.
-
-The thread is permanent and has the guardian's scheduling class. A new thread for each poll would
-begin with normal priority, and could be preempted while it holds the GIL.
-
-Tracks whether the daemon could restart with the configuration and key files now on disk.
-
-After a file has changed, a short-lived process (`watchdog.cli.daemon.restart_check`) validates the
-files and applies nothing. A successful reload supplies the same result. The node process turns it
-into alarms; the guardian keeps it, so that it survives a restart of the node process.
+Between reloads, `FileChecker` tracks whether the daemon could restart with the configuration and
+key files now on disk. After a file has changed, a short-lived process
+(`watchdog.cli.daemon.restart_check`) validates the files and applies nothing. A successful reload
+supplies the same result. The node process turns it into alarms; the guardian keeps it, so that it
+survives a restart of the node process.
 """
 
 import json
@@ -43,19 +38,26 @@ from watchdog.system.file_checks import stamps_of
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
+# --- checking the files between reloads
+
 POLL_MS: Final = 3000
 
 
 class FileWatcher:
-    """Calls `on_change` on the event loop at each poll while the watched files have changed.
+    """Polls the configuration and key files, and reports those that changed since validation.
 
-    `known` maps each path to its last validated metadata. A change is first reported one poll after
-    it was seen, when its writer has finished and a reload after the edit has updated `known`.
+    A change is first reported one poll after it was seen, when its writer has finished and a reload
+    after the edit has updated `known`. It is then reported at every poll.
+
+    The polls run in a thread, because stat(2) may block. The thread is permanent and has the
+    guardian's scheduling class. A new thread for each poll would begin with normal priority, and
+    could be preempted while it holds the GIL.
     """
 
     def __init__(self, known: Mapping[str, str]) -> None:
         self.known = known
-        """The stamp of each file when it was last validated. Replace it; do not modify it."""
+        """Each file's metadata when it was last validated. Replace the mapping instead of modifying
+        it, because the thread reads it."""
         self._changed_from: Mapping[str, str] | None = None
 
     def start(self, loop: EventLoop, scheduling_class: str, on_change: Callable[[], None]) -> None:
@@ -122,7 +124,10 @@ class FileChecker:
             self._log.warning("file_check_failed", why=NO_THREAD)
 
     def check(self, plan_fd: int) -> None:
-        """Start validating the files on disk, unless pending. `plan_fd` has the running plan."""
+        """Start a process that validates the files, unless one is running or has recently failed.
+
+        `plan_fd` is the memfd of the running configuration.
+        """
         if self.pid or self._is_paused:
             return
         report = -1
@@ -208,6 +213,8 @@ class FileChecker:
         self._is_paused = False
 
 
+# --- reloads
+
 READER: Final = (sys.executable, "-I", "-m", "watchdog.cli.daemon.reload_reader")
 WORKER: Final = (sys.executable, "-I", "-m", "watchdog.guardian.reload.worker")
 PLAN_FD, NEXT_FD, REPORT_FD = 3, 4, 5
@@ -238,6 +245,8 @@ class ReloadTarget(Protocol):
 
 @dataclass(slots=True)
 class _Run:
+    """One reload or dry run, requested by `by`. `is_taken` is True once the guardian uses it."""
+
     by: str
     is_dry: bool
     began_ns: int

@@ -1,13 +1,15 @@
 """Executes the actions that switch a running guardian to new VIPs and hooks.
 
-`rules.plan_transition` decides their order. Added VIPs must be unused, both on this host and on the
+`rules.deadline` decides their order. Added VIPs must be unused, both on this host and on the
 network. Those checks block, so they use their own sockets and run outside the event loop.
 
-Keeps the safeguards' lists of VIPs up to date when a reload changes the VIPs.
+`ProtectedVips` keeps the safeguards' lists of VIPs up to date. The safeguards are the sockets that
+reserve each VIP, the file for clean-up after a crash, the sentinel and the gate. Each must cover
+every VIP that may be on an interface. `rules.deadline` decides when the lists grow and shrink.
+Blocking work runs in threads.
 
-The safeguards are the sockets that reserve each VIP, the file for clean-up after a crash, the
-backup process and the nftables filter. Each must cover every VIP that may be on an interface.
-`rules.plan_transition` decides when the lists grow and shrink. Blocking work runs in threads.
+The *sentinel* is the process that releases VIPs and resources if the guardian fails. The *gate* is
+the nftables filter that blocks VIP traffic without a lease.
 """
 
 import contextlib
@@ -73,7 +75,7 @@ class ProtectedVips:
         created: gate.Gate | None,
         reserved: tuple[socket.socket, ...],
     ) -> None:
-        """Store the safeguards created at start-up: backup process, filter and VIP reservations."""
+        """Adopt the safeguards created at start-up: sentinel, gate and VIP reservations."""
         self._sentinel = sentinel
         self._reserved = dict(
             zip(map(directories.name_of, self._targets.vips), reserved, strict=True)
@@ -92,7 +94,7 @@ class ProtectedVips:
         self._update_sentinel(targets._replace(has_services=policy_of(plan).has_services))
 
     def change(self, vips: tuple[VipPlan, ...], routes: tuple[RoutePlan, ...], done: Done) -> None:
-        """Make the safeguards cover exactly these, then call `done` with an error or "".
+        """Make the safeguards cover exactly `vips` and `routes`; pass an error or "" to `done`.
 
         Other VIPs and routes must already be removed.
         """
@@ -120,7 +122,7 @@ class ProtectedVips:
         self._jobs.run(lambda: ledger.write_vips(self._node.data_dir, vips, routes), on_stored)
 
     def close(self) -> None:
-        """Delete the nftables filter, VIP file and reservations. The VIPs must be released."""
+        """Delete the gate, VIP file and reservations. The VIPs must be released."""
         if self.gate:
             self._loop.forget(self.gate.fd)
             self.gate.destroy()
@@ -254,6 +256,7 @@ class PlanChange:
         return switched
 
     def _examine(self) -> str:
+        """Return why the new hooks, VIPs or routes cannot work on this host, or "". May block."""
         self._account = hook_start.user_of(self._new)
         user = self._new.hooks.user
         if user != self._valid.hooks.user and user and not self._account:

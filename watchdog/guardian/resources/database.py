@@ -142,7 +142,10 @@ class ProcessKiller:
             self._pidfd = -1
 
     def kill(self) -> str:
-        """SIGKILL the server's remaining processes. Describe them, or return "" if none can run."""
+        """SIGKILL the server without waiting. Describe what may still run, or return "".
+
+        Call it repeatedly until the result is "".
+        """
         left = "" if self.blocked else self._kill_remaining()
         now_ns = clock.boot_ns()
         self._inspected_ns = self._inspected_ns or now_ns
@@ -151,7 +154,7 @@ class ProcessKiller:
         return "" if self.blocked else left
 
     def _blocked_survivors(self) -> list[int]:
-        """Return the remaining processes if none of them will run again; otherwise nothing."""
+        """Return the surviving pids if all are killed but stuck in the kernel; otherwise []."""
         server, blocked, attached = self._server, [], 0
         self._searched_ns = 0
         remaining = {(server.pid, server.start), *self._programs()}
@@ -263,7 +266,12 @@ class ProcessKiller:
                 yield pid, known.start
 
     def _search(self) -> Iterator[tuple[int, int]]:
-        """Yield (pid, start) of terminal-less processes with cwd PGDATA that predate the kill."""
+        """Yield (pid, start time) of the server's processes, found by their working directory.
+
+        Processes with a terminal belong to an operator, and those started after the kill may belong
+        to a new server. Both are skipped. A search within SEARCH_GAP_NS of the last one yields
+        nothing.
+        """
         now_ns = clock.boot_ns()
         server = self._server
         if not server.directory or now_ns - self._searched_ns < SEARCH_GAP_NS:

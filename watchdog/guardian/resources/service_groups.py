@@ -13,6 +13,9 @@ reapers/NAME     subreapers: the ancestors of all processes that the service's a
 leased/NAME      their descendants are killed, in whatever cgroup they are
 also/NAME/PATH   the cgroup PATH is killed as well: a systemd unit, or a promoted service
 owed/NAME        killing is not enough: teardown also waits for the agent's stop
+
+The *sentinel* is the process that releases VIPs and resources if the guardian fails. The *service
+runner* is the process that manages services and fencing.
 """
 
 import contextlib
@@ -116,7 +119,7 @@ class ServiceGroups:
         return ""
 
     def owed(self) -> list[str]:
-        """Return the services that only their resource agent can stop, and that it has yet to."""
+        """Return the services whose agent must still run `stop`, because killing is not enough."""
         return [os.path.basename(path)[1:] for path in _below(f"{self.root}/owed")]
 
     def tidy(self) -> None:
@@ -132,6 +135,7 @@ class ServiceGroups:
             clock.pause(REMOVAL_PAUSE_S)
 
     def _kill_linked(self, path: str) -> bool:
+        """Kill the cgroup `path`. Return True once it counts as stopped (see UNIT_QUIET_NS)."""
         if kill(path):
             self.has_killed = True
             self._empty_ns.pop(path, None)

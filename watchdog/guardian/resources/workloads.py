@@ -1,17 +1,20 @@
-"""Kills the PostgreSQL primary and the services when the lease expires.
+"""The privileged operations on PostgreSQL and the services, such as killing them at lease expiry.
 
-The PostgreSQL manager process registers the server in advance, because the manager may be dead or
-hung by then. Services are killed without help from their manager, except those that only their
-resource agent can stop.
+The keeper registers the primary in advance, because it may be dead or hung when the lease expires.
+Services are killed without help from the service runner, except those that only their resource
+agent can stop.
 
-Launches the privileged PostgreSQL admin program on behalf of the PostgreSQL manager process.
+`AdminLauncher` starts the privileged PostgreSQL admin program for the keeper. The keeper chooses
+only a predefined command and a node name. All other arguments come from the configuration or the
+node process. Under systemd the program runs in its own unit, because the guardian's unit cannot
+write to the server's files. Only one instance runs at a time. It enforces its own timeouts and is
+never killed here.
 
-The manager chooses only one of four commands and a node name. All other arguments come from the
-configuration or the node process. Under systemd the program runs in its own unit, because the
-guardian's unit cannot write to the server's files. Only one instance runs at a time. It enforces
-its own timeouts and is never killed here.
+`KeeperHandler` answers each request of the keeper and of the service runner once, without blocking.
 
-Answers each request of the PostgreSQL and service manager processes once, without blocking.
+The *sentinel* is the process that releases VIPs and resources if the guardian fails. The *keeper*
+is the process that manages PostgreSQL. The *service runner* is the process that manages services
+and fencing.
 """
 
 import os
@@ -59,9 +62,9 @@ class PostgresTerminator:
 
     def __init__(self, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None]) -> None:
         self.owner = 0
-        """The uid whose servers the PostgreSQL manager may register; 0 for any."""
+        """The uid whose servers the keeper may register; 0 for any."""
         self.store: Callable[[str], None] = lambda _: None
-        """Passes the server's identity to the backup (sentinel) process."""
+        """Passes the server's identity to the sentinel."""
         self.ports: tuple[int, ...] = ()
         """The TCP ports of the primary that was registered last."""
         self._loop = loop
@@ -160,7 +163,10 @@ class ServiceTerminator:
         return self._groups is not None and not self._names.isdisjoint(self._groups.owed())
 
     def follow(self, plan: Plan) -> None:
-        """Adopt a reloaded configuration. A removed service may still owe its stop."""
+        """Switch to a reloaded configuration.
+
+        Removed services stay on the list, because their agent may still have to stop them.
+        """
         self._names |= {service.name for service in plan.node.services}
         if policy_of(plan).has_services:
             self._groups = self._groups or ServiceGroups(self._tree)
@@ -196,9 +202,11 @@ class ServiceTerminator:
             self.kill()
 
 
+# --- requests of the resource managers
+
 ADMIN_COMMANDS: Final = ("adopt", "start", "resume", "rejoin", "declare")
 RELEASE: Final = "release"
-"""Admin command that reverts all changes to the host. The PostgreSQL manager cannot request it."""
+"""Admin command that reverts all changes to the host. The keeper cannot request it."""
 ADMIN_PROGRAM: Final = (sys.executable, "-I", "-m", "watchdog.resources.postgresql.admin")
 STATE: Final = "guardian.server"
 """File in the data directory that lists the changes made to this host for PostgreSQL."""
@@ -252,7 +260,7 @@ class AdminLauncher:
         self._answer = lambda ended: answer(ended._replace(ticket=wanted.ticket))
 
     def drop_pending_replies(self) -> None:
-        """Drop the reply to the PostgreSQL manager, which has exited. The command runs on."""
+        """Drop the reply to the keeper, which has exited. The command runs on."""
         self._answer = None
 
     def close(self) -> None:
@@ -323,7 +331,7 @@ def is_under_systemd() -> bool:
 
 
 class KeeperHandler:
-    """Serves the PostgreSQL and service managers. `register_server` returns an error or ""."""
+    """Serves the keeper and the service runner. `register_server` returns an error or ""."""
 
     def __init__(self, register_server: Callable[[ServerFound], str], work: AdminLauncher) -> None:
         self._register_server = register_server
@@ -334,7 +342,7 @@ class KeeperHandler:
         self.is_server_bound: Callable[[int], bool] = lambda _: False
 
     def handle_keeper(self, data: bytes, answer: Answer) -> None:
-        """Handle a request of the PostgreSQL manager process. Raises PacketError."""
+        """Handle a request of the keeper. Raises PacketError."""
         request = unpack_from_keeper(data)
         match request:
             case ServerFound():
@@ -352,7 +360,7 @@ class KeeperHandler:
                 assert_never(request)
 
     def handle_runner(self, data: bytes, answer: Answer) -> None:
-        """Handle the service manager's report that the VIPs may be added. Raises PacketError."""
+        """Handle the service runner's report that the VIPs may be added. Raises PacketError."""
         request = unpack_from_keeper(data)
         if not isinstance(request, VipsWanted):
             raise PacketError(f"the service runner may not send {type(request).__name__}")
@@ -360,5 +368,5 @@ class KeeperHandler:
         answer(RequestEnded(request.ticket, ok=True, detail=""))
 
     def drop_pending_replies(self) -> None:
-        """Drop replies to an exited PostgreSQL manager, as its successor reuses request IDs."""
+        """Drop replies to an exited keeper, as its successor reuses request IDs."""
         self._work.drop_pending_replies()

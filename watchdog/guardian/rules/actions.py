@@ -5,6 +5,11 @@ An input is a fact, named in the past tense. An action is a command, named in th
 - deliver each action's result as a separate step, with the clock read *after* the action;
 - deliver the results in the order of the actions;
 - deliver a killed hook's HookExited before the HooksKilled for that kill.
+
+The *sentinel* is the process that releases VIPs and resources if the guardian fails. The *gate* is
+the nftables filter that blocks VIP traffic without a lease. The *keeper* is the process that
+manages PostgreSQL. The *service runner* is the process that manages services and fencing. A
+*ticket* is a short-lived nftables entry that permits one lease renewal.
 """
 
 from enum import Enum
@@ -131,19 +136,19 @@ class HooksKilled(NamedTuple):
 
 
 class ServerRegistered(NamedTuple):
-    """The PostgreSQL manager has named the primary to kill at lease expiry; "" for a standby."""
+    """The keeper has registered the primary to kill at lease expiry; "" for a standby."""
 
     server: str
 
 
 class PromotionAnnounced(NamedTuple):
-    """The PostgreSQL manager will promote the server in `epoch`, so the VIPs must wait for that."""
+    """The keeper will promote the server in `epoch`, so the VIPs must wait for that."""
 
     epoch: int
 
 
 class VipsAllowed(NamedTuple):
-    """The PostgreSQL manager has finished the promotion in `epoch`, so the VIPs need not wait."""
+    """The keeper has finished the promotion in `epoch`, so the VIPs need not wait."""
 
     epoch: int
 
@@ -190,7 +195,7 @@ class ProbeAnswered(NamedTuple):
 
 
 class TicketOpened(NamedTuple):
-    """The result of adding the nftables entry that permits a lease renewal, in request order."""
+    """The result of OpenTicket. Results arrive in the order of the requests."""
 
     no: int
     round: int
@@ -199,7 +204,7 @@ class TicketOpened(NamedTuple):
 
 
 class GateArmed(NamedTuple):
-    """The result of renewing the lease in nftables. On failure, the previous timeout remains."""
+    """The result of ArmGate. After a failure, the gate closes at its previous timeout."""
 
     no: int
     round: int
@@ -208,7 +213,7 @@ class GateArmed(NamedTuple):
 
 
 class GateChecked(NamedTuple):
-    """The nftables VIP filter was missing or changed. If `ok`, it was recreated and now blocks."""
+    """The gate's rules were missing or changed. If `ok`, they were recreated, without a lease."""
 
     ok: bool
     why: str
@@ -244,11 +249,16 @@ class WatchdogFailed(NamedTuple):
 
 
 class VipClaimed(NamedTuple):
+    """Another host has said by ARP or NDP that it has a VIP."""
+
     detail: str
 
 
 class CacheTested(NamedTuple):
-    """Reports a VIP whose failover an ARP or NDP cache would block by answering; "" if none."""
+    """The result of the test for ARP or NDP caches that answer like a live host.
+
+    Such a cache would block the failover of `vip`, which is "" if none was found.
+    """
 
     vip: str
 
@@ -271,7 +281,7 @@ class PlanChangeRequested(NamedTuple):
 
 
 class VipsProtected(NamedTuple):
-    """Crash clean-up and nftables filter now cover a reload's new VIPs, unless `why` is set."""
+    """The result of ProtectVips. `why` is the error, or "" on success."""
 
     why: str
     has_gate: bool
@@ -292,7 +302,7 @@ class VipsSwitched(NamedTuple):
 
 
 class VipsUnprotected(NamedTuple):
-    """The backup process and the nftables filter now cover only the currently configured VIPs."""
+    """The sentinel and the gate now cover only the currently configured VIPs."""
 
 
 ChangeAnswer = VipsProtected | AddedVipsProbed | VipsSwitched | VipsUnprotected
@@ -352,10 +362,7 @@ class SaveLedger(NamedTuple):
 
 
 class OpenTicket(NamedTuple):
-    """Add a single-use nftables entry (ticket) that permits lease renewal number `round`.
-
-    The entry expires after `timeout_ns`.
-    """
+    """Add the ticket for renewal `round` of leadership period `no`, valid for `timeout_ns`."""
 
     no: int
     round: int
@@ -365,8 +372,8 @@ class OpenTicket(NamedTuple):
 class ArmGate(NamedTuple):
     """Let nftables pass VIP traffic for `timeout_ns`, as lease renewal number `round`.
 
-    This consumes the entry (ticket) that permits the renewal. If `ahead` is not 0, the same
-    transaction adds a ticket for renewal number `ahead`, valid for `ahead_ns`.
+    This consumes the renewal's ticket. If `ahead` is not 0, the same transaction adds a ticket for
+    renewal number `ahead`, valid for `ahead_ns`.
     """
 
     no: int
@@ -377,7 +384,7 @@ class ArmGate(NamedTuple):
 
 
 class CloseGate(NamedTuple):
-    """Block the VIPs by deleting the lease and renewal permits from nftables; else they expire."""
+    """Block VIP traffic now, instead of waiting for the gate's timeout, and delete all tickets."""
 
 
 class CheckMachine(NamedTuple):
@@ -385,14 +392,14 @@ class CheckMachine(NamedTuple):
 
 
 class WatchClaim(NamedTuple):
-    """Have the backup process enforce a lease that expires `hard_ns` after the time `s`."""
+    """Have the sentinel enforce a lease that expires `hard_ns` after the time `s`."""
 
     s: Instant
     hard_ns: int
 
 
 class UnwatchClaim(NamedTuple):
-    """Cancel the backup process's deadline, because VIPs and resources are confirmed released."""
+    """Cancel the sentinel's deadline, because VIPs and resources are confirmed released."""
 
 
 class PetWatchdog(NamedTuple):
@@ -416,6 +423,8 @@ class AddVips(NamedTuple):
 
 
 class RefreshVips(NamedTuple):
+    """Reset the kernel lifetime of the VIPs to `lifetime_s`, and restore missing ones."""
+
     lifetime_s: int
 
 
@@ -451,7 +460,7 @@ class KillHooks(NamedTuple):
 
 
 class PermitServices(NamedTuple):
-    """Let the service manager process start services in `epoch`, until they are killed."""
+    """Let the service runner start services in `epoch`, until they are killed."""
 
     epoch: int
 
@@ -519,6 +528,8 @@ class WriteLog(NamedTuple):
 
 
 class RaiseAlarm(NamedTuple):
+    """Log a problem that needs an operator. `Deadline` also has it shown in `status`."""
+
     name: str
     text: str
 
@@ -531,7 +542,7 @@ class ExitGuardian(NamedTuple):
 
 
 class ProtectVips(NamedTuple):
-    """Add a reload's new VIPs to the backup process, the nftables filter and the stored list."""
+    """Add a reload's new VIPs to the sentinel, the gate and the stored list."""
 
 
 class ProbeAddedVips(NamedTuple):
@@ -552,7 +563,7 @@ class ApplyPlan(NamedTuple):
 
 
 class UnprotectVips(NamedTuple):
-    """Tell the backup process and nftables filter to forget the VIPs that a reload has removed."""
+    """Tell the sentinel and gate to forget the VIPs that a reload has removed."""
 
 
 class ReplyToPlanChange(NamedTuple):

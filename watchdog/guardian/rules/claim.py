@@ -6,10 +6,12 @@ meanwhile, `expire` cancels it before any reply is processed. A heartbeat can re
 if the node process registered it here before sending it (docs/internals/election.md, 6: G1, G2, G5,
 G9).
 
-Tracks the last leadership epoch, and keeps the guardian's state file in step with it.
+An *epoch* is the cluster-wide number of a period of leadership. Nothing is activated before its
+epoch is on disk, so a later guardian on this host refuses older epochs. At most one write is in
+progress. After a failed write, nothing counts as durable.
 
-Nothing is activated before its epoch is on disk, so a later guardian on this host refuses older
-epochs. At most one write is in progress. After a failed write, nothing counts as durable.
+The *gate* is the nftables filter that blocks VIP traffic without a lease. The *service runner* is
+the process that manages services and fencing.
 """
 
 from dataclasses import replace
@@ -35,22 +37,27 @@ from watchdog.timing.instant import Instant, LagAccumulator, elapsed_lo, has_jum
 
 
 class Epochs:
+    """Tracks the last epoch, and keeps the guardian's state file (ledger) in step with it."""
+
     def __init__(self, ledger: act.LedgerRecord) -> None:
         self.last = ledger.last_epoch
         self.for_hooks = 0 if ledger.is_tentative else ledger.last_epoch
-        """The last epoch that this node is known to have won; 0 if none. No other is a safe fencing
-        token: it may be above the epoch of the current coordinator."""
+        """The epoch that hooks receive: the last one that this node is known to have won, or 0. An
+        epoch stored before its election is no safe fencing token, because it may exceed that of the
+        real coordinator."""
         self._is_tentative = ledger.is_tentative
-        """True while the record of the last epoch keeps the mark of a write before the election."""
+        """True if the last epoch was stored before its election, and is still flagged so on
+        disk."""
         self.last_no: int | None = None
-        """The leadership period that used the last epoch; None if an earlier node process did."""
+        """The node process's number for the leadership period that used the last epoch. None after
+        that process has exited, so that its successor cannot reuse the epoch."""
         self.is_dirty = ledger.dirty
         """True if the de-escalation hook still has to run."""
         self.server = ledger.server
         """The PostgreSQL server that must be killed when the lease ends; empty if none."""
         self.has_services = ledger.has_services
         self._expected = 0
-        """The epoch of an announced claim, which is stored before the claim arrives; 0 if none."""
+        """The epoch that this node expects to win next, stored early to save time; 0 if none."""
         self.durable: act.LedgerRecord | None = ledger
         """The record that is on disk; None after a failed write."""
         self.saving: act.LedgerRecord | None = None
@@ -64,6 +71,7 @@ class Epochs:
         return ""
 
     def claim(self, epoch: int, no: int, *, owes_hook: bool) -> None:
+        """Make `epoch` the last one. `owes_hook` means that de-escalation must run a hook."""
         if epoch > self.last:  # removing the mark now would cost another write
             self._is_tentative = epoch == self._expected
         self._is_tentative &= not owes_hook
@@ -126,7 +134,7 @@ class ClaimPhase(Enum):
     SAVING = "saving"
     """The new leadership epoch is being written to disk, before any VIP is added."""
     ARMING = "arming"
-    """The nftables filter is being opened to VIP traffic, before any VIP is added."""
+    """The gate is being opened to VIP traffic, before any VIP is added."""
     ADDING = "adding"
     """The VIPs are being added, or wait for services to start or PostgreSQL to be promoted."""
     ON = "on"
@@ -184,7 +192,10 @@ class ClaimState:
 
     @property
     def is_exit_release_allowed(self) -> bool:
-        """True if peers may get a lease release. A failed de-escalation bars it until expiry."""
+        """True if the peers may be told that a dead node process's lease is free.
+
+        After a failed de-escalation hook, they must wait for the lease to expire instead.
+        """
         return not self._no_release_before or self._no_release_before.is_past(self._now)
 
     @property
@@ -239,6 +250,7 @@ class ClaimState:
             self.relinquish("gate_shut")
 
     def poll(self) -> None:
+        """Run what is due: the escalation hook's timeout, teardown, announcements and checks."""
         if self._hook_by and self._hook_by.is_past(self._now):
             self._hook_by = None
             self._kill_ticket += 1
@@ -252,6 +264,7 @@ class ClaimState:
         )
 
     def check(self) -> None:
+        """Assert the invariants, which must hold after every step."""
         assert (self._claim is not None) == (self.phase in CLAIMED), self.phase
         assert (self._teardown is not None) == (self.phase in TEARING_DOWN), self.phase
         assert not self._holds or self.phase is ClaimPhase.ADDING, self.phase
@@ -282,6 +295,7 @@ class ClaimState:
         if problem:
             self.out.append(act.WriteLog("extend_refused", problem))
             return False
+        # An older heartbeat must not shorten the lease.
         if elapsed_lo(packet.s, claim.s) > 0:
             self._claim = newer
             if self.phase is not ClaimPhase.SAVING:
@@ -310,6 +324,7 @@ class ClaimState:
         policy = self.policy
         claim = Claim(*packet, soft_ns=policy.soft_ns, hard_ns=policy.hard_ns)
         problem = self._problem(claim)
+        # A primary that the guardian does not know could not be killed at lease expiry.
         if policy.has_server and not self._server:
             problem = problem or "no PostgreSQL server is registered with the guardian"
         if problem:
@@ -342,6 +357,7 @@ class ClaimState:
         )
 
     def _refuse(self, why: str) -> None:
+        """Drop a claim for which nothing is active yet, so that no teardown is needed."""
         if self.phase is ClaimPhase.ARMING:
             self.out += [*self.backstops.disarm(), act.CloseGate()]
             self.gating.close()
@@ -370,7 +386,11 @@ class ClaimState:
         self._is_hook_stale &= policy.has_escalation
 
     def add_services(self) -> None:
-        """Manage services from now on. A current lease covers them, and its VIPs do not wait."""
+        """Handle a reload that adds the first service.
+
+        If this node has a lease, the services may start under it, and the VIPs do not wait for
+        them.
+        """
         self.follow(replace(self.policy, has_services=True))
         if not self._claim:
             return
@@ -417,7 +437,11 @@ class ClaimState:
 
     @property
     def is_port_gated(self) -> bool:
-        """True from the arming of the gate until the primary has exited or is unregistered."""
+        """True if the gate must cover PostgreSQL's port.
+
+        That begins when the gate is opened for a claim, and lasts until the primary has exited or
+        is unregistered.
+        """
         if self._teardown:
             return bool(self._teardown.server)
         return self.phase in (ClaimPhase.ARMING, *ACTIVE) and bool(self._server)
@@ -437,7 +461,7 @@ class ClaimState:
         self.epochs.server = self._server
         self.out += self.epochs.save()
 
-    # --- the nftables VIP filter
+    # --- the gate
 
     def on_ticket_opened(self, answer: act.TicketOpened) -> None:
         self.out += self.gating.on_ticket_opened(answer, self._now, self._claim)
@@ -511,6 +535,7 @@ class ClaimState:
             self._activate()
 
     def _activate(self) -> None:
+        """Arm the safeguards and open the gate, now that the claim's epoch is on disk."""
         assert self._claim, "escalating without a claim"
         problem = self.backstops.problem(self._claim, self._now)
         if problem:
@@ -524,6 +549,7 @@ class ClaimState:
             self._add()
 
     def _add(self) -> None:
+        """Let the services start, and add the VIPs unless a resource manager must finish first."""
         assert self._claim, "adding without a claim"
         self.phase = ClaimPhase.ADDING
         if self._claim.epoch == self._promotion_epoch:
@@ -583,6 +609,7 @@ class ClaimState:
         self.out += self._reconciler.report_routes(error)
 
     def _enter_on(self) -> None:
+        """Announce the VIPs that were just added, and start the escalation hook."""
         assert self._claim, "on without a claim"
         self.phase, self._is_hook_ok, self._is_hook_stale = ClaimPhase.ON, False, False
         if self._server != self.epochs.server:
@@ -716,6 +743,7 @@ class ClaimState:
             self._fence(teardown)
 
     def _confirm_off(self, teardown: Teardown) -> None:
+        """Finish a teardown: disarm the safeguards, and report to the node process."""
         self.phase, self._teardown, self._kill_ticket = ClaimPhase.OFF, None, teardown.ticket
         if teardown.hook_error:
             # Local teardown is complete, but the hook may have failed to stop something on another

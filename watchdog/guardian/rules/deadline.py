@@ -6,12 +6,15 @@ inputs. The lease counts from the send time of the latest heartbeat that a quoru
 dies, its peers are told only after that release is confirmed (docs/internals/election.md, 6: G1-G7,
 G9).
 
-The sequence by which a running guardian switches to reloaded VIPs or hooks.
+`PlanTransition` switches a running guardian to reloaded VIPs or hooks. First the safeguards
+(sentinel, gate) are extended to both old and new VIPs. Then the addresses are switched in one
+action, never while they are being acquired or released. Only then do the safeguards drop the
+removed VIPs. A refused change also runs that last step, so it leaves nothing behind. Lease handling
+never waits for any of this (docs/internals/election.md, G13).
 
-First the safeguards (backup process, nftables filter) are extended to both old and new VIPs. Then
-the addresses are switched in one action, never while they are being acquired or released. Only then
-do the safeguards drop the removed VIPs. A refused change also runs that last step, so it leaves
-nothing behind. Lease handling never waits for any of this (docs/internals/election.md, G13).
+The *sentinel* is the process that releases VIPs and resources if the guardian fails. The *gate* is
+the nftables filter that blocks VIP traffic without a lease. The *service runner* is the process
+that manages services and fencing.
 """
 
 from dataclasses import replace
@@ -84,7 +87,8 @@ class PlanTransition:
         self._refusal = ""
         self._has_gate = False
         self._is_armed = False
-        """True once the lease was renewed in the changed nftables tables; new ones block first."""
+        """True once a lease renewal has reached the gate after its update. An added VIP waits for
+        that, because new nftables tables start closed."""
         self._must_probe = bool(asked.added) and not asked.takeover
         self._out.append(act.ProtectVips())
 
@@ -147,7 +151,7 @@ class PlanTransition:
     def _proceed(self) -> None:
         claims, new = self._claims, self._asked.policy
         # Widen the policy before the switch, because teardown may begin in the very next step. This
-        # is never undone: the nftables VIP filter remains, and so may the processes of a removed
+        # is never undone: the gate remains, and so may the processes of a removed
         # hook.
         wider = replace(
             claims.policy,
@@ -207,6 +211,8 @@ class PlanTransition:
             self._answer_by = None
             self._out.append(act.ReplyToPlanChange(self._refusal))
 
+
+# --- the top-level state machine
 
 ASKED_MAX: Final = 16
 EXIT_AGAIN: Final = 1
@@ -294,6 +300,7 @@ class Deadline:
         self._out.clear()
         if isinstance(event, act.TimerLate):  # first, because expire() logs the delay
             self._claims.lateness.record(event.late_ms, event.stolen_ms, now)
+        # Before the event, so that a late renewal or reply cannot revive an expired lease.
         self._claims.expire(now)
         self._handle(event)
         self._claims.poll()
@@ -493,6 +500,7 @@ class Deadline:
     def _handle_packet(self, packet: ToGuardian) -> None:
         if not self._supervisor.is_alive or self._supervisor.is_ignored:
             return
+        # NodeUp must be the first packet, and only the first.
         if isinstance(packet, NodeUp) == self._supervisor.is_up:
             self._force_kill("protocol error: NodeUp is missing or repeated")
             return
@@ -578,6 +586,7 @@ class Deadline:
             self._out.append(act.CheckHooks(rid))
 
     def _ask(self, what: str, rid: int) -> bool:
+        """Register a request. If too many are pending, kill the node process and return False."""
         if len(self._asked) >= ASKED_MAX:
             self._force_kill("protocol error: too many pending requests")
             return False

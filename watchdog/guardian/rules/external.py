@@ -15,22 +15,25 @@ from watchdog.providers.protocol import FAILURES, Action, Answer, State
 from watchdog.timing.instant import SECOND
 
 AGE_DIVISOR: Final = 5
-"""Late requests become rarer with time, so the gap is this fraction of the time since a move."""
+"""The interval between calls is the time since the address last moved, divided by this. A former
+coordinator's delayed request becomes less likely as time passes."""
 VERIFY_GAP_MIN_NS: Final = 2 * SECOND
 MISSING_GAP_MIN_NS: Final = SECOND // 2
 MISSING_GAP_MAX_NS: Final = 5 * SECOND
-"""Multiplied by the number of addresses, so that a lasting fault costs 720 calls per hour."""
+"""The longest interval between calls while the address is elsewhere. It is multiplied by the number
+of addresses, so that a lasting fault costs 720 calls per hour."""
 PENDING_MAX_NS: Final = 30 * SECOND
 FAILURES_TOLERATED: Final = 1
 LOSSES_TOLERATED: Final = 3
-"""More losses than late requests explain mean that another system claims the address too."""
+"""How often the address may move away before it counts as contested by another system. Delayed
+requests of former coordinators can explain this many moves."""
 CONTEST_DELAY_MAX_NS: Final = 300 * SECOND
 CONTEST_SHOWN_NS: Final = 60 * SECOND
 QUIET_NS: Final = 600 * SECOND
 
 
 class Budget(NamedTuple):
-    """What determines the rate of calls, which all nodes and addresses of a cluster share."""
+    """The settings that determine the call rate. The whole cluster shares one API rate limit."""
 
     every_ns: int
     addresses: int
@@ -92,7 +95,10 @@ class Reconciler:
         self._budget, self._report_ns, self._claim_ns = budget, now_ns, now_ns
 
     def suspend(self, until_ns: int) -> None:
-        """Obey a rate limit. It outlasts an election, because a rejected claim gains nothing."""
+        """Make no call before `until_ns`, because of the provider's rate limit.
+
+        This also holds after an election, since the provider would only reject the claim.
+        """
         self._suspended_ns = max(self._suspended_ns, until_ns)
 
     def answered(self, action: Action, answer: Answer, now_ns: int) -> None:

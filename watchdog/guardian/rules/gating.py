@@ -1,19 +1,18 @@
 """Tracks which heartbeats can renew the lease, and until when nftables passes VIP traffic.
 
-Each lease renewal (round) opens the VIP filter (gate) for `soft_ns`. It needs a ticket: a
-single-use nftables entry that expires after `ticket_ns`. The heartbeat is sent, at time `s`, only
-after the kernel has added the ticket. So the filter closes by `s` + `ticket_ns` + `soft_ns`,
-however long this process stalls (docs/internals/election.md, I6).
+The *gate* is the nftables filter that blocks VIP traffic without a lease. Each lease renewal
+(*round*) opens it for `soft_ns`. That needs a *ticket*: a single-use nftables entry that expires
+after `ticket_ns`. The heartbeat is sent, at time `s`, only after the kernel has added the ticket.
+So the gate closes by `s` + `ticket_ns` + `soft_ns`, however long this process stalls
+(docs/internals/election.md, I6).
 
 Each renewal also adds the next round's ticket in advance (`ahead`). That ticket lives `lead_ns`
 longer. To keep the bound above, it may be used only once it is at least `lead_ns` old.
 
-The bounded priority queue of jobs for the thread that updates the nftables VIP filter.
-
-The jobs, most urgent first: delete the tables, block traffic, renew the lease, add the entry that
-permits a renewal (ticket), update the VIPs, check the tables. A newer renewal replaces a queued
-one. A job that blocks traffic cancels all queued renewals and tickets, so that none of them can
-unblock the VIPs afterwards. The caller must do the locking.
+`GateJobQueue` orders the work of the thread that updates the gate. The jobs, most urgent first:
+delete the tables, block traffic, renew the lease, add a ticket, update the VIPs, check the tables.
+A newer renewal replaces a queued one. A job that blocks traffic cancels all queued renewals and
+tickets, so that none of them can unblock the VIPs afterwards. The caller must do the locking.
 """
 
 from collections import deque
@@ -32,8 +31,8 @@ ROUNDS_MAX: Final = 64
 class Rounds:
     """The times at which the node process announced its latest lease renewals to the guardian.
 
-    A heartbeat renews the lease only if it was announced before it was sent. Then the nftables
-    entry that permits the renewal already existed, so it expires within `ticket_ns` of the sending.
+    A heartbeat renews the lease only if it was announced before it was sent. Then its ticket
+    already existed, so it expires within `ticket_ns` of the sending.
     """
 
     def __init__(self) -> None:
@@ -62,7 +61,7 @@ class Rounds:
 
 
 class PreopenedTicket(NamedTuple):
-    """An nftables entry that permits the next lease renewal, added before that renewal starts."""
+    """The ticket for the next round, which the previous renewal adds to save a transaction."""
 
     no: int
     round: int
@@ -73,7 +72,7 @@ class PreopenedTicket(NamedTuple):
 
 
 class LeaseRetry(NamedTuple):
-    """A second attempt to apply an acknowledged lease renewal to the nftables VIP filter."""
+    """A second attempt to apply an acknowledged lease renewal to the gate."""
 
     no: int
     round: int
@@ -82,13 +81,14 @@ class LeaseRetry(NamedTuple):
 
 
 class GateState:
-    """Tracks the lease in the nftables VIP filter. Without a filter, lease renewals never wait."""
+    """Tracks the gate's tickets and timeout. Without a gate, rounds are opened immediately."""
 
     def __init__(self, policy: Policy) -> None:
         self.rounds = Rounds()
         self._policy = policy
         self._asked: deque[bool] = deque()
-        """For each pending request to permit a renewal, whether that renewal is still valid."""
+        """One entry for each ticket that the kernel has yet to confirm; False if `forget` has
+        cancelled its round."""
         self._last = (0, 0)
         """The (leadership period, renewal number) that the node process registered last."""
         self._arms = self._answers = 0
@@ -102,13 +102,13 @@ class GateState:
         return [self._open_until] if self._open_until else []
 
     def follow(self, policy: Policy) -> None:
-        """Switch to reloaded settings. A newly added VIP filter blocks until `arm_again`."""
+        """Switch to reloaded settings. A newly added gate blocks until `arm_again`."""
         self._policy = policy
 
     # --- lease renewals
 
     def open_round(self, no: int, number: int, now: Instant) -> list[act.Action]:
-        """Let the node process send a heartbeat once nftables permits lease renewal `number`."""
+        """Let the node process send the heartbeat of round `number` once its ticket exists."""
         ahead, self._ahead = self._ahead, None
         self._last = no, number
         if self._policy.has_gate and not (ahead and self._opens(ahead, now)):
@@ -117,12 +117,13 @@ class GateState:
         return [act.SendToNode(RoundOpened(no, number))]
 
     def _opens(self, ahead: PreopenedTicket, now: Instant) -> bool:
-        """True if the nftables entry `ahead` fits the current lease renewal in number and age."""
+        """True if the ticket `ahead` is for this round, and neither too young nor too old."""
         if ahead[:2] != self._last or ahead.since is None:
             return False
         lead_ns, ticket_ns = self._policy.lead_ns, self._policy.ticket_ns
         if elapsed_lo(now, ahead.since) < lead_ns:
             return False
+        # An older ticket might expire before the heartbeat is acknowledged.
         return elapsed_hi(now, ahead.since) <= lead_ns + ticket_ns // 2
 
     def _ask_for_ticket(self, no: int, number: int) -> list[act.Action]:
@@ -134,9 +135,9 @@ class GateState:
     def on_ticket_opened(
         self, answer: act.TicketOpened, now: Instant, claim: Claim | None
     ) -> list[act.Action]:
-        """Handle the result of adding the nftables entry that permits a lease renewal.
+        """Handle the kernel's reply to a request for a ticket.
 
-        The heartbeat may now be sent. If adding the entry failed, it cannot renew the lease.
+        The heartbeat may now be sent. Without a ticket, it cannot renew the lease.
         """
         assert self._asked, "a reply for a ticket that was not requested"
         counts = self._asked.popleft() and answer.ok
@@ -180,7 +181,7 @@ class GateState:
         return self._ask_for_ticket(claim.no, claim.round)
 
     def on_answered(self, now: Instant, *, ok: bool) -> None:
-        """Count a lease renewal result from nftables. If `ok`, the next one's permit now exists."""
+        """Count the kernel's reply to a renewal, which also confirms a ticket added in advance."""
         self._answers += 1
         if self._ahead and self._ahead.arm == self._answers:
             self._ahead = self._ahead._replace(since=now) if ok else None
@@ -197,18 +198,21 @@ class GateState:
         self._ahead = None
 
     def is_low(self, now: Instant, soft_ns: int) -> bool:
+        """True if the gate will close within half a lease."""
         return self._open_until is not None and self._open_until.left_ns(now) < soft_ns // 2
 
     def has_shut(self, now: Instant) -> bool:
         return self._open_until is not None and self._open_until.is_past(now)
 
 
+# --- the queue of the gate's thread
+
 QUEUED_TICKETS_MAX: Final = 64
 REFUSED_MAX: Final = 1024
 
 
 class DeleteTables(NamedTuple):
-    """A job that deletes the nftables tables of the VIP filter and stops the worker thread."""
+    """A job that deletes the nftables tables of the gate and stops the worker thread."""
 
 
 class UpdateTables(NamedTuple):

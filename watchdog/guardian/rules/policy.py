@@ -3,11 +3,12 @@
 The deadlines to begin and finish releasing the VIPs come from the guardian's own configuration,
 because the node process is not trusted with them.
 
-Deadlines that expire as soon as CLOCK_BOOTTIME or CLOCK_MONOTONIC_RAW reaches them. No I/O.
+A deadline (`Due`) expires as soon as CLOCK_BOOTTIME or CLOCK_MONOTONIC_RAW reaches it. A timer can
+follow only CLOCK_BOOTTIME, but CLOCK_MONOTONIC_RAW may run up to 10% faster while a time daemon
+slews. So the timer is set to 0.9 of the remaining time, and both clocks are then read again
+(docs/internals/election.md, "The guardian").
 
-A timer can follow only CLOCK_BOOTTIME, but CLOCK_MONOTONIC_RAW may run up to 10% faster while a
-time daemon slews. So the timer is set to 0.9 of the remaining time, and both clocks are then read
-again (docs/internals/election.md, "The guardian").
+A *ticket* is a short-lived nftables entry that permits one lease renewal.
 """
 
 from dataclasses import dataclass, field
@@ -78,9 +79,9 @@ class Policy:
     """True if services or fencing may start only under a lease, and the VIPs wait for them."""
     has_gate: bool = False
     ticket_ns: int = 0
-    """Lifetime of the nftables entry that permits one lease renewal."""
+    """The lifetime of a ticket."""
     lead_ns: int = 0
-    """Minimum age of a pre-added nftables entry before it permits a renewal; 0: no pre-adding."""
+    """How old a ticket that was added in advance must be before its use; 0 if none are added."""
     has_sentinel: bool = False
     watchdog_ns: int = 0
     """Timeout of the hardware watchdog; 0 if there is none."""
@@ -151,7 +152,11 @@ def _lease_times(of: Policy) -> tuple[int, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The leader's request to hold the VIPs; the lease counts from the heartbeat send time `s`."""
+    """The node process's request to hold the VIPs in `epoch`.
+
+    The lease counts from `s`, the send time of heartbeat number `round`. `n` is the sequence number
+    of the request, and `no` the node process's number for this period of leadership.
+    """
 
     n: int
     no: int

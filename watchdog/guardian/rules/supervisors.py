@@ -1,15 +1,14 @@
-"""Decides when the node process is started, killed and restarted, and when the daemon exits.
+"""Decides when child processes are started, killed and restarted, and when the daemon exits.
 
 Each node process prepares a message that gives up its leases (exit release). The guardian sends it
 only after the process has exited and VIPs and resources are confirmed released
 (docs/internals/election.md, G7). The next node process is started after that confirmation, or at
 lease expiry if that comes first. It stays in the state LOADING until the confirmation.
 
-Decides when a child other than the node process (a helper) is started, restarted and stopped.
-
-No lease deadline depends on a helper. It is started once the node process is up, and survives
-restarts of that process. After a crash it is restarted with exponential backoff, or after a minute
-if it rejected its configuration. If it ignores SIGTERM, SIGKILL follows.
+A *helper* is a long-lived child other than the node process. No lease deadline depends on a helper.
+It is started once the node process is up, and survives restarts of that process. After a crash it
+is restarted with exponential backoff, or after a minute if it rejected its configuration. If it
+ignores SIGTERM, SIGKILL follows.
 """
 
 from collections import deque
@@ -31,7 +30,7 @@ VOTING_MAX_NS: Final = 3600 * SECOND
 """How long a stopping node process can postpone its time limit by reporting that it still votes."""
 STOPPED: Final = act.ExitGuardian(0, "stopped as asked")
 EXIT_REFUSED: Final = 2
-"""Exit code of a node process that rejects its configuration. It is not restarted."""
+"""Exit code of a process that rejects its configuration, so a quick restart would not help."""
 START_FAILED: Final = 127
 """Stands in for the exit code of a process that could not be spawned, as in a shell."""
 
@@ -52,7 +51,7 @@ class RestartBackoff:
 
 
 class NodeSupervisor:
-    """Tracks the node process, and the unsent messages that give up dead node processes' leases."""
+    """Tracks the node process, and the exit releases that have yet to be sent."""
 
     def __init__(self, policy: Policy, now: Instant) -> None:
         self.is_alive = False
@@ -153,9 +152,10 @@ class NodeSupervisor:
             self._exit_by = Due(now, 2 * self.stop_timeout_ns)
 
     def on_off(self, now: Instant, *, is_exit_release_allowed: bool) -> list[act.Action]:
-        """Schedule the messages that give up dead node processes' leases, as the VIPs are gone.
+        """Schedule the pending exit releases, now that VIPs and resources are confirmed released.
 
-        If the de-escalation hook failed, drop them instead, so that peers wait for lease expiry.
+        If the de-escalation hook failed, drop them instead, so that the peers wait for the lease to
+        expire.
         """
         if self._releases_pending and not is_exit_release_allowed:
             self._releases_pending.clear()
@@ -174,7 +174,11 @@ class NodeSupervisor:
     def poll(
         self, now: Instant, *, is_off: bool, hard: Due | None, is_saving: bool
     ) -> list[act.Action]:
-        """Return the due actions. A node restart waits for VIP release or lease expiry (`hard`)."""
+        """Return the actions that are due.
+
+        `is_off` means that VIPs and resources are released, and `hard` is the deadline for that. A
+        clean exit also waits while the state file `is_saving`.
+        """
         actions: list[act.Action] = []
         while self._releases_due and self._releases_due[0][0].is_past(now):
             actions.append(act.SendExitRelease(self._releases_due.popleft()[1]))
@@ -198,6 +202,8 @@ class NodeSupervisor:
         return []
 
 
+# --- helpers
+
 HELPER_REFUSED_NS: Final = 60 * SECOND
 HELPER_STOP_NS: Final = SECOND
 
@@ -209,6 +215,8 @@ class HelperAction(Enum):
 
 
 class HelperSupervisor:
+    """Schedules the starts and signals of one helper. The caller executes what `poll` returns."""
+
     def __init__(self) -> None:
         self.is_alive = False
         self._is_stopping = False

@@ -6,10 +6,12 @@ processes are killed. Failed steps are retried every RETRY_NS. Teardown is compl
 VIPs are verified gone and no hook, server or service process is alive (docs/internals/election.md,
 G3-G6). This module does no I/O.
 
-Controls the safeguards for a stalled guardian: backup process, hardware watchdog, self-fence.
+`Backstops` controls the safeguards for a teardown that does not happen in time: sentinel, hardware
+watchdog and self-fencing. They are armed before any VIP or resource is activated, and again at each
+lease renewal. They are disarmed only when everything is confirmed released
+(docs/internals/election.md, I5, G6 and G10).
 
-They are armed before any VIP or resource is activated, and again at each lease renewal. They are
-disarmed only when everything is confirmed released (docs/internals/election.md, I5, G6 and G10).
+The *sentinel* is the process that releases VIPs and resources if the guardian fails.
 """
 
 from enum import Enum
@@ -66,9 +68,11 @@ class Teardown:
         self._report_from = Due(now, 2 * RETRY_NS)
         self.has_reported_failure = False
         self._policy = policy
+        # The two hooks must not overlap, or one could restart what the other has stopped.
         must_kill_first = is_escalation_running and is_hook_owed
         self._step = TeardownStep.KILL_ESCALATION if must_kill_first else TeardownStep.DE_ESCALATION
         self._now = now
+        # A hook that starts late gets less time, so that teardown still meets its deadline.
         latest = Due(s, hard_ns - policy.slack_ns - policy.drop_ns)
         self._hook_by = min(Due(now, policy.deesc_ns), latest, key=lambda due: due.left_ns(now))
         self._retry = Due(now, RETRY_NS)
@@ -193,6 +197,7 @@ class Teardown:
         return [act.StartHook(act.HookKind.DE_ESCALATION, self.epoch, left, self.why)]
 
     def _kill_rest(self) -> list[act.Action]:
+        """Begin the last step: kill all hook processes, and remove the VIPs if they still wait."""
         self._is_hook_running = False
         actions = self._remove_vips()
         if not self._policy.has_hooks:
@@ -200,6 +205,7 @@ class Teardown:
             return actions
         self._step = TeardownStep.KILL_REST
         self._retry = Due(self._now, RETRY_NS)
+        # A new request ID, so that the reply to an earlier kill cannot confirm this one.
         self.ticket += 1
         actions.append(act.KillHooks(self.ticket))
         return actions
@@ -211,11 +217,11 @@ class Backstops:
         self._lost = ""
 
     def lose(self, what: str) -> None:
-        """Record why the backup process or watchdog failed; this guardian then refuses the VIPs."""
+        """Record why the sentinel or watchdog failed; this guardian then refuses the VIPs."""
         self._lost = what
 
     def problem(self, claim: Claim, now: Instant) -> str:
-        """Return why the backup process or watchdog cannot enforce the lease `claim`, or ""."""
+        """Return why the sentinel or watchdog cannot enforce the lease `claim`, or ""."""
         if self._lost:
             return self._lost
         if self._policy.watchdog_ns and self._is_past_petting(claim, now):
@@ -223,6 +229,7 @@ class Backstops:
         return ""
 
     def arm(self, claim: Claim, now: Instant) -> list[act.Action]:
+        """Return the actions that extend the sentinel's and the watchdog's deadline for `claim`."""
         actions: list[act.Action] = []
         if self._policy.has_sentinel:
             actions.append(act.WatchClaim(claim.s, claim.hard_ns))
@@ -235,7 +242,7 @@ class Backstops:
         return elapsed_hi(now, claim.s) + self._policy.watchdog_ns > claim.hard_ns
 
     def disarm(self, *, is_hook_failed: bool = False) -> list[act.Action]:
-        """Disarm the backup process and watchdog once local VIPs and resources are released."""
+        """Disarm the sentinel and watchdog once local VIPs and resources are released."""
         actions: list[act.Action] = []
         if self._policy.has_sentinel:
             actions.append(act.UnwatchClaim())

@@ -21,7 +21,8 @@ CONFLICT_GAP_NS: Final = 30 * SECOND
 REFRESH_GAP_NS: Final = SECOND
 CHECK_GAP_NS: Final = SECOND
 CHECK_BY_NS: Final = CHECK_GAP_NS * 10 // 9
-"""Timer setting for the next check. Timers fire at 0.9 of it, so one wake-up per check suffices."""
+"""The deadline that is given to the timer for the next check. Timers fire after 90% of their time,
+so this one fires just when the check is due, and needs no second wake-up."""
 
 
 class VipReconciler:
@@ -94,7 +95,10 @@ class VipReconciler:
         return [_raise_or_clear("route_failed", error)]
 
     def poll(self, now: Instant, *, is_steady: bool) -> list[act.Action]:
-        """Return due VIP announcements and, unless VIPs are being added or removed, checks."""
+        """Return the announcements and interface checks that are due.
+
+        Checks are skipped unless `is_steady`, which is False while VIPs are being added or removed.
+        """
         actions: list[act.Action] = []
         if self._announce and self._announce.is_past(now):
             actions += self._announce_now(now)
@@ -144,6 +148,7 @@ class VipReconciler:
         self._is_checking = False
 
     def put_back(self, now: Instant, which: str, epoch: int) -> list[act.Action]:
+        """Announce and report the missing VIPs that were restored. `which` describes them."""
         if self._left_out:
             return self.reannounce(now)  # no alarm: the VIP was unusable until now, not removed
         text = f"{which} was gone: removed by another program, or its interface was down; put back"
