@@ -85,14 +85,16 @@ class VipReconciler:
         if which == self._left_out:
             return []
         self._left_out = which
-        return [_raise_or_clear("vip_left_out", which)]
+        cleared = act.SendToNode(Warned("vip_left_out", ""))
+        return [act.RaiseAlarm("vip_left_out", which) if which else cleared]
 
     def report_routes(self, error: str) -> list[act.Action]:
         """Raise an alarm that a route of the VIPs cannot be added; "" clears it."""
         if error == self._route_error:
             return []
         self._route_error = error
-        return [_raise_or_clear("route_failed", error)]
+        cleared = act.SendToNode(Warned("route_failed", ""))
+        return [act.RaiseAlarm("route_failed", error) if error else cleared]
 
     def poll(self, now: Instant, *, is_steady: bool) -> list[act.Action]:
         """Return the announcements and interface checks that are due.
@@ -160,8 +162,3 @@ class VipReconciler:
     def remove_strays(present: int) -> list[act.Action]:
         text = f"{present} of the VIPs were present without a lease, and were removed"
         return [act.RaiseAlarm("vip_was_left", text), act.RemoveVips()]
-
-
-def _raise_or_clear(alarm: str, text: str) -> act.Action:
-    """Return the action that raises `alarm`, or that removes it from `status` if `text` is ""."""
-    return act.RaiseAlarm(alarm, text) if text else act.SendToNode(Warned(alarm, ""))
