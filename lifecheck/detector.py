@@ -14,8 +14,8 @@ from collections import deque
 from enum import Enum
 from typing import Final, NamedTuple
 
-REPEAT_MS: Final = 1000
-"""Retry interval after an unconfirmed failure, unless `every` is shorter."""
+from watchdog.plan.model import REPEAT_MS
+
 DETAIL_MAX: Final = 200
 """Maximum length of the text of an outcome, in characters."""
 

@@ -11,12 +11,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from watchdog.plan.model import ProbePlan
+from watchdog.plan.model import EVERY_MIN_MS, TIMEOUT_MIN_MS, ProbePlan
 from watchdog.timing import duration
 
 DAY_MS: Final = 24 * 60 * 60 * 1000
-EVERY_MIN_MS: Final = 50
-TIMEOUT_MIN_MS: Final = 10
 COUNT_MAX: Final = 100
 DIGITS_MAX: Final = 9
 FOR_MIN_MS: Final = 1000

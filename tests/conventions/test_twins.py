@@ -9,14 +9,13 @@ from typing import Any, Final
 import pytest
 
 from lifecheck import __main__ as lifecheck
-from lifecheck import detector, settings
+from lifecheck import detector
 from lifecheck.probes import PingSockets, make
 from lifecheck.processes import accelerators
 from lifecheck.processes.matching import ProcessRule
 from watchdog.child import node_link
-from watchdog.cli.monitoring import status, status_details, status_text
-from watchdog.cli.workloads import check_change
-from watchdog.config import check_schema, checks, values
+from watchdog.cli.monitoring import status, status_details
+from watchdog.config import check_schema, values
 from watchdog.config.checks import check_row
 from watchdog.config.partial import read_check
 from watchdog.core import events
@@ -25,7 +24,6 @@ from watchdog.guardian.rules import supervisors
 from watchdog.plan.model import check_from
 from watchdog.shell import __main__ as node_process
 from watchdog.shell.views import pgpool
-from watchdog.status import drill
 from watchdog.web import __main__ as web
 from watchdog.web import metrics
 
@@ -47,16 +45,11 @@ SAMPLES: Final[dict[str, dict[str, Any]]] = {
 @pytest.mark.parametrize(
     ("one", "other"),
     [
-        (detector.REPEAT_MS, checks.AGAIN_MS),
-        (settings.EVERY_MIN_MS, values.EVERY_MIN_MS),
-        (settings.TIMEOUT_MIN_MS, values.BOUND_MIN_MS),
         (accelerators.NAMES, values.ACCELERATORS),
-        (check_change.PROBES_MAX, check_schema.PROBES_MAX),
         (node_process.EXIT_REFUSED, supervisors.EXIT_REFUSED),
         (web.EXIT_REFUSED, supervisors.EXIT_REFUSED),
         (lifecheck.EXIT_REFUSED, supervisors.EXIT_REFUSED),
         (node_link.NAME, events.LIFECHECK),
-        (status_text.DRILL, drill.REASON),
         (status_details.LIFECHECK, events.LIFECHECK),
         (set(metrics.STATES), {state.value for state in State}),
         (set(pgpool.NUMBERS), {state.value for state in State}),

@@ -45,9 +45,10 @@ def status_options(arguments: list[str]) -> dict[str, str] | None:
 def _status(options: dict[str, str]) -> int:
     gc.disable()  # imports create many objects and no garbage
     try:
-        from watchdog.cli.common.local import CONFIG_FILE, find
+        from watchdog.cli.common.local import find
         from watchdog.cli.common.output import SafeStdout
         from watchdog.cli.monitoring.status_text import show
+        from watchdog.config import CONFIG_FILE
 
         config = options.get("--config", CONFIG_FILE)
         with SafeStdout():

@@ -39,7 +39,6 @@ from watchdog.config.values import (
 )
 
 CHECKS_MAX: Final = 64
-PROBES_MAX: Final = 16
 
 
 class CheckOptions(BaseModel):

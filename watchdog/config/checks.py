@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 from pydantic import BaseModel
 
+from watchdog.config import HTTP_PORT
 from watchdog.config.check_schema import (
     CheckConfig,
     CheckOptions,
@@ -39,8 +40,8 @@ from watchdog.config.schema import (
     LifecheckConfig,
     NodeConfig,
 )
-from watchdog.config.values import AGENT_PORT, HTTP_PORT, HostPort, is_ipv6_link_local
-from watchdog.plan.model import is_awaited
+from watchdog.config.values import AGENT_PORT, HostPort, is_ipv6_link_local
+from watchdog.plan.model import REPEAT_MS, is_awaited
 from watchdog.timing.duration import format_ms
 
 RETIRED: Final = ("heartbeat_port", "interval")
@@ -51,8 +52,6 @@ _FIRST_CHECK: Final = (
     'for a stateless service, add [check.haproxy] with process = "/usr/sbin/haproxy", or the start '
     "of its command line in `ps -eo args`. For PostgreSQL, use [postgresql] instead"
 )
-AGAIN_MS: Final = 1_000
-"""Delay in ms before an unconfirmed failure is probed again, unless the interval is shorter."""
 _RESTART_KEYS: Final = ("restart", "restarts", "restart_within", "restart_timeout")
 
 
@@ -99,7 +98,7 @@ def _elsewhere(path: OptionPath, check: CheckConfig) -> Iterator[OptionProblem]:
 def retry_ms(probe: ProbeConfig) -> int:
     """Return the interval of `probe` while it has failed, but is not DOWN yet."""
     every = probe.timing().every
-    return every if probe.has_user else min(every, AGAIN_MS)
+    return every if probe.has_user else min(every, REPEAT_MS)
 
 
 def _probe_timing(probe: ProbeConfig) -> Iterator[OptionProblem]:
@@ -326,10 +325,13 @@ def _host_of(probe: ProbeConfig) -> str | None:
     return None
 
 
+# --- the settings for the daemon
+
+
 def lifecheck_part(config: Config, node: str) -> dict[str, Any] | None:
     """Return the settings of the health-check process on `node`; None if it runs no checks."""
     table = config.lifecheck
-    checks = {} if config.nodes[node].role == "witness" else config.check
+    checks = {} if config.is_witness(node) else config.check
     if not checks:
         return None
     return {
@@ -347,7 +349,7 @@ def _is_needed_to_lead(check: CheckConfig) -> bool:
 
 def expectation(config: Config, node: str) -> dict[str, Any]:
     table = config.lifecheck
-    checks = () if config.nodes[node].role == "witness" else config.check.values()
+    checks = () if config.is_witness(node) else config.check.values()
     follows = any(map(_is_needed_to_lead, checks))
     return {
         **({"follows": True} if follows else {}),

@@ -9,6 +9,7 @@ import hashlib
 from collections.abc import Mapping
 from typing import Final
 
+from watchdog.config import SOCKET_PREFIX
 from watchdog.config.schema import ClusterConfig, HooksConfig, NodeConfig, TimingConfig
 from watchdog.config.timing import timing_for
 from watchdog.timing.intervals import Timing
@@ -66,4 +67,4 @@ def timing_of(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -
 
 
 def socket_path(cluster: ClusterConfig) -> str:
-    return f"{cluster.run_dir.rstrip('/')}/.s.PGPOOLWD_CMD.{cluster.port}"
+    return f"{cluster.run_dir.rstrip('/')}/{SOCKET_PREFIX}{cluster.port}"

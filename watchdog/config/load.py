@@ -29,7 +29,6 @@ from watchdog.config.syntax import KeyPositions, explain, positions
 from watchdog.config.text import EncodingError, decode
 
 FILE_SIZE_MAX: Final = 1 << 20
-DEFAULT_FILE: Final = "/etc/quorumdog/quorumdog.conf"
 
 
 @dataclass
@@ -162,9 +161,6 @@ def _value(path: OptionPath, raw: str) -> object:
         except (ValueError, RecursionError):
             return raw
     return raw
-
-
-__all__ = ["DEFAULT_FILE", "LoadedConfig", "ValidationResult", "load", "validate"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,7 +41,7 @@ def resolve(
 ) -> dict[str, Any]:
     config = loaded.config
     cluster, server = config.cluster, postgresql_plan(config, node)
-    is_witness = config.nodes[node].role == "witness"
+    is_witness = config.is_witness(node)
     device = "" if is_witness else cluster.watchdog_device
     return {
         "schema": SCHEMA,
@@ -195,7 +195,7 @@ def _members(config: Config) -> list[dict[str, Any]]:
             "port": config.cluster.port,
             "weight": weights[name],
             "priority": node.priority,
-            "witness": node.role == "witness",
+            "witness": node.is_witness,
             "pgpool_port": node.pgpool_port,
             "second_address": node.second_address,
         }

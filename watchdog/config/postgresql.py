@@ -31,7 +31,7 @@ def postgresql_plan(config: Config, node: str | None) -> PostgresqlPlan | None:
     """
     if (table := config.postgresql) is None:
         return None
-    is_witness = node is not None and config.nodes[node].role == "witness"
+    is_witness = config.is_witness(node)
     return PostgresqlPlan(
         data="" if is_witness else table.data,
         uid=None,
@@ -85,7 +85,7 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
     unmet = list(requirements.version_problems(major))
     if table.takes_over and not unmet:
         data = Path(table.data)
-        servers = sum(member.role != "witness" for member in config.nodes.values())
+        servers = sum(not member.is_witness for member in config.nodes.values())
         with contextlib.suppress(OSError, ValueError):
             unmet += requirements.program_problems(
                 postmaster.installed_programs(data), table.rejoin

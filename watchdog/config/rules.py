@@ -47,45 +47,6 @@ from watchdog.config.service_rules import fence_errors, postgresql_conflicts, se
 from watchdog.config.timing import in_ms, violations
 from watchdog.plan.model import NodePlan
 
-
-def ports_notice(config: Config, name: str) -> OptionProblem | None:
-    """Return what the firewall of the node `name` must allow for its second link, if it has one."""
-    address = config.nodes[name].second_address
-    if address is None:
-        return None
-    others = [node.second_address for key, node in config.nodes.items() if key != name]
-    sources = ", ".join(one for one in others if one and (":" in one) == (":" in address))
-    what = f"second link: open port {config.cluster.port} (TCP and UDP) of {address} for {sources}"
-    return OptionProblem(("nodes", name, "second_address"), what) if sources else None
-
-
-def link_warnings(
-    nodes: Mapping[str, NodeConfig], checks: Mapping[str, CheckConfig], *, has_gateway: bool
-) -> Iterator[OptionProblem]:
-    seconds = {name: node.second_address for name, node in nodes.items() if node.second_address}
-    paired = []
-    for name, address in seconds.items():
-        is_ipv6 = ":" in address
-        if sum((":" in other) == is_ipv6 for other in seconds.values()) > 1:
-            paired.append(name)
-            continue
-        yield OptionProblem(
-            ("nodes", name, "second_address"),
-            f"`{name}` is the only node with a second IPv{6 if is_ipv6 else 4} address",
-            "a second link connects the second addresses of two nodes, so this one is not used",
-            "give the node at the other end a `second_address` of the same family",
-        )
-    has_ping = any(probe.kind == "ping" for check in checks.values() for probe in check.probes)
-    if paired and not (has_ping or has_gateway):
-        yield OptionProblem(
-            ("nodes", paired[0], "second_address"),
-            "there is a second link, but no ping check",
-            "a coordinator that loses the clients' network but not its carrier renews its lease "
-            "over the other link, and keeps the VIP",
-            'add [check.gateway] with ping = "ADDRESS", a router in the clients\' network',
-        )
-
-
 NAMES_SIZE_MAX: Final = 1890
 """Maximum encoded size of a member list in bytes; two lists must fit in a 4 KiB state record."""
 ENTRY_SIZE_MAX: Final = 11
@@ -101,7 +62,7 @@ _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
     yield from _addresses(partial)
     yield from vips.external_errors(partial)
-    first = next((name for name, node in partial.nodes.items() if node.role != "witness"), "")
+    first = next((name for name, node in partial.nodes.items() if not node.is_witness), "")
     routes = {name: vip.routes_on(first) for name, vip in partial.vip.items()}
     yield from collision_errors(routes)
     for name, vip in partial.vip.items():
@@ -295,7 +256,7 @@ def _vip_addresses(partial: PartialConfig, seen: dict[str, OptionPath]) -> Itera
     """Report VIP addresses that are configured twice; link-local ones only if on one interface."""
     on_links: dict[tuple[str, str], OptionPath] = {}
     for name, vip in partial.vip.items():
-        path, address = ("vip", name, "address"), vip.address.partition("/")[0]
+        path, address = ("vip", name, "address"), vip.ip
         if address in seen:
             yield _duplicate(path, address, seen[address])
         elif not ipaddress.ip_address(address).is_link_local:
@@ -320,7 +281,7 @@ def _interfaces(
             yield OptionProblem(
                 (*path, node), f"[vip.{name}] refers to an unknown node: {node!r}", "", hint
             )
-        leading = [node for node, options in nodes.items() if options.role != "witness"]
+        leading = [node for node, options in nodes.items() if not options.is_witness]
         missing = [node for node in leading if node not in vip.interface]
         if missing:
             guess = next(iter(vip.interface.values()))
@@ -347,7 +308,7 @@ def _duplicate(path: OptionPath, address: str, first: OptionPath) -> OptionProbl
 
 
 def _roles(nodes: dict[str, NodeConfig]) -> Iterator[OptionProblem]:
-    if nodes and all(node.role == "witness" for node in nodes.values()):
+    if nodes and all(node.is_witness for node in nodes.values()):
         yield OptionProblem(
             ("nodes",),
             "every node is a witness",
@@ -510,3 +471,44 @@ def _two_nodes(cluster: ClusterConfig, rule: str) -> OptionProblem:
         f"{rule}, and {cluster.tie_breaker} alone has it; the other node alone never does",
         f"{hint}remove tie_breaker and {two_node.CHOICE}",
     )
+
+
+# --- second links
+
+
+def ports_notice(config: Config, name: str) -> OptionProblem | None:
+    """Return what the firewall of the node `name` must allow for its second link, if it has one."""
+    address = config.nodes[name].second_address
+    if address is None:
+        return None
+    others = [node.second_address for key, node in config.nodes.items() if key != name]
+    sources = ", ".join(one for one in others if one and (":" in one) == (":" in address))
+    what = f"second link: open port {config.cluster.port} (TCP and UDP) of {address} for {sources}"
+    return OptionProblem(("nodes", name, "second_address"), what) if sources else None
+
+
+def link_warnings(
+    nodes: Mapping[str, NodeConfig], checks: Mapping[str, CheckConfig], *, has_gateway: bool
+) -> Iterator[OptionProblem]:
+    seconds = {name: node.second_address for name, node in nodes.items() if node.second_address}
+    paired = []
+    for name, address in seconds.items():
+        is_ipv6 = ":" in address
+        if sum((":" in other) == is_ipv6 for other in seconds.values()) > 1:
+            paired.append(name)
+            continue
+        yield OptionProblem(
+            ("nodes", name, "second_address"),
+            f"`{name}` is the only node with a second IPv{6 if is_ipv6 else 4} address",
+            "a second link connects the second addresses of two nodes, so this one is not used",
+            "give the node at the other end a `second_address` of the same family",
+        )
+    has_ping = any(probe.kind == "ping" for check in checks.values() for probe in check.probes)
+    if paired and not (has_ping or has_gateway):
+        yield OptionProblem(
+            ("nodes", paired[0], "second_address"),
+            "there is a second link, but no ping check",
+            "a coordinator that loses the clients' network but not its carrier renews its lease "
+            "over the other link, and keeps the VIP",
+            'add [check.gateway] with ping = "ADDRESS", a router in the clients\' network',
+        )

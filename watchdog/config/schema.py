@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final, Literal, cast
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, create_model
 
+from watchdog.config import DATA_DIR, HTTP_PORT, KEY_FILE, PORT, RUN_DIR
 from watchdog.config.check_schema import CheckConfig, CheckOptions
 from watchdog.config.routes import Label, Routes, parse_route
 from watchdog.config.service_schema import FenceParams, Flag, ServiceConfig, read_params
@@ -67,7 +68,7 @@ from watchdog.providers.catalog import SHIPPED
 from watchdog.timing.duration import format_ms
 
 WATCHDOG_MAX_MS: Final = 300_000
-PROBES_MAX: Final = 8
+PROBE_TARGETS_MAX: Final = 8
 
 
 def _known_profile(value: str) -> str:
@@ -122,8 +123,10 @@ def _probe_target(value: object) -> str:
 
 def _probe_targets(value: object) -> tuple[str, ...]:
     listed = value if isinstance(value, list | tuple) else [value]
-    if len(listed) > PROBES_MAX:
-        refuse(f"has {len(listed)} entries", hint=f"keep the {PROBES_MAX} most important ones")
+    if len(listed) > PROBE_TARGETS_MAX:
+        refuse(
+            f"has {len(listed)} entries", hint=f"keep the {PROBE_TARGETS_MAX} most important ones"
+        )
     is_off = value is False or value == "false"  # the latter from the environment
     return (NO_PROBES,) if is_off else tuple(dict.fromkeys(map(_probe_target, listed)))
 
@@ -209,12 +212,12 @@ class ClusterConfig(BaseModel):
 
     model_config = STRICT
     name: Name
-    authkey_file: Annotated[KeyPath, LOCAL] = "/etc/quorumdog/authkey"
+    authkey_file: Annotated[KeyPath, LOCAL] = KEY_FILE
     timing: Profile = "default"
-    port: Port = 9000
+    port: Port = PORT
     listen: Annotated[Address | None, LOCAL] = None
-    data_dir: Annotated[Path, LOCAL] = "/var/lib/quorumdog"
-    run_dir: Annotated[Path, LOCAL] = "/run/quorumdog"
+    data_dir: Annotated[Path, LOCAL] = DATA_DIR
+    run_dir: Annotated[Path, LOCAL] = RUN_DIR
     tie_breaker: Name | None = None
     failback: Annotated[Literal["off", "auto"], LIVE] = "off"
     failback_delay: Annotated[Duration, LIVE] = 60_000
@@ -245,6 +248,10 @@ class NodeConfig(BaseModel):
     weight: Weight = 1
     pgpool_port: Port = 9999
 
+    @property
+    def is_witness(self) -> bool:
+        return self.role == "witness"
+
 
 class VipConfig(BaseModel):
     """`[vip.NAME]`: one virtual address."""
@@ -256,6 +263,11 @@ class VipConfig(BaseModel):
     probe: ProbeTargets = Field((), exclude=True)
     label: Label = Field("", exclude=True)
     routes: Routes = Field((), exclude=True)
+
+    @property
+    def ip(self) -> str:
+        """The address without its prefix length."""
+        return self.address.partition("/")[0]
 
     def compared(self) -> dict[str, Any]:
         """Return the options that nodes compare. `label` and `routes` count only if set."""
@@ -382,7 +394,7 @@ class HttpConfig(BaseModel):
     """`[http]`: the HTTP health port, which is opened only if this table is present."""
 
     model_config = STRICT
-    listen: Listen = HostPort("127.0.0.1", 8780)
+    listen: Listen = HostPort("127.0.0.1", HTTP_PORT)
     agent_check: Agent | None = None
 
 
@@ -412,6 +424,10 @@ class Config(BaseModel):
     http: HttpConfig | None = None
     postgresql: PostgresqlConfig | None = None
     service: dict[str, ServiceConfig] = {}
+
+    def is_witness(self, node: str | None) -> bool:
+        """Return whether `node` only votes. An unknown local node (None) counts as a member."""
+        return node is not None and self.nodes[node].is_witness
 
 
 KINDS: Final[dict[str, object]] = {

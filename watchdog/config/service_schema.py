@@ -10,7 +10,6 @@ from typing import Annotated, Final, Literal, NamedTuple
 from pydantic import BaseModel, BeforeValidator
 
 from watchdog.config.values import (
-    EVERY_MIN_MS,
     STRICT,
     Bound,
     Every,
@@ -25,6 +24,7 @@ from watchdog.config.values import (
     type_word,
 )
 from watchdog.plan.codec import LOCAL
+from watchdog.plan.model import EVERY_MIN_MS
 from watchdog.plan.services import AgentKind, MonitorPlan
 from watchdog.resources.agents.calls import OCF_ROOT
 

@@ -110,6 +110,8 @@ def _seen(char: str) -> str:
     return " " if kind in BLANKS else "" if kind == INVISIBLE else char
 
 
+# --- valid values that look like mistakes
+
 SHELL_WORDS: Final = frozenset({"&&", "||", "|", ";", "&", ">", ">>", "<", "2>&1", "2>", "&>"})
 _is_variable: Final = re.compile(r"\$(\w+|\{\w+\})").fullmatch
 TRIMMED: Final = ("path", "device", "string", "command")
@@ -444,6 +446,8 @@ _BY_KIND: Final[dict[str, Callable[[str], Iterator[object]]]] = {
     "interface": lambda text: iter([text.partition(":")[0]]),
 }
 
+
+# --- pydantic's errors
 
 _WANTED: Final = {
     "int_type": "an integer",

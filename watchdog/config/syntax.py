@@ -118,6 +118,8 @@ def _line_end(text: str, at: int) -> int:
     return len(text) if end < 0 else end + 1
 
 
+# --- syntax errors
+
 SIZE_MAX: Final = 64 << 10
 """Corrections are tried only on files up to this size, as each attempt parses the whole file."""
 LINE_SIZE_MAX: Final = 1000

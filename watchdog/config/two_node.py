@@ -82,7 +82,7 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
         yield from _unequal_votes(cluster, partial.nodes)
     has_invalid_vip = any(problem.path[:1] == ("vip",) for problem in partial.errors)
     routed = {external.address for external in partial.external.values()}
-    announced = {vip.address.partition("/")[0] for vip in partial.vip.values()} - routed
+    announced = {vip.ip for vip in partial.vip.values()} - routed
     if mode == "gateway" and routed:
         yield OptionProblem(
             MODE,
@@ -183,7 +183,7 @@ def _gateway_mode(cluster: ClusterConfig, partial: PartialConfig) -> Iterator[Op
 
 
 def _gateway_addresses(cluster: ClusterConfig, partial: PartialConfig) -> Iterator[OptionProblem]:
-    owners = {vip.address.partition("/")[0]: f"the VIP `{n}`" for n, vip in partial.vip.items()}
+    owners = {vip.ip: f"the VIP `{n}`" for n, vip in partial.vip.items()}
     for name, node in partial.nodes.items():
         for own in filter(None, (node.address, node.second_address)):
             owners[own] = f"an address of `{name}`"
@@ -222,7 +222,7 @@ def _unequal_votes(
             "remove `weight`; in an existing cluster, then run `quorumdog accept` and restart the "
             "daemon on both nodes",
         )
-    for name in (name for name, node in nodes.items() if node.role == "witness"):
+    for name in (name for name, node in nodes.items() if node.is_witness):
         yield OptionProblem(
             ("nodes", name, "role"),
             f"`two_node` needs two nodes that can lead, but `{name}` is a witness",

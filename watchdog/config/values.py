@@ -20,6 +20,8 @@ from urllib.parse import urlsplit
 from pydantic import AfterValidator, BeforeValidator, ConfigDict, Field
 from pydantic_core import PydanticCustomError
 
+from watchdog.config import HTTP_PORT
+from watchdog.plan.model import EVERY_MIN_MS, TIMEOUT_MIN_MS
 from watchdog.timing import duration
 
 STRICT: Final = ConfigDict(
@@ -288,9 +290,13 @@ def read_command(value: object) -> tuple[str, ...]:
             f"needs a path or an array, found {shown(value)}", why, 'write ["/path", "argument"]'
         )
     words = [need_text(word) for word in value]
+    _check_size(words)
+    return (read_path(words[0]), *words[1:])
+
+
+def _check_size(words: list[str]) -> None:
     if len(words) > ARGS_MAX or any(len(word) > ARG_SIZE_MAX for word in words):
         refuse(f"is too long: at most {ARGS_MAX} words of {ARG_SIZE_MAX} characters")
-    return (read_path(words[0]), *words[1:])
 
 
 def command_words(text: str) -> list[str]:
@@ -332,8 +338,7 @@ def read_script(value: object) -> tuple[str, ...]:
         words = command_words(need_text(value.replace("\t", " ") if type(value) is str else value))
     if not words or not words[0]:
         refuse("is empty", hint='write "/path argument", or remove the option')
-    if len(words) > ARGS_MAX or any(len(word) > ARG_SIZE_MAX for word in words):
-        refuse(f"is too long: at most {ARGS_MAX} words of {ARG_SIZE_MAX} characters")
+    _check_size(words)
     if "\0" in "".join(words):
         refuse("contains a NUL character", hint="remove it")
     return (read_path(words[0]) if "/" in words[0] else words[0], *words[1:])
@@ -363,16 +368,15 @@ Port = Annotated[int, ValueKind("integer 1-65535"), Field(ge=1, le=65_535)]
 Uids = Annotated[list[Annotated[int, Field(ge=0, lt=2**32 - 1)]], ValueKind("array of user ids")]
 
 
+# --- health checks and the HTTP port
+
 PORT_MAX: Final = 65_535
-HTTP_PORT: Final = 8780
 AGENT_PORT: Final = 8781
 """The port that hints suggest for the HAProxy agent check, which is off by default."""
 PATTERN_SIZE_MAX: Final = 1_000
 TEXT_SIZE_MAX: Final = 4_096
 ITEMS_MAX: Final = 16
 PENALTY_MAX: Final = 1_000
-EVERY_MIN_MS: Final = 50
-BOUND_MIN_MS: Final = 10
 ACCELERATORS: Final = ("process_connector", "exit_tracepoint", "exiting_poll")
 """The mechanisms that detect a process exit earlier than a pidfd does, in order of preference."""
 
@@ -657,5 +661,5 @@ Bound = Annotated[
     int,
     ValueKind("duration"),
     BeforeValidator(read_duration),
-    AfterValidator(_at_least(BOUND_MIN_MS, "nothing can respond that quickly")),
+    AfterValidator(_at_least(TIMEOUT_MIN_MS, "nothing can respond that quickly")),
 ]

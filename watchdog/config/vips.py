@@ -11,13 +11,13 @@ daemon from starting.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Final
 
 from watchdog.config.errors import OptionProblem
 from watchdog.config.options import did_you_mean
 from watchdog.config.partial import PartialConfig
 from watchdog.config.schema import Config, ExternalConfig, NodeConfig, VipConfig
-from watchdog.plan.model import ROUTES_MAX, VIPS_MAX, ExternalPlan, RoutePlan, routes_from
+from watchdog.plan.model import ROUTES_MAX, VIPS_MAX, ExternalPlan, RoutePlan
 from watchdog.providers.catalog import SHIPPED, conflicts
 
 VIPS_PER_MS: Final = 3
@@ -73,32 +73,12 @@ def interface_errors(
         )
 
 
-def reload_errors(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
-    """Refuse VIPs that the running daemon does not support, whatever the new timing allows."""
-    count, most = len(wanted["vips"]), running.get("vips_max", ALWAYS_ALLOWED)
-    routes = routes_from(wanted["routes"])
-    yield from route_count_errors(routes, count, running["timing_ms"]["drop"])
-    if "routes" not in running and (routes or any("label" in vip for vip in wanted["vips"])):
-        yield OptionProblem(
-            ("vip",),
-            "the running daemon does not support `routes` and `label`",
-            "its main process is still that of an earlier version",
-            "restart the daemon on each node, standbys first",
-        )
-    if count > most:
-        yield OptionProblem(
-            ("vip",),
-            f"there are {count} VIPs, but the running daemon supports {most}",
-            "it was started with a shorter `timing.drop`"
-            if "vips_max" in running
-            else "its main process is still that of an earlier version",
-            "restart the daemon on each node, standbys first",
-        )
+# --- external addresses
 
 
 def external_plans(config: Config | PartialConfig, node: str) -> list[ExternalPlan]:
     """Return the external addresses as `node` sees them."""
-    interfaces = {x.address.partition("/")[0]: x.interface_on(node) for x in config.vip.values()}
+    interfaces = {x.ip: x.interface_on(node) for x in config.vip.values()}
     return [
         ExternalPlan(
             name=name,
@@ -139,7 +119,7 @@ def external_errors(partial: PartialConfig) -> Iterator[OptionProblem]:
 
 
 def _leading(nodes: Mapping[str, NodeConfig]) -> list[str]:
-    return [name for name, node in nodes.items() if node.role != "witness"]
+    return [name for name, node in nodes.items() if not node.is_witness]
 
 
 def _duplicates(partial: PartialConfig) -> Iterator[OptionProblem]:
@@ -185,7 +165,7 @@ def external_warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
         or (partial.hooks and partial.hooks.de_escalation)
     ):
         return
-    gated = {vip.address.partition("/")[0] for vip in partial.vip.values()}
+    gated = {vip.ip for vip in partial.vip.values()}
     for name, table in partial.external.items():
         if table.address not in gated and not table.stateless:
             yield OptionProblem(

@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from watchdog.log.history_format import HistoryEntry
-from watchdog.status import drill, legacy
+from watchdog.status import legacy
+from watchdog.status.reasons import DRILL_REASON
 
 COMMANDS: Final = {
     "planned switchover": "switchover --at TIME",
@@ -126,7 +127,7 @@ def _command(entry: HistoryEntry) -> str:
     if entry.text("command") == "leave_out":
         return f"{_user(entry)} ran `quorumdog form --without {target}`"
     name = entry.text("command")
-    if name == "switchover" and reason == drill.REASON:
+    if name == "switchover" and reason == DRILL_REASON:
         return f"{_user(entry)} ran `quorumdog drill`, which switched over to {target}"
     to = f" {target}" if target else ""
     why = f', with the reason "{reason}"' if reason not in ("", "operator") else ""

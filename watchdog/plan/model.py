@@ -25,6 +25,13 @@ VIP_LIST_SIZE_MAX: Final = 2 * VIPS_MAX * 512
 """Bytes for the VIPs and their routes as JSON: during a reload, both the old and the new ones."""
 EXTERNALS_MAX: Final = 8
 WAL_MAX_MIB: Final = 1 << 20
+PROBES_MAX: Final = 16
+"""The largest number of probes in one health check."""
+EVERY_MIN_MS: Final = 50
+TIMEOUT_MIN_MS: Final = 10
+"""The shortest interval and timeout of a probe, both in the file and for `quorumdog check set`."""
+REPEAT_MS: Final = 1000
+"""How soon a probe is repeated after an unconfirmed failure, unless its interval is shorter."""
 
 HANDOVER_MS: Final = 60_000
 """Time allowed for stopping the old primary and promoting the new one, after clients drained."""

@@ -3,8 +3,6 @@
 from enum import StrEnum
 from typing import Final, TypedDict
 
-REASON: Final = "quorumdog drill"
-"""The reason of the switchovers that a drill orders."""
 DRILL: Final = "drill"
 SELF_REPORT: Final = "drill_node"
 SERVED: Final = "served"

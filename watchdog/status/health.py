@@ -120,6 +120,8 @@ def _absorb(cause: Problem, other: Problem) -> Problem:
     )
 
 
+# --- verdicts on a status reply
+
 FAILING: Final = (Severity.OUTAGE, Severity.PROBLEM)
 LAG_BYTES: Final = 1 << 20
 LAG_S: Final = 1

@@ -108,3 +108,5 @@ class Reason(NamedTuple):
 
 
 NO_REASON: Final = Reason(ReasonCode.NONE, "")
+DRILL_REASON: Final = "quorumdog drill"
+"""The reason text of the switchovers that a drill requests."""

@@ -126,6 +126,8 @@ CHECKS: Final[Mapping[str, Callable[[StatusReply, float], HealthAnswer]]] = {
 """The function that decides between 200 and 503 for each path, given a status and its age."""
 
 
+# --- Patroni's paths
+
 Query = Mapping[str, str]
 Check = Callable[[StatusReply, float, Query], HealthAnswer]
 

@@ -200,6 +200,8 @@ def _reject(connection: socket.socket, answer: bytes) -> None:
             return  # the client may have gone; the connection is closed anyway
 
 
+# --- HAProxy's agent check
+
 CHUNK: Final = 4096
 READS_MAX: Final = 4
 """A client that is still sending after this many reads is disconnected."""
@@ -237,6 +239,9 @@ def _end(connection: socket.socket) -> None:
     """Shut down a client's socket, which makes the task that serves it close the connection."""
     with suppress(OSError):
         connection.shutdown(socket.SHUT_RDWR)
+
+
+# --- start and reload
 
 
 class KeyFileError(Exception):

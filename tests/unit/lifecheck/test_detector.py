@@ -5,13 +5,13 @@ When missing processes are a failure: too few, exiting, or missing for too long.
 
 from lifecheck.detector import (
     DETAIL_MAX,
-    REPEAT_MS,
     CheckVerdict,
     Detector,
     ProcessCountOutcome,
     ProcessCountRule,
     Thresholds,
 )
+from watchdog.plan.model import REPEAT_MS
 
 OK = ProcessCountOutcome(ok=True, due_ms=None)
 GONE = ProcessCountOutcome(ok=False, due_ms=None)

@@ -14,12 +14,24 @@ from typing import Any, Final
 
 import click
 
-from watchdog.cli.common.local import CONFIG_FILE, CONFIG_HELP, NODE_HELP, SET_HELP, SOCKET_HELP
+from watchdog.config import CONFIG_FILE
 
+FILE_HELP: Final = "The configuration file."
+NODE_HELP: Final = "The name of the local node; by default detected from its address."
+SET_HELP: Final = "Override a configuration option, such as cluster.port=9001; may be repeated."
+SOCKET_HELP: Final = "The control socket; by default derived from the configuration file."
+json_option: Final = click.option(
+    "--json", "as_json", is_flag=True, help="Print one JSON object and nothing else."
+)
 DAEMON_PARAMS: Final = (
-    click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=CONFIG_HELP),
-    click.Option(["--node"], metavar="NAME", help=NODE_HELP),
-    click.Option(["--set", "settings"], multiple=True, metavar="KEY=VALUE", help=SET_HELP),
+    click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=FILE_HELP),
+    click.Option(["--node"], metavar="NAME", help="Fail unless the local daemon is this node."),
+    click.Option(
+        ["--set", "settings"],
+        multiple=True,
+        metavar="KEY=VALUE",
+        help="The overrides passed to `run`; only cluster.run_dir and cluster.port are used.",
+    ),
     click.Option(["--socket"], metavar="PATH", help=SOCKET_HELP),
 )
 """The command-line options that select the local daemon."""
@@ -139,6 +151,8 @@ def once(
         )
     return different[0] if different else None
 
+
+# --- durations and points in time
 
 FORMS: Final = "write a time (03:12), a date with a time (2026-01-31 03:12), or how long ago (2h)"
 COMING_FORMS: Final = "write a time (02:30) or a date with a time (2026-01-31 02:30)"

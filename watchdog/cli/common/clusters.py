@@ -18,6 +18,7 @@ from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from watchdog.config import CONFIG_FILE, DATA_DIR, HTTP_PORT, PORT, RUN_DIR, SOCKET_PREFIX
 from watchdog.config.text import decode
 
 _HEADER: Final = re.compile(r"\s*\[+\s*[\"']?([\w.-]*)")
@@ -64,6 +65,8 @@ def _line_by_line(text: str) -> dict[str, Any]:
                 tables[table] = tomllib.loads(line) | tables.get(table, {})
     return tables
 
+
+# --- running daemons
 
 ARGUMENTS: Final = b"\0-m\0watchdog.guardian\0--plan-fd\0"
 RELOADED_PLAN: Final = "/memfd:plan (deleted)"
@@ -161,13 +164,10 @@ def _real_uid(pid: int) -> int:
     return int(Path(f"/proc/{pid}/status").read_bytes().partition(b"\nUid:")[2].split()[0])
 
 
-DIRECTORY: Final = Path("/etc/quorumdog")
-FILE_NAME: Final = "quorumdog.conf"
-PORT: Final = 9000
-HTTP_PORT: Final = 8780
-DATA_DIR: Final = "/var/lib/quorumdog"
-RUN_DIR: Final = "/run/quorumdog"
-SOCKET: Final = ".s.PGPOOLWD_CMD."
+# --- configured clusters
+
+DIRECTORY: Final = Path(CONFIG_FILE).parent
+FILE_NAME: Final = Path(CONFIG_FILE).name
 LISTED_MAX: Final = 1000
 
 
@@ -218,7 +218,9 @@ def run_dir_of(file: Path) -> str:
 def port_in(run_dir: str) -> int:
     """Return the port from the control socket's file name; 9000 unless `run_dir` has just one."""
     with contextlib.suppress(OSError):
-        ports = [_port(path.name, SOCKET) for path in Path(run_dir).glob(f"{SOCKET}*")]
+        ports = [
+            _port(path.name, SOCKET_PREFIX) for path in Path(run_dir).glob(f"{SOCKET_PREFIX}*")
+        ]
         if len(ports) == 1:
             return ports[0]
     return PORT

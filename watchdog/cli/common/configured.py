@@ -7,7 +7,7 @@ imports pydantic, so commands that must start quickly, such as `status`, must no
 import os
 import sys
 from collections.abc import Iterable
-from typing import Final, NoReturn
+from typing import NoReturn
 
 import click
 
@@ -15,10 +15,6 @@ from watchdog.cli.common.inherited import restart_in_utf8
 from watchdog.config.errors import ConfigDiagnostic, ConfigError
 from watchdog.config.load import LoadedConfig, load
 from watchdog.config.options import OPTIONS
-
-FILE_HELP: Final = "The configuration file."
-NODE_HELP: Final = "The name of the local node; by default detected from its address."
-SET_HELP: Final = "Override a configuration option, such as cluster.port=9001; may be repeated."
 
 
 def flags_of(settings: Iterable[str]) -> dict[str, str]:

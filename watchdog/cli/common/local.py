@@ -20,6 +20,7 @@ from ipc.client import RefusedError, UnreachableError
 from ipc.key import clean
 from watchdog.cli.common import clusters
 from watchdog.cli.common.clusters import RunningDaemon, SalvagedConfig
+from watchdog.config import PORT, RUN_DIR, SOCKET_PREFIX
 from watchdog.status import legacy
 from watchdog.status.parse import normalize
 from watchdog.status.reply import StatusReply
@@ -91,13 +92,13 @@ def _configured_socket(config: Path, file: SalvagedConfig, given: Mapping[str, s
     run_dir = given.get("run_dir") or file.option("cluster", "run_dir")
     port = given.get("port") or file.option("cluster", "port")
     if not file.problem:
-        return Path(str(run_dir or clusters.RUN_DIR), f"{clusters.SOCKET}{port or clusters.PORT}")
+        return Path(str(run_dir or RUN_DIR), f"{SOCKET_PREFIX}{port or PORT}")
     # Users of the [ipc] group cannot read the file. With one cluster, the default is unambiguous.
     is_only = isinstance(file.error, PermissionError) and not clusters.DIRECTORY.exists()
     if not (run_dir or is_only or clusters.is_standard(config)):
         return None
     directory = str(run_dir or clusters.run_dir_of(config))
-    return Path(directory, f"{clusters.SOCKET}{port or clusters.port_in(directory)}")
+    return Path(directory, f"{SOCKET_PREFIX}{port or clusters.port_in(directory)}")
 
 
 def _is_selected(
@@ -109,7 +110,7 @@ def _is_selected(
         and node in (None, daemon.node)
         and given.get("name") in (None, daemon.cluster)
         and _is_same(given.get("run_dir", run_dir), run_dir)
-        and ("port" not in given or name == clusters.SOCKET + given["port"])
+        and ("port" not in given or name == SOCKET_PREFIX + given["port"])
     )
 
 
@@ -143,11 +144,6 @@ def _socket_advice(config: str, file: SalvagedConfig) -> tuple[str, ...]:
     )
 
 
-CONFIG_FILE: Final = "/etc/quorumdog/quorumdog.conf"
-CONFIG_HELP: Final = "The configuration file."
-NODE_HELP: Final = "Fail unless the local daemon is this node."
-SET_HELP: Final = "The overrides passed to `run`; only cluster.run_dir and cluster.port are used."
-SOCKET_HELP: Final = "The control socket; by default derived from the configuration file."
 T = TypeVar("T")
 UNREACHABLE_CODE: Final = 3
 REFUSED_CODE: Final = 1
@@ -243,6 +239,13 @@ class DaemonSocket(NamedTuple):
 
     def status(self) -> StatusReply:
         return normalize(self.raw_status())
+
+    def try_status(self) -> StatusReply | None:
+        """Return the daemon's status, or None if it is unreachable or refuses. Never exits."""
+        try:
+            return normalize(client.call(self.socket, "status", key=self.key))
+        except (UnreachableError, RefusedError):
+            return None
 
     def raw_status(self) -> dict[str, Any]:
         """Return the status reply as sent; exit if the daemon's node name differs from --node."""

@@ -112,6 +112,8 @@ def rough_size(count: float) -> str:
     return f"{count:.1f} {UNITS[power]}" if power else f"{count:.0f} B"
 
 
+# --- stdout and stderr
+
 NOT_WRITTEN_CODE: Final = 4
 
 

@@ -17,7 +17,7 @@ import click
 
 from ipc import client
 from watchdog.cli.common import clusters, local
-from watchdog.cli.common.arguments import DAEMON_PARAMS, HintingCommand
+from watchdog.cli.common.arguments import DAEMON_PARAMS, HintingCommand, json_option
 from watchdog.cli.common.local import (
     REFUSED_CODE,
     DaemonOptions,
@@ -25,6 +25,7 @@ from watchdog.cli.common.local import (
     fail,
     printable,
 )
+from watchdog.config import SOCKET_PREFIX
 from watchdog.status import legacy
 
 ANSWER_S: Final = 35.0
@@ -37,7 +38,7 @@ START_PAUSE_S: Final = 0.1
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
 @click.option("--pid", type=click.IntRange(1, PID_MAX), help="Find the daemon by its main process.")
 @click.option("--dry-run", is_flag=True, help="Print what would change, and change nothing.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
+@json_option
 def command(
     *, pid: int | None, dry_run: bool, as_json: bool, **where: Unpack[DaemonOptions]
 ) -> None:
@@ -137,7 +138,7 @@ def _find(
     if not socket and not os.access(path, os.F_OK):
         # The port or run_dir may be new. A daemon of another file refuses the request.
         for directory in (str(path.parent), clusters.run_dir_of(Path(config))):
-            other = Path(directory, f"{clusters.SOCKET}{clusters.port_in(directory)}")
+            other = Path(directory, f"{SOCKET_PREFIX}{clusters.port_in(directory)}")
             if os.access(other, os.F_OK):
                 path = other
                 break

@@ -8,13 +8,11 @@ a report to descriptor 5.
 
 import contextlib
 import errno
-import fcntl
 import gc
 import json
 import os
 import pwd
 import socket
-import struct
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -28,6 +26,7 @@ from watchdog.cli.setup.preflight import ConfigReport
 from watchdog.config import reloading
 from watchdog.config.errors import EXIT_INVALID, ConfigError, OptionProblem
 from watchdog.config.load import load
+from watchdog.config.local.addresses import interface_flags
 from watchdog.config.local.files import (
     USER,
     hook_marks,
@@ -47,9 +46,7 @@ RUNNING_FD, NEXT_FD, REPORT_FD = 3, 4, 5
 LIST_SIZE_MAX: Final = 16_000
 """Maximum size in bytes of each list in the report, which must fit into one message."""
 EXIT_REFUSED: Final = 1
-SIOCGIFFLAGS: Final = 0x8913
 IFF_RUNNING: Final = 0x40
-IFREQ: Final = struct.Struct("16sH22x")
 FIRST_FREE_PORT: Final = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 
 
@@ -163,12 +160,8 @@ def _dead_links(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterat
 
 
 def _is_dead(interface: str) -> bool:
-    try:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-            answer = fcntl.ioctl(sock, SIOCGIFFLAGS, IFREQ.pack(interface.encode(), 0))
-    except OSError:
-        return False  # the guardian refuses an interface that does not exist
-    return not IFREQ.unpack(answer)[1] & IFF_RUNNING
+    flags = interface_flags(interface)  # the guardian refuses an interface that does not exist
+    return flags is not None and not flags & IFF_RUNNING
 
 
 def _bad_ports(

@@ -14,13 +14,12 @@ from typing import Any, Final, NoReturn
 import click
 
 from watchdog.cli.common import inherited
-from watchdog.cli.common.arguments import HintingCommand
-from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, SET_HELP
+from watchdog.cli.common.arguments import FILE_HELP, NODE_HELP, SET_HELP, HintingCommand
 from watchdog.cli.common.local import fail
 from watchdog.cli.common.output import nonblocking_stderr
 from watchdog.cli.daemon.make_plan import plan_or_exit
 from watchdog.cli.setup import installation
-from watchdog.config.load import DEFAULT_FILE
+from watchdog.config import CONFIG_FILE
 from watchdog.config.local import membership
 from watchdog.config.local.files import secret_files
 from watchdog.config.local.firewall import inspect_firewall
@@ -33,7 +32,7 @@ EXIT_FAILED: Final = 1
 
 
 @click.command(cls=HintingCommand)
-@click.option("--config", "file", default=DEFAULT_FILE, show_default=True, help=FILE_HELP)
+@click.option("--config", "file", default=CONFIG_FILE, show_default=True, help=FILE_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 @click.option(

@@ -64,6 +64,8 @@ def read_journal(path: Path) -> list[dict[str, Any]]:
     return sorted((json.loads(line) for line in lines), key=lambda one: int(one["t"]))
 
 
+# --- the client and the echo service
+
 PORT: Final = 7777
 _IP_FREEBIND: Final = 15
 _SEQ: Final = struct.Struct("!Q")
@@ -129,6 +131,8 @@ def _receive(source: socket.socket) -> Iterator[tuple[bytes, tuple[str, int]]]:
         except OSError:  # no datagram, or an ICMP error for an earlier probe
             return
 
+
+# --- address changes
 
 GROUPS: Final = 0x10 | 0x100
 """The netlink multicast groups RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR."""
@@ -208,6 +212,8 @@ def _address(message: bytes) -> str | None:
     raw = found.get(_LOCAL, found.get(_ADDRESS))
     return None if raw is None else str(ip_address(raw))
 
+
+# --- the observer process
 
 NETNS_FOLDER: Final = Path("/run/netns")
 NICE: Final = -15

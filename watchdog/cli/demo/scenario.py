@@ -143,6 +143,8 @@ def _wait_until_healthy(scene: DemoContext) -> None:
     scene.cluster.interrupt.pause(CALM_S)
 
 
+# --- the cluster with root privileges
+
 ASK_MS: Final = 5
 END_S: Final = 5.0
 
@@ -238,6 +240,8 @@ def end(cluster: DemoCluster, journal: Journal) -> None:
     for name in cluster.stop_all():
         journal.write("problem", text=f"{name} did not stop in time and was killed")
 
+
+# --- the cluster without root privileges
 
 TOOLS: Final = {
     "unshare": "util-linux",

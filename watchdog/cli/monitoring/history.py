@@ -18,7 +18,13 @@ import click
 
 from ipc.client import UnreachableError
 from watchdog.cli.common import local
-from watchdog.cli.common.arguments import DAEMON_PARAMS, HintingCommand, moment, read_moment
+from watchdog.cli.common.arguments import (
+    DAEMON_PARAMS,
+    HintingCommand,
+    json_option,
+    moment,
+    read_moment,
+)
 from watchdog.cli.common.inherited import restart_in_utf8
 from watchdog.cli.common.local import REFUSED_CODE, DaemonOptions, DaemonSocket, fail, printable
 from watchdog.cli.common.output import has_reader
@@ -100,6 +106,8 @@ class HistoryFetcher:
         nodes = found | ({} if "node" in fields else silent)
         return {"schema": 1, "local": name, "nodes": nodes, "offline": True}
 
+
+# --- history
 
 DEFAULT_SINCE: Final = "24h"
 POLL_S: Final = 1.0
@@ -186,6 +194,8 @@ def _follow(fetch: HistoryFetcher, histories: list[NodeHistory], *, as_json: boo
         last |= {one.name: one.entries[-1].no for one in found if one.entries}
 
 
+# --- why
+
 LAST_MAX: Final = 1000
 
 
@@ -198,7 +208,7 @@ LAST_MAX: Final = 1000
     help="Explain the Nth most recent move.",
 )
 @click.option("--at", metavar="TIME", help="The move nearest to this time: 03:12, or 2h ago.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
+@json_option
 def why_command(
     *, last: int, at: str | None, as_json: bool, **where: Unpack[DaemonOptions]
 ) -> None:

@@ -14,7 +14,7 @@ import click
 
 from ipc.client import RefusedError, Subscription, UnreachableError, call
 from watchdog.cli.common import arguments
-from watchdog.cli.common.arguments import DAEMON_PARAMS, Duration, HintingCommand
+from watchdog.cli.common.arguments import DAEMON_PARAMS, Duration, HintingCommand, json_option
 from watchdog.cli.common.local import (
     REFUSED_CODE,
     DaemonOptions,
@@ -34,7 +34,7 @@ CLEAR: Final = "\x1b[H\x1b[2J"
 
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
+@json_option
 @click.option("-v", "--verbose", is_flag=True, help="Add links, checks, services and alarms.")
 @click.option("--watch", is_flag=True, help="Refresh every second until interrupted.")
 def status_command(
@@ -58,6 +58,8 @@ def status_command(
             body = daemon.status()
     sys.exit(exit_code(body))
 
+
+# --- wait
 
 NAME: Final = "wait"
 USAGE_CODE: Final = 2
@@ -216,11 +218,8 @@ def _worst_problem(where: DaemonOptions) -> str:
 
 def _missing_address(where: DaemonOptions) -> str:
     """Return a clause about an external address that has not arrived, or ""."""
-    daemon = find(**where)
-    try:
-        found = health.problems(normalize(call(daemon.socket, "status", key=daemon.key)))
-    except (UnreachableError, RefusedError):
-        return ""
+    body = find(**where).try_status()
+    found = health.problems(body) if body else []
     absent = (one for one in found if one["code"] == FailoverCode.EXTERNAL_ABSENT)
     return next((f"; {printable(one['text'])}" for one in absent), "")
 

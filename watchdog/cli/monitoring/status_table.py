@@ -103,6 +103,8 @@ def _counted(states: Iterable[str]) -> str:
     return ", ".join(f"{count} {state}" for state, count in sorted(Counter(states).items()))
 
 
+# --- services
+
 SERVICE_HEADINGS: Final = ("SERVICE", "STATE", "NODE", "FAILED", "PROBE HERE", "AGENT")
 SERVICE_SPARE: Final = ("AGENT", "PROBE HERE")
 AGENT_WIDTH_MIN: Final = 24

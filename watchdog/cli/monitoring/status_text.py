@@ -27,14 +27,13 @@ from watchdog.history.resignations import REASONS
 from watchdog.status import failover, health, legacy, symptoms
 from watchdog.status.failover import FailoverCode, Severity
 from watchdog.status.parse import normalize
-from watchdog.status.reasons import SERVICE_CODES, ReasonCode
+from watchdog.status.reasons import DRILL_REASON, SERVICE_CODES, ReasonCode
 from watchdog.status.reply import CheckStatus, FailoverProblem, MoveStatus, StatusReply, VipStatus
 
 WIDTH: Final = 100
 LISTED_MAX: Final = 2
 """More VIPs or probed services than this are counted, not listed."""
 LOADING: Final = "LOADING"
-DRILL: Final = "quorumdog drill"
 COLOURS: Final = {
     "OUTAGE:": "1;31",
     "failover: NOT READY": "1;31",
@@ -268,7 +267,7 @@ def _history(body: StatusReply, now: datetime) -> Iterator[str]:
             names.setdefault(_ago(at, now) if at else "", []).append(row["name"])
     untested = ", ".join(names.pop("", []))
     parts = [f"{', '.join(nodes)}, {when}" for when, nodes in names.items()]
-    parts += [f"no record for {untested} (test with `{DRILL}`)"] if untested else []
+    parts += [f"no record for {untested} (test with `quorumdog drill`)"] if untested else []
     if parts:
         yield f"last served: {'; '.join(parts)}"
 
@@ -277,7 +276,7 @@ def _cause(move: MoveStatus) -> str:
     """Return a clause about the reason for a move. `why` and --verbose have the details."""
     code, text, former = move["reason_code"], move["reason"], move["from"]
     if code is ReasonCode.SWITCHOVER:
-        if text == DRILL:
+        if text == DRILL_REASON:
             return ", by `quorumdog drill`"
         if legacy.is_member_removal(text, former or ""):
             return f", because {former} left the cluster"

@@ -10,13 +10,13 @@ from typing import Final
 
 import click
 
-from watchdog.cli.common.arguments import HintingCommand
-from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, SET_HELP, loaded_or_exit, refuse
+from watchdog.cli.common.arguments import FILE_HELP, NODE_HELP, SET_HELP, HintingCommand
+from watchdog.cli.common.configured import loaded_or_exit, refuse
 from watchdog.cli.common.local import fail
 from watchdog.cli.daemon.make_plan import local_node
 from watchdog.cli.setup.data_files import read_stored_state
+from watchdog.config import CONFIG_FILE
 from watchdog.config.errors import ConfigError
-from watchdog.config.load import DEFAULT_FILE
 from watchdog.config.local import membership
 from watchdog.config.plan import resolve
 from watchdog.system import file_checks
@@ -30,7 +30,7 @@ NEXT: Final = "repeat this on every node, then run `systemctl restart quorumdog`
 
 
 @click.command(cls=HintingCommand)
-@click.option("--config", "file", default=DEFAULT_FILE, show_default=True, help=FILE_HELP)
+@click.option("--config", "file", default=CONFIG_FILE, show_default=True, help=FILE_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 def command(*, file: str, node: str | None, settings: tuple[str, ...]) -> None:

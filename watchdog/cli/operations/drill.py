@@ -17,7 +17,12 @@ import click
 from ipc import client
 from ipc.requests import HOLD_MAX_MS
 from watchdog.cli.common import arguments
-from watchdog.cli.common.arguments import DAEMON_PARAMS, HintingCommand, parse_duration_ms
+from watchdog.cli.common.arguments import (
+    DAEMON_PARAMS,
+    HintingCommand,
+    json_option,
+    parse_duration_ms,
+)
 from watchdog.cli.common.local import (
     REFUSED_CODE,
     UNREACHABLE_CODE,
@@ -52,7 +57,7 @@ TEST_OUTPUT_MAX: Final = 160
 @click.option(
     "--test", metavar="COMMAND", help="A shell command that must succeed after each move."
 )
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
+@json_option
 def command(
     *,
     names: tuple[str, ...],

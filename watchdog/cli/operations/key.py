@@ -21,10 +21,9 @@ import click
 
 from ipc import client
 from watchdog import authkey
-from watchdog.cli.common.arguments import DAEMON_PARAMS, Duration, HintingGroup
-from watchdog.cli.common.configured import FILE_HELP, SET_HELP, loaded_or_exit, refuse
+from watchdog.cli.common.arguments import DAEMON_PARAMS, FILE_HELP, SET_HELP, Duration, HintingGroup
+from watchdog.cli.common.configured import loaded_or_exit, refuse
 from watchdog.cli.common.local import (
-    CONFIG_FILE,
     REFUSED_CODE,
     DaemonOptions,
     DaemonSocket,
@@ -34,11 +33,11 @@ from watchdog.cli.common.local import (
     printable,
 )
 from watchdog.cli.setup.stored_key import LocalKeys, keys_from, keys_of
+from watchdog.config import CONFIG_FILE, KEY_FILE
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import LoadedConfig
 from watchdog.config.local.files import CREDENTIAL, CREDENTIALS_ENV, key_in, key_problems
 from watchdog.guardian import directories
-from watchdog.status.parse import normalize
 from watchdog.status.reply import KeyStatus
 from watchdog.system import file_checks, private_file
 from watchdog.wire import keyring
@@ -131,10 +130,8 @@ def save(*, file: str | None, config: str, settings: tuple[str, ...]) -> None:
 
 
 def _verify_daemon_key(daemon: DaemonSocket, fingerprint: str) -> None:
-    try:
-        key = normalize(client.call(daemon.socket, "status", key=daemon.key))["key"]
-    except (client.UnreachableError, client.RefusedError):
-        return
+    status = daemon.try_status()
+    key = status["key"] if status else None
     if key and key["used"] != fingerprint:
         fail(
             REFUSED_CODE,
@@ -302,7 +299,6 @@ def _finish(key: KeyStatus, *, is_done: bool, as_json: bool) -> None:
     )
 
 
-KEY_FILE: Final = "/etc/quorumdog/authkey"
 KEY_SIZE: Final = 32
 FAILED_CODE: Final = 1
 

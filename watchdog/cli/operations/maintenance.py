@@ -122,6 +122,8 @@ def status_lines(body: StatusReply, now: datetime | None = None) -> Iterator[str
                 yield f"switchover to {to} scheduled for {due(row, now)} {by} ({end})"
 
 
+# --- switchover
+
 REPLY_TIMEOUT_S: Final = 35.0
 POLL_S: Final = 0.05
 SETTLE_S: Final = 20.0
@@ -277,6 +279,8 @@ def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
     return str(progress.successor)
 
 
+# --- drain
+
 WAIT_S: Final = 30.0
 
 
@@ -400,6 +404,8 @@ def _wait(daemon: DaemonSocket, name: str) -> None:
         f"`quorumdog drain {name} --off` cancels the drain",
     )
 
+
+# --- pause and resume
 
 NOTICE: Final = """\
 Health checks, priorities and failback now cause no failover. Elections continue: a coordinator that

@@ -23,6 +23,7 @@ from watchdog.cli.common.local import (
     printable,
 )
 from watchdog.cli.operations import maintenance
+from watchdog.cli.operations.maintenance import REPLY_TIMEOUT_S
 from watchdog.config.local.addresses import broadcasts, interface_addresses
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.status import legacy
@@ -30,7 +31,6 @@ from watchdog.status.reply import MembershipStatus, StatusReply
 from watchdog.status.symptoms import SETTLED
 
 VERB: Final = "change_members"
-REPLY_TIMEOUT_S: Final = 35.0
 POLL_S: Final = 0.05
 CONNECT_S: Final = 1.0
 """How long a new node that is already running may take to connect."""

@@ -24,7 +24,6 @@ from watchdog.cli.common.local import (
 )
 from watchdog.status import two_node
 
-REFUSED: Final = 1
 TIMEOUT_S: Final = 35
 WITHOUT_HELP: Final = "Continue without these lost nodes, such as b,c."
 YES_HELP: Final = "Confirm that the lost nodes are off and stay off until they can reach this node."
@@ -72,7 +71,7 @@ def form_command(*, without: str | None, yes: bool, **where: Unpack[DaemonOption
     else:
         names = [name.strip() for name in without.split(",") if name.strip()]
         if not names:
-            fail(REFUSED, "--without needs the names of the lost nodes, as `--without b,c`")
+            fail(REFUSED_CODE, "--without needs the names of the lost nodes, as `--without b,c`")
         body = _leave_out(daemon, names, is_confirmed=yes)
     click.echo(printable(body.get("MESSAGE") or "accepted"))
 
@@ -87,11 +86,11 @@ def _leave_out(daemon: DaemonSocket, names: list[str], *, is_confirmed: bool) ->
         peer = status["two_node"]["peer"] if status["two_node"] else None
         is_pair = bool(two_node.mode_in_effect(status))
         if is_pair and names != [peer]:
-            fail(REFUSED, f"the other node is called {peer}", f"write --without {peer}")
+            fail(REFUSED_CODE, f"the other node is called {peer}", f"write --without {peer}")
         click.echo((PAIR_CONDITIONS if is_pair else CONDITIONS).format(names=listed))
         if not sys.stdin.isatty():
             fail(
-                REFUSED,
+                REFUSED_CODE,
                 "nothing was done: cannot prompt without a terminal",
                 "add --yes to confirm",
             )
@@ -99,9 +98,11 @@ def _leave_out(daemon: DaemonSocket, names: list[str], *, is_confirmed: bool) ->
             click.prompt(f"Type `off` when {listed} is off", default="", show_default=False)
             != "off"
         ):
-            fail(REFUSED, "nothing was done")
+            fail(REFUSED_CODE, "nothing was done")
     return daemon.ask("leave_out", {"nodes": names}, timeout_s=TIMEOUT_S, typed="form")
 
+
+# --- takeover and rejoin
 
 REPLY_TIMEOUT_S = 10.0
 ACCEPT_LOSS = click.Option(

@@ -11,10 +11,12 @@ import click
 
 from ipc import client
 from ipc.client import RefusedError, UnreachableError
-from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, SET_HELP, loaded_or_exit, refuse
-from watchdog.cli.common.local import CONFIG_FILE, REFUSED_CODE, fail, find, printable
+from watchdog.cli.common.arguments import FILE_HELP, NODE_HELP, SET_HELP
+from watchdog.cli.common.configured import loaded_or_exit, refuse
+from watchdog.cli.common.local import REFUSED_CODE, fail, find, printable
 from watchdog.cli.daemon.make_plan import local_node
 from watchdog.cli.setup.data_files import read_stored_state
+from watchdog.config import CONFIG_FILE
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import LoadedConfig
 from watchdog.config.plan import resolve

@@ -5,13 +5,19 @@ from typing import Any, Final
 import click
 
 from watchdog.cli.common import inherited
-from watchdog.cli.common.arguments import is_file, list_subcommands
-from watchdog.cli.common.local import CONFIG_FILE, SOCKET_HELP, DaemonSocket, find
+from watchdog.cli.common.arguments import (
+    FILE_HELP,
+    NODE_HELP,
+    SET_HELP,
+    SOCKET_HELP,
+    is_file,
+    json_option,
+    list_subcommands,
+)
+from watchdog.cli.common.local import DaemonSocket, find
 from watchdog.cli.setup import installation
+from watchdog.config import CONFIG_FILE
 
-NODE_HELP: Final = "The name of the local node; by default detected from its address."
-FILE_HELP: Final = "The configuration file."
-SET_HELP: Final = "Override a configuration option, such as cluster.port=9001; may be repeated."
 AGAIN_HELP: Final = "The configuration file; may also precede the subcommand."
 USER_HELP: Final = "Run the probes as this user; for root, the default is the daemon's user."
 
@@ -40,7 +46,7 @@ class CheckGroup(click.Group):
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 @click.option("--strict", is_flag=True, help="Exit with 1 when there are warnings.")
 @click.option("--accept-membership", is_flag=True, help="Validate as `run --accept-membership`.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object and nothing else.")
+@json_option
 @click.option("-v", "--verbose", is_flag=True, help="Explain every part of the time budget.")
 @click.pass_context
 def command(

@@ -29,10 +29,7 @@ def shared(config: Config, file: Path, found: Iterable[LocalCluster]) -> Iterato
         own.append((("http", "listen"), config.http.listen.port))
     if config.http and config.http.agent_check:
         own.append((("http", "agent_check"), config.http.agent_check.port))
-    own += [
-        (("vip", name, "address"), vip.address.partition("/")[0])
-        for name, vip in config.vip.items()
-    ]
+    own += [(("vip", name, "address"), vip.ip) for name, vip in config.vip.items()]
     for other in found:
         if other.name == config.cluster.name or other.file == file:
             continue

@@ -30,6 +30,7 @@ from watchdog.cli.common.local import REFUSED_CODE, fail
 from watchdog.cli.operations.key import write_key
 from watchdog.cli.setup.kernel import as_root, best_scheduling
 from watchdog.cli.setup.unit import start_commands
+from watchdog.config import DATA_DIR, RUN_DIR
 from watchdog.config.derived import timing_of
 from watchdog.config.errors import ConfigDiagnostic, ConfigError
 from watchdog.config.load import LoadedConfig, validate
@@ -148,6 +149,8 @@ def postgresql_tables(server: LocalServer, node: str, secret: Path, config: Conf
         lines += ["", "[timing]", f'hard = "{hard}ms"  # a killed server must free shared_buffers']
     return "\n".join(lines) + "\n"
 
+
+# --- the command
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 KEY_NAME: Final = "authkey"
@@ -510,7 +513,7 @@ def _other_clusters(target: Path) -> list[clusters.LocalCluster]:
     """
     others = []
     for other in clusters.known(clusters.DIRECTORY, clusters.siblings(target)):
-        shared = " and ".join(sorted(other.folders & {clusters.DATA_DIR, clusters.RUN_DIR}))
+        shared = " and ".join(sorted(other.folders & {DATA_DIR, RUN_DIR}))
         if target != clusters.DIRECTORY or not shared:
             others.append(other)
         elif any(daemon.file == str(other.file) for daemon in clusters.daemons()):

@@ -119,7 +119,7 @@ def scheduling_problem(config: Config) -> OptionProblem | None:
 
 
 def vip_problem(config: Config, node: str | None) -> OptionProblem | None:
-    if not config.vip or (node is not None and config.nodes[node].role == "witness"):
+    if not config.vip or config.is_witness(node):
         return None
     if has_capability(CAP_NET_ADMIN) and has_capability(CAP_NET_RAW):
         return None
@@ -174,6 +174,8 @@ def as_root(argv: list[str] | None = None) -> str:
     typed = shlex.join([name, *words])
     return f"sudo {typed}" if shutil.which("sudo") else f"as root: {typed}"
 
+
+# --- the audit log
 
 NETLINK_AUDIT: Final = 9
 GET: Final = 1000

@@ -100,9 +100,7 @@ class ConfigReport:
     @property
     def may_lead_here(self) -> bool:
         return (
-            self.is_here
-            and self.name is not None
-            and self.config.nodes[self.name].role != "witness"
+            self.is_here and self.name is not None and not self.config.nodes[self.name].is_witness
         )
 
     def refuse(self, problems: Iterable[OptionProblem | None]) -> None:

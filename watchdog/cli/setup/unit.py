@@ -9,7 +9,6 @@ the daemon. Properties that control starting, stopping and directory creation ar
 
 import contextlib
 import os
-import re
 import shutil
 import stat
 import subprocess
@@ -18,7 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from watchdog.cli.common.local import CONFIG_FILE
+from watchdog.cli.common import clusters
 
 UNIT: Final = "quorumdog.service"
 DIRECTORIES: Final = (
@@ -55,10 +54,11 @@ def start_commands(unit: str = UNIT, run: str = "quorumdog run") -> list[str]:
     return [f"sh {script}    (installs the unit, which pip does not)", enable]
 
 
+# --- the unit's sandbox
+
 BOOTED: Final = "/run/systemd/system"
 """This directory exists if the host was booted with systemd (sd_booted(3))."""
 SYSTEMCTL_TIMEOUT_S: Final = 10.0
-_instance: Final = re.compile(r"/etc/quorumdog/([^/]+)/quorumdog\.conf").fullmatch
 SHARED: Final = (
     "User", "Group", "SupplementaryGroups", "UMask",
     "CapabilityBoundingSet", "AmbientCapabilities", "NoNewPrivileges", "SecureBits",
@@ -88,11 +88,8 @@ class InstalledUnit(NamedTuple):
 
 def unit_of(file: str) -> str:
     """Return the name of the unit that uses the configuration `file`, or "" if there is none."""
-    path = os.path.normpath(Path(file).absolute())
-    if path == CONFIG_FILE:
-        return "quorumdog.service"
-    match = _instance(path)
-    return f"quorumdog@{match[1]}.service" if match else ""
+    path = Path(os.path.normpath(Path(file).absolute()))
+    return f"{clusters.unit_of(path)}.service" if clusters.is_standard(path) else ""
 
 
 def installed(file: str) -> InstalledUnit | str:

@@ -79,7 +79,7 @@ def try_agent(
     click.echo(f"{name}: {service.agent}")
     if service.after:
         click.echo(f"  the test does not start its dependencies: {', '.join(service.after)}")
-    addresses = {key: row.address for key, row in nodes.items() if row.role != "witness"}
+    addresses = {key: row.address for key, row in nodes.items() if not row.is_witness}
     with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as directory:
         context = AgentContext(here or next(iter(addresses)), addresses, directory)
         trial = AgentTrial(Agent(service, context), _print)
@@ -131,6 +131,9 @@ def _print(step: TrialStep) -> None:
         click.echo(f"        {line}")
 
 
+# --- fence test
+
+
 class FenceTestResult(NamedTuple):
     node: str
     ok: bool
@@ -166,7 +169,7 @@ def test(name: str | None, *, as_json: bool, **where: Unpack[DaemonOptions]) -> 
     here, unknown = find_node(config.nodes, where["node"], machine_addresses())
     if where["node"] is not None and here is None and unknown is not None:
         refuse(ConfigError([loaded.locate(unknown)]))
-    servers = [key for key, row in config.nodes.items() if row.role != "witness"]
+    servers = [key for key, row in config.nodes.items() if not row.is_witness]
     if here is not None and here not in servers:
         fail(REFUSED_CODE, f"{here} is a witness, which fences no node", "run this on the others")
     if name is not None and name not in servers:
@@ -192,11 +195,8 @@ def test(name: str | None, *, as_json: bool, **where: Unpack[DaemonOptions]) -> 
 
 def _reachable(daemon: DaemonSocket) -> list[str]:
     """Return the nodes that the local daemon reaches; [] if it is not running."""
-    try:
-        body = normalize(call(daemon.socket, "status", key=daemon.key))
-    except (UnreachableError, RefusedError):
-        return []
-    return [row["name"] for row in body["nodes"] if row["reachable"]]
+    body = daemon.try_status()
+    return [row["name"] for row in body["nodes"] if row["reachable"]] if body else []
 
 
 async def _test_all(

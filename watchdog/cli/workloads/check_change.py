@@ -6,13 +6,12 @@ from typing import Any, Final, NoReturn
 
 import click
 
-from lifecheck.settings import ALL_KEYS, DAY_MS, FOR, TIMEOUT_MIN_MS, SettingError, read
+from lifecheck.settings import ALL_KEYS, DAY_MS, FOR, SettingError, read
 from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printable
 from watchdog.cli.common.output import rough_duration
-from watchdog.plan.model import ProbePlan
+from watchdog.plan.model import PROBES_MAX, TIMEOUT_MIN_MS, ProbePlan
 
 USAGE_CODE: Final = 2
-PROBES_MAX: Final = 16
 REPLY_TIMEOUT_S: Final = 10.0
 RESET: Final = "as configured again, fail count 0"
 _ANY: Final = ProbePlan("", DAY_MS, TIMEOUT_MIN_MS, 1, 1, 0, 0, {})

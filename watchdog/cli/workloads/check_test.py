@@ -63,7 +63,7 @@ def run_check(name: str, file: str, settings: tuple[str, ...], user: str | None)
     plan = _plan(loaded, name)
     _enter_sandbox(plan, file, settings, user)
     local, _ = find_node(loaded.config.nodes, None, machine_addresses())
-    if local is not None and loaded.config.nodes[local].role == "witness":
+    if loaded.config.is_witness(local):
         click.echo(f"this is {local}, a witness: it runs no checks, so this result has no effect")
     outcomes = _run_delegated(plan)
     with ExitStack() as opened:

@@ -14,14 +14,15 @@ from typing import Any, Final, NoReturn
 
 import click
 
-from watchdog.cli.common.arguments import HintingGroup
-from watchdog.cli.common.configured import FILE_HELP, NODE_HELP, loaded_or_exit, refuse
+from watchdog.cli.common.arguments import FILE_HELP, NODE_HELP, HintingGroup
+from watchdog.cli.common.configured import loaded_or_exit, refuse
 from watchdog.cli.common.local import fail
 from watchdog.cli.daemon.make_plan import local_node
 from watchdog.cli.setup import installation
 from watchdog.cli.setup.unit import InstalledUnit, installed, run_in_sandbox
+from watchdog.config import CONFIG_FILE
 from watchdog.config.errors import ConfigError
-from watchdog.config.load import DEFAULT_FILE, LoadedConfig
+from watchdog.config.load import LoadedConfig
 from watchdog.config.plan import resolve
 from watchdog.guardian.programs import hook_start, users
 from watchdog.plan.model import Plan, parse_plan
@@ -50,7 +51,7 @@ def command() -> None:
 
 @command.command(cls=HookTestCommand)
 @click.argument("kind", type=click.Choice(KINDS))
-@click.option("--config", "file", default=DEFAULT_FILE, show_default=True, help=FILE_HELP)
+@click.option("--config", "file", default=CONFIG_FILE, show_default=True, help=FILE_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--dry-run", is_flag=True, help="Only print what would run.")
 @click.option("--here", is_flag=True, help="Run without the daemon unit's restrictions.")

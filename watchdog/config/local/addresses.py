@@ -4,8 +4,10 @@ Addresses are read with rtnetlink (RTM_GETADDR, see rtnetlink(7)). A test with b
 with `ip_nonlocal_bind`, which services behind a VIP often need, every bind succeeds.
 """
 
+import fcntl
 import ipaddress
 import socket
+import struct
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
@@ -26,6 +28,8 @@ from watchdog.system.netlink import (
 )
 
 _IFA_F_PERMANENT: Final = 0x80
+_SIOCGIFFLAGS: Final = 0x8913
+_IFREQ: Final = struct.Struct("16sH22x")
 _READS_MAX: Final = 1024
 _TIMEOUT_S: Final = 2.0
 
@@ -86,6 +90,16 @@ def _address(body: bytes) -> Iterator[InterfaceAddress]:
         address = values.get(IFA_LOCAL) or values[IFA_ADDRESS]
         peer = values.get(IFA_ADDRESS) or address
         yield InterfaceAddress(interface, address, prefix, bool(flags & _IFA_F_PERMANENT), peer)
+
+
+def interface_flags(interface: str) -> int | None:
+    """Return the IFF_* flags of a network interface (netdevice(7)); None if it does not exist."""
+    try:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            answer = fcntl.ioctl(sock, _SIOCGIFFLAGS, _IFREQ.pack(interface.encode(), 0))
+    except OSError:
+        return None
+    return int(_IFREQ.unpack(answer)[1])
 
 
 def broadcasts(held: Iterable[InterfaceAddress]) -> dict[str, str]:

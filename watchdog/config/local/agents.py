@@ -28,11 +28,11 @@ from watchdog.config.errors import OptionPath, OptionProblem
 from watchdog.config.schema import Config, plain_values
 from watchdog.config.service_rules import is_on_shared_storage, start_order
 from watchdog.config.service_schema import AgentName, ServiceConfig
+from watchdog.config.two_node import mode_of
 from watchdog.guardian.programs import users
 from watchdog.guardian.resources import service_groups
 from watchdog.masking import is_secret
 from watchdog.plan.codec import decode, encode
-from watchdog.plan.model import NodePlan
 from watchdog.plan.services import FencePlan, MonitorPlan, ServicePlan
 from watchdog.resources.agents import agent_files, calls, metadata, running
 from watchdog.resources.agents.agent import SYSTEMD, Agent, unit_of
@@ -44,80 +44,6 @@ from watchdog.resources.agents.systemd import ShownUnit, UnitFamily, unit_proper
 from watchdog.resources.services.rules.unit_order import UnitOrder
 from watchdog.system import executables
 
-USE_PACEMAKER: Final = "use another agent, or keep this service under Pacemaker"
-MISSING_COMMANDS: Final = re.compile(
-    r"\b(?:cibadmin|stonith_admin|crmadmin|dlm_controld|corosync-(?:cfgtool|cmapctl|quorumtool)"
-    r"|crm_(?:diff|failcount|rule|shadow|simulate|standby|ticket|verify)"
-    r"|pcs (?:cluster|constraint|node|property|resource|status)|crm (?:node|resource|status)"
-    r"|crm_resource(?= +-|\", *\"-)(?!.* (?:--locate|-W|--utilization|-z)\b)"
-    r"|crm_mon(?=.* (?:-d|--daemonize)\b)|crm_node (?:-[NR]|--remove|--name-for-id))\b"
-    r"|/usr/sbin/(?:attrd_updater|crm_[a-z]+)"
-)
-"""Commands without a stand-in, and absolute paths, which bypass the stand-ins."""
-NODE_ID: Final = re.compile(r"crm_node\W* (?:-i|--cluster-id)\b", re.IGNORECASE)
-ATTRIBUTE_TOOL: Final = re.compile(r"\b(?:attrd_updater|crm_attribute)\b(?!.* (?:-[GQ]|--query)\b)")
-PROSE: Final = re.compile(r"<(long|short)desc.*?</\1desc>|^[ \t]*#[^\n]*", re.DOTALL | re.MULTILINE)
-ONE_SERVER: Final = 'set where = "coordinator" for one server on shared storage'
-UNTESTED: Final = "it relies on the order of Pacemaker's actions, and has not been tested here"
-REPLICATION: Final = {
-    "db2": (UNTESTED, ONE_SERVER),
-    "galera": ("it promotes all nodes, and quorumdog promotes only one", USE_PACEMAKER),
-    "pgsql": ("it bans nodes with `crm_resource`", f"{ONE_SERVER}, or use [postgresql]"),
-    "pgsqlms": (UNTESTED, "use [postgresql]"),
-    "rabbitmq-server-ha": (UNTESTED, USE_PACEMAKER),
-}
-"""The agents whose promotion does not work here, with the reason and the remedy."""
-PARTS_OF_PACEMAKER: Final = ("o2cb", "pingd", "remote")
-"""These agents start a daemon that connects to Pacemaker or Corosync."""
-
-
-def pacemaker_warnings(
-    plan: ServicePlan, source: str, servers: Collection[str], *, can_promote: bool
-) -> Iterator[OptionProblem]:
-    """Yield what keeps the OCF agent of `plan`, whose text is `source`, from working here.
-
-    `servers` are the nodes that run services.
-    """
-    path, kind = ("service", plan.name, "agent"), plan.target.rpartition("/")[2]
-    code, needs = PROSE.sub("", source), f"{plan.agent} needs Pacemaker"
-    # The OpenStack agents write attributes for each other; SAPInstance only for an ERS instance.
-    is_reporter = plan.params.get("IS_ERS") == "true" or not (can_promote or "openstack" in kind)
-    if plan.where == "promoted" and kind in REPLICATION:
-        yield OptionProblem(path, f"the replication of {needs}", *REPLICATION[kind])
-    elif commands := sorted(set(MISSING_COMMANDS.findall(code))):
-        why = f"it calls {', '.join(commands)}, which quorumdog does not provide"
-        yield OptionProblem(path, needs, why, USE_PACEMAKER)
-    elif is_reporter and ATTRIBUTE_TOOL.search(code):
-        yield OptionProblem(
-            path,
-            f"{plan.agent} reports through node attributes, which move nothing here",
-            "only Pacemaker's location rules act on them",
-            "to move the VIPs after a failure, use a [check] instead",
-        )
-    elif NODE_ID.search(code):
-        why = "it uses the node IDs of Corosync, and quorumdog numbers the nodes differently"
-        yield OptionProblem(path, needs, why, USE_PACEMAKER)
-    elif kind in PARTS_OF_PACEMAKER:
-        yield OptionProblem(path, needs, "it connects to Pacemaker's daemons", USE_PACEMAKER)
-    if kind == "mariadb":
-        yield from _mariadb_warnings(plan, servers)
-
-
-def _mariadb_warnings(plan: ServicePlan, servers: Collection[str]) -> Iterator[OptionProblem]:
-    path = ("service", plan.name)
-    if plan.where != "promoted":
-        what = f"{plan.agent} starts only as a replicated service"
-        hint = "remove `where`, or use ocf:heartbeat:mysql for a single server"
-        yield OptionProblem((*path, "where"), what, "", hint)
-    elif set(plan.params.get("node_list", "").split()) != set(servers):
-        yield OptionProblem(
-            (*path, "params"),
-            f"`node_list` of [service.{plan.name}] differs from the nodes that run services",
-            "the agent compares the GTIDs of these nodes, and may never choose one to promote",
-            f'set node_list = "{" ".join(servers)}"',
-        )
-
-
 ACTION_MS: Final = 60_000
 MONITOR: Final = MonitorPlan(0, 10_000, 20_000)
 NO_META_DATA: Final = AgentMetadata({}, {}, {})
@@ -127,7 +53,7 @@ LIBRARY_PARAMETERS: Final = ("trace_ra", "trace_file")
 
 def services_part(config: Config, node: str) -> list[dict[str, Any]]:
     """Return the resolved settings of the services that `node` runs, in start order."""
-    names = [] if _is_witness(config, node) else start_order(config.service)
+    names = [] if config.is_witness(node) else start_order(config.service)
     return [encode(service_plan(name, config.service[name])) for name in names]
 
 
@@ -178,14 +104,14 @@ def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
 
 
 def service_problems(config: Config, node: str | None) -> Iterator[OptionProblem]:
-    if not _is_witness(config, node):
+    if not config.is_witness(node):
         for name, service in config.service.items():
             yield from agent_problems(name, service)
         yield from fence_problems(config)
 
 
 def cgroup_problem(config: Config, node: str | None) -> OptionProblem | None:
-    error = service_groups.problem() if config.service and not _is_witness(config, node) else ""
+    error = service_groups.problem() if config.service and not config.is_witness(node) else ""
     return OptionProblem(("service",), error, "", service_groups.REMEDY) if error else None
 
 
@@ -223,7 +149,7 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
         )
     has_fencing = config.cluster.fence is not None or bool(config.cluster.watchdog_device)
     owners: dict[str, str] = {}
-    services = {} if _is_witness(config, node) else config.service
+    services = {} if config.is_witness(node) else config.service
     plans = {name: service_plan(name, service) for name, service in services.items()}
     yield from _family_warnings([plans[name] for name in start_order(services)])
     for name, service in services.items():
@@ -243,14 +169,14 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
             )
         meta = _describe(name, service.agent)
         if plan.kind == "ocf" and isinstance(meta, AgentMetadata):
-            servers = [one for one in config.nodes if not _is_witness(config, one)]
+            servers = [one for one in config.nodes if not config.is_witness(one)]
             source = agent_files.text_of(plan.target)
             yield from pacemaker_warnings(plan, source, servers, can_promote=_can_promote(meta))
 
 
 def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
     """Yield a notice for each promotable service whose replicas may be behind unnoticed."""
-    for name, service in () if _is_witness(config, node) else config.service.items():
+    for name, service in () if config.is_witness(node) else config.service.items():
         plan = service_plan(name, service)
         if plan.where == "promoted" and not plan.lag_unit:
             yield OptionProblem(
@@ -260,10 +186,6 @@ def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
                 "a switchover can lose the writes that a replica has not received",
                 "replicate synchronously, or check the replica before a switchover",
             )
-
-
-def _is_witness(config: Config, node: str | None) -> bool:
-    return node is not None and config.nodes[node].role == "witness"
 
 
 def _can_promote(meta: AgentMetadata) -> bool:
@@ -471,8 +393,7 @@ def _unit_problems(name: str, unit: str) -> Iterator[OptionProblem]:
         yield OptionProblem(path, what, "", f"correct the name, or see `systemctl status {unit}`")
 
 
-def _two_node_mode(config: Config) -> object:
-    return plain_values(NodePlan, config.cluster)["two_node"]
+# --- the fence agent
 
 
 def fence_problems(config: Config) -> Iterator[OptionProblem]:
@@ -482,7 +403,7 @@ def fence_problems(config: Config) -> Iterator[OptionProblem]:
     file, *arguments = config.cluster.fence
     if problem := _file_problem(path, "the fence agent", file):
         yield problem
-    elif Path(file).name in STORAGE_AGENTS and _two_node_mode(config) == "fence":
+    elif Path(file).name in STORAGE_AGENTS and mode_of(config.cluster) == "fence":
         yield OptionProblem(
             path,
             f'two_node = "fence" needs an agent that cuts the power, but {file} only blocks disks',
@@ -512,7 +433,7 @@ def fence_agent(config: Config, node: str) -> FenceAgent:
     """Return the configured fence agent, as `node` runs it."""
     part = fence_part(config)
     assert part is not None, "no fence agent is configured"
-    addresses = {name: row.address for name, row in config.nodes.items() if row.role != "witness"}
+    addresses = {name: row.address for name, row in config.nodes.items() if not row.is_witness}
     return FenceAgent(decode(FencePlan, part, {}), AgentContext(node, addresses, ""))
 
 
@@ -524,7 +445,7 @@ def omits_own_device(config: Config, node: str | None) -> bool:
 
 def fence_warnings(config: Config, node: str | None, *, is_quick: bool) -> Iterator[OptionProblem]:
     """Validate the parameters for each node. `is_quick` skips the agent's `validate-all`."""
-    is_witness = node is not None and config.nodes[node].role == "witness"
+    is_witness = config.is_witness(node)
     if config.cluster.fence is None or is_witness or any(fence_problems(config)):
         return
     agent = fence_agent(config, node or "")
@@ -584,3 +505,79 @@ def password_warning(config: Config, file: str) -> OptionProblem | None:
         "it lets them power off the nodes",
         f"chmod o-r {file}, or use `password_script`",
     )
+
+
+# --- agents that need Pacemaker
+
+USE_PACEMAKER: Final = "use another agent, or keep this service under Pacemaker"
+MISSING_COMMANDS: Final = re.compile(
+    r"\b(?:cibadmin|stonith_admin|crmadmin|dlm_controld|corosync-(?:cfgtool|cmapctl|quorumtool)"
+    r"|crm_(?:diff|failcount|rule|shadow|simulate|standby|ticket|verify)"
+    r"|pcs (?:cluster|constraint|node|property|resource|status)|crm (?:node|resource|status)"
+    r"|crm_resource(?= +-|\", *\"-)(?!.* (?:--locate|-W|--utilization|-z)\b)"
+    r"|crm_mon(?=.* (?:-d|--daemonize)\b)|crm_node (?:-[NR]|--remove|--name-for-id))\b"
+    r"|/usr/sbin/(?:attrd_updater|crm_[a-z]+)"
+)
+"""Commands without a stand-in, and absolute paths, which bypass the stand-ins."""
+NODE_ID: Final = re.compile(r"crm_node\W* (?:-i|--cluster-id)\b", re.IGNORECASE)
+ATTRIBUTE_TOOL: Final = re.compile(r"\b(?:attrd_updater|crm_attribute)\b(?!.* (?:-[GQ]|--query)\b)")
+PROSE: Final = re.compile(r"<(long|short)desc.*?</\1desc>|^[ \t]*#[^\n]*", re.DOTALL | re.MULTILINE)
+ONE_SERVER: Final = 'set where = "coordinator" for one server on shared storage'
+UNTESTED: Final = "it relies on the order of Pacemaker's actions, and has not been tested here"
+REPLICATION: Final = {
+    "db2": (UNTESTED, ONE_SERVER),
+    "galera": ("it promotes all nodes, and quorumdog promotes only one", USE_PACEMAKER),
+    "pgsql": ("it bans nodes with `crm_resource`", f"{ONE_SERVER}, or use [postgresql]"),
+    "pgsqlms": (UNTESTED, "use [postgresql]"),
+    "rabbitmq-server-ha": (UNTESTED, USE_PACEMAKER),
+}
+"""The agents whose promotion does not work here, with the reason and the remedy."""
+PARTS_OF_PACEMAKER: Final = ("o2cb", "pingd", "remote")
+"""These agents start a daemon that connects to Pacemaker or Corosync."""
+
+
+def pacemaker_warnings(
+    plan: ServicePlan, source: str, servers: Collection[str], *, can_promote: bool
+) -> Iterator[OptionProblem]:
+    """Yield what keeps the OCF agent of `plan`, whose text is `source`, from working here.
+
+    `servers` are the nodes that run services.
+    """
+    path, kind = ("service", plan.name, "agent"), plan.target.rpartition("/")[2]
+    code, needs = PROSE.sub("", source), f"{plan.agent} needs Pacemaker"
+    # The OpenStack agents write attributes for each other; SAPInstance only for an ERS instance.
+    is_reporter = plan.params.get("IS_ERS") == "true" or not (can_promote or "openstack" in kind)
+    if plan.where == "promoted" and kind in REPLICATION:
+        yield OptionProblem(path, f"the replication of {needs}", *REPLICATION[kind])
+    elif commands := sorted(set(MISSING_COMMANDS.findall(code))):
+        why = f"it calls {', '.join(commands)}, which quorumdog does not provide"
+        yield OptionProblem(path, needs, why, USE_PACEMAKER)
+    elif is_reporter and ATTRIBUTE_TOOL.search(code):
+        yield OptionProblem(
+            path,
+            f"{plan.agent} reports through node attributes, which move nothing here",
+            "only Pacemaker's location rules act on them",
+            "to move the VIPs after a failure, use a [check] instead",
+        )
+    elif NODE_ID.search(code):
+        why = "it uses the node IDs of Corosync, and quorumdog numbers the nodes differently"
+        yield OptionProblem(path, needs, why, USE_PACEMAKER)
+    elif kind in PARTS_OF_PACEMAKER:
+        yield OptionProblem(path, needs, "it connects to Pacemaker's daemons", USE_PACEMAKER)
+    if kind == "mariadb":
+        yield from _mariadb_warnings(plan, servers)
+
+
+def _mariadb_warnings(plan: ServicePlan, servers: Collection[str]) -> Iterator[OptionProblem]:
+    path = ("service", plan.name)
+    if plan.where != "promoted":
+        what = f"{plan.agent} starts only as a replicated service"
+        hint = "remove `where`, or use ocf:heartbeat:mysql for a single server"
+        yield OptionProblem((*path, "where"), what, "", hint)
+    elif set(plan.params.get("node_list", "").split()) != set(servers):
+        yield OptionProblem(
+            (*path, "params"),
+            f"`node_list` of [service.{plan.name}] differs from the nodes that run services",
+            "the agent compares the GTIDs of these nodes, and may never choose one to promote",
+            f'set node_list = "{" ".join(servers)}"',
+        )

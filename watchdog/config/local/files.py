@@ -31,93 +31,6 @@ from watchdog.guardian.programs import users
 from watchdog.scripts import programs
 from watchdog.system import executables
 
-_COMMAND: Final = re.compile(
-    r"(?:^|[;&|(`!{]|\b(?:if|then|elif|else|do|while|until|exec|timeout +\S+) )\s*(?:/\S*/)?"
-    r"(killall|pkill|kill|sudo)[ \t]+([^;&|\n]*)",
-    re.MULTILINE,
-)
-_SIGNAL_0: Final = re.compile(r"(?:^|\s)(?:-0|(?:-s|--signal)[ =]?0)(?=\s|$)")
-_COMMENT: Final = re.compile(r"(?:^|\s)#.*", re.MULTILINE)
-_REDIRECTION: Final = re.compile(r"\s\d?[<>].*|[)`]\s*$")
-_PIDFILE: Final = re.compile(r"(?:cat |<)\s*[\"']?(/[\w./@-]+)")
-_PROCESS: Final = 'process = "..." with the start of its line in `ps -eo args`'
-_NO_SIGNAL: Final = "a check without `user` may not signal other users' processes"
-_STOPS_THE_UNIT: Final = re.compile(
-    r"\bsystemctl +stop +keepalived\b|\bservice +keepalived +stop\b"
-)
-UNIT_ALIAS: Final = Path("/etc/systemd/system/keepalived.service")
-_STOPS_KEEPALIVED: Final = re.compile(
-    r"\b(?:stop|killall|pkill)[ \t]+(?:-\S+[ \t]+)*keepalived\b|\bkeepalived[ \t]+stop\b"
-)
-
-
-def root_warnings(path: OptionPath, what: str, argv: tuple[str, ...]) -> Iterator[OptionProblem]:
-    """Warn, at most once, if the check `argv` uses signal 0 or sudo."""
-    for place, text in _texts(argv):
-        for program, arguments in _COMMAND.findall(_COMMENT.sub("", text)):
-            if program == "sudo":
-                why = "a check without `user` cannot gain privileges, so it would always fail"
-                hint = 'add user = "root" and sandbox = false'
-                yield OptionProblem(path, f"{what} uses sudo{place}", why, hint)
-                return
-            if _SIGNAL_0.search(arguments) and (hint := _replacement(program, arguments)):
-                problem = f"{what} uses `{program} -0`{place}, which needs root"
-                yield OptionProblem(path, problem, _NO_SIGNAL, f'add user = "root"; or {hint}')
-                return
-
-
-def keepalived_warnings(
-    path: OptionPath, what: str, argv: tuple[str, ...], alias: Path = UNIT_ALIAS
-) -> Iterator[OptionProblem]:
-    """Warn if the check `argv` stops keepalived, unless the link `alias` makes that stop us."""
-    has_alias = os.path.realpath(alias).endswith("/quorumdog.service")
-    for place, text in _texts(argv):
-        rest, unit_stops = _STOPS_THE_UNIT.subn("", _COMMENT.sub("", text))
-        bypasses_systemd = _STOPS_KEEPALIVED.search(rest)
-        if bypasses_systemd or (unit_stops and not has_alias):
-            why = "that moves no VIP; only the result of the check counts"
-            hint = "make sure that it fails at that point, for example with `exit 1`"
-            if not bypasses_systemd:
-                hint += "; or make keepalived.service an alias of quorumdog (docs/migrate.md)"
-            yield OptionProblem(path, f"{what} stops keepalived{place}", why, hint)
-            return
-
-
-def _texts(argv: tuple[str, ...]) -> Iterator[tuple[str, str]]:
-    """Yield the shell code that `argv` runs, each piece with a phrase that locates it."""
-    yield "", shlex.join(argv)
-    if argv[0].endswith("sh"):
-        yield from (("", word) for word in argv[2:3])  # sh -c CODE
-    script = executables.script_of(argv) or argv[0]
-    try:
-        if not Path(script).is_file():
-            return
-        with Path(script).open("rb") as file:
-            content = file.read(executables.WHOLE_SIZE)
-    except OSError:
-        return
-    if b"\0" not in content:
-        yield "" if script == argv[0] else f" in {script}", content.decode(errors="replace")
-
-
-def _replacement(program: str, arguments: str) -> str:
-    """Return the advice for a test by signal 0; "" if its process may be the check's own."""
-    if program == "kill":
-        found = _PIDFILE.search(arguments)
-        return f'write pidfile = "{found[1]}" instead of `command`' if found else ""
-    try:
-        words = shlex.split(_REDIRECTION.sub("", _SIGNAL_0.sub("", arguments)))
-    except ValueError:
-        words = []
-    if program == "killall":
-        names = [word for word in words if not word.startswith("-")]
-        # pgrep compares the kernel's name of a process, which has at most 15 characters.
-        words = ["-x", names[0][:15]] if len(names) == 1 and "/" not in names[0] else []
-    if not words or "$" in "".join(words):
-        return f"use `pgrep` instead, or write {_PROCESS}"
-    return f"write command = {json.dumps(['/usr/bin/pgrep', *words])}, or {_PROCESS}"
-
-
 USER: Final = "quorumdog"
 """The unprivileged account that runs the node process and the health checks, if it exists."""
 HOOKS: Final = ("escalation", "de_escalation", "state_change")
@@ -126,6 +39,9 @@ CREDENTIALS_ENV: Final = "CREDENTIALS_DIRECTORY"
 _is_shell_operator: Final = re.compile(r"[&|;]{1,2}|[12&]?>\S*").fullmatch
 _MAKE_KEY: Final = "`quorumdog key gen FILE` creates one; copy it to every node"
 _GUESSES: Final = "anyone who can connect can test keys offline, so the key must be unguessable"
+
+
+# --- keys and certificates
 
 
 def key_file(value: str, env: Mapping[str, str]) -> str:
@@ -323,6 +239,9 @@ def pki_warnings(config: Config) -> Iterator[OptionProblem]:
             yield OptionProblem(("cluster", "pki", name), what, "the node would not start", hint)
 
 
+# --- hooks, notify scripts and checks
+
+
 def hook_marks(config: Config) -> dict[str, str]:
     """Return a digest of each hook's program and script, so that nodes can compare their hooks."""
     hooks = {name: getattr(config.hooks, name) for name in HOOKS}
@@ -332,7 +251,7 @@ def hook_marks(config: Config) -> dict[str, str]:
 
 def hook_warnings(config: Config, node: str | None = None) -> Iterator[OptionProblem]:
     """Find hooks that `node` needs but cannot run here, or that other users could replace."""
-    is_witness = node is not None and config.nodes[node].role == "witness"
+    is_witness = config.is_witness(node)
     for name in HOOKS:
         argv = getattr(config.hooks, name)
         if argv is not None and not (is_witness and name != "state_change"):
@@ -376,7 +295,7 @@ def _notify_warnings(config: Config) -> Iterator[OptionProblem]:
 
 def check_warnings(config: Config, node: str | None) -> Iterator[OptionProblem]:
     """Warn of health checks whose programs or files are unusable here; a witness runs no checks."""
-    if node is not None and config.nodes[node].role == "witness":
+    if config.is_witness(node):
         return
     account = users.find(USER) if os.geteuid() == 0 else None
     for name, check in config.check.items():
@@ -557,3 +476,92 @@ def _writable(file: Path) -> Path | None:
         if mode & stat.S_IWOTH and not (place != file and mode & stat.S_ISVTX):
             return place
     return None
+
+
+# --- checks that were written for keepalived
+
+_COMMAND: Final = re.compile(
+    r"(?:^|[;&|(`!{]|\b(?:if|then|elif|else|do|while|until|exec|timeout +\S+) )\s*(?:/\S*/)?"
+    r"(killall|pkill|kill|sudo)[ \t]+([^;&|\n]*)",
+    re.MULTILINE,
+)
+_SIGNAL_0: Final = re.compile(r"(?:^|\s)(?:-0|(?:-s|--signal)[ =]?0)(?=\s|$)")
+_COMMENT: Final = re.compile(r"(?:^|\s)#.*", re.MULTILINE)
+_REDIRECTION: Final = re.compile(r"\s\d?[<>].*|[)`]\s*$")
+_PIDFILE: Final = re.compile(r"(?:cat |<)\s*[\"']?(/[\w./@-]+)")
+_PROCESS: Final = 'process = "..." with the start of its line in `ps -eo args`'
+_NO_SIGNAL: Final = "a check without `user` may not signal other users' processes"
+_STOPS_THE_UNIT: Final = re.compile(
+    r"\bsystemctl +stop +keepalived\b|\bservice +keepalived +stop\b"
+)
+UNIT_ALIAS: Final = Path("/etc/systemd/system/keepalived.service")
+_STOPS_KEEPALIVED: Final = re.compile(
+    r"\b(?:stop|killall|pkill)[ \t]+(?:-\S+[ \t]+)*keepalived\b|\bkeepalived[ \t]+stop\b"
+)
+
+
+def root_warnings(path: OptionPath, what: str, argv: tuple[str, ...]) -> Iterator[OptionProblem]:
+    """Warn, at most once, if the check `argv` uses signal 0 or sudo."""
+    for place, text in _texts(argv):
+        for program, arguments in _COMMAND.findall(_COMMENT.sub("", text)):
+            if program == "sudo":
+                why = "a check without `user` cannot gain privileges, so it would always fail"
+                hint = 'add user = "root" and sandbox = false'
+                yield OptionProblem(path, f"{what} uses sudo{place}", why, hint)
+                return
+            if _SIGNAL_0.search(arguments) and (hint := _replacement(program, arguments)):
+                problem = f"{what} uses `{program} -0`{place}, which needs root"
+                yield OptionProblem(path, problem, _NO_SIGNAL, f'add user = "root"; or {hint}')
+                return
+
+
+def keepalived_warnings(
+    path: OptionPath, what: str, argv: tuple[str, ...], alias: Path = UNIT_ALIAS
+) -> Iterator[OptionProblem]:
+    """Warn if the check `argv` stops keepalived, unless the link `alias` makes that stop us."""
+    has_alias = os.path.realpath(alias).endswith("/quorumdog.service")
+    for place, text in _texts(argv):
+        rest, unit_stops = _STOPS_THE_UNIT.subn("", _COMMENT.sub("", text))
+        bypasses_systemd = _STOPS_KEEPALIVED.search(rest)
+        if bypasses_systemd or (unit_stops and not has_alias):
+            why = "that moves no VIP; only the result of the check counts"
+            hint = "make sure that it fails at that point, for example with `exit 1`"
+            if not bypasses_systemd:
+                hint += "; or make keepalived.service an alias of quorumdog (docs/migrate.md)"
+            yield OptionProblem(path, f"{what} stops keepalived{place}", why, hint)
+            return
+
+
+def _texts(argv: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+    """Yield the shell code that `argv` runs, each piece with a phrase that locates it."""
+    yield "", shlex.join(argv)
+    if argv[0].endswith("sh"):
+        yield from (("", word) for word in argv[2:3])  # sh -c CODE
+    script = executables.script_of(argv) or argv[0]
+    try:
+        if not Path(script).is_file():
+            return
+        with Path(script).open("rb") as file:
+            content = file.read(executables.WHOLE_SIZE)
+    except OSError:
+        return
+    if b"\0" not in content:
+        yield "" if script == argv[0] else f" in {script}", content.decode(errors="replace")
+
+
+def _replacement(program: str, arguments: str) -> str:
+    """Return the advice for a test by signal 0; "" if its process may be the check's own."""
+    if program == "kill":
+        found = _PIDFILE.search(arguments)
+        return f'write pidfile = "{found[1]}" instead of `command`' if found else ""
+    try:
+        words = shlex.split(_REDIRECTION.sub("", _SIGNAL_0.sub("", arguments)))
+    except ValueError:
+        words = []
+    if program == "killall":
+        names = [word for word in words if not word.startswith("-")]
+        # pgrep compares the kernel's name of a process, which has at most 15 characters.
+        words = ["-x", names[0][:15]] if len(names) == 1 and "/" not in names[0] else []
+    if not words or "$" in "".join(words):
+        return f"use `pgrep` instead, or write {_PROCESS}"
+    return f"write command = {json.dumps(['/usr/bin/pgrep', *words])}, or {_PROCESS}"

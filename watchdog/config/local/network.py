@@ -6,10 +6,8 @@ the daemon runs. A two-node mode is also checked against the local resource agen
 """
 
 import contextlib
-import fcntl
 import ipaddress
 import socket
-import struct
 import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -17,7 +15,7 @@ from typing import Final
 
 from watchdog.config import two_node
 from watchdog.config.errors import OptionProblem
-from watchdog.config.local.addresses import InterfaceAddress, broadcasts
+from watchdog.config.local.addresses import InterfaceAddress, broadcasts, interface_flags
 from watchdog.config.local.agents import service_plan
 from watchdog.config.plan import routes_of, vip_rows
 from watchdog.config.schema import Config, NodeConfig
@@ -33,7 +31,7 @@ ROUTES: Final = Path("/proc/thread-self/net")
 def interface_problems(
     config: Config, node: str, held: Sequence[InterfaceAddress]
 ) -> Iterator[OptionProblem]:
-    vips = {options.address.partition("/")[0] for options in config.vip.values()}
+    vips = {options.ip for options in config.vip.values()}
     routers = gateways()
     for vip, options in config.vip.items():
         name = options.interface_on(node)
@@ -179,6 +177,9 @@ def _static_address(
             )
 
 
+# --- the second link and the two-node modes
+
+
 def second_address_problems(
     name: str, node: NodeConfig, held: Sequence[InterfaceAddress]
 ) -> Iterator[OptionProblem]:
@@ -211,10 +212,6 @@ def second_address_problems(
         )
 
 
-_SIOCGIFFLAGS: Final = 0x8913
-_IFREQ: Final = struct.Struct("@16sH22x")
-
-
 def mode_errors(config: Config, node: str) -> Iterator[OptionProblem]:
     """Yield what would make the takeover test of the configured mode unsafe on `node`."""
     mode = two_node.mode_of(config.cluster)
@@ -227,12 +224,8 @@ def mode_errors(config: Config, node: str) -> Iterator[OptionProblem]:
 
 
 def _lacks_neighbours(interface: str) -> bool:
-    try:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-            answer = fcntl.ioctl(sock, _SIOCGIFFLAGS, _IFREQ.pack(interface.encode(), 0))
-    except OSError:
-        return False  # a missing interface has its own warning
-    return bool(_IFREQ.unpack(answer)[1] & IFF_WITHOUT_NEIGHBOURS)
+    flags = interface_flags(interface) or 0  # a missing interface has its own warning
+    return bool(flags & IFF_WITHOUT_NEIGHBOURS)
 
 
 def _reserves_first_address(network: ipaddress.IPv4Network | ipaddress.IPv6Network) -> bool:
@@ -246,7 +239,7 @@ def gateway_problems(
     """Yield a warning for each gateway that is not a neighbour on the interface of a VIP."""
     if two_node.mode_of(config.cluster) != "gateway":
         return
-    vips = {vip.address.partition("/")[0] for vip in config.vip.values()}
+    vips = {vip.ip for vip in config.vip.values()}
     own = [at for at in held if at.address not in vips and not at.network.is_loopback]
     names = {vip.interface_on(node) for vip in config.vip.values()}
     numbers = {number for number, name in socket.if_nameindex() if name in names}

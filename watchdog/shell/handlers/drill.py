@@ -23,7 +23,6 @@ from watchdog.shell.inbox import Inbox
 from watchdog.status import facts, services, switchover
 from watchdog.status.drill import (
     DRILL,
-    REASON,
     SELF_REPORT,
     SERVED,
     DrillFact,
@@ -36,7 +35,7 @@ from watchdog.status.drill import (
     failure,
 )
 from watchdog.status.parse import normalize
-from watchdog.status.reasons import ReasonCode
+from watchdog.status.reasons import DRILL_REASON, ReasonCode
 from watchdog.status.reply import StatusReply
 
 POLL_S: Final = 0.1
@@ -285,7 +284,7 @@ class DrillRun:
         self._cluster.measure_outage()
         await self._poll(METER_START_S)
         until_s = _now_s() + ANSWER_S
-        while (reply := await self._hand_over(name, REASON)).kind != OK:
+        while (reply := await self._hand_over(name, DRILL_REASON)).kind != OK:
             if _now_s() >= until_s:
                 text = f"cannot switch over to {name}: {(reply.body or {}).get('MESSAGE')}"
                 raise DrillError(failure(name, text, SEE_STATUS))
@@ -420,7 +419,9 @@ class DrillRun:
         """Return whether another command has moved the service since the drill last did."""
         last = self._body["last_move"]
         is_new = last != self._before["last_move"]
-        return bool(is_new and last and last["reason_code"] in ORDERED and last["reason"] != REASON)
+        return bool(
+            is_new and last and last["reason_code"] in ORDERED and last["reason"] != DRILL_REASON
+        )
 
     def _is_abandoned(self) -> bool:
         return self.is_cancelled or _now_s() - self.polled_s >= ABANDONED_S

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from watchdog.cli.common import clusters
+from watchdog.cli.common import clusters, local
 from watchdog.cli.common.local import LocateError, locate
 
 SOCKET = ".s.PGPOOLWD_CMD.9000"
@@ -26,7 +26,8 @@ DAMAGE = {
 @pytest.fixture
 def start(tmp_path, monkeypatch):
     """Start a process with a daemon's command line and plan; return its file and its socket."""
-    monkeypatch.setattr(clusters, "RUN_DIR", str(tmp_path / "default"))
+    for module in (clusters, local):
+        monkeypatch.setattr(module, "RUN_DIR", str(tmp_path / "default"))
     with ExitStack() as stack:
 
         def start(cluster, directory, node="a", key_file=None, prefix=()):

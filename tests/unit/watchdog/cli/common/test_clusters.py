@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from watchdog.cli.common import clusters
+from watchdog.config import PORT
 
 
 def write(folder: Path, text: str) -> Path:
@@ -38,11 +39,11 @@ def test_an_additional_cluster_derives_its_unit_and_directories_from_its_path() 
 
 def test_the_port_is_that_of_the_only_socket(tmp_path: Path) -> None:
     """With several sockets, or none, the default is used."""
-    assert clusters.port_in(str(tmp_path / "nowhere")) == clusters.PORT
+    assert clusters.port_in(str(tmp_path / "nowhere")) == PORT
     (tmp_path / ".s.PGPOOLWD_CMD.9001").touch()
     assert clusters.port_in(str(tmp_path)) == 9001
     (tmp_path / ".s.PGPOOLWD_CMD.9002").touch()
-    assert clusters.port_in(str(tmp_path)) == clusters.PORT
+    assert clusters.port_in(str(tmp_path)) == PORT
 
 
 def test_a_new_cluster_gets_free_ports_and_directories(tmp_path: Path) -> None:
