@@ -28,7 +28,10 @@ from watchdog.config.options import ANY, OPTIONS
 
 PROGRAM: Final = "quorumdog"
 METAVARS: Final = {"--config": "FILE", "--dir": "DIRECTORY"}
-"""Paths that are declared as plain strings, so that the commands report their errors themselves."""
+"""The placeholder names of options that take a path, but are declared as plain strings.
+
+They are strings so that each command reports an unusable path itself.
+"""
 SETTINGS: Final = tuple(f"{'.'.join(path)}=" for path in OPTIONS if ANY not in path)
 
 Source = Literal["words", "settings", "files", "directories", "users", "clusters"]
@@ -40,9 +43,9 @@ class Value:
 
     metavar: str
     source: Source
-    """What the shell offers for it."""
+    """What the shell completes the value from, such as file names or user names."""
     words: tuple[str, ...] = ()
-    """For the source "words"; empty if the shell cannot know the value."""
+    """The completions if `source` is "words"; empty if the shell cannot know the value."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -264,7 +267,7 @@ def _table(lines: Sequence[str]) -> Iterator[str]:
 # --- the manual pages
 
 DOCUMENTS: Final = "/opt/quorumdog/share/docs"
-"""The path of `make install`; the packages replace it with theirs."""
+"""Where `make install` puts the full manual. The packages substitute their own path."""
 ENVIRONMENT: Final = {
     "QUORUMDOG__TABLE__KEY": "Overrides a configuration option, as in"
     " `QUORUMDOG__CLUSTER__PORT=9001`. `--set` takes precedence.",

@@ -17,6 +17,7 @@ from watchdog.timing.instant import MS
 
 
 def budget(config: Config) -> list[str]:
+    """Return the lines that explain the failover times; the first names the timing profile."""
     timing = timing_of(config.cluster, config.hooks, config.timing)
     ms = in_ms(timing)
     tolerated = (ms["soft"] - ms["beacon"] - ms["rtt_max"]) / 1000
@@ -47,7 +48,7 @@ def budget(config: Config) -> list[str]:
 
 
 def summary(config: Config) -> str:
-    """Return the most important figure of the budget, in a few words."""
+    """Return the worst-case failover time as one short sentence."""
     times = failover_ms(config)
     if times is None:
         return "after a silent failure, the standby waits for an operator"
@@ -58,7 +59,10 @@ def summary(config: Config) -> str:
 
 
 def _routing(config: Config) -> str:
-    """Clients reach a VIP on `lo` only once the routers have dropped the former holder's route."""
+    """Return the words to append to a failover time if a VIP is on `lo`; otherwise "".
+
+    Clients reach such a VIP only once the routers have dropped the former holder's route.
+    """
     is_routed = any(vip.interface == "lo" for vip in config.vip.values())
     return " plus route convergence" if is_routed else ""
 

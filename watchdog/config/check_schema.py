@@ -103,7 +103,10 @@ def _user(value: object) -> str:
 
 
 def _command(value: object, info: ValidationInfo) -> tuple[str, ...]:
-    """An invalid `user` is missing from `info`. It counts as set, to cause no second error."""
+    """Parse a probe's `command`. With a `user`, it may also be one string, as in keepalived.
+
+    An invalid `user` is missing from `info`. It counts as set, to cause no second error.
+    """
     return read_command(value) if info.data.get("user", "") is None else read_script(value)
 
 
@@ -198,7 +201,7 @@ KIND_KEYS: Final[dict[str, str]] = {
 
 
 class ProbeKind(BaseModel):
-    """`[[check.NAME.probe]]`: the key that only this form of a probe has."""
+    """The `kind` key of `[[check.NAME.probe]]`. A probe directly in `[check.NAME]` has none."""
 
     model_config = STRICT
     kind: Literal[

@@ -157,6 +157,7 @@ def threshold(probe: ProbeConfig) -> float | None:
 
 
 def default_clear(most: float) -> float:
+    """Return the level below which a probe recovers: 90 % of its limit, to prevent flapping."""
     return round(most * 0.9, 2)
 
 
@@ -348,6 +349,7 @@ def _is_needed_to_lead(check: CheckConfig) -> bool:
 
 
 def expectation(config: Config, node: str) -> dict[str, Any]:
+    """Return what the node process must know about the health checks, such as whether any run."""
     table = config.lifecheck
     checks = () if config.is_witness(node) else config.check.values()
     follows = any(map(_is_needed_to_lead, checks))
@@ -419,7 +421,10 @@ def _probe_row(probe: ProbeConfig) -> dict[str, Any]:
 
 
 def _delegation(probe: ProbeConfig) -> dict[str, Any]:
-    """Return the options of a command with a `user`. Other probes keep their earlier digests."""
+    """Return the extra settings of a command probe that runs as a `user`; {} for other probes.
+
+    Their settings must stay as in earlier versions, because nodes compare digests of them.
+    """
     options = probe.options
     if not isinstance(options, CommandOptions) or options.user is None:
         return {}

@@ -24,6 +24,7 @@ def cluster_id(name: str) -> bytes:
 
 
 def final_weights(cluster: ClusterConfig, nodes: Mapping[str, NodeConfig]) -> dict[str, int]:
+    """Return the vote weight of each node, after applying the tie-breaker."""
     if cluster.tie_breaker is None:
         return {name: node.weight for name, node in nodes.items()}
     return {name: 2 * node.weight + (name == cluster.tie_breaker) for name, node in nodes.items()}

@@ -213,6 +213,7 @@ def lookup(path: OptionPath) -> Option | None:
 
 
 def siblings(path: OptionPath) -> list[str]:
+    """Return the keys that are valid in the same table as `path`, for "did you mean" hints."""
     if len(path) == 1:
         return [*TABLES, *NAMED]
     if path[0] == "check":

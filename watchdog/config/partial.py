@@ -100,6 +100,7 @@ class PartialConfig:
     def config(self) -> Config:
         """Return the complete configuration. There must be no errors."""
         assert not self.errors
+        # Each table is validated already, and its converted values would not pass a second time.
         return Config.model_construct(**{name: getattr(self, name) for name in Config.model_fields})
 
 
@@ -306,6 +307,8 @@ _EXAMPLE = 'write for example process = "/usr/sbin/haproxy" or tcp = "127.0.0.1:
 
 @dataclass
 class _Parser:
+    """Validates tables with pydantic, and collects their errors instead of raising the first."""
+
     errors: list[OptionProblem] = field(default_factory=list)
 
     def validated(self, model: type[Model], path: OptionPath, value: object) -> Model | None:

@@ -39,6 +39,10 @@ def resolve(
     accept_membership: bool = False,
     record: str | None = None,
 ) -> dict[str, Any]:
+    """Return the plan for `node`.
+
+    After a package upgrade, processes of two versions read it, so its keys must not be renamed.
+    """
     config = loaded.config
     cluster, server = config.cluster, postgresql_plan(config, node)
     is_witness = config.is_witness(node)
@@ -226,6 +230,7 @@ def table_digests(config: Config) -> dict[str, str]:
 
 
 def _shared(table: BaseModel) -> dict[str, Any]:
+    """Return the options of `table` that must be equal on all nodes."""
     fields = type(table).model_fields
     return table.model_dump(exclude={key for key in fields if LOCAL in fields[key].metadata})
 

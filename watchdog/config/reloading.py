@@ -44,6 +44,7 @@ class ReloadResult(NamedTuple):
 
 
 def options_of(config: Config) -> Options:
+    """Return the option values that a reload compares, to find out what has changed."""
     found: Options = {}
     for table in ("cluster", "hooks", "timing", "ipc", "lifecheck"):
         values = getattr(config, table).model_dump()
@@ -86,6 +87,7 @@ def obstacles(running: PlanDocument, wanted: PlanDocument) -> Iterator[OptionPro
             OLDER_DAEMON,
             RESTART,
         )
+    # The key `notify` marks a main process that can run scripts as other users.
     for check in () if "notify" in running else (wanted["lifecheck"] or {}).get("checks", ()):
         if any("user" in probe["options"] for probe in check["probes"]):
             yield OptionProblem(
@@ -113,7 +115,10 @@ def obstacles(running: PlanDocument, wanted: PlanDocument) -> Iterator[OptionPro
 
 
 def _vip_obstacles(running: PlanDocument, wanted: PlanDocument) -> Iterator[OptionProblem]:
-    """Refuse VIPs that the running daemon does not support, whatever the new timing allows."""
+    """Refuse VIPs and routes that the running daemon does not support.
+
+    The limits are those of the running timing, because a reload cannot change it.
+    """
     count, most = len(wanted["vips"]), running.get("vips_max", ALWAYS_ALLOWED)
     routes = routes_from(wanted["routes"])
     yield from route_count_errors(routes, count, running["timing_ms"]["drop"])
@@ -140,8 +145,10 @@ def reloaded(running: PlanDocument, wanted: PlanDocument, config: Config) -> Rel
     old, new = running["source"]["options"], wanted["source"]["options"]
     differing = [name for name in {**old, **new} if _differs(name, old, new)]
     kept = {name: old.get(name) for name in differing if _needs_restart(name, running, wanted)}
+    # Start from the running plan, so that whatever is not named below keeps its value.
     plan = copy.deepcopy(dict(running))
     plan |= {key: copy.deepcopy(wanted[key]) for key in _LIVE_KEYS}
+    # A key that the running plan lacks means a main process too old for that feature.
     if "externals" in running:
         plan["externals"] = wanted["externals"]
     if running.get("fence") and wanted["fence"]:
@@ -266,6 +273,7 @@ def _of_table(table: str, options: Options) -> Options:
 
 
 def _digests(config: Config, kept: Options, timing: Mapping[str, Any]) -> dict[str, str]:
+    """Return the digests of the tables as they are in effect, with the old values in `kept`."""
     tables = {
         table: getattr(config, table).model_copy(update=_of_table(table, kept))
         for table in ("cluster", "hooks", "ipc")
@@ -349,7 +357,7 @@ def service_effects(running: PlanDocument, plan: PlanDocument) -> Iterator[str]:
 
 
 def _causes(service: ServicePlan, disturbed: Mapping[str, ServicePlan]) -> Sequence[str]:
-    """Return the `disturbed` services with which `service` must stop."""
+    """Return the dependencies of `service` whose start or restart (`disturbed`) restarts it too."""
     return [
         name
         for name in service.after

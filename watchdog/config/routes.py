@@ -21,8 +21,11 @@ from watchdog.system.netlink import ROUTE_METRICS, ROUTE_SCOPES, ROUTE_TYPES
 
 LABEL_SIZE_MAX: Final = 15
 IPV6_METRIC: Final = 1
-"""The default for IPv6 routes. It is the best one, like the default of 0 for IPv4. With the
-kernel's default of 1024, a route would collide with the host's own for the same destination."""
+"""The default metric of IPv6 routes: the most preferred one, like the 0 of IPv4.
+
+With the kernel's default of 1024, a route would collide with the host's own for the same
+destination.
+"""
 TABLE_DIRECTORIES: Final = ("/etc/iproute2", "/usr/share/iproute2", "/usr/lib/iproute2")
 _TABLES: Final = {"default": 253, "main": 254, "local": 255}
 _SYNONYMS: Final = {

@@ -60,6 +60,7 @@ _MOVED_BY_DEESC: Final = {"deesc", "ticket", "hard", "promise"}
 
 
 def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
+    """Yield the conflicts between options. Rules that need an invalid table are skipped."""
     yield from _addresses(partial)
     yield from vips.external_errors(partial)
     first = next((name for name, node in partial.nodes.items() if not node.is_witness), "")
@@ -412,6 +413,7 @@ def _profile_hint(cluster: ClusterConfig) -> str:
 
 
 def _option_to_change(text: str, hooks: HooksConfig, table: TimingConfig) -> OptionPath:
+    """Return the option at whose line to report the violated timing constraint `text`."""
     words = set(text.replace("*", " ").replace("+", " ").replace("(", " ").split())
     for name in table.model_fields_set & words:
         return ("timing", name)

@@ -270,7 +270,10 @@ class VipConfig(BaseModel):
         return self.address.partition("/")[0]
 
     def compared(self) -> dict[str, Any]:
-        """Return the options that nodes compare. `label` and `routes` count only if set."""
+        """Return the options that must be equal on all nodes.
+
+        `label` and `routes` are included only if set, so that the result matches older versions'.
+        """
         newer = {"label": self.label, "routes": self.routes}
         return self.model_dump() | {key: value for key, value in newer.items() if value}
 
@@ -378,7 +381,7 @@ class IpcConfig(BaseModel):
 
 
 class LifecheckConfig(BaseModel):
-    """`[lifecheck]`: other sources of verdicts, and what happens when the lifecheck is lost."""
+    """`[lifecheck]`: external health checkers, and what happens if health reports stop."""
 
     model_config = STRICT
     method: Literal["heartbeat", "external", "none"] = "heartbeat"

@@ -73,7 +73,10 @@ class SuspiciousCharacter(NamedTuple):
 
 
 def first_odd(text: str, corrected: str) -> SuspiciousCharacter | None:
-    """Describe the first non-ASCII character from where `text` and `corrected` differ, or None."""
+    """Describe the first look-alike or invisible character in `text`; None if there is none.
+
+    `corrected` is the same text with such characters replaced or removed.
+    """
     for place, char in enumerate(text):
         if not char.isascii() and not corrected.startswith(text[: place + 1]):
             what = f"{named(char)} as character {place + 1}"
@@ -216,6 +219,7 @@ _home: Final = re.compile(r"(^|\s)~|\$\{?(HOME|USER|PWD)\b").search
 def with_suggestions(
     found: list[OptionProblem], model: type[BaseModel], prefix: OptionPath, raw: object
 ) -> list[OptionProblem]:
+    """Try to give each problem in the table `raw` a hint with a value that `model` accepts."""
     return [_with_suggestion(problem, model, prefix, raw) for problem in found]
 
 

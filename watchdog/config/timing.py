@@ -21,7 +21,7 @@ LATE_MS: Final = {"rt": 10, "nice": 64, "normal": 241}
 SLACK_LEAST_MS: Final = {"rt": 20, "nice": 80, "normal": 250}
 """The smallest permitted allowance for scheduling delays (`slack`) in ms, by scheduling class."""
 SLACK_RAISED_MS: Final = {"rt": 0, "nice": 80, "normal": 300}
-"""A profile's allowance for scheduling delays is raised to at least this, by scheduling class."""
+"""The `slack` in ms that replaces a profile's smaller one, by scheduling class."""
 FSYNC_MS: Final = 12
 """The slowest disk write that the timing profiles allow for."""
 WATCHDOG_MARGIN_MS: Final = 200
@@ -231,6 +231,7 @@ def _soft(ms: Mapping[str, int], scheduling: str) -> list[str]:
 
 
 def _hard(ms: Mapping[str, int], scheduling: str) -> list[str]:
+    """Return error messages if the VIPs might still be up when another node can be elected."""
     held = max(ms["deesc"] + ms["drop"], ms["ticket"])
     found = _at_most(
         "I2: soft + max(deesc + drop, ticket) + slack",

@@ -21,7 +21,10 @@ MODE: Final = ("cluster", "two_node")
 GATEWAY: Final = ("cluster", "gateway")
 GATEWAYS_MAX: Final = 4
 GATEWAY_SOFT_MIN_MS: Final = 800
-"""A shorter lease needs more probes than the ICMP and ARP rate limits of routers allow."""
+"""The shortest lease that `two_node = "gateway"` accepts.
+
+A shorter one needs more probes than the ICMP and ARP rate limits of routers allow.
+"""
 AUTOMATIC: Final = ("fence", "gateway")
 STOPS_A_FENCE: Final = ("veto", "release", "elsewhere")
 """The values of `on_fail` with which a failed check keeps the standby from fencing."""
@@ -69,7 +72,7 @@ def gateways_of(cluster: ClusterConfig) -> tuple[str, ...]:
 
 
 def active_mode(cluster: ClusterConfig, nodes: Mapping[str, NodeConfig]) -> str:
-    """Return the mode that takes effect with these members; "" if it is off or dormant."""
+    """Return the `two_node` mode in effect; "" if it is off, or there are not exactly two nodes."""
     return mode_of(cluster) if len(nodes) == 2 else ""
 
 

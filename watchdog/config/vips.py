@@ -21,11 +21,17 @@ from watchdog.plan.model import ROUTES_MAX, VIPS_MAX, ExternalPlan, RoutePlan
 from watchdog.providers.catalog import SHIPPED, conflicts
 
 VIPS_PER_MS: Final = 3
-"""A removal takes about a fifth of this; it may also have to wait for a renewal of the VIPs."""
+"""How many VIPs are allowed for each ms of `drop`, the time reserved for removing them.
+
+The removal itself takes about a fifth of that time, but may have to wait for a renewal of the VIPs.
+"""
 ALWAYS_ALLOWED: Final = 16
-"""The limit of versions up to 0.2.0, which had it with any timing."""
+"""This many VIPs are allowed with any timing, because versions up to 0.2.0 allowed them."""
 INTERFACES_MAX: Final = 64
-"""The guardian keeps two sockets open for each, and a netfilter chain has at most 255 devices."""
+"""The largest number of interfaces that may have VIPs.
+
+The daemon keeps two sockets open for each, and a netfilter chain has at most 255 devices.
+"""
 
 
 def vips_max(drop_ms: int) -> int:
@@ -45,7 +51,10 @@ def count_errors(count: int, drop_ms: int) -> Iterator[OptionProblem]:
 def route_count_errors(
     routes: Iterable[RoutePlan], vip_count: int, drop_ms: int
 ) -> Iterator[OptionProblem]:
-    """Each next hop counts like a VIP, because it takes as long to renew and to remove."""
+    """Report if the VIPs have more routes than are supported, or can be removed within `drop_ms`.
+
+    Each next hop counts like a VIP, because it takes as long to renew and to remove.
+    """
     count = sum(len(route.hops) or 1 for route in routes)
     if count > ROUTES_MAX:
         what = f"the VIPs have {count} routes, but at most {ROUTES_MAX} are supported"
@@ -104,6 +113,7 @@ def external_errors(partial: PartialConfig) -> Iterator[OptionProblem]:
     for name, table in partial.external.items() if partial.nodes_are_valid else ():
         found += _params(name, table, partial.nodes)
     yield from found
+    # A table that has an error is not examined further, which would only add its consequences.
     invalid = {one.path[:2] for one in (*found, *partial.errors)}
     yield from dict.fromkeys(
         OptionProblem(("external", plan.name), f"[external.{plan.name}]: {what}", "", hint)
@@ -123,7 +133,10 @@ def _leading(nodes: Mapping[str, NodeConfig]) -> list[str]:
 
 
 def _duplicates(partial: PartialConfig) -> Iterator[OptionProblem]:
-    """One address may have several tables, for example one for each route table."""
+    """Report `[external.NAME]` tables with the same address, provider and parameters.
+
+    The address alone may repeat, for example once for each route table.
+    """
     seen: dict[str, str] = {}
     for name, table in partial.external.items():
         first = seen.setdefault(repr((table.address, table.provider, table.params)), name)

@@ -1,4 +1,8 @@
-"""The report of a drill, and the facts with which the nodes take part in one."""
+"""The data of `quorumdog drill`, which switches over to each standby to prove that it can serve.
+
+`DrillReport` is the result for the operator. The nodes coordinate a drill with facts: small records
+that each one publishes to its peers under a topic name (see facts.py).
+"""
 
 from enum import StrEnum
 from typing import Final, TypedDict
@@ -27,21 +31,26 @@ class NodeFailure(TypedDict):
 
 
 class DrillFact(TypedDict):
-    """Published by the node that runs a drill. Every node answers each `round`."""
+    """A request to all nodes, published by the one that runs a drill.
+
+    Each node answers every new `round` number with a `SelfReport`.
+    """
 
     id: int
     round: int
     vips: list[str]
     targets: list[str]
-    """The ports and URLs that all nodes but the coordinator are to probe at `vips`; and
-    `router`, which the coordinator probes."""
+    """The ports and URLs that the other nodes are to probe at the coordinator's `vips`.
+
+    The special target `router` is probed by the coordinator itself.
+    """
     node: str
-    """The node that has just passed, or else has the `failure`."""
+    """The node that was tested last. It has passed, unless `failure` is set."""
     failure: NodeFailure | None
 
 
 class SelfReport(TypedDict):
-    """A node's answer to a round. Only the coordinator sends the fields after `results`."""
+    """A node's answer to a `DrillFact`. Only the coordinator sends the fields after `results`."""
 
     id: int
     round: int
@@ -53,9 +62,15 @@ class SelfReport(TypedDict):
     """The time within which all its services and checks are monitored once."""
     move_timeout_s: float
     parts: str
-    """What it runs, such as `escalation hook, service web`. A witness knows no services."""
+    """What the node runs, as text such as `escalation hook, service web`.
+
+    It is sent because the drill may run on a witness, which knows no services.
+    """
     doubt: str
-    """A check that does not pass or has no result yet, or the service that `has_failed`."""
+    """Why the node is not proven to work: a check that fails or has no result yet.
+
+    If `has_failed` is set, this describes a failed service instead.
+    """
     has_failed: bool
 
 
@@ -90,7 +105,7 @@ def failure(node: str | None, text: str, remedy: str) -> DrillFailure:
 
 
 class DrillReport(TypedDict):
-    """docs/reference/commands.md describes the fields."""
+    """The progress or result of a drill, as `--json` prints it (docs/reference/commands.md)."""
 
     id: int
     result: str

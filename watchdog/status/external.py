@@ -1,4 +1,7 @@
-"""What each node publishes about the external addresses, so that all report the same status."""
+"""What each node tells its peers about the external addresses, so that all report the same status.
+
+An external address is one that a provider, such as a cloud API, routes to the coordinator.
+"""
 
 from collections.abc import Mapping
 from functools import lru_cache
@@ -10,7 +13,10 @@ from watchdog.status.reply import ExternalStatus
 
 TOPIC: Final = "external"
 AWAITED: Final = "external_awaited"
-"""A node that publishes this topic is not a ready coordinator. The value has no meaning."""
+"""The topic that a coordinator publishes while it waits for an address, and so is not ready.
+
+Only the presence of the topic matters, not its value.
+"""
 
 
 class Holder(NamedTuple):
@@ -35,11 +41,11 @@ class AddressRow(NamedTuple):
 
 class ExternalFact(TypedDict):
     rows: dict[str, list[str]]
-    """By `ExternalPlan.key`."""
+    """The fields of an `AddressRow` as strings, for each address by its `ExternalPlan.key`."""
 
 
 def encode(rows: Mapping[str, AddressRow]) -> bytes:
-    """Return the fact, with its texts shortened as far as necessary; b"" without rows."""
+    """Encode `rows` for the peers, shortening the texts until they fit; b"" without rows."""
     for size in (*range(240, 0, -20), 0) if rows else ():
         if data := facts.encode({"rows": {key: _columns(row, size) for key, row in rows.items()}}):
             return data

@@ -111,7 +111,7 @@ class FailoverCode(StrEnum):
 
 
 class Severity(StrEnum):
-    """From the most to the least severe. Only the first two make `status` exit with 1."""
+    """How serious a problem is, worst first. Only the first two make `status` exit with 1."""
 
     OUTAGE = "outage"
     """Clients are affected now."""
@@ -136,18 +136,21 @@ class Problem(NamedTuple):
     node: str | None
     code: str
     impact: Impact
-    """On the coordinator, only FAILOVER has an effect."""
+    """What the problem prevents. If `node` is the coordinator, only FAILOVER has an effect."""
     text: str
     remedy: str
     severity: Severity = Severity.PROBLEM
     explains: tuple[str, ...] = ()
-    """The codes of its consequences on the same node or on none, which are then not listed."""
+    """The codes of the problems that this one causes, on the same node or in the whole cluster.
+
+    They are not listed beside it.
+    """
     allows_switchover: bool = False
-    """Its impact applies only if the coordinator dies, not if it hands over."""
+    """True if the problem hinders only a failover, and a planned switchover still works."""
     wins_anyway: bool = False
-    """The election ignores it, so the node may become the coordinator and remain so."""
+    """True if the election ignores the problem, so the node may still become and stay leader."""
     is_detailed: bool = False
-    """It comes from the status reply, and replaces a rule's problem with the same node and code."""
+    """True if this replaces a less specific problem with the same node and code."""
 
     @property
     def blocks_switchover(self) -> bool:
@@ -170,10 +173,13 @@ class Problem(NamedTuple):
 LEADERLESS: Final = (FailoverCode.NO_COORDINATOR, FailoverCode.NOT_A_MEMBER)
 """The problems of a node that follows no coordinator."""
 POSTGRESQL_PREFIX: Final = "postgresql_"
-"""Precedes the code of a problem that a node's PostgreSQL manager reports."""
+"""The prefix of the codes of problems that a node's PostgreSQL manager reports."""
 
 RESET_REMEDY: Final = "; after the repair: quorumdog service reset "
-"""Ends the alarm SERVICE_FAILED. Its finding omits this, because a finding has its own remedy."""
+"""The advice at the end of the text of the alarm SERVICE_FAILED.
+
+It is cut off when the alarm becomes a problem, which has its own field for the remedy.
+"""
 
 ALARM_CODES: Final = {
     "STORAGE_BAD": FailoverCode.STORAGE_BAD,

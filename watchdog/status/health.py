@@ -61,11 +61,14 @@ CONSEQUENCES: Final[dict[str, tuple[str, ...]]] = {
     "postgresql_keeper_down": (Code.KEEPER_DOWN,),
     "postgresql_server_down": (Code.NOT_FOLLOWING, Code.SERVICE_UNREACHABLE),
 }
-"""What a problem always explains on its node, besides its own `explains`."""
+"""Maps a problem's code to the codes of the problems that it causes on the same node.
+
+A single problem can name further ones in its field `explains`.
+"""
 
 
 def with_symptoms(found: Sequence[Problem], symptoms: Iterable[Problem]) -> list[Problem]:
-    """Add `symptoms` to `found`. Those with the node and code of a known problem merge with it."""
+    """Return the problems of both lists, merging those that have the same node and code."""
     merged = [*found]
     known = {(one.node, one.code): at for at, one in enumerate(found)}
     for symptom in symptoms:
@@ -82,6 +85,7 @@ def with_symptoms(found: Sequence[Problem], symptoms: Iterable[Problem]) -> list
 
 
 def without_consequences(problems: Iterable[Problem]) -> list[Problem]:
+    """Return `problems` without those that another one in the list has caused."""
     listed = dict(enumerate(dict.fromkeys(problems)))
     positions = {at: at for at in listed}
     for at in range(len(listed)):
@@ -110,6 +114,7 @@ def _worse(one: Problem, other: Problem) -> Severity:
 
 
 def _absorb(cause: Problem, other: Problem) -> Problem:
+    """Return `cause`, made at least as serious as the problem `other` that it hides."""
     cause = cause._replace(severity=_worse(cause, other))
     if cause.node != other.node:
         return cause
@@ -130,13 +135,16 @@ _ORDER: Final = {severity.value: at for at, severity in enumerate(Severity)}
 
 class Switchover(NamedTuple):
     target: str | None
-    """None if no node could take over."""
+    """The node that would take over; None if no node could."""
     obstacles: list[FailoverProblem]
-    """Why the switchover would be refused or would not restore the service; [] if it would."""
+    """Why the switchover would be refused or would not restore the service; [] if it works."""
 
 
 def problems(body: StatusReply) -> list[FailoverProblem]:
-    """Return every problem of the cluster, the most severe first. The daemon may be older."""
+    """Return every problem of the cluster, the most severe first.
+
+    A daemon before 0.4.0 sends no complete list, so it is then derived from the rest of the reply.
+    """
     readiness = body["failover"]
     if readiness and readiness["successors"] is not None:
         found = readiness["problems"]
@@ -189,7 +197,7 @@ def switchover(body: StatusReply, target: str | None = None) -> Switchover:
 
 
 def _is_held_back(body: StatusReply, name: str) -> bool:
-    """Return whether WAL replay is delayed or paused on `name`, which a primary would refuse."""
+    """Return whether WAL replay is delayed or paused on `name`, which prevents a switchover."""
     servers = (row["postgresql"] for row in body["nodes"] if row["name"] == name)
     codes = (one["code"] for one in problems(body) if one["node"] == name)
     is_delayed = any(one and one["role"].startswith("delayed") for one in servers)
@@ -221,7 +229,10 @@ def _why_not(body: StatusReply, target: str | None) -> str:
 
 
 def _of_older_daemon(body: StatusReply) -> Iterator[Problem]:
-    """Yield the problems that a daemon before 0.4.0 lists, with the exit code that they had."""
+    """Yield the problems that a daemon before 0.4.0 lists.
+
+    Each gets the severity that gives the same exit code as that version's `status`.
+    """
     readiness = body["failover"]
     listed = readiness["problems"] if readiness else []
     for one in listed:

@@ -16,17 +16,26 @@ from watchdog.status.reply import NodePostgresql, StatusReply
 KEY: Final = "problems"
 """The JSON key under which the PostgreSQL manager reports its problems."""
 WARNINGS_KEY: Final = "warnings"
-"""The same for findings that change no exit code. Versions before 0.4.0 ignore them."""
+"""The JSON key of the manager's warnings, which do not change the exit code of `status`.
+
+Versions before 0.4.0 ignore them.
+"""
 SYNCHRONOUS_KEY: Final = "confirming"
 """The JSON key under which the primary's manager publishes which members confirm commits."""
 TOPIC: Final = "postgresql"
 FACT_KEY: Final = "summary"
-"""The topic of a `ServerFact`, and the key under which the manager gives it to its node process."""
+"""The JSON key under which the PostgreSQL manager gives a `ServerFact` to its node process.
+
+The node process publishes it to the peers under TOPIC.
+"""
 STANDBY: Final = "standby"
 RESTORED: Final = "restored"
 NOT_PREPARED: Final = "it has been neither prepared nor cloned"
 RESTORE_UNFINISHED: Final = "restore_unfinished"
-"""The codes of a server that waits for an operator. The first also raises an alarm."""
+"""Like RESTORED, the problem code of a server that waits for an operator.
+
+Only RESTORED also raises an alarm.
+"""
 OUTAGES: Final = (
     "commits_wait",
     "commits_stalled",
@@ -42,7 +51,7 @@ DRIFT_FAULTS: Final = (
     "collation_differs",
     "library_missing",
 )
-"""The codes of a standby that would fail clients whom the primary serves."""
+"""The problem codes of a standby whose setup differs, so clients would fail after a failover."""
 NOT_COMPARED: Final = "not_compared"
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
@@ -67,7 +76,8 @@ class NodeProblem(NamedTuple):
 class ConfirmingMembers(NamedTuple):
     """The synchronous standbys (`nodes`), any `number` of which suffice to confirm a commit.
 
-    A failover waits while that many are absent, as they may have a commit's only copies. 0: async.
+    A failover waits while that many are absent, as they may have a commit's only copies. With
+    asynchronous replication, `number` is 0.
     """
 
     number: int = 0
@@ -89,11 +99,14 @@ class ServerFact(TypedDict):
     stalled_s: int
     """For how long its disk has completed no write; 0 if it works."""
     replaced_in_s: int | None
-    """When a standby takes over because of that; None if none would."""
+    """Seconds until a standby takes over because of the stalled disk; None if none would."""
 
 
 def node_status(name: str, own: ServerFact, primary: ServerFact | None) -> NodePostgresql:
-    """Describe the server of node `name`. Only the primary knows its lag, and if commits wait."""
+    """Return the role, timeline and lag of the server on node `name`, which has published `own`.
+
+    Only the `primary` knows a standby's lag, and whether it is synchronous.
+    """
     role = own["role"]
     lag = primary["lags"].get(name) if primary and role.endswith(STANDBY) else None
     if primary and role == STANDBY and lag is not None:

@@ -221,7 +221,10 @@ class NodeStatus(TypedDict):
     called_dead_by: list[str]
     postgresql: NodePostgresql | None
     services: dict[str, str] | None
-    """The state of each service on a peer. Unlike `services` of the reply, a witness has it."""
+    """The state of each service on this member.
+
+    A witness reports this too, although its reply has no top-level `services`.
+    """
     vetoed: bool
     config_differs: list[str]
     reason: str
@@ -336,7 +339,10 @@ class TwoNodeStatus(TypedDict):
     waiting: str
     """Why this node does not take over from its absent peer; "" unless it is waiting."""
     takeover_command: str | None
-    """None unless it is waiting, and also while it has no network or no gateway answers."""
+    """The command with which an operator lets this node take over from its absent peer.
+
+    None if the node is not waiting, has no network, or gets no answer from a gateway.
+    """
 
 
 class ElectionStatus(TypedDict):

@@ -1,4 +1,7 @@
-"""The facts from which every node can tell whether another one could be the coordinator."""
+"""What each node tells its peers about its VIPs, hooks, services and health checks.
+
+From these records (facts), every node can tell whether another one could be the coordinator.
+"""
 
 from collections.abc import Sequence
 from functools import lru_cache
@@ -15,7 +18,10 @@ CHECK_COLUMNS: Final = ("name", "verdict", "on_fail", "when", "reason", "overdue
 
 
 class RoleFact(TypedDict):
-    """What a node would do as the coordinator, without what may differ, such as interfaces."""
+    """The VIPs, hooks and services that a node would run as the coordinator.
+
+    Settings that may differ between nodes, such as interfaces, are left out.
+    """
 
     vips: list[str] | None
     """Each as ADDRESS/PREFIX; None if they are too many for a fact."""
@@ -23,7 +29,7 @@ class RoleFact(TypedDict):
     vip_digest: str
     hooks: list[str]
     services: dict[str, str]
-    """The `where` of each service."""
+    """The `where` option of each service: "coordinator", "everywhere" or "promoted"."""
     postgresql: bool
 
 

@@ -33,9 +33,10 @@ class SwitchoverError(Exception):
 
 
 def choose(body: StatusReply, wanted: str | None, able: Collection[str], *, force: bool) -> str:
-    """Return the target of a switchover, real or dry. Raises SwitchoverError.
+    """Return the node to switch over to: `wanted`, or else the best. Raises SwitchoverError.
 
-    `able` are the nodes that the election would accept. `force` overrides only predictions.
+    A dry run uses this too, so it predicts the real choice. `able` are the nodes that the election
+    would accept. `force` accepts any of them, even one that is expected not to serve.
     """
     leader = body["coordinator"]
     if leader is None:
@@ -62,7 +63,10 @@ def obstacles(body: StatusReply) -> dict[str, FailoverProblem]:
 
 
 def is_settling(body: StatusReply, name: str) -> bool:
-    """Return whether `name` is held back only by what is normal just after a start or a move."""
+    """Return whether all obstacles to a switchover to `name` are normal after a start or a move.
+
+    Such obstacles clear by themselves, so it is worth waiting.
+    """
     reasons = [row["reason_code"] for row in body["nodes"] if row["name"] == name]
     if not reasons or name == body["coordinator"]:
         return False
@@ -72,9 +76,10 @@ def is_settling(body: StatusReply, name: str) -> bool:
 
 
 class Progress:
-    """A switchover that was accepted at `now_s`. `initial` is the status from before it.
+    """Follows a switchover through successive status replies, until it succeeds or fails.
 
-    `needed_s` is the time for stopping or starting services that the local node does not know.
+    It was accepted at `now_s`, and `initial` is the status from before. `needed_s` extends the
+    timeouts, for stopping or starting services that the local node does not know.
     """
 
     def __init__(self, initial: StatusReply, now_s: float, needed_s: float = 0) -> None:
@@ -115,7 +120,11 @@ class Progress:
 
 
 def _coordinator(body: StatusReply) -> str | None:
-    """Return the coordinator. A node that cannot stop follows none, but knows its peers' states."""
+    """Return the name of the coordinator; None if there is none.
+
+    A node that has failed to stop its services or release the VIPs follows no coordinator. The
+    states of its peers then show which one leads.
+    """
     is_stuck = any(alarm["name"] == OFF_FAILED for alarm in body["alarms"])
     if body["coordinator"] is not None or not is_stuck:
         return body["coordinator"]
@@ -136,7 +145,11 @@ def handover_failure(body: StatusReply, before: str | None) -> str:
 
 
 def _is_ready(body: StatusReply, successor: str, elapsed_s: float, needed_s: float) -> bool:
-    """The daemon kills a hook that times out. Older daemons do not report whether it has ended."""
+    """Return whether `successor` has its VIPs, hook and services up. Raises SwitchoverError.
+
+    The wait is limited, because the daemon kills a hook that times out. Older daemons do not report
+    whether the hook has ended, and count as ready.
+    """
     advice = f"`quorumdog status` and the log on {successor} show the reason"
     if _coordinator(body) != successor:
         raise SwitchoverError(_reverted(body, successor), advice)

@@ -1,7 +1,8 @@
-"""Finds the problems that a status reply shows by itself, such as a lost quorum or an alarm.
+"""Finds the problems that are visible in a status reply, such as a lost quorum or an alarm.
 
-The daemon merges them with those of its readiness rules, which often know the cause. A client does
-the same with the reply of a daemon older than 0.4.0, so that both give the same exit code.
+The daemon merges them with the results of its own failover tests (core/readiness), which often know
+the cause. A client does the same with the reply of a daemon older than 0.4.0, so that both give the
+same exit code.
 """
 
 import re
@@ -62,7 +63,10 @@ def split_remedy(message: str) -> tuple[str, str]:
 
 
 def attributed(node: str, message: str) -> tuple[str, str]:
-    """Return the cause and the remedy in a message of `node`, worded for a reader on any node."""
+    """Split a message of `node` into cause and remedy, and put its name for "here" or "this node".
+
+    The result may be displayed on any node.
+    """
     cause, remedy = split_remedy(message)
     named = re.sub(r"(?<= )here\b|(?<=^PostgreSQL)(?=:)", f" on {node}", cause)
     named = named.replace("  on ", " on ").replace("this node", node)

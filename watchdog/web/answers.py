@@ -137,10 +137,11 @@ _size: Final = re.compile(r"(\d{1,20}(?:\.\d*)?|\.\d+)([eE]\d\d?)? *([kMGT]?B)?"
 
 
 def primary(status: StatusReply, age_s: float, _query: Query) -> HealthAnswer:
-    """Succeed if this node serves under a lease, unless its server is known not to.
+    """Succeed if this node is the serving coordinator, unless PostgreSQL is known to be down.
 
-    A node serves only once a quorum has confirmed its primary. So neither a sample from before the
-    promotion nor a restart of the keeper fails the check. Only a pause lets it keep a standby.
+    A node serves only once a quorum has confirmed its primary. The check therefore passes even if
+    the last sample of the server is missing, or predates the promotion. Only during a pause can the
+    coordinator's server really be a standby.
     """
     found, role = serving(status, age_s), _role(status)
     is_paused = any(work["kind"] == "pause" for work in status["planned_work"])
@@ -170,6 +171,7 @@ def replica(status: StatusReply, _age_s: float, query: Query, kind: str = "") ->
 
 
 def readable(status: StatusReply, age_s: float, query: Query, kind: str = "") -> HealthAnswer:
+    """Succeed if the local server can take reads: it is the primary or a working standby."""
     if status["state"] != "COORDINATOR":
         return replica(status, age_s, query, kind)
     if why := _missing_tag(query):

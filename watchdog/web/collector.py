@@ -229,6 +229,8 @@ MOVES_MAX: Final = 8
 
 
 class PageCollector:
+    """Collects the data of the web page and renders it. All browsers share one cached result."""
+
     def __init__(
         self,
         names: tuple[str, ...],

@@ -44,6 +44,7 @@ class ConnectionLimiter:
         source = source_of(address)
         same = [client for client in self._clients if client.source == source]
         is_full = len(self._clients) >= TOTAL_MAX
+        # A source at its own limit displaces only its own connections.
         competing = same if len(same) >= PER_SOURCE_MAX else list(self._clients) if is_full else []
         if competing:
             idle = [client for client in competing if not client.is_busy]

@@ -38,6 +38,8 @@ class StatusResult:
 
 
 class NodeClient:
+    """Fetches the status of the node process, with at most one request under way."""
+
     def __init__(
         self,
         path: Path,
@@ -75,6 +77,7 @@ class NodeClient:
 
     async def _ask(self) -> StatusResult:
         self.status_requests += 1
+        # The age counts from the request, so the remaining lease is never overestimated.
         asked_s = self._now_s()
         try:
             async with asyncio.timeout(TIMEOUT_S):

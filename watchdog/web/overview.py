@@ -131,7 +131,7 @@ class Overview:
     """The failover readiness in one line; "" if the node does not report it."""
     quorum: str
     two_node: str
-    """The two-node mode and who has the deciding vote; "" if no mode is configured."""
+    """The `two_node` mode, and which node may lead alone; "" if no mode is configured."""
     loss_bytes: float | None
     """The WAL that a PostgreSQL failover would lose now; None if unknown or not applicable."""
     problems: tuple[ProblemRow, ...]

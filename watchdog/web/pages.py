@@ -63,6 +63,7 @@ class HttpRoutes:
             body = b"" if method == "OPTIONS" else await self._collector.latest()
             return web.Response(headers=headers, body=body)
         code, kind, body = await self._page(method, path, query)
+        # Unknown paths share one label, so that clients cannot create metric series at will.
         self._requests[path if path in self._paths else "other", code] += 1
         headers = {**HEADERS, "Content-Type": kind}
         return web.Response(status=code, headers=headers, body=b"" if method == "OPTIONS" else body)

@@ -165,6 +165,7 @@ class ConnectionAcceptor(Protocol):
 async def accept(
     listener: socket.socket, acceptor: ConnectionAcceptor, limiter: ConnectionLimiter, log: WebLog
 ) -> None:
+    """Accept connections until cancelled, and pass those within the limits to `acceptor`."""
     errors = 0
     async with asyncio.TaskGroup() as tasks:
         while True:

@@ -42,6 +42,7 @@ HINTS: Final = {
     "form": "it applies to the local node and takes no name",
     "run": "to select the local node: `--node {word}`",
 }
+"""What to suggest for a stray argument (`word`), by command."""
 GROUP_HINTS: Final = {
     "service": "the name comes last: `quorumdog service restart NAME`",
     "node": "to list the members: `quorumdog status`",
@@ -55,6 +56,8 @@ MULTI_VALUE_OPTIONS: Final = frozenset({"--nodes", "--vip", "--witness"})
 
 
 class HintingGroup(click.Group):
+    """A click group that answers an unknown subcommand with the known ones and a hint."""
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
@@ -126,6 +129,7 @@ class RepeatedOptionsCommand(click.Command):
 
 
 def _spread(args: list[str]) -> Iterator[str]:
+    """Repeat an option before each of its values: `--vip a b` becomes `--vip a --vip b`."""
     option, has_value = "", True
     for word in args:
         if not has_value:
@@ -277,7 +281,10 @@ def moment(ms: int) -> str:
 
 
 def _offset_if_repeated(local: datetime) -> str:
-    """Return the UTC offset if this time occurs twice, as daylight saving time ends; else ""."""
+    """Return the UTC offset if the local time is ambiguous, and otherwise "".
+
+    When daylight saving time ends, the times of one hour occur twice.
+    """
     first, second = (local.replace(tzinfo=None, fold=fold).timestamp() for fold in (0, 1))
     offset = f"{local:%z}"
     return "" if first == second else f"{offset[:3]}:{offset[3:5]}"

@@ -55,6 +55,7 @@ def read(file: Path) -> SalvagedConfig:
 
 
 def _line_by_line(text: str) -> dict[str, Any]:
+    """Parse each line that locates the daemon on its own, so that a damaged one hides no other."""
     tables: dict[str, dict[str, Any]] = {}
     table = "cluster"  # its header may be the damaged line
     for line in text.splitlines():
@@ -70,14 +71,17 @@ def _line_by_line(text: str) -> dict[str, Any]:
 
 ARGUMENTS: Final = b"\0-m\0watchdog.guardian\0--plan-fd\0"
 RELOADED_PLAN: Final = "/memfd:plan (deleted)"
-"""The link target in /proc/PID/fd of the configuration that is in effect after any reloads."""
+"""How /proc/PID/fd shows the memfd in which a daemon keeps its reloaded configuration."""
 
 
 class RunningDaemon(NamedTuple):
     """A local daemon: its configuration file, names, control socket and that socket's key file."""
 
     file: str
-    """Empty if unknown, or if the path names another file here than in the daemon's container."""
+    """The path of the daemon's configuration file; "" if it is unknown.
+
+    It is also "" if the daemon runs in a container, where that path means another file.
+    """
     cluster: str
     node: str
     socket: Path
@@ -216,7 +220,10 @@ def run_dir_of(file: Path) -> str:
 
 
 def port_in(run_dir: str) -> int:
-    """Return the port from the control socket's file name; 9000 unless `run_dir` has just one."""
+    """Return the cluster port, from the name of the only control socket in `run_dir`.
+
+    If there is no socket, or several, return the default port.
+    """
     with contextlib.suppress(OSError):
         ports = [
             _port(path.name, SOCKET_PREFIX) for path in Path(run_dir).glob(f"{SOCKET_PREFIX}*")

@@ -15,9 +15,15 @@ from typing import Final
 
 LOCALE: Final = "C.UTF-8"
 OPEN_FILES_MIN: Final = 1024
-"""The guardian has a socket for each of up to 256 VIPs. Hooks expect this usual limit, too."""
+"""The soft limit of open files that the daemon raises a lower one to.
+
+Its main process has a socket for each of up to 256 VIPs. Hooks expect this usual limit, too.
+"""
 OPEN_FILES_BASE: Final = 60
-"""The guardian keeps about 40 files open, and one more for each VIP; the node process about 50."""
+"""The number of open files that a daemon without VIPs needs in order to start.
+
+Its main process keeps about 40 open, and one more for each VIP; the node process about 50.
+"""
 _RAISE_LIMIT: Final = (
     f"raise it to {OPEN_FILES_MIN} or more (LimitNOFILE=, `ulimit -n`, "
     "`docker run --ulimit nofile=`)"
@@ -36,7 +42,10 @@ def restart_in_utf8() -> None:
 
 @contextmanager
 def sighup_deferred() -> Iterator[None]:
-    """Block SIGHUP, which would kill a starting daemon. The guardian inherits it, and reloads."""
+    """Block SIGHUP, which would kill a starting daemon.
+
+    A pending signal survives the exec of the daemon's main process, which then reloads.
+    """
     before = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGHUP,))
     try:
         yield

@@ -38,7 +38,7 @@ class SocketLocation(NamedTuple):
     key_file: str | None
     """The file with the key that requests must carry."""
     file_problem: str = ""
-    """Why the configuration file could not be used, if the socket is therefore a guess."""
+    """Why the configuration file could not be used; if set, `socket` is only a guess."""
 
 
 def locate(
@@ -70,7 +70,10 @@ def locate(
 
 
 def _owners(config: str) -> list[int]:
-    """Return [UID] of the owner of `config` or else its directory, whose daemons are trusted."""
+    """Return the UID that owns the file `config`, or else its directory, as a list; or [].
+
+    A daemon that runs as this user is trusted, like those of root.
+    """
     for path in (Path(config), Path(config).parent):
         with contextlib.suppress(OSError):
             return [path.stat().st_uid]
@@ -121,7 +124,7 @@ def _serving(socket: Path | None, daemons: list[RunningDaemon]) -> RunningDaemon
 def _is_foreign(
     daemon: RunningDaemon, config: str, file: SalvagedConfig, given: Mapping[str, str]
 ) -> bool:
-    """Return whether `daemon` uses neither `config` nor a file for the same cluster."""
+    """Return whether `daemon` belongs to another cluster than the file `config` describes."""
     if _is_same(daemon.file, config):
         return False
     if name := given.get("name") or file.option("cluster", "name"):
@@ -228,7 +231,10 @@ class DaemonSocket(NamedTuple):
         fail(UNREACHABLE_CODE, str(error), *problem, *_advice(error, self.config))
 
     def require_node(self) -> None:
-        """Exit if the daemon is not that of --node. For commands that need no status otherwise."""
+        """Exit if --node was given and the daemon has another node name.
+
+        `status` makes the same test, so a command that calls it need not call this.
+        """
         if self.node is not None:
             self.raw_status()
 

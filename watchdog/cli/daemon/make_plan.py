@@ -63,6 +63,7 @@ def plan_or_exit(
 
 
 def source_of(loaded: LoadedConfig, settings: Iterable[str]) -> dict[str, Any]:
+    """Return what a later reload needs: the file, the --set flags and the values in effect."""
     options = options_of(loaded.config)
     if (key := socket_key(loaded.config, os.environ)) is not None:
         options["ipc.authkey_file (contents)"] = {"digest": digest_of(key.hex())}

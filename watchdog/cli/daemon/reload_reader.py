@@ -139,6 +139,7 @@ def _next(running: Mapping[str, Any], checked: ConfigReport) -> reloading.Reload
 def _broken_checks(
     running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config
 ) -> Iterator[OptionProblem]:
+    """Find new or changed checks whose program cannot start. Unchanged ones block no reload."""
     old, new = ((plan["lifecheck"] or {}).get("checks", []) for plan in (running, wanted))
     why = "a check that cannot work could move the VIPs"
     account, _ = account_for(USER)
@@ -149,6 +150,7 @@ def _broken_checks(
 
 
 def _dead_links(running: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[OptionProblem]:
+    """Find new VIPs whose interface is down, which would make this node give up all VIPs."""
     known = {(vip["address"], vip["interface"]) for vip in running["vips"]}
     for vip in () if running["witness"] else wanted["vips"]:
         name = vip["interface"]
@@ -180,6 +182,7 @@ def _bad_ports(
 
 
 def _least_port() -> int:
+    """Return the lowest port that the HTTP server may open; 0 if it runs as root."""
     try:
         if os.geteuid() == 0:
             pwd.getpwnam(USER)  # without this user, the child processes run as root

@@ -85,7 +85,10 @@ def command(
 
 
 def _require_open_files(*, vip_count: int) -> None:
-    """Not part of the preflight, because `check` does not run with the daemon's limits."""
+    """Exit if the limit of open files is too low for a daemon with `vip_count` VIPs.
+
+    `quorumdog check` cannot test this, because it does not run with the daemon's limits.
+    """
     if error := inherited.open_files_error(vip_count):
         fail(EXIT_FAILED, error)
 

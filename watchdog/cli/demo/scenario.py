@@ -37,6 +37,12 @@ AGAIN_S: Final = 0.3
 
 @dataclass(frozen=True, slots=True)
 class DemoContext:
+    """A demo cluster, and the functions that inject faults into it.
+
+    `cut` partitions a node (None if that is not possible here), and `heal` reconnects it. `plant`
+    adds or removes a VIP behind the daemon's back. `say` prints a line of progress.
+    """
+
     cluster: DemoCluster
     journal: Journal
     cut: Callable[[str], None] | None
@@ -190,7 +196,10 @@ def built(lab: Lab) -> Iterator[None]:
 def observed(
     lab: Lab, journal: Path, vips: tuple[str, ...], *, serves: bool = True
 ) -> Iterator[None]:
-    """Record VIP moves in `lab` from a child process; with `serves` it also answers on the VIPs."""
+    """Run the observer process, which records the moves of `vips` in `journal`.
+
+    With `serves`, it also answers the client's probes in place of the nodes' services.
+    """
     nodes = {place.nsid: (place.name, place.namespace) for place in lab.places.values()}
     observer = ObserverProcess(ObserverSpec(str(journal), lab.network, nodes, vips, ASK_MS, serves))
     try:

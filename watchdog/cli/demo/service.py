@@ -14,6 +14,7 @@ from watchdog.cli.demo.observer import EchoService
 def main() -> None:
     node, pidfile, *vips = sys.argv[1:]
     services = [EchoService(vip, node) for vip in vips]
+    # Renamed into place, so that the health check never reads an empty pidfile.
     fresh = Path(f"{pidfile}.new")
     fresh.write_text(f"{os.getpid()}\n", encoding="ascii")
     fresh.replace(pidfile)

@@ -50,6 +50,8 @@ NOT_QUERIED: Final = "not queried, because the local daemon is unreachable"
 
 
 class HistoryFetcher:
+    """Fetches pages of the nodes' event histories, from the daemon or from the local files."""
+
     def __init__(
         self, config: str, node: str | None, settings: tuple[str, ...], socket: str | None
     ) -> None:

@@ -128,7 +128,7 @@ def _past(body: StatusReply) -> Iterator[str]:
 
 
 def _reasons(body: StatusReply) -> Iterator[str]:
-    """Yield why each node is unreachable or cannot lead, and this node's verdicts on them."""
+    """Yield why each node is unreachable or ineligible, and which ones are reported as dead."""
     for row in body["nodes"]:
         is_in_table = row["reason_code"] is ReasonCode.POSTGRESQL and row["postgresql"]
         if row["reason"] and row["reason_code"] is not ReasonCode.WITNESS and not is_in_table:

@@ -41,7 +41,7 @@ COLOURS: Final = {
     "problem:": "31",
     "warning:": "33",
 }
-"""The terminal attributes of the words with which a line begins."""
+"""The ANSI colour code for each prefix that is highlighted at the start of a line."""
 
 
 def show(daemon: DaemonSocket, *, as_json: bool, verbose: bool) -> int:
@@ -53,7 +53,7 @@ def show(daemon: DaemonSocket, *, as_json: bool, verbose: bool) -> int:
 
 
 def screen(body: StatusReply, *, verbose: bool) -> str:
-    """Return the text in the form that suits standard output."""
+    """Return the status text for stdout: wrapped and coloured for a terminal, plain for a pipe."""
     is_piped = not (sys.stdout and sys.stdout.isatty())
     text = render(body, columns(1, WIDTH), is_piped=is_piped, verbose=verbose)
     if is_piped or os.environ.get("NO_COLOR") or os.environ.get("TERM") == "dumb":
@@ -71,7 +71,10 @@ def render(
     verbose: bool = False,
     now: datetime | None = None,
 ) -> str:
-    """Return the text. With `is_piped`, the verdict and problems are not wrapped, for `grep`."""
+    """Return the status as text that is `width` columns wide.
+
+    With `is_piped`, the verdict and the problems are not wrapped, so that `grep` finds them whole.
+    """
     now = now or datetime.now(UTC)
     problems = health.problems(body)
     outages = [one for one in problems if one["severity"] == Severity.OUTAGE]
@@ -130,7 +133,7 @@ def _verdict(
 
 
 def _problems(problems: Sequence[FailoverProblem]) -> Iterator[str]:
-    """Yield each problem and its remedy. Consecutive problems share a remedy that is the same."""
+    """Yield each problem and its remedy. If consecutive ones have the same, it is printed once."""
     for one, following in zip(problems, [*problems[1:], None], strict=False):
         label = "OUTAGE" if one["severity"] == Severity.OUTAGE else one["severity"]
         yield f"{label}: {one['text']}"
@@ -144,7 +147,10 @@ def _remedy(problem: FailoverProblem) -> Iterator[str]:
 
 
 def _vips(body: StatusReply, *, has_outage: bool) -> Iterator[str]:
-    """Yield a line for each group of VIPs with the same place and evidence, normally one."""
+    """Yield lines that say which node has the VIPs, and what is known to answer there.
+
+    VIPs for which both are the same share a line, so there is normally only one.
+    """
     yield from _externals(body)
     routed = {one["address"] for one in body["external"]}
     body = body | {
@@ -185,7 +191,10 @@ def _place(vip: VipStatus, body: StatusReply) -> str:
 
 
 def _reached(vip: VipStatus) -> set[str]:
-    """Return the targets that another node has reached at `vip`, and none has failed to reach."""
+    """Return the services and ports that answer at `vip`, according to the other nodes' probes.
+
+    One that any node has failed to reach is left out.
+    """
     failed = {probe["target"] for probe in vip["probes"] if probe["ok"] is False}
     return {probe["target"] for probe in vip["probes"] if probe["ok"]} - failed
 
@@ -204,7 +213,10 @@ def _evidence(reached: set[str]) -> str:
 
 
 def _work(body: StatusReply, now: datetime) -> Iterator[str]:
-    """Yield what operators have begun and not finished, with the step that finishes it."""
+    """Yield a line for each drain, pause, override or other unfinished operator action.
+
+    Each line names the command that finishes or cancels the action.
+    """
     if body["planned_work"]:
         from watchdog.cli.operations import maintenance
 

@@ -130,7 +130,10 @@ def _confirm() -> None:
 
 @contextlib.contextmanager
 def _caught_signals() -> Iterator[list[int]]:
-    """Collect SIGINT and SIGTERM. Ignore SIGHUP, which every move sends to a session at the VIP."""
+    """Collect SIGINT and SIGTERM in the yielded list, and ignore SIGHUP.
+
+    An SSH session to the VIP hangs up at every move, and that must not cancel the drill.
+    """
     caught: list[int] = []
     with contextlib.ExitStack() as stack:
         stack.callback(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_IGN))
@@ -141,7 +144,10 @@ def _caught_signals() -> Iterator[list[int]]:
 
 
 def run_test(shell_command: str) -> Generator[str | None, None, None]:
-    """Yield None while the command runs, and then forever why it has failed, or ""."""
+    """Run the --test command without blocking; each `next` polls it.
+
+    Yield None while it runs. After that, always yield why it failed, or "" if it succeeded.
+    """
     until_s = time.monotonic() + TEST_S
     with tempfile.TemporaryFile() as output:
         argv, unread = ("/bin/sh", "-c", shell_command), subprocess.DEVNULL

@@ -129,6 +129,7 @@ POLL_S: Final = 0.05
 SETTLE_S: Final = 20.0
 SETTLE_POLL_S: Final = 0.1
 LASTING: Final = (FailoverCode.DRAINED, FailoverCode.UNREACHABLE, FailoverCode.DRILL_FAILED)
+"""The problems of a switchover's target that a short wait would not resolve."""
 
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
@@ -267,7 +268,10 @@ def _just_left(body: StatusReply, name: str) -> bool:
 
 
 def wait_for_successor(daemon: DaemonSocket, initial: StatusReply) -> str:
-    """Return the new coordinator once it is ready, or exit. `initial` precedes the switchover."""
+    """Wait until a switchover is complete and return the new coordinator; exit if it fails.
+
+    `initial` is the status from before the switchover.
+    """
     progress = switchover.Progress(initial, time.monotonic())
     try:
         while not progress.is_complete(body := daemon.status(), time.monotonic()):
@@ -433,6 +437,7 @@ def pause_command(
     """
     fields = duration_fields(span, forever=forever)
     daemon = find(**where)
+    # Exits if the daemon is not that of --node.
     daemon.status()
     click.echo(daemon.command("pause", {**fields, "reason": reason, "by": user()}))
     click.echo(NOTICE)

@@ -35,9 +35,9 @@ from watchdog.resources.postgresql.rules import conninfo, synchronous
 
 INTERRUPTED_CODE: Final = 130
 RATES_KIB: Final = range(32, (1 << 20) + 1)
-"""The limits of pg_basebackup."""
+"""The values of --max-rate that pg_basebackup accepts, in KiB per second."""
 WINDOW_S: Final = 30.0
-"""The rate is the average of this period."""
+"""The displayed copy rate is averaged over this many seconds."""
 LINE_EVERY_S: Final = 5.0
 RUNNING: Final = "`quorumdog postgresql clone` is running"
 UNCHANGED: Final = "nothing was changed"
@@ -45,7 +45,7 @@ _rate: Final = re.compile(r"(\d{1,9}(?:\.\d+)?) ?([kmg])(?:i?b)?(?:/s)?", re.IGN
 
 
 def parse_rate(text: str) -> int:
-    """Return KiB per second."""
+    """Convert a rate such as `50M` to KiB per second. Raises ValueError."""
     found = _rate.fullmatch(text)
     rate = int(float(found[1]) * 1024 ** "kmg".index(found[2].lower())) if found else 0
     if rate not in RATES_KIB:
@@ -212,6 +212,8 @@ class CopyMeter:
 
 
 class _Run:
+    """One run of `clone`. It tracks what has been changed, so that an error message can say so."""
+
     def __init__(self, server: ServerNode, unit: str, max_rate_kib: int) -> None:
         self._server, self._unit, self._max_rate_kib = server, unit, max_rate_kib
         self._report = Path(server.plan.node.run_dir, REPORT)
@@ -223,7 +225,11 @@ class _Run:
     def execute(
         self, request: CloneRequest, *, yes: bool, accept_loss: bool, if_needed: bool
     ) -> None:
-        """The lock is released for the question, because the daemon may need it meanwhile."""
+        """Check the request, print the plan, ask for confirmation, and clone the primary.
+
+        The lock is released while the operator is asked, because the daemon may need it meanwhile.
+        The checks are therefore repeated after the answer.
+        """
         status, name = self._server.status, request.node
         if status and status["coordinator"] == name:
             if if_needed:

@@ -34,7 +34,10 @@ SYNCHRONOUS_HELP: Final = "Make commits wait for N standbys, once that many stre
 REPEAT: Final = "once that is corrected, repeat this command: it does only the remaining steps"
 INITDB_SIZE: Final = 80 << 20
 KEEPER_S: Final = 1.5
-"""Longer than the interval in which the keeper polls the server."""
+"""How long to wait for the daemon's PostgreSQL manager (the keeper) to notice a change.
+
+This is longer than the interval in which it polls the server.
+"""
 
 
 class Choices(NamedTuple):
@@ -140,7 +143,10 @@ def _require_standby(data: Path, choices: Choices) -> None:
 
 
 def _require_first_primary(local: ServerNode) -> None:
-    """Refuse to prepare a second database. The cluster's own one may have moved to this node."""
+    """Raise AdminError if the cluster is to start with the database of another node.
+
+    A local database that already belongs to the cluster is accepted: the primary may have moved.
+    """
     first = local.postgresql.first_primary
     if first in (None, local.name) or markers.read_prepared_mark(local.data, first):
         return
@@ -206,7 +212,10 @@ def _installation(local: ServerNode, *, is_standby: bool) -> Installation:
 
 
 class PrepareRun:
-    """The dialogue and the order of the steps. It runs as the owner of the data."""
+    """Prints the plan of `prepare`, asks for confirmation, and applies the steps in order.
+
+    It runs as the owner of the data directory.
+    """
 
     def __init__(
         self,
@@ -276,7 +285,11 @@ class PrepareRun:
             _print(*self._next_steps(steps, facts))
 
     def _check_command_line(self, steps: Preparation, *, restarts: bool) -> None:
-        """Only a restart without a unit can drop an option, such as those that Patroni passes."""
+        """Raise AdminError if the server's command line overrides a setting that must change.
+
+        Patroni passes settings that way. They can be dropped only if this command restarts the
+        server itself, and not through a systemd unit.
+        """
         for name in steps.settings if self._unit or not restarts else ():
             if preparing.without_options(self._instance, [name]) != self._instance:
                 remedy = "restart the server without that option"
@@ -325,7 +338,10 @@ class PrepareRun:
                 ) from None
 
     def _require_listening(self) -> None:
-        """The server starts even if it can bind only some of its addresses."""
+        """Raise AdminError unless the server listens at all required addresses.
+
+        PostgreSQL starts even if it can bind only some of them.
+        """
         server = postmaster.find(self._local.data)
         bound = postmaster.bound_addresses(server) if server else []
         if missing := preparation.unserved(self._request.listens_at, bound):
@@ -335,7 +351,11 @@ class PrepareRun:
 
     @contextmanager
     def _paused(self) -> Iterator[None]:
-        """Let the keeper lift the start lock. If it misses the pause, it fails over as usual."""
+        """Pause failover during a restart of the server, if this node is the coordinator.
+
+        In a pause, the daemon lifts the lock that keeps others from starting the server. If it
+        misses the pause, it fails over as usual. An operator's own pause is left as it is.
+        """
         with as_root():
             work = self._daemon.status()["planned_work"] if self._leads else None
         if work is None or any(one["kind"] == "pause" for one in work):
@@ -352,7 +372,10 @@ class PrepareRun:
             self._command("resume")
 
     def _wait_for_keeper(self) -> None:
-        """A pause that ends before the keeper has seen the new server would cause a failover."""
+        """Wait until the daemon has seen the restarted server.
+
+        Ending the pause before that would cause a failover.
+        """
         data, end = self._local.data, time.monotonic() + preparing.UNLOCK_S
         while self._local.postgresql.takes_over and time.monotonic() < end:
             if markers.is_start_locked(data) or postmaster.find(data) is None:
@@ -383,7 +406,10 @@ class PrepareRun:
 
 @contextmanager
 def _uninterrupted() -> Iterator[None]:
-    """Ctrl-C or a lost terminal must not leave the server stopped. SIG_IGN would be inherited."""
+    """Ignore Ctrl-C, SIGTERM and a lost terminal, which must not leave the server stopped.
+
+    An empty handler is used, because the server would inherit SIG_IGN.
+    """
     caught = signal.SIGINT, signal.SIGHUP, signal.SIGTERM
     before = {one: signal.signal(one, lambda *_: None) for one in caught}
     try:

@@ -48,7 +48,7 @@ class ServerNode(NamedTuple):
     servers: dict[str, str]
     """The address of each member that is not a witness. A stored list overrides the file."""
     status: StatusReply | None
-    """None if the daemon is not running."""
+    """The status of the local daemon; None if it is not running."""
 
     @property
     def name(self) -> str:
@@ -135,7 +135,10 @@ def confirm(question: str, *, yes: bool) -> None:
 
 @contextmanager
 def exit_on_failure(*advice: str) -> Iterator[None]:
-    """Print an error of a server, program or file, and exit. Its further lines are remedies."""
+    """Turn an error of a server, program or file into a message and exit code 1.
+
+    The first line of the error is the problem. Its other lines and `advice` are the remedies.
+    """
     try:
         yield
     except FAILURES as error:

@@ -66,16 +66,16 @@ class ClusterSummary:
     quorum_weight: int
     total_weight: int
     key_fingerprint: str | None
-    """None if this user may not read the key."""
+    """The fingerprint of the cluster's key; None if this user may not read the key."""
     two_node: str | None = None
-    """The two-node mode, unless it is off or dormant."""
+    """The `two_node` mode; None if it is off, or the cluster does not have two nodes."""
 
 
 @dataclass(frozen=True, slots=True)
 class TimeBudget:
-    """The outage after a silent death of the coordinator, without fencing, and its explanation.
+    """How long the VIPs are down if the coordinator dies without notice, and why.
 
-    The times are None if the takeover needs an operator.
+    Fencing is not included. The times are None if the takeover needs an operator.
     """
 
     settings: str
@@ -88,7 +88,7 @@ class TimeBudget:
 
 @dataclass(frozen=True, slots=True)
 class CheckResult:
-    """Either the errors of a configuration, or everything else that is known about it."""
+    """The result of `quorumdog check`. If it has errors, all later fields are empty."""
 
     file: str
     exit_code: int
@@ -233,6 +233,7 @@ def _audit(report: ConfigReport) -> None:
 
 
 def _measured(report: ConfigReport) -> None:
+    """Add the warnings that need a running daemon: slow round trips and PostgreSQL problems."""
     if not report.is_here:
         return
     try:
@@ -252,7 +253,10 @@ def _measured(report: ConfigReport) -> None:
 
 
 def _providers(report: ConfigReport) -> None:
-    """Call each provider as a standby would. `run` does not, so that it starts without the API."""
+    """Test the provider of each external address with the query that a standby makes.
+
+    `quorumdog run` skips this, so that the daemon also starts during an outage of the API.
+    """
     if not report.config.external or not report.may_lead_here or report.name is None:
         return
     plan = parse_plan(json.dumps(resolve(report.loaded, report.name, env=os.environ)))

@@ -56,9 +56,9 @@ def is_active(node: NodePlan) -> bool:
 
 
 def runs_elsewhere(node: NodePlan, file: str) -> bool:
-    """Return whether this node's daemon runs with another data directory.
+    """Return whether this node's daemon is running, even if with another data directory.
 
-    It was started with the configuration `file`, or has the same cluster name and port.
+    A daemon counts if it was started with `file`, or has the same cluster name and port.
     """
     same = node.cluster, Path(node.ipc.path).name
     return any(

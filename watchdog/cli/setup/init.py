@@ -60,7 +60,7 @@ OVERHEAD: Final = 1.1
 class LocalServer(NamedTuple):
     data: Path
     version: str = ""
-    """Empty if the directory has no database yet."""
+    """The PostgreSQL major version; "" if the directory has no database yet."""
     port: str = PORT
     memory: int = 0
     is_running: bool = False
@@ -139,7 +139,11 @@ def _ask(servers: list[LocalServer]) -> LocalServer:
 
 
 def postgresql_tables(server: LocalServer, node: str, secret: Path, config: Config) -> str:
-    """Return `[postgresql]`, and a `[timing]` if the lease in `config` is too short for it."""
+    """Return the text of the `[postgresql]` table for `server`.
+
+    A `[timing]` table follows if the timing of `config` leaves a killed server too little time to
+    free its shared memory.
+    """
     lines = ["", "[postgresql]", f"data = {json.dumps(str(server.data), ensure_ascii=False)}"]
     lines.append(f'password_file = "{secret}"  # not needed on a witness')
     lines.append(f'first_primary = "{node}"  # the node whose database the cluster starts with')
@@ -292,6 +296,7 @@ def command(
     resources = clusters.free_resources(name or NAME, target, _other_clusters(target))
     _refuse_taken(floating, resources)
     check = (*_gateway_check(pair), *(CHECK if watch is None else _check(watch)))
+    # A needless PostgreSQL failover is expensive, so that default tolerates longer pauses.
     timing = timing or ("relaxed" if secrets[1:] else "default")
     text = render(name or NAME, key, timing, members, roles, floating, resources, check, two_node)
     loaded, server = _validated_text(text), None
@@ -579,6 +584,7 @@ def _without_lines(errors: Iterable[ConfigDiagnostic]) -> ConfigError:
 
 
 def _write(file: Path, secrets: Iterable[Path], text: str) -> None:
+    # Leftovers of a failed run would make the next one refuse, so each step can be undone.
     with contextlib.ExitStack() as undo:
         try:
             if not file.parent.exists():
@@ -624,7 +630,10 @@ def _print_next_steps(
     secrets: Sequence[Path],
     server: LocalServer | None,
 ) -> None:
-    """A witness gets only the first of the `secrets`, which is the cluster's key."""
+    """Print the commands that copy the files to the other nodes and start the cluster.
+
+    A witness gets only the first of the `secrets`, which is the cluster's key.
+    """
     here = machine_addresses()
     others = {name: address for name, address in members.items() if not is_local(address, here)}
     click.echo("next steps:" if others else "next steps, on this single node:")

@@ -105,6 +105,7 @@ def best_scheduling() -> str:
 
 
 def scheduling_problem(config: Config) -> OptionProblem | None:
+    """Report if this process may not use the configured scheduling class."""
     kind = config.cluster.scheduling
     refusal = scheduling_refusal(kind)
     if refusal is None:
@@ -133,6 +134,7 @@ def vip_problem(config: Config, node: str | None) -> OptionProblem | None:
 
 
 def reset_problems(config: Config, trigger: str = SYSRQ_TRIGGER) -> Iterator[OptionProblem]:
+    """Report a configured hardware watchdog or sysrq trigger that this process cannot use."""
     device = config.cluster.watchdog_device
     error = _device_error(device) if device else ""
     if error:

@@ -236,6 +236,7 @@ def _socket_group(report: ConfigReport) -> None:
 
 
 def _membership(report: ConfigReport) -> None:
+    """Compare the configured members with the stored ones, and set `report.plan` for a start."""
     if not report.is_here or report.name is None:
         return
     file, accepts = report.loaded.file, report.accepts
@@ -352,6 +353,7 @@ def _socket_key(plan: Plan, account: users.Account | None) -> OptionProblem | No
 
 
 def _gate(plan: Plan) -> OptionProblem | None:
+    """Report if `gate = "nft"` requires the nftables VIP filter, but its self-test fails."""
     if plan.node.gate != "nft" or not plan.has_gated_traffic:
         return None
     from watchdog.guardian.network import gate  # slow to import
@@ -372,4 +374,4 @@ VALIDATORS: Final[tuple[Callable[[ConfigReport], None], ...]] = (
     _socket_group,
     _membership,
 )
-"""The part of the preflight that also applies while the daemon runs, in the order it runs."""
+"""The tests that apply to a reload as well as to a start, in the order in which they run."""

@@ -59,6 +59,7 @@ def try_agent(
     settings: tuple[str, ...],
     socket: str | None,
 ) -> int:
+    """Start, monitor and stop the service `name` with its agent; return the exit code."""
     installation.require_system_calls()
     loaded = loaded_or_exit(config, settings)
     known, nodes = loaded.config.service, loaded.config.nodes
@@ -96,6 +97,7 @@ def try_agent(
 
 
 def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str) -> None:
+    """Exit if the test could start `service` while another node runs it."""
     name = service.name
     try:
         body: dict[str, Any] = call(daemon.socket, "status", key=daemon.key)

@@ -65,6 +65,7 @@ def run_check(name: str, file: str, settings: tuple[str, ...], user: str | None)
     local, _ = find_node(loaded.config.nodes, None, machine_addresses())
     if loaded.config.is_witness(local):
         click.echo(f"this is {local}, a witness: it runs no checks, so this result has no effect")
+    # These run first, because only root can start a command as another user.
     outcomes = _run_delegated(plan)
     with ExitStack() as opened:
         ping_sockets = _open_ping_sockets(plan, opened)
@@ -93,7 +94,10 @@ def _plan(loaded: LoadedConfig, name: str) -> CheckPlan:
 
 
 def _enter_sandbox(plan: CheckPlan, file: str, settings: Sequence[str], user: str | None) -> None:
-    """Continue with the unit's restrictions, if the daemon applies them to the check's commands."""
+    """Rerun this command in the sandbox of the daemon's systemd unit, and exit with its code.
+
+    Return instead if the check has no sandboxed command, or if the sandbox cannot be used.
+    """
     sandboxes = {probe.options["sandbox"] for probe in plan.probes if probe.is_delegated}
     if True not in sandboxes or IN_UNIT in os.environ:
         return

@@ -206,6 +206,10 @@ def _execute(action: str, *, name: str, reason: str, no_wait: bool, **where: Any
 
 
 def _is_done(action: str, before: ServiceStatus, now: ServiceStatus) -> bool:
+    """Return whether `action` has taken effect.
+
+    A restart may fit between two polls, so it is recognized by the count of starts.
+    """
     if action == "stop":
         return all(row["state"] in {"stopped", "failed"} for row in now["nodes"].values())
     starts = {node: row["starts"] for node, row in before["nodes"].items()}

@@ -118,7 +118,11 @@ def is_local(address: str, machine: Iterable[str]) -> bool:
 def is_behind_nat(
     nodes: Mapping[str, NodeConfig], machine: frozenset[str], listen: str | None
 ) -> bool:
-    """Return True if no node's address is among the local ones (`machine`), but `listen` works."""
+    """Return whether this machine appears to be behind 1:1 NAT.
+
+    That is assumed if none of its addresses (`machine`) is a node's, but `listen` is set to one of
+    them or to a wildcard.
+    """
     if listen is None or any(is_local(node.address, machine) for node in nodes.values()):
         return False
     return ipaddress.ip_address(listen).is_unspecified or is_local(listen, machine)
@@ -165,7 +169,10 @@ def find_node(
 
 
 def _is_this_machine(node: NodeConfig, machine: frozenset[str]) -> bool:
-    """Either address is enough: some network managers remove one when its carrier is lost."""
+    """Return whether `machine`, the local addresses, has the first or second address of `node`.
+
+    Either is enough: some network managers remove an address when its carrier is lost.
+    """
     return is_local(node.address, machine) or node.second_address in machine
 
 

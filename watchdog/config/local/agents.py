@@ -314,7 +314,7 @@ def _trigger_warnings(path: OptionPath, unit: str, triggers: str) -> Iterator[Op
 
 
 def _wrapper_warning(path: OptionPath, family: UnitFamily) -> Iterator[OptionProblem]:
-    """Warn about a unit that runs nothing itself, and has no parts either."""
+    """Warn about a systemd unit that has no process, and that stops no other unit with itself."""
     if not family.main.is_wrapper or family.links.owned != {family.unit}:
         return
     if started := ", ".join(one.name for one in family.members if not one.is_skipped):
@@ -359,7 +359,10 @@ def _family_warnings(plans: list[ServicePlan]) -> Iterator[OptionProblem]:
 
 
 def _starts_at_boot(unit: ShownUnit, family: UnitFamily) -> bool:
-    """Return True if `unit` is enabled, unless that only makes it a part of the service."""
+    """Return whether systemd starts `unit` at boot, and so outside the cluster's control.
+
+    An enabled unit does not count if only other units of the same service want it.
+    """
     others = set(unit.properties.get("WantedBy", "").split()).difference(family.owned)
     is_wanted = unit.name == family.unit or bool(others)
     return is_wanted and unit.properties.get("UnitFileState") == "enabled"
@@ -438,7 +441,10 @@ def fence_agent(config: Config, node: str) -> FenceAgent:
 
 
 def omits_own_device(config: Config, node: str | None) -> bool:
-    """Return True if this is the file of one node of a pair, with only its peer's parameters."""
+    """Return whether, in a cluster of two, `fence_params` has a table only for the other node.
+
+    That is enough, because `node` never fences itself.
+    """
     tables = (config.cluster.fence_params or {}).keys() - {""}
     return len(config.nodes) == 2 and len(tables) == 1 and tables == config.nodes.keys() - {node}
 
@@ -518,7 +524,10 @@ MISSING_COMMANDS: Final = re.compile(
     r"|crm_mon(?=.* (?:-d|--daemonize)\b)|crm_node (?:-[NR]|--remove|--name-for-id))\b"
     r"|/usr/sbin/(?:attrd_updater|crm_[a-z]+)"
 )
-"""Commands without a stand-in, and absolute paths, which bypass the stand-ins."""
+"""Matches the Pacemaker and Corosync commands that quorumdog does not emulate for agents.
+
+It also matches emulated ones that are called by absolute path, which bypasses the emulation.
+"""
 NODE_ID: Final = re.compile(r"crm_node\W* (?:-i|--cluster-id)\b", re.IGNORECASE)
 ATTRIBUTE_TOOL: Final = re.compile(r"\b(?:attrd_updater|crm_attribute)\b(?!.* (?:-[GQ]|--query)\b)")
 PROSE: Final = re.compile(r"<(long|short)desc.*?</\1desc>|^[ \t]*#[^\n]*", re.DOTALL | re.MULTILINE)

@@ -387,6 +387,7 @@ def _run_by_guardian(
     *,
     only_fatal: bool = False,
 ) -> Iterator[OptionProblem]:
+    """Yield reasons why the daemon's privileged process would not run a hook or restart command."""
     found = list(_program(path, what, argv[0], as_root=True))
     yield from found
     if found:
@@ -550,7 +551,10 @@ def _texts(argv: tuple[str, ...]) -> Iterator[tuple[str, str]]:
 
 
 def _replacement(program: str, arguments: str) -> str:
-    """Return the advice for a test by signal 0; "" if its process may be the check's own."""
+    """Return what to configure instead of a check that runs `kill -0`, `pkill -0` or the like.
+
+    Return "" if the signalled process may be the check's own, which needs no privileges.
+    """
     if program == "kill":
         found = _PIDFILE.search(arguments)
         return f'write pidfile = "{found[1]}" instead of `command`' if found else ""

@@ -25,7 +25,10 @@ BOOT_FILES: Final = (
     "systemd/system/nftables.service",
     "systemd/system/nftables.service.d/*.conf",
 )
-"""Below /etc: the distributions' rulesets, and the unit files that can name another one."""
+"""The nftables rulesets that distributions load at boot, relative to /etc.
+
+The systemd unit files are included, because they can name another ruleset.
+"""
 FILES_MAX: Final = 512
 WITHOUT_GATE: Final = "'/^table [a-z]* quorumdog_[0-9a-f]{12}/,/^}/d'"
 """A sed script that deletes the gate from the output of `nft list ruleset`."""
@@ -39,7 +42,10 @@ class FirewallFiles:
     with_gate: list[str] = field(default_factory=list)
     unreadable: list[str] = field(default_factory=list)
     stamps: dict[str, str] = field(default_factory=dict)
-    """Every path whose change could alter the result, as it was before it was read."""
+    """The metadata of each path that the result depends on, for noticing later changes.
+
+    It is taken before the path is read, so that no edit is missed.
+    """
 
     @property
     def alarm(self) -> str:

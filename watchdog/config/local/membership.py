@@ -157,6 +157,10 @@ def reconcile(
 
 
 def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -> str | None:
+    """Compare the file with a list that `quorumdog node` has stored; return a warning or None.
+
+    Raises ConfigError if the node must not start.
+    """
     part, file = plan["node_process"], str(plan["config_file"])
     difference = compare_list(part["members"], listed)
     if not difference:

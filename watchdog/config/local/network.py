@@ -213,7 +213,7 @@ def second_address_problems(
 
 
 def mode_errors(config: Config, node: str) -> Iterator[OptionProblem]:
-    """Yield what would make the takeover test of the configured mode unsafe on `node`."""
+    """Yield what makes the configured `two_node` mode unsafe on `node`, such as a lack of ARP."""
     mode = two_node.mode_of(config.cluster)
     interfaces = sorted({vip.interface_on(node) for vip in config.vip.values()})
     if mode in two_node.AUTOMATIC and all(map(_lacks_neighbours, interfaces)):
@@ -229,7 +229,10 @@ def _lacks_neighbours(interface: str) -> bool:
 
 
 def _reserves_first_address(network: ipaddress.IPv4Network | ipaddress.IPv6Network) -> bool:
-    """In a /31 or /32 a host has the first address, and in IPv6 the routers answer for it."""
+    """Return whether the first address of `network` is unusable as a gateway.
+
+    It is usable in a /31 or /32, where a host has it, and in IPv6, where the routers answer for it.
+    """
     return network.version == 4 and network.num_addresses > 2
 
 
