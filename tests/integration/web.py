@@ -85,7 +85,7 @@ class Response(NamedTuple):
     body: str
 
 
-class Stage:
+class WebFixture:
     """The HTTP port on a port of loopback, its node, and its log."""
 
     def __init__(self, folder: Path) -> None:
@@ -156,20 +156,20 @@ async def until(fact: Callable[[], bool], seconds: float = PATIENCE_S) -> None:
     raise TimeoutError
 
 
-def play(story: Callable[[Stage], Awaitable[None]], agent_port: int = 0) -> None:
-    """Run `story` with a port and its node."""
+def run_scenario(scenario: Callable[[WebFixture], Awaitable[None]], agent_port: int = 0) -> None:
+    """Run `scenario` with a port and its node."""
 
     async def run() -> None:
         with tempfile.TemporaryDirectory(prefix="qweb-") as folder:
-            stage = Stage(Path(folder))
-            stage.agent_port = agent_port
+            fixture = WebFixture(Path(folder))
+            fixture.agent_port = agent_port
             try:
-                await stage.node.start()
+                await fixture.node.start()
                 async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-                    port = tasks.create_task(stage.run())
-                    await story(stage)
+                    port = tasks.create_task(fixture.run())
+                    await scenario(fixture)
                     port.cancel()
             finally:
-                stage.close()
+                fixture.close()
 
     asyncio.run(run())

@@ -5,49 +5,49 @@ import asyncio
 import pytest
 
 from tests.integration.ports import free_port
-from tests.integration.web import Stage, closed, play, until
+from tests.integration.web import WebFixture, closed, run_scenario, until
 from tests.unit.watchdog.web import samples
 from watchdog.web import connection_limiter, server
 from watchdog.web.connection_limiter import PER_SOURCE_MAX
 
 
-async def dial(stage: Stage) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def dial(fixture: WebFixture) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """A connection to the port of the agent check."""
-    await until(lambda: b"what=agent_check" in stage.log_file.read_bytes())
-    return await asyncio.open_connection("127.0.0.1", stage.agent_port)
+    await until(lambda: b"what=agent_check" in fixture.log_file.read_bytes())
+    return await asyncio.open_connection("127.0.0.1", fixture.agent_port)
 
 
-async def ask(stage: Stage, said: bytes = b"") -> bytes:
+async def ask(fixture: WebFixture, sent: bytes = b"") -> bytes:
     """The answer to a client that sends this first."""
-    reader, writer = await dial(stage)
-    writer.write(said)
+    reader, writer = await dial(fixture)
+    writer.write(sent)
     async with asyncio.timeout(20):
         answer = await reader.read()
     await closed(writer)
     return answer
 
 
-@pytest.mark.parametrize("said", [b"", b"alpha\n", b"x" * 3000])
-def test_the_coordinator_is_up(said: bytes) -> None:
+@pytest.mark.parametrize("sent", [b"", b"alpha\n", b"x" * 3000])
+def test_the_coordinator_is_up(sent: bytes) -> None:
     """HAProxy sends a text first if it is configured so (agent-send)."""
 
-    async def story(stage: Stage) -> None:
-        assert await ask(stage, said) == b"up ready\n"
+    async def scenario(fixture: WebFixture) -> None:
+        assert await ask(fixture, sent) == b"up ready\n"
 
-    play(story, free_port())
+    run_scenario(scenario, free_port())
 
 
 def test_any_other_node_is_down_with_the_reason() -> None:
     """HAProxy shows what follows the sign # on its page."""
 
-    async def story(stage: Stage) -> None:
-        stage.node.detail(samples.body(state="STANDBY", coordinator="beta"))
-        assert await ask(stage) == b"down #alpha is STANDBY; the coordinator is beta\n"
-        stage.node.stop()
+    async def scenario(fixture: WebFixture) -> None:
+        fixture.node.detail(samples.body(state="STANDBY", coordinator="beta"))
+        assert await ask(fixture) == b"down #alpha is STANDBY; the coordinator is beta\n"
+        fixture.node.stop()
         await asyncio.sleep(0.2)
-        assert (await ask(stage)).startswith(b"down #the node process does not answer")
+        assert (await ask(fixture)).startswith(b"down #the node process does not answer")
 
-    play(story, free_port())
+    run_scenario(scenario, free_port())
 
 
 def test_idle_clients_are_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -55,8 +55,8 @@ def test_idle_clients_are_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection_limiter, "QUIET_S", 0.3)
     monkeypatch.setattr(server, "SWEEP_S", 0.05)
 
-    async def story(stage: Stage) -> None:
-        reader, writer = await dial(stage)
+    async def scenario(fixture: WebFixture) -> None:
+        reader, writer = await dial(fixture)
         async with asyncio.timeout(20):
             assert await reader.read() == b"up ready\n"
             while not writer.is_closing():  # until the connection is reset
@@ -64,29 +64,29 @@ def test_idle_clients_are_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
                 await asyncio.sleep(0.05)
         await closed(writer)
 
-    play(story, free_port())
+    run_scenario(scenario, free_port())
 
 
 def test_many_idle_clients_do_not_block_an_agent_check() -> None:
     """Also not from the health port, which has limits of its own."""
 
-    async def story(stage: Stage) -> None:
-        crowd = [await dial(stage) for _ in range(2 * PER_SOURCE_MAX)]
-        assert await ask(stage) == b"up ready\n"
-        assert (await stage.ask("/leader")).code == 200
-        assert 'reason="displaced"' not in (await stage.ask("/metrics")).body
+    async def scenario(fixture: WebFixture) -> None:
+        crowd = [await dial(fixture) for _ in range(2 * PER_SOURCE_MAX)]
+        assert await ask(fixture) == b"up ready\n"
+        assert (await fixture.ask("/leader")).code == 200
+        assert 'reason="displaced"' not in (await fixture.ask("/metrics")).body
         for _, writer in crowd:
             await closed(writer)
 
-    play(story, free_port())
+    run_scenario(scenario, free_port())
 
 
 def test_an_unusable_agent_port_does_not_stop_the_health_port() -> None:
     """Load balancers that use only HTTP must not notice it."""
 
-    async def story(stage: Stage) -> None:
-        await until(lambda: b"event=agent_check_failed" in stage.log_file.read_bytes())
-        assert (await stage.ask("/leader")).code == 200
-        assert b"see [http] agent_check" in stage.log_file.read_bytes()
+    async def scenario(fixture: WebFixture) -> None:
+        await until(lambda: b"event=agent_check_failed" in fixture.log_file.read_bytes())
+        assert (await fixture.ask("/leader")).code == 200
+        assert b"see [http] agent_check" in fixture.log_file.read_bytes()
 
-    play(story, 70_000)
+    run_scenario(scenario, 70_000)

@@ -3,12 +3,12 @@
 import asyncio
 import json
 
-from tests.integration.web import Stage, play
+from tests.integration.web import WebFixture, run_scenario
 from tests.unit.watchdog.history.answering import FakeDaemon
 from tests.unit.watchdog.history.nodes import Cluster
 
 
-def told(**faults: str) -> dict[str, object]:
+def history_reply(**faults: str) -> dict[str, object]:
     """What the node process answers after the VIP went from a to b."""
     cluster = Cluster()
     cluster.a.say("stop_requested")
@@ -17,54 +17,54 @@ def told(**faults: str) -> dict[str, object]:
     return FakeDaemon(cluster.histories(**faults)).history({})
 
 
-def test_programs_get_the_explanation_and_the_events() -> None:
+def test_the_json_api_serves_the_last_move_and_the_events() -> None:
 
-    async def story(stage: Stage) -> None:
-        stage.node.detail(told(c="timed out"))
-        why = json.loads((await stage.ask("/v1/why")).body)
+    async def scenario(fixture: WebFixture) -> None:
+        fixture.node.detail(history_reply(c="timed out"))
+        why = json.loads((await fixture.ask("/v1/why")).body)
         assert why["cause"] == "on a, the daemon received SIGTERM"
         assert why["silent"] == {"c": "timed out"}
-        history = json.loads((await stage.ask("/v1/history")).body)
+        history = json.loads((await fixture.ask("/v1/history")).body)
         assert history["events"][-1]["event"] == "escalated"
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_many_clients_cause_one_request() -> None:
     """Each history request causes load on every node."""
 
-    async def story(stage: Stage) -> None:
-        stage.node.detail(told())
+    async def scenario(fixture: WebFixture) -> None:
+        fixture.node.detail(history_reply())
         paths = ("/v1/why", "/v1/history") * 10
-        found = await asyncio.gather(*(stage.ask(path) for path in paths))
+        found = await asyncio.gather(*(fixture.ask(path) for path in paths))
         assert {response.code for response in found} == {200}
-        assert len(stage.node.asked) == 1
+        assert len(fixture.node.asked) == 1
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_without_an_answer_it_is_503_with_the_reason() -> None:
     """The node process is dead, refuses, or is of an earlier version."""
 
-    async def story(stage: Stage) -> None:
-        stage.node.detail({"MESSAGE": "unknown verb"}, kind="6")
-        found = await stage.ask("/v1/why")
+    async def scenario(fixture: WebFixture) -> None:
+        fixture.node.detail({"MESSAGE": "unknown verb"}, kind="6")
+        found = await fixture.ask("/v1/why")
         assert (found.code, json.loads(found.body)) == (503, {"error": "it refused: unknown verb"})
-        stage.node.stop()
+        fixture.node.stop()
         await asyncio.sleep(1.1)
-        assert "does not answer" in (await stage.ask("/v1/history")).body
+        assert "does not answer" in (await fixture.ask("/v1/history")).body
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_a_cluster_without_a_move_has_an_empty_explanation() -> None:
 
-    async def story(stage: Stage) -> None:
-        stage.node.detail({"nodes": {}})
-        assert json.loads((await stage.ask("/v1/why")).body) == {
+    async def scenario(fixture: WebFixture) -> None:
+        fixture.node.detail({"nodes": {}})
+        assert json.loads((await fixture.ask("/v1/why")).body) == {
             "schema": 1,
             "to": None,
             "silent": {},
         }
 
-    play(story)
+    run_scenario(scenario)

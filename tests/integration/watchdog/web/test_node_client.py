@@ -24,7 +24,7 @@ class Clock:
         return clock.boot_s() + self.ahead_s
 
 
-class Stage:
+class ClientFixture:
     """A node, and the object that asks it."""
 
     def __init__(self, path: Path, tasks: asyncio.TaskGroup, key: str | None) -> None:
@@ -34,17 +34,19 @@ class Stage:
         self.node = NodeClient(path, key, tasks, self.clock.now_s)
 
 
-def play(folder: Path, story: Callable[[Stage], Awaitable[None]], key: str | None = None) -> None:
-    """Run `story` with a node that answers."""
+def run_scenario(
+    folder: Path, scenario: Callable[[ClientFixture], Awaitable[None]], key: str | None = None
+) -> None:
+    """Run `scenario` with a node that answers."""
 
     async def run() -> None:
         async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
-            stage = Stage(folder / "node.sock", tasks, key)
-            await stage.fake.start()
+            fixture = ClientFixture(folder / "node.sock", tasks, key)
+            await fixture.fake.start()
             try:
-                await story(stage)
+                await scenario(fixture)
             finally:
-                stage.fake.stop()
+                fixture.fake.stop()
 
     asyncio.run(run())
 
@@ -59,72 +61,72 @@ def test_concurrent_clients_share_one_request(tmp_path: Path, monkeypatch) -> No
     monkeypatch.setattr("watchdog.web.node_client.FRESH_S", 60)
     monkeypatch.setattr("watchdog.web.node_client.TIMEOUT_S", 60)
 
-    async def story(stage: Stage) -> None:
-        looks = await asyncio.gather(*(stage.node.latest() for _ in range(1000)))
+    async def scenario(fixture: ClientFixture) -> None:
+        looks = await asyncio.gather(*(fixture.node.latest() for _ in range(1000)))
         assert {latest.status["local"] for latest in looks if latest.status} == {"alpha"}
-        await stage.node.latest()
-        assert len(stage.fake.asked) == stage.node.status_requests == 1
+        await fixture.node.latest()
+        assert len(fixture.fake.asked) == fixture.node.status_requests == 1
 
-    play(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 def test_at_most_ten_requests_are_sent_per_second(tmp_path: Path) -> None:
     """A new request is only asked when the last answer is 100 ms old."""
 
-    async def story(stage: Stage) -> None:
+    async def scenario(fixture: ClientFixture) -> None:
         begin, looks = clock.boot_s(), set()
         while (passed := clock.boot_s() - begin) < 0.5:
-            looks.add((await stage.node.latest()).asked_s)
+            looks.add((await fixture.node.latest()).asked_s)
             await asyncio.sleep(0)
-        assert 1 < len(looks) == len(stage.fake.asked) <= 1 + passed / FRESH_S
+        assert 1 < len(looks) == len(fixture.fake.asked) <= 1 + passed / FRESH_S
 
-    play(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 def test_an_expired_reply_is_not_reused(tmp_path: Path) -> None:
     """Older ones are replaced by a new request."""
 
-    async def story(stage: Stage) -> None:
-        before = await stage.node.latest()
-        stage.fake.detail(samples.body(state="STANDBY"))
-        stage.clock.ahead_s += FRESH_S
-        after = await stage.node.latest()
+    async def scenario(fixture: ClientFixture) -> None:
+        before = await fixture.node.latest()
+        fixture.fake.detail(samples.body(state="STANDBY"))
+        fixture.clock.ahead_s += FRESH_S
+        after = await fixture.node.latest()
         assert before.status
         assert after.status
         assert (before.status["state"], after.status["state"]) == ("COORDINATOR", "STANDBY")
 
-    play(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 def test_a_reply_delayed_by_a_stall_is_discarded(tmp_path: Path) -> None:
     """This process was stopped, or the machine suspended, before it could read the answer."""
 
-    async def story(stage: Stage) -> None:
-        stage.fake.gate.clear()
-        asking = stage.tasks.create_task(stage.node.latest())
-        await until(lambda: bool(stage.fake.asked))
-        stage.clock.ahead_s += TIMEOUT_S
-        stage.fake.gate.set()
+    async def scenario(fixture: ClientFixture) -> None:
+        fixture.fake.gate.clear()
+        asking = fixture.tasks.create_task(fixture.node.latest())
+        await until(lambda: bool(fixture.fake.asked))
+        fixture.clock.ahead_s += TIMEOUT_S
+        fixture.fake.gate.set()
         latest = await asking
         assert latest.status is None
         assert latest.why == "the node process does not answer within 1 s"
-        assert (await stage.node.latest()).status
+        assert (await fixture.node.latest()).status
 
-    play(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 def test_requests_to_a_dead_node_are_rate_limited_too(tmp_path: Path) -> None:
     """It refuses immediately, so there must be a limit."""
 
-    async def story(stage: Stage) -> None:
-        stage.fake.stop()
+    async def scenario(fixture: ClientFixture) -> None:
+        fixture.fake.stop()
         begin = clock.boot_s()
         for _ in range(1000):
-            latest = await stage.node.latest()
+            latest = await fixture.node.latest()
             assert latest.why == "the node process does not answer: No such file or directory"
-        assert stage.node.status_requests <= 1 + (clock.boot_s() - begin) / FRESH_S
+        assert fixture.node.status_requests <= 1 + (clock.boot_s() - begin) / FRESH_S
 
-    play(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 @pytest.mark.parametrize(
@@ -144,13 +146,13 @@ def test_an_invalid_status_is_reported_with_the_reason(
 ) -> None:
     """The body of the 503 contains the reason."""
 
-    async def story(stage: Stage) -> None:
-        stage.fake.reply = reply
-        latest = await stage.node.latest()
+    async def scenario(fixture: ClientFixture) -> None:
+        fixture.fake.reply = reply
+        latest = await fixture.node.latest()
         assert latest.status is None
         assert why in latest.why
 
-    play(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 def test_a_slow_reply_times_out(tmp_path: Path) -> None:
@@ -166,25 +168,25 @@ def test_a_slow_reply_times_out(tmp_path: Path) -> None:
         await closed(writer)
         is_closed.set()
 
-    async def story(stage: Stage) -> None:
-        stage.fake.stop()
+    async def scenario(fixture: ClientFixture) -> None:
+        fixture.fake.stop()
         server = await asyncio.start_unix_server(trickle, tmp_path / "node.sock")
         begin = clock.boot_s()
-        assert "within 1 s" in (await stage.node.latest()).why
+        assert "within 1 s" in (await fixture.node.latest()).why
         assert clock.boot_s() - begin < 10
         await is_closed.wait()
         server.close()
 
-    play(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 @pytest.mark.parametrize("key", [None, "secret"])
 def test_the_request_includes_the_configured_key(tmp_path: Path, key: str | None) -> None:
     """The node may require a key from every client."""
 
-    async def story(stage: Stage) -> None:
-        await stage.node.latest()
+    async def scenario(fixture: ClientFixture) -> None:
+        await fixture.node.latest()
         wanted = {"verb": "status"} | ({} if key is None else {"IPCAuthKey": key})
-        assert [json.loads(asked) for asked in stage.fake.asked] == [wanted]
+        assert [json.loads(asked) for asked in fixture.fake.asked] == [wanted]
 
-    play(tmp_path, story, key)
+    run_scenario(tmp_path, scenario, key)

@@ -6,7 +6,7 @@ import json
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.integration.web import Stage, play
+from tests.integration.web import WebFixture, run_scenario
 from tests.unit.watchdog.web import samples
 from watchdog.web.pages import ALLOW, PATHS
 
@@ -16,30 +16,30 @@ ASKING = ("/leader", "/standby", "/quorum", "/healthy", "/readyz", "/v1/cluster"
 def test_the_coordinator_answers_each_path() -> None:
     """The status code, and one line with the reason."""
 
-    async def story(stage: Stage) -> None:
+    async def scenario(fixture: WebFixture) -> None:
         wanted = {"/standby": 503}
         for path in PATHS:
-            found = await stage.ask(path)
+            found = await fixture.ask(path)
             assert found.code == wanted.get(path, 200), found
             assert found.headers["cache-control"] == "no-store"
             assert found.headers["server"] == "quorumdog"
-        leader = await stage.ask("/leader")
+        leader = await fixture.ask("/leader")
         assert leader.body.startswith("yes: alpha is the coordinator, epoch 7, lease 0.")
         assert leader.body.count("\n") == 1
-        assert (await stage.ask("/standby")).body == "no: alpha is COORDINATOR\n"
-        assert (await stage.ask("/leader?why=not#x")).code == 200
+        assert (await fixture.ask("/standby")).body == "no: alpha is COORDINATOR\n"
+        assert (await fixture.ask("/leader?why=not#x")).code == 200
 
-    play(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize("path", [*PATHS, "/nowhere"])
 def test_head_and_options_have_the_code_of_get(path: str) -> None:
     """Load balancers use any of them."""
 
-    async def story(stage: Stage) -> None:
-        by_get = await stage.ask(path)
-        by_head = await stage.ask(path, "HEAD")
-        by_options = await stage.ask(path, "OPTIONS")
+    async def scenario(fixture: WebFixture) -> None:
+        by_get = await fixture.ask(path)
+        by_head = await fixture.ask(path, "HEAD")
+        by_options = await fixture.ask(path, "OPTIONS")
         assert by_get.code == by_head.code == by_options.code
         assert by_head.body == by_options.body == ""
         assert by_get.body != ""
@@ -47,55 +47,55 @@ def test_head_and_options_have_the_code_of_get(path: str) -> None:
         assert by_options.headers["content-length"] == "0"
         assert by_options.headers["allow"] == ALLOW
 
-    play(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE", "PATCH", "TRACE"])
 def test_other_methods_are_refused(method: str) -> None:
     """The port is read-only."""
 
-    async def story(stage: Stage) -> None:
-        found = await stage.ask("/leader", method)
+    async def scenario(fixture: WebFixture) -> None:
+        found = await fixture.ask("/leader", method)
         assert found.code == 405
         assert found.headers["allow"] == ALLOW
-        assert stage.node.asked == []
+        assert fixture.node.asked == []
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_the_answer_to_an_unknown_path_lists_the_known_ones() -> None:
     """So a wrong path in the configuration of a load balancer is found quickly."""
 
-    async def story(stage: Stage) -> None:
+    async def scenario(fixture: WebFixture) -> None:
         for path in ("/", "/leader/", "/LEADER", "/v1"):
-            found = await stage.ask(path)
+            found = await fixture.ask(path)
             assert found.code == 404
             assert "/leader /standby" in found.body
-        assert stage.node.asked == []
+        assert fixture.node.asked == []
 
-    play(story)
+    run_scenario(scenario)
 
 
-def test_the_cluster_is_the_nodes_own_status() -> None:
+def test_v1_cluster_returns_the_status_of_the_local_node() -> None:
     """Without any change, whatever fields a later version has."""
 
-    async def story(stage: Stage) -> None:
+    async def scenario(fixture: WebFixture) -> None:
         body = samples.body(later={"a": [1, "ü"]})
-        stage.node.detail(body)
-        found = await stage.ask("/v1/cluster")
+        fixture.node.detail(body)
+        found = await fixture.ask("/v1/cluster")
         assert found.headers["content-type"].startswith("application/json")
         assert json.loads(found.body) == body
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_metrics_count_the_answers_of_the_port() -> None:
     """Unknown paths are counted together, so a scanner cannot create series."""
 
-    async def story(stage: Stage) -> None:
+    async def scenario(fixture: WebFixture) -> None:
         for path in ("/leader", "/leader", "/standby", "/a", "/b"):
-            await stage.ask(path)
-        found = await stage.ask("/metrics")
+            await fixture.ask(path)
+        found = await fixture.ask("/metrics")
         assert found.headers["content-type"] == "text/plain; version=0.0.4; charset=utf-8"
         counts = {
             (sample.labels["path"], sample.labels["code"]): sample.value
@@ -107,46 +107,46 @@ def test_metrics_count_the_answers_of_the_port() -> None:
         assert "quorumdog_up 1.0\n" in found.body
         assert "quorumdog_http_connections 1.0\n" in found.body
 
-    play(story)
+    run_scenario(scenario)
 
 
-def test_a_dead_node_is_503_and_the_port_lives() -> None:
+def test_the_port_answers_503_while_the_node_process_is_dead() -> None:
     """Also if it answered a moment ago. It ends when the node answers again."""
 
-    async def story(stage: Stage) -> None:
-        assert (await stage.ask("/leader")).code == 200
-        stage.node.stop()
-        while (await stage.ask("/leader")).code == 200:
+    async def scenario(fixture: WebFixture) -> None:
+        assert (await fixture.ask("/leader")).code == 200
+        fixture.node.stop()
+        while (await fixture.ask("/leader")).code == 200:
             pass  # for 100 ms
         for path in ASKING:
-            found = await stage.ask(path)
+            found = await fixture.ask(path)
             assert found.code == 503
             assert "the node process does not answer: No such file" in found.body
-        assert (await stage.ask("/livez")).code == 200
-        assert "quorumdog_up 0.0\n" in (await stage.ask("/metrics")).body
-        assert json.loads((await stage.ask("/v1/cluster")).body).keys() == {"error"}
-        await stage.node.start()
-        while (await stage.ask("/leader")).code != 200:
+        assert (await fixture.ask("/livez")).code == 200
+        assert "quorumdog_up 0.0\n" in (await fixture.ask("/metrics")).body
+        assert json.loads((await fixture.ask("/v1/cluster")).body).keys() == {"error"}
+        await fixture.node.start()
+        while (await fixture.ask("/leader")).code != 200:
             pass
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_a_hung_node_is_503_within_a_second_for_all_clients() -> None:
     """A thousand requests cause one request to the node."""
 
-    async def story(stage: Stage) -> None:
+    async def scenario(fixture: WebFixture) -> None:
         loop = asyncio.get_running_loop()
-        stage.node.is_hung = True
+        fixture.node.is_hung = True
         begin = loop.time()
-        found = await asyncio.gather(*(stage.ask(path) for path in ASKING * 3))
+        found = await asyncio.gather(*(fixture.ask(path) for path in ASKING * 3))
         seconds = loop.time() - begin
         assert {response.code for response in found} == {503}
         assert {"does not answer within 1 s" in response.body for response in found} == {True}
         assert seconds < 2
-        assert len(stage.node.asked) <= 1 + seconds
+        assert len(fixture.node.asked) <= 1 + seconds
 
-    play(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize(
@@ -168,24 +168,24 @@ def test_a_hung_node_is_503_within_a_second_for_all_clients() -> None:
 def test_a_malformed_reply_fails_the_health_check(reply: bytes) -> None:
     """Another program, or another version, may listen on the socket."""
 
-    async def story(stage: Stage) -> None:
-        stage.node.reply = reply
+    async def scenario(fixture: WebFixture) -> None:
+        fixture.node.reply = reply
         for path in ("/leader", "/readyz", "/v1/cluster"):
-            found = await stage.ask(path)
+            found = await fixture.ask(path)
             assert found.code == 503
             assert "the node process gave no usable reply" in found.body
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_an_incomplete_status_fails_the_health_check() -> None:
     """An important field has a wrong type."""
 
-    async def story(stage: Stage) -> None:
-        stage.node.detail(samples.body(escalated="yes"))
-        found = await stage.ask("/leader")
+    async def scenario(fixture: WebFixture) -> None:
+        fixture.node.detail(samples.body(escalated="yes"))
+        found = await fixture.ask("/leader")
         assert (found.code, found.body) == (
             503, "no: the node process gave no usable reply: its status lacks escalated\n",
         )  # fmt: skip
 
-    play(story)
+    run_scenario(scenario)

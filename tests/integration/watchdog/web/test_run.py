@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.web import FakeNode, Stage, plan_of, play, until
+from tests.integration.web import FakeNode, WebFixture, plan_of, run_scenario, until
 from watchdog.plan.model import HttpPlan
 from watchdog.web.log import HTTP, WebLog
 from watchdog.web.server import KeyFileError, read_key, run
@@ -23,14 +23,14 @@ def test_the_health_port_serves_until_sigterm(
     node = FakeNode(tmp_path / "node.sock")
     plan = plan_of(node.path, HttpPlan("127.0.0.1", 0), key)
 
-    said = ""
+    sent = ""
 
     def heard() -> str:
-        nonlocal said
-        said += capfd.readouterr().err
-        return said
+        nonlocal sent
+        sent += capfd.readouterr().err
+        return sent
 
-    async def story() -> None:
+    async def scenario() -> None:
         await node.start()
         async with asyncio.timeout(20), asyncio.TaskGroup() as tasks:
             running = tasks.create_task(run(plan, WebLog("alpha")))
@@ -39,7 +39,7 @@ def test_the_health_port_serves_until_sigterm(
             await running
         node.stop()
 
-    asyncio.run(story())
+    asyncio.run(scenario())
     assert "event=web_stops" in heard()
 
 
@@ -47,11 +47,11 @@ def test_shutdown_releases_all_resources() -> None:
     """The log of the libraries is redirected only while the port runs."""
     before = list(logging.getLogger().handlers)
 
-    async def story(stage: Stage) -> None:
-        assert (await stage.ask("/livez")).code == 200
+    async def scenario(fixture: WebFixture) -> None:
+        assert (await fixture.ask("/livez")).code == 200
         assert logging.getLogger().handlers != before
 
-    play(story)
+    run_scenario(scenario)
     assert logging.getLogger().handlers == before
     assert logging.getLogger(HTTP).level == logging.NOTSET
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.integration.web import Stage, closed, parse, play, until
+from tests.integration.web import WebFixture, closed, parse, run_scenario, until
 from watchdog.plan.model import Listen
 from watchdog.web import connection_limiter, node_client, server
 from watchdog.web.connection_limiter import PER_SOURCE_MAX
@@ -17,11 +17,13 @@ CHECK_S = 10.0
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-async def crowd(stage: Stage, count: int, said: bytes = b"", sources: int = 1) -> list[Streams]:
+async def crowd(
+    fixture: WebFixture, count: int, said: bytes = b"", sources: int = 1
+) -> list[Streams]:
     """Many connections from one or several addresses, which have sent something and wait."""
     found = []
     for number in range(count):
-        streams = await stage.connect(f"127.0.1.{number % sources + 1}")
+        streams = await fixture.connect(f"127.0.1.{number % sources + 1}")
         streams[1].write(said)
         found.append(streams)
     return found
@@ -47,40 +49,40 @@ async def is_ended(reader: asyncio.StreamReader) -> bytes:
 def test_a_thousand_idle_connections_stop_no_health_check(said: bytes, sources: int) -> None:
     """From one or many addresses, silent or with half a request."""
 
-    async def story(stage: Stage) -> None:
-        found = await crowd(stage, 1000, said, sources)
+    async def scenario(fixture: WebFixture) -> None:
+        found = await crowd(fixture, 1000, said, sources)
         for source in ("127.0.2.1", "127.0.1.1"):
             for _ in range(20):
                 async with asyncio.timeout(CHECK_S):
-                    assert (await stage.ask("/leader", source=source)).code == 200
-        page = (await stage.ask("/metrics")).body
+                    assert (await fixture.ask("/leader", source=source)).code == 200
+        page = (await fixture.ask("/metrics")).body
         assert 'quorumdog_http_connections_ended_total{reason="displaced"}' in page
         await leave(found)
 
-    play(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.slow
 def test_a_health_check_is_answered_during_a_storm_of_connections() -> None:
     """New connections come as fast as possible, and the client never closes them."""
 
-    async def story(stage: Stage) -> None:
+    async def scenario(fixture: WebFixture) -> None:
         storm: list[Streams] = []
 
         async def rage() -> None:
             while len(storm) < 3000:
-                storm.append(await stage.connect("127.0.1.1"))
+                storm.append(await fixture.connect("127.0.1.1"))
 
         async with asyncio.TaskGroup() as tasks:
             raging = tasks.create_task(rage())
             checks = 0
             while not raging.done():
                 async with asyncio.timeout(CHECK_S):
-                    checks += (await stage.ask("/leader", source="127.0.2.1")).code == 200
+                    checks += (await fixture.ask("/leader", source="127.0.2.1")).code == 200
         assert checks >= 10
         await leave(storm)
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_a_request_over_the_connection_limit_is_refused_immediately(
@@ -89,20 +91,20 @@ def test_a_request_over_the_connection_limit_is_refused_immediately(
     """The node hangs, and a client sends more and more requests without waiting."""
     monkeypatch.setattr(node_client, "TIMEOUT_S", 60.0)
 
-    async def story(stage: Stage) -> None:
-        stage.node.is_hung = True
+    async def scenario(fixture: WebFixture) -> None:
+        fixture.node.is_hung = True
         ask = b"GET /leader HTTP/1.1\r\nHost: x\r\n\r\n"
-        found = await crowd(stage, PER_SOURCE_MAX, ask)
-        await until(lambda: len(stage.node.asked) == 1)
+        found = await crowd(fixture, PER_SOURCE_MAX, ask)
+        await until(lambda: len(fixture.node.asked) == 1)
         await asyncio.sleep(0.5)
         async with asyncio.timeout(CHECK_S):
-            refused = await stage.ask("/leader", source="127.0.1.1")
+            refused = await fixture.ask("/leader", source="127.0.1.1")
         assert (refused.code, refused.body) == (503, "no: too many connections, try again\n")
         async with asyncio.timeout(CHECK_S):
-            assert (await stage.ask("/livez")).code == 200
+            assert (await fixture.ask("/livez")).code == 200
         await leave(found)
 
-    play(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize(
@@ -119,15 +121,15 @@ def test_an_idle_connection_is_closed(monkeypatch: pytest.MonkeyPatch, said: byt
     monkeypatch.setattr(connection_limiter, "QUIET_S", 0.3)
     monkeypatch.setattr(server, "SWEEP_S", 0.05)
 
-    async def story(stage: Stage) -> None:
-        reader, writer = await stage.connect()
+    async def scenario(fixture: WebFixture) -> None:
+        reader, writer = await fixture.connect()
         writer.write(said)
         async with asyncio.timeout(20):
             data = await is_ended(reader)
         assert (parse(data).code if data else None) in (None, 200)
         await closed(writer)
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_a_slow_writer_is_disconnected(
@@ -137,8 +139,8 @@ def test_a_slow_writer_is_disconnected(
     monkeypatch.setattr(connection_limiter, "QUIET_S", 0.5)
     monkeypatch.setattr(server, "SWEEP_S", 0.05)
 
-    async def story(stage: Stage) -> None:
-        reader, writer = await stage.connect()
+    async def scenario(fixture: WebFixture) -> None:
+        reader, writer = await fixture.connect()
         loop = asyncio.get_running_loop()
         begin = loop.time()
         with suppress(ConnectionError):
@@ -150,7 +152,7 @@ def test_a_slow_writer_is_disconnected(
         assert await is_ended(reader) == b""
         await closed(writer)
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_a_slow_reader_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,28 +160,28 @@ def test_a_slow_reader_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(connection_limiter, "QUIET_S", 0.5)
     monkeypatch.setattr(server, "SWEEP_S", 0.05)
 
-    async def story(stage: Stage) -> None:
+    async def scenario(fixture: WebFixture) -> None:
         loop = asyncio.get_running_loop()
         connection = socket.socket()
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         connection.setblocking(False)
-        await loop.sock_connect(connection, ("127.0.0.1", stage.port))
+        await loop.sock_connect(connection, ("127.0.0.1", fixture.port))
         ask = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n" * 1000
         async with asyncio.timeout(20):
             with suppress(ConnectionError):
                 while True:  # until the server closes it
                     await loop.sock_sendall(connection, ask)
         connection.close()
-        assert 'reason="idle"} 1.0' in (await stage.ask("/metrics")).body
+        assert 'reason="idle"} 1.0' in (await fixture.ask("/metrics")).body
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_pipelined_requests_are_answered_in_order() -> None:
     """Pipelining: a hundred requests immediately on one connection."""
 
-    async def story(stage: Stage) -> None:
-        reader, writer = await stage.connect()
+    async def scenario(fixture: WebFixture) -> None:
+        reader, writer = await fixture.connect()
         paths = ("/leader", "/nowhere") * 50
         for path in paths:
             writer.write(f"HEAD {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
@@ -188,7 +190,7 @@ def test_pipelined_requests_are_answered_in_order() -> None:
         assert codes == [200, 404] * 50
         await closed(writer)
 
-    play(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize(
@@ -206,23 +208,23 @@ def test_pipelined_requests_are_answered_in_order() -> None:
 def test_an_invalid_request_is_400_and_is_counted(said: bytes) -> None:
     """TLS, scanners, endless headers: one answer, and no log line."""
 
-    async def story(stage: Stage) -> None:
-        reader, writer = await stage.connect()
+    async def scenario(fixture: WebFixture) -> None:
+        reader, writer = await fixture.connect()
         writer.write(said)
         async with asyncio.timeout(20):
             assert b" 400 " in (await is_ended(reader)).partition(b"\r\n")[0]
         await closed(writer)
-        assert "quorumdog_http_bad_requests_total 1.0\n" in (await stage.ask("/metrics")).body
-        assert stage.log_file.read_bytes() == b""
+        assert "quorumdog_http_bad_requests_total 1.0\n" in (await fixture.ask("/metrics")).body
+        assert fixture.log_file.read_bytes() == b""
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_a_body_is_not_read() -> None:
     """The client announces 2 GB and begins to send. It gets the answer, and the connection ends."""
 
-    async def story(stage: Stage) -> None:
-        reader, writer = await stage.connect()
+    async def scenario(fixture: WebFixture) -> None:
+        reader, writer = await fixture.connect()
         writer.write(b"GET /leader HTTP/1.1\r\nHost: x\r\nContent-Length: 2000000000\r\n\r\n")
         writer.write(bytes(1 << 20))
         async with asyncio.timeout(20):
@@ -230,20 +232,20 @@ def test_a_body_is_not_read() -> None:
         assert data.startswith(b"HTTP/1.1 200 OK")
         await closed(writer)
 
-    play(story)
+    run_scenario(scenario)
 
 
 def test_a_client_of_http_1_0_is_answered_and_closed() -> None:
     """HAProxy uses it by default."""
 
-    async def story(stage: Stage) -> None:
-        reader, writer = await stage.connect()
+    async def scenario(fixture: WebFixture) -> None:
+        reader, writer = await fixture.connect()
         writer.write(b"OPTIONS /leader HTTP/1.0\r\n\r\n")
         async with asyncio.timeout(20):
             assert parse(await reader.read()).code == 200
         await closed(writer)
 
-    play(story)
+    run_scenario(scenario)
 
 
 def listening(address: str, port: int, log: WebLog) -> socket.socket:

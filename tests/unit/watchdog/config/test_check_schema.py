@@ -27,7 +27,7 @@ def test_kind_of_an_inline_probe_follows_from_exactly_one_key() -> None:
         )
 
 
-def test_no_key_belongs_to_two_of_check_timing_and_kind() -> None:
+def test_the_keys_of_checks_timing_and_probe_kinds_are_disjoint() -> None:
     """In an inline probe the keys of all three are in one table."""
     own, timing_options = set(CheckOptions.model_fields), set(ProbeTimingOptions.model_fields)
     kinds = {key for model in KINDS.values() for key in model.model_fields}

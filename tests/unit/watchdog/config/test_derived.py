@@ -50,7 +50,7 @@ def test_tie_breaker_doubles_all_and_adds_one_to_its_node(tmp_path: Path) -> Non
     assert final_weights(plain.cluster, plain.nodes) == {"alpha": 1, "beta": 1, "gamma": 1}
 
 
-def test_given_numbers_replace_the_profiles(tmp_path: Path) -> None:
+def test_configured_timing_values_override_the_profile(tmp_path: Path) -> None:
     """`deesc` counts only with a de-escalation hook."""
     text = GOOD.replace("[nodes]", 'failback_delay = "2m"\n[nodes]')
     text += '[timing]\nsoft = "1s"\nretry = ["10ms", "20ms"]\n'
@@ -74,7 +74,7 @@ def test_timing_of_a_plain_file_is_its_profile(tmp_path: Path) -> None:
     assert timing == timing_for("default", hook=False)
 
 
-def test_gate_counts_unless_the_file_says_none(tmp_path: Path) -> None:
+def test_the_timing_allows_for_the_gate_unless_it_is_disabled(tmp_path: Path) -> None:
     """It does not depend on the machine: a node without nft must use the same numbers."""
     slow = GOOD.replace("[nodes]", 'scheduling = "normal"\n[nodes]')
     for gate, hard in (("auto", 1690), ("nft", 1690), ("none", 1400)):

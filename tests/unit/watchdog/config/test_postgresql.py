@@ -37,7 +37,7 @@ def test_every_node_has_a_keeper_and_a_witness_has_no_server(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize(("loss", "limit"), [("", 64), ("0", 0), ('"any"', None)])
-def test_the_data_directory_alone_gives_the_whole_feature(
+def test_only_the_data_directory_is_required_for_automatic_failover(
     loss: str, limit: int | None, tmp_path: Path
 ) -> None:
     """A standby takes over, but not one that was broken for days."""
@@ -134,9 +134,9 @@ def test_what_would_prevent_a_rejoin_is_a_warning(
     if has_tablespace:
         (data / "pg_tblspc/16384").touch()
     found = list(postgresql_warnings(loaded(tmp_path, takeover(data, rejoin)).config, "alpha"))
-    told = [problem.what for problem in found if "belongs to root" not in problem.what]
-    assert len(told) == len(sentences)
-    assert all(sentence in what for sentence, what in zip(sentences, told, strict=True))
+    messages = [problem.what for problem in found if "belongs to root" not in problem.what]
+    assert len(messages) == len(sentences)
+    assert all(sentence in what for sentence, what in zip(sentences, messages, strict=True))
 
 
 def test_debians_start_at_the_boot_is_reported(
@@ -156,7 +156,7 @@ def test_debians_start_at_the_boot_is_reported(
     assert "manual" not in str(list(postgresql_warnings(config, "alpha")))
 
 
-def test_the_table_is_a_check_of_the_service(tmp_path: Path) -> None:
+def test_a_postgresql_table_needs_no_separate_health_check(tmp_path: Path) -> None:
     assert "nothing watches" in str(loaded(tmp_path).notices)
     assert "nothing watches" not in str(loaded(tmp_path, with_server("/srv/pg")).notices)
 

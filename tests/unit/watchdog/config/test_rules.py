@@ -37,7 +37,7 @@ def text(alpha: str = "10.1.0.11", beta: str = "10.1.0.12") -> str:
         ("10.1.0.12/24", "nodes.beta.second_address"),
     ],
 )
-def test_an_unusable_address_is_an_error(tmp_path: Path, beta: str, words: str) -> None:
+def test_an_unusable_second_address_is_an_error(tmp_path: Path, beta: str, words: str) -> None:
     (error,) = errors(tmp_path, text(beta=beta))
     assert words in str(error)
 
@@ -51,7 +51,9 @@ def test_an_unusable_address_is_an_error(tmp_path: Path, beta: str, words: str) 
         (text(beta="fd00::2"), ["`alpha` is the only node", "only node with a second IPv6"]),
     ],
 )
-def test_warnings(tmp_path: Path, file: str, expected: list[str]) -> None:
+def test_a_doubtful_second_link_causes_a_warning(
+    tmp_path: Path, file: str, expected: list[str]
+) -> None:
     found = [str(one) for one in loaded(tmp_path, file).warnings if "second " in str(one)]
     assert len(found) == len(expected)
     assert all(words in one for words, one in zip(expected, found, strict=True))
@@ -90,7 +92,7 @@ def test_a_node_finds_itself_by_its_second_address(tmp_path: Path, wanted: str |
     assert find_node(nodes, wanted, frozenset({"10.1.0.12"})) == ("beta", None)
 
 
-def test_the_option_changes_no_digest(tmp_path: Path) -> None:
+def test_a_second_address_changes_no_digest(tmp_path: Path) -> None:
     plain, linked = (started(tmp_path, file)["node_process"] for file in (GOOD, text()))
     for key in ("digest", "config_digests"):
         assert plain[key] == linked[key]
@@ -105,7 +107,7 @@ def test_a_reload_adds_and_removes_the_link(tmp_path: Path) -> None:
     assert added.restart == removed.restart == []
 
 
-def test_a_daemon_of_an_earlier_version_needs_a_restart_for_it(tmp_path: Path) -> None:
+def test_an_older_daemon_needs_a_restart_for_a_second_address(tmp_path: Path) -> None:
     running = started(tmp_path)
     options = running["source"]["options"]
     running["source"]["options"] = {k: v for k, v in options.items() if "second_address" not in k}

@@ -46,7 +46,7 @@ def test_look_alikes_are_replaced(text: str, plain: str) -> None:
 
 
 @given(st.text())
-def test_any_text_has_a_plain_form_that_stays(text: str) -> None:
+def test_replacing_look_alike_characters_is_idempotent(text: str) -> None:
     """The character named in a message really is in the text."""
     plain = suggestions.plain(text)
     assert suggestions.plain(plain) == plain or not text.isascii()

@@ -80,7 +80,7 @@ def test_every_text_that_is_toml_can_be_walked(text: str) -> None:
     assert {path[0] for path in found.lines} == set(data)
 
 
-def test_a_table_that_has_only_tables_in_it_is_where_the_first_of_them_is() -> None:
+def test_an_implicit_table_gets_the_line_of_its_first_subtable() -> None:
     """For `[checks.x]` there is no line with `[checks]`."""
     found = positions("a = 1\n[checks.x]\nb = 1\n[checks.y]\n[[c.d.e]]\nf = 1\n")
     assert (found.line(("checks",)), found.line(("c", "d"))) == (2, 5)

@@ -68,7 +68,7 @@ def test_profile_of_the_table_breaks_no_inequality(row: tuple[str, bool, str]) -
 
 
 @pytest.mark.parametrize("row", OUTAGES, ids=str)
-def test_outage_is_the_tables_within_its_rounding(row: tuple[str, bool, str]) -> None:
+def test_the_computed_outage_matches_the_documented_one(row: tuple[str, bool, str]) -> None:
     """Users compare the output of `check` with the documentation."""
     profile, hook, scheduling = row
     found = timing.outage_ms(timing.timing_for(profile, hook=hook, scheduling=scheduling))
@@ -96,7 +96,7 @@ def test_gate_raises_the_ticket_without_rt(profile: str, scheduling: str, ticket
     assert timing.violations(found, scheduling=scheduling, gate=True) == []
 
 
-def test_other_hook_bound_moves_hard_and_promise() -> None:
+def test_the_hook_timeout_changes_the_derived_deadlines() -> None:
     """If a hook may take 300 ms: hard = 900 + 400 + 100, and `promise` by I3, rounded up."""
     ms = timing.in_ms(timing.timing_for("default", hook=True, overrides_ms={"deesc": 300}))
     assert (ms["ticket"], ms["hard"], ms["promise"]) == (400, 1400, 1450)
@@ -110,7 +110,7 @@ def test_given_hard_and_promise_are_kept() -> None:
 
 
 @pytest.mark.parametrize("hard", [*range(100, 1000, 7), 1200, 1600, 6600, 123_456])
-def test_least_promise_is_the_least_that_covers(hard: int) -> None:
+def test_the_minimum_promise_just_covers_the_release_deadline(hard: int) -> None:
     """I3 in whole milliseconds: one less would be too short."""
     least = timing.promise_least(hard)
     assert promise_covers(least, hard)

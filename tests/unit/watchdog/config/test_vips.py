@@ -108,13 +108,13 @@ def test_a_local_address_is_a_vip_without_announcements(tmp_path: Path, local: s
         (ADDRESS + 'every = "10ms"', "too short"),
     ],
 )
-def test_a_mistake_in_the_table_is_named(tmp_path: Path, table: str, words: str) -> None:
+def test_a_mistake_in_an_external_table_is_reported(tmp_path: Path, table: str, words: str) -> None:
     (error,) = validated(tmp_path, BASE + table).errors
     assert words in str(error)
 
 
 @pytest.mark.parametrize("mode", ["gateway", "fence"])
-def test_a_pair_cannot_rely_on_arp_for_it(tmp_path: Path, mode: str) -> None:
+def test_two_node_modes_that_need_arp_refuse_an_external_address(tmp_path: Path, mode: str) -> None:
     text = BASE.replace("[nodes]", f'two_node = "{mode}"\n[nodes]') + ADDRESS + 'interface = "eth0"'
     assert any("external" in one.what for one in validated(tmp_path, text).errors)
 
@@ -127,7 +127,7 @@ def test_an_unprotected_former_holder_causes_a_warning(tmp_path: Path, protectio
     assert any("nothing stops" in one.what for one in warnings) == (not protection)
 
 
-def test_a_reload_does_not_give_it_to_a_guardian_that_would_ignore_it(tmp_path: Path) -> None:
+def test_an_older_guardian_cannot_get_an_external_address_by_a_reload(tmp_path: Path) -> None:
     wanted = resolve(loaded(tmp_path, BASE + ADDRESS), "a")
     running = {key: value for key, value in wanted.items() if key != "externals"}
     assert [one.path for one in obstacles(running, wanted)] == [("external",)]

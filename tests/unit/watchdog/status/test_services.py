@@ -27,19 +27,21 @@ def with_app(waiting="", place=None, **changes):
         (with_app(), []),
         (
             with_app("fencing beta", state="stopped"),
-            ["service app is stopped on alpha: fencing beta"],
+            [("service_down", "fencing beta")],
         ),
         (with_app(state="stopped", stopped={"by": "ann"}), []),
-        (with_app(where="promoted"), ["service app is not promoted on alpha"]),
+        (with_app(where="promoted"), [("service_down", "not promoted")]),
         (
             with_app(state="stop_failed", stopped={"by": "ann"}, place={"why": "busy"}),
-            ["service app could not be stopped on alpha: busy"],
+            [("service_stop_failed", "busy")],
         ),
     ],
 )
 def test_only_unplanned_service_states_are_problems(status, found) -> None:
     """A service that has recovered after a restart is not a problem."""
-    assert [one.text for one in problems(status)] == found
+    for problem, (code, detail) in zip(problems(status), found, strict=True):
+        assert (problem.node, problem.code) == ("alpha", code)
+        assert detail in problem.text
 
 
 @pytest.mark.parametrize("value", [None, 5, [], {"list": 5}, {"list": [5]}])

@@ -136,7 +136,7 @@ def test_a_coordinator_that_holds_the_vips_is_the_leader() -> None:
         ({"lease_left_ms": 0}, "its lease has expired"),
     ],
 )
-def test_nothing_else_is_the_leader(changes: dict[str, Any], why: str) -> None:
+def test_the_leader_check_fails_in_every_other_state(changes: dict[str, Any], why: str) -> None:
     """If two nodes said yes, the load balancer would use both."""
     answer = ask("/leader", **changes)
     assert not answer.is_yes

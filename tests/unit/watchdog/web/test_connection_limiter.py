@@ -107,6 +107,8 @@ def test_a_closed_connection_makes_room() -> None:
         ("", ""),
     ],
 )
-def test_addresses_of_one_user_share_a_limit(address: str, source: str) -> None:
+def test_addresses_of_one_client_network_share_a_connection_limit(
+    address: str, source: str
+) -> None:
     """An IPv6 user has 2^64 addresses."""
     assert source_of(address) == source

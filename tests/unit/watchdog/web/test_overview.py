@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.web import samples
-from watchdog.status.health import exit_code
+from watchdog.status.health import exit_code, problems
 from watchdog.status.parse import normalize, parse
 from watchdog.web.overview import LinkRow, MaintenanceRow, NodeReport, Overview, Severity, overview
 
@@ -39,6 +39,12 @@ def titles(seen: Overview) -> list[str]:
     return [problem.title for problem in seen.problems if problem.level >= Severity.CARE]
 
 
+def codes(body: dict[str, Any]) -> list[str]:
+    """The codes of the problems that the page shows for `body`, in the page's order."""
+    by_text = {one["text"]: one["code"] for one in problems(parse(body))}
+    return [by_text[title] for title in titles(overview_of(body))]
+
+
 def row(body: dict[str, Any], name: str, /, **changes: Any) -> dict[str, Any]:
     """Change a node in a status."""
     next(one for one in body["nodes"] if one["name"] == name).update(changes)
@@ -61,7 +67,7 @@ def test_no_coordinator_is_the_first_problem() -> None:
     row(body, "alpha", state="STANDBY", healthy=False, reason="pg")
     row(body, "gamma", reachable=False)
     seen = overview_of(body)
-    assert titles(seen)[0].startswith("no node is the coordinator")
+    assert codes(body) == ["no_coordinator", "unhealthy", "unreachable"]
     assert titles(seen)[1:] == ["alpha is unhealthy: pg", "gamma is not reachable"]
     assert seen.problems[0].level is Severity.FAULT
     assert seen.leader == ""
@@ -92,7 +98,7 @@ def test_without_a_quorum_the_coordinator_is_unknown() -> None:
     body["vips"][0]["held"] = False
     row(body, "alpha", state="WAITING_FOR_QUORUM")
     seen = overview_of(body)
-    assert titles(seen) == ["alpha has no quorum, with 1 of the 2 votes it needs"]
+    assert codes(body) == ["no_coordinator"]
     assert seen.leader is None
     assert [vip.holder for vip in seen.vips] == [None]
 

@@ -36,7 +36,7 @@ def run(folder, *words, typed="", number=0):
     ("words", "typed", "code"),
     [("", "", 1), ("", "\n", 1), ("--dry-run --yes", "", 0), ("--yes --hold 5", "", 2)],
 )
-def test_nothing_begins_without_a_valid_and_confirmed_order(tmp_path, words, typed, code) -> None:
+def test_a_drill_needs_valid_options_and_a_confirmation(tmp_path, words, typed, code) -> None:
     found, requests = run(tmp_path, *words.split(), typed=typed)
     assert (found.exit_code, requests) == (code, [])
 

@@ -99,7 +99,7 @@ def test_the_key_file_gets_the_key_in_use(tmp_path: Path) -> None:
     assert "has the key in use already" in save(config).stdout
 
 
-def test_another_file_is_written_only_if_it_is_new(tmp_path: Path) -> None:
+def test_key_save_never_overwrites_a_file_other_than_authkey_file(tmp_path: Path) -> None:
     """It could be the key of another cluster."""
     config, copy = rotated(tmp_path), tmp_path / "copy"
     assert save(config, str(copy)).exit_code == 0
@@ -130,7 +130,7 @@ def test_a_key_that_the_daemon_does_not_use_is_not_saved(tmp_path: Path) -> None
     assert not (tmp_path / "wrong").exists()
 
 
-def test_a_retired_key_without_a_daemon_has_a_way_out(tmp_path: Path) -> None:
+def test_saving_a_retired_key_without_a_daemon_explains_the_recovery(tmp_path: Path) -> None:
     """The current key is lost then, and a new one takes its place."""
     config, file = rotated(tmp_path, NEW), tmp_path / "authkey"
     assert "`quorumdog key gen`" in save(config).stderr

@@ -204,7 +204,7 @@ def test_an_empty_option_selects_the_best_node_with_a_warning(tmp_path: Path) ->
     assert "--to is empty" in found.stderr
 
 
-def test_the_order_waits_until_the_target_has_rejoined(tmp_path: Path) -> None:
+def test_a_switchover_waits_until_the_target_has_rejoined(tmp_path: Path) -> None:
     bodies = iter([led_by_a(b="not_following")] * 2)
     with ScriptedDaemon(tmp_path / "s", lambda _: ok(next(bodies, led_by_a()))) as daemon:
         assert run(tmp_path / "s", "b").exit_code == 0

@@ -56,7 +56,7 @@ def test_a_user_without_privileges_gets_no_answer() -> None:
             audit.records(ours)
 
 
-def test_asking_this_machine_never_fails() -> None:
+def test_querying_the_local_audit_status_never_raises() -> None:
     assert audit.is_recorded() in {True, False}
 
 

@@ -23,7 +23,7 @@ def planned(file, node="alpha"):
     return parse_plan(json.dumps(resolve(file, node))).node
 
 
-def test_the_meta_data_gives_what_the_file_does_not(tmp_path) -> None:
+def test_unset_service_options_come_from_the_agents_meta_data(tmp_path) -> None:
     """Level 20 is left out, because its parameter is not set."""
     (app,) = planned(with_agent(tmp_path)).services
     assert (app.where, app.start_timeout_ms, app.pid_file) == ("promoted", 120_000, "/run/t.pid")
@@ -73,7 +73,7 @@ def test_each_node_is_fenced_with_the_common_parameters_and_its_own(tmp_path) ->
 
 
 @pytest.mark.parametrize(("plug", "count"), [("1", 1), ("{node}", 0)])
-def test_a_fence_agent_with_arguments_must_be_told_its_target(plug, count, tmp_path) -> None:
+def test_fence_arguments_that_do_not_name_the_target_cause_a_warning(plug, count, tmp_path) -> None:
     """A fence agent with arguments does not read its standard input."""
     lines = f'fence = ["/usr/sbin/fence_apc", "--plug={plug}"]\n[nodes]'
     config = loaded(tmp_path, GOOD.replace("[nodes]", lines)).config

@@ -151,7 +151,7 @@ PLUGS = tables("plug = 1", "plug = 2")
         ("fence_dummy -o off --status-file=/nonexistent/{node}", "", "only simulates"),
     ],
 )
-def test_a_fence_that_proves_nothing_is_one_warning(command, params, expected, tmp_path):
+def test_a_fence_that_cannot_be_verified_causes_one_warning(command, params, expected, tmp_path):
     config = with_fence(tmp_path, command, params).config
     (warning,) = fence_warnings(config, "alpha", is_quick=True)
     assert expected in warning.what

@@ -52,7 +52,7 @@ def test_saving_the_gate_changes_a_watched_path_and_is_found(others, saved, tmp_
         'include "fifo"\ninclude "loop"\ninclude "hidden"\ninclude "a\0"',
     ],
 )
-def test_what_loads_no_gate_raises_no_alarm(text, tmp_path):
+def test_a_boot_ruleset_without_quorumdogs_tables_raises_no_alarm(text, tmp_path):
     write(tmp_path, {"nftables.conf": text, "backup": GATE, "hidden/.old": GATE})
     os.mkfifo(tmp_path / "fifo")
     (tmp_path / "loop").symlink_to("loop")

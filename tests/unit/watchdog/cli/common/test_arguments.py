@@ -161,7 +161,7 @@ NOW = datetime(2026, 3, 2, 9, 30, 15, tzinfo=UTC)
         ("2026-02-28", datetime(2026, 2, 28, tzinfo=UTC)),
     ],
 )
-def test_every_usual_form_is_understood(text: str, expected: datetime) -> None:
+def test_the_usual_forms_of_a_past_time_are_parsed(text: str, expected: datetime) -> None:
     """A time of day is the last one that has passed."""
     assert read_moment(text, NOW) == int(expected.timestamp() * 1000)
 
@@ -176,7 +176,7 @@ def test_every_usual_form_is_understood(text: str, expected: datetime) -> None:
         ("999999h", "more than ten years"),
     ],
 )
-def test_anything_else_is_refused_with_what_to_type(text: str, words: str) -> None:
+def test_an_invalid_past_time_is_refused_with_a_hint(text: str, words: str) -> None:
     """Nothing is guessed."""
     with pytest.raises(click.BadParameter, match=words):
         read_moment(text, NOW)
@@ -200,19 +200,19 @@ def test_a_moment_is_printed_with_its_milliseconds() -> None:
         ("3d", 259_200),
     ],
 )
-def test_a_span_is_read_as_people_write_it(text: str, seconds: int) -> None:
+def test_the_usual_forms_of_a_duration_are_parsed(text: str, seconds: int) -> None:
     """Several units may follow each other."""
     assert read_span(text) == seconds * 1000
 
 
 @pytest.mark.parametrize("text", ["", "0s", "5ms", "2", "soon", "-2h", "3650d", "9" * 500 + "h"])
-def test_a_span_that_makes_no_sense_is_refused(text: str) -> None:
+def test_an_invalid_duration_is_refused(text: str) -> None:
     """Nothing, or ten years."""
     with pytest.raises(click.BadParameter):
         read_span(text)
 
 
-def test_a_coming_moment_is_the_next_one() -> None:
+def test_a_scheduled_time_means_its_next_occurrence() -> None:
     """A time of day that has passed is that of tomorrow."""
     now = datetime(2026, 3, 2, 9, 30)  # noqa: DTZ001 local time
     assert read_coming("10:00", now) - int(now.timestamp() * 1000) == 30 * 60_000
@@ -223,7 +223,7 @@ def test_a_coming_moment_is_the_next_one() -> None:
 @pytest.mark.parametrize(
     "text", ["25:00", "", "2h", "2026-03-02 09:00", "2036-03-02", "9999-12-31"]
 )
-def test_a_coming_moment_is_neither_past_nor_far_away(text: str) -> None:
+def test_a_scheduled_time_in_the_past_or_far_future_is_refused(text: str) -> None:
     """The error says what to type."""
     with pytest.raises(click.BadParameter):
         read_coming(text, datetime(2026, 3, 2, 9, 30))  # noqa: DTZ001 local time

@@ -44,7 +44,7 @@ def test_the_last_column_may_be_cut_before_another_one_is_left_out() -> None:
     assert "ADDRESS" not in next(iter(fitted(HEADS, ROWS, 34, ["ADDRESS"])))
 
 
-def test_all_output_arrives(capfd: pytest.CaptureFixture[str]) -> None:
+def test_buffered_stderr_is_written_completely(capfd: pytest.CaptureFixture[str]) -> None:
     """Operators look there for the reason of a refusal."""
     with nonblocking_stderr():
         sys.stderr.write("why\n" * 5000)

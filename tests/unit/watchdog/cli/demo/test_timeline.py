@@ -137,7 +137,7 @@ def test_outages_after_the_end_do_not_count() -> None:
     assert [outage.gap_ns for outage in outages(story)] == [45 * MS]
 
 
-def test_stamps_of_hooks_count_as_holding() -> None:
+def test_a_node_holds_the_service_between_its_recorded_hook_runs() -> None:
     """Without root there are no addresses to observe."""
     story = [
         start(),
@@ -151,7 +151,7 @@ def test_stamps_of_hooks_count_as_holding() -> None:
     assert [(o.gap_ns, o.after) for o in outages(story)] == [(40 * MS, "b")]
 
 
-def test_two_stamped_escalations_are_two_holders() -> None:
+def test_two_overlapping_escalation_hooks_count_as_two_holders() -> None:
     """This is the planted error of a demo without root."""
     story = [start(), stamp(1, "a", "escalation"), stamp(2, "b", "escalation"), end(9)]
     assert holders(story).most == 2

@@ -6,7 +6,7 @@ from watchdog.history.causes import explain
 from watchdog.history.moves import find
 
 
-def told(cluster: Cluster, **faults: str) -> list[str]:
+def why_lines(cluster: Cluster, **faults: str) -> list[str]:
     """The lines about the last move, without its date."""
     histories = cluster.histories(**faults)
     first, *rest = lines(explain(find(histories)[-1], histories))
@@ -20,7 +20,7 @@ def test_a_move_is_explained_in_a_few_lines() -> None:
     cluster.resign("a", 5, "stop", "b")
     cluster.clock.wait(20)
     cluster.elect("b", 6, "a", "stop")
-    assert told(cluster) == [
+    assert why_lines(cluster) == [
         "the VIPs moved from a to b",
         "  first:    on a, the daemon received SIGTERM",
         "  then:     a gave up the VIPs; b was elected with the votes of c; b took the VIPs",
@@ -33,7 +33,7 @@ def test_missing_information_is_listed() -> None:
     """With the reason of each node that did not answer."""
     cluster = Cluster()
     cluster.elect("b", 6, "a", "")
-    assert told(cluster, a="timed out") == [
+    assert why_lines(cluster, a="timed out") == [
         "the VIPs moved from a to b",
         "  first:    not known",
         "  then:     b was elected with the votes of c; b took the VIPs",

@@ -56,7 +56,9 @@ def test_a_recording_of_an_earlier_release_is_shown_to_its_end(tmp_path):
         (None, 3, "No such file or directory"),
     ],
 )
-def test_another_file_is_refused(text: str | None, code: int, words: str, tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_recording_is_refused(
+    text: str | None, code: int, words: str, tmp_path: Path
+) -> None:
     path = tmp_path / "r"
     if text is not None:
         path.write_text(text)

@@ -72,7 +72,7 @@ def test_verbose_appends_the_internals() -> None:
     ]
 
 
-def test_a_coordinator_in_the_table_is_not_denied_above_it() -> None:
+def test_the_summary_and_the_table_agree_that_there_is_a_coordinator() -> None:
     """A witness that has just started knows the states of its peers, but follows none yet."""
     nodes = core_status()["nodes"]
     nodes[0]["state"], nodes[1]["state"] = "STANDBY", "COORDINATOR"
@@ -175,7 +175,7 @@ def lone_node_of_a_pair(pair: dict[str, Any], **core: Any) -> str:
     return piped(body(two_node=pair, nodes=nodes, quorum=quorum, coordinator=None, **core))
 
 
-def test_a_node_without_its_gateway_is_told_not_to_take_over() -> None:
+def test_status_advises_against_a_takeover_if_the_gateway_is_silent() -> None:
     text = lone_node_of_a_pair({"waiting": "no gateway answers"})
     assert "waiting for beta: no gateway answers\nremedy: beta may be running" in text
     assert "quorumdog form" not in text
@@ -834,7 +834,7 @@ def test_the_first_election_is_not_a_move() -> None:
         ("yesterday", "beta, at an unknown time"),
     ],
 )
-def test_each_standby_is_shown_with_its_last_service(at, text) -> None:
+def test_status_shows_when_each_standby_last_served(at, text) -> None:
     said = full_cluster()
     said["nodes"][1]["last_served_at"] = at
     assert render(said).endswith(f"\nlast served: {text}")

@@ -57,7 +57,7 @@ def test_the_state_of_another_node_is_ignored(cluster: str, node: str, tmp_path:
     assert stored_members(plan(tmp_path, cluster, node)) is None
 
 
-def test_garbage_is_left_to_the_node_process(tmp_path: Path) -> None:
+def test_a_damaged_state_file_counts_as_empty(tmp_path: Path) -> None:
     """The node process recovers the state from its peers."""
     (tmp_path / "state").write_bytes(os.urandom(slot_format.FILE_SIZE))
     assert stored_members(plan(tmp_path)) is None

@@ -31,7 +31,7 @@ def test_ordinary_scheduling_is_always_permitted() -> None:
 
 
 @pytest.mark.parametrize("kind", ["rt", "nice", "normal"])
-def test_trying_a_class_leaves_no_trace(kind: str) -> None:
+def test_testing_a_scheduling_class_restores_the_previous_one(kind: str) -> None:
     """The process that tries the classes is not the daemon."""
     before = os.sched_getscheduler(0), os.getpriority(os.PRIO_PROCESS, 0)
     scheduling_refusal(kind)

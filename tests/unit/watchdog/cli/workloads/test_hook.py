@@ -38,8 +38,8 @@ def test_environment_and_event_have_the_same_content(tmp_path: Path) -> None:
     assert environment["QUORUMDOG_EVENT"] == "state_change"
     assert environment["QUORUMDOG_VIPS"] == "10.0.0.100/24"
     assert environment["QUORUMDOG_DEADLINE_MS"] == "10000"
-    told = {f"QUORUMDOG_{name.upper()}": str(value) for name, value in event.items()}
-    assert {**told, **environment}.keys() - environment.keys() == {"QUORUMDOG_SCHEMA"}
+    variables = {f"QUORUMDOG_{name.upper()}": str(value) for name, value in event.items()}
+    assert {**variables, **environment}.keys() - environment.keys() == {"QUORUMDOG_SCHEMA"}
 
 
 def test_dry_run_prints_and_runs_nothing(tmp_path: Path) -> None:

@@ -30,7 +30,7 @@ def test_node_is_found_by_its_address(machine: set[str], name: str) -> None:
     assert find_node(NODES, None, frozenset(machine)) == (name, None)
 
 
-def test_no_match_names_both_sides() -> None:
+def test_without_a_matching_node_the_configured_and_local_addresses_are_listed() -> None:
     """Usually an address is misspelled or not up yet; the two lists show which."""
     name, problem = find_node(NODES, None, frozenset({"127.0.0.1", "192.0.2.7", "fe80::1"}))
     assert name is None
@@ -59,7 +59,7 @@ def test_several_matches_need_a_name(
     assert f"--node {names[0]}" in problem.hint
 
 
-def test_given_name_wins() -> None:
+def test_an_explicit_node_name_overrides_the_address() -> None:
     """If this machine does not have the address, there is a warning."""
     machine = frozenset({"10.0.0.11", "10.0.0.13"})
     assert find_node(NODES, "gamma", machine) == ("gamma", None)
@@ -88,7 +88,7 @@ def test_a_named_node_may_be_behind_nat_if_it_can_listen(
     assert problem is None if is_accepted else "behind 1:1 NAT" in problem.hint
 
 
-def test_name_of_no_node_is_refused() -> None:
+def test_an_unknown_node_name_is_refused() -> None:
     """The message suggests the most similar name."""
     name, problem = find_node(NODES, "gama", frozenset())
     assert name is None

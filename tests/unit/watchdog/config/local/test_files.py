@@ -45,7 +45,9 @@ def hints(*argv: str) -> list[str]:
         (("/usr/bin/sudo", "ipvsadm", "-L"), "sandbox = false"),
     ],
 )
-def test_the_replacement_is_named(argv: tuple[str, ...], advice: str) -> None:
+def test_a_check_that_needs_root_gets_a_suggested_replacement(
+    argv: tuple[str, ...], advice: str
+) -> None:
     (hint,) = hints(*argv)
     assert advice in hint
     assert 'add user = "root"' in hint

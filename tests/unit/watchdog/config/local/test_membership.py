@@ -230,7 +230,7 @@ def test_another_port_needs_an_acceptance(tmp_path: Path) -> None:
     assert reconcile(plan(tmp_path, text, accept=True), STORED, {}, LISTED)[1] is None
 
 
-def test_nothing_is_accepted_in_the_middle_of_a_command(tmp_path: Path) -> None:
+def test_accept_is_refused_during_an_unfinished_node_command(tmp_path: Path) -> None:
     """Two lists may have a quorum then, and an acceptance waits for only one."""
     joint = LISTED._replace(entries=MEMBER_ENTRIES[:2], before=MEMBER_ENTRIES)
     with pytest.raises(ConfigError, match="is not finished here"):
@@ -238,7 +238,7 @@ def test_nothing_is_accepted_in_the_middle_of_a_command(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("listed", [None, LISTED])
-def test_an_acceptance_ends_with_the_next_command(tmp_path: Path, listed: Membership) -> None:
+def test_a_node_command_invalidates_an_earlier_accept(tmp_path: Path, listed: Membership) -> None:
     """Even if commands lead to the same names and weights again."""
     made = plan(tmp_path, GOOD.replace(BETA, BETA + DELTA)) | {"data_dir": str(tmp_path)}
     accept(made, STORED, 7, listed)
