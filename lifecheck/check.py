@@ -10,9 +10,9 @@ import operator
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from lifecheck.detector import REPEAT_MS, CheckVerdict, Detector, Thresholds
+from lifecheck.detector import CheckVerdict, Detector, Thresholds
 from lifecheck.settings import FOR, SettingError, apply, read, shortened
-from watchdog.plan.model import CheckPlan, ProbePlan
+from watchdog.plan.model import REPEAT_MS, CheckPlan, ProbePlan
 from watchdog.timing.instant import RestartBudget
 
 REASON_MAX: Final = 200

@@ -166,6 +166,8 @@ def _texts(value: object, path: OptionPath) -> Iterator[tuple[OptionPath, str, b
                     yield path, inner, place == 0
 
 
+# --- corrections for refused values
+
 PROGRAMS: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 YES: Final = frozenset({"true", "yes", "on", "1", "enabled"})
 NO: Final = frozenset({"false", "no", "off", "0", "disabled", "none"})

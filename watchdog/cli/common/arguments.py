@@ -20,9 +20,7 @@ FILE_HELP: Final = "The configuration file."
 NODE_HELP: Final = "The name of the local node; by default detected from its address."
 SET_HELP: Final = "Override a configuration option, such as cluster.port=9001; may be repeated."
 SOCKET_HELP: Final = "The control socket; by default derived from the configuration file."
-json_option: Final = click.option(
-    "--json", "as_json", is_flag=True, help="Print one JSON object and nothing else."
-)
+JSON_HELP: Final = "Print one JSON object and nothing else."
 DAEMON_PARAMS: Final = (
     click.Option(["--config"], default=CONFIG_FILE, show_default=True, help=FILE_HELP),
     click.Option(["--node"], metavar="NAME", help="Fail unless the local daemon is this node."),

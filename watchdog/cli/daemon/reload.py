@@ -17,7 +17,7 @@ import click
 
 from ipc import client
 from watchdog.cli.common import clusters, local
-from watchdog.cli.common.arguments import DAEMON_PARAMS, HintingCommand, json_option
+from watchdog.cli.common.arguments import DAEMON_PARAMS, JSON_HELP, HintingCommand
 from watchdog.cli.common.local import (
     REFUSED_CODE,
     DaemonOptions,
@@ -38,7 +38,7 @@ START_PAUSE_S: Final = 0.1
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
 @click.option("--pid", type=click.IntRange(1, PID_MAX), help="Find the daemon by its main process.")
 @click.option("--dry-run", is_flag=True, help="Print what would change, and change nothing.")
-@json_option
+@click.option("--json", "as_json", is_flag=True, help=JSON_HELP)
 def command(
     *, pid: int | None, dry_run: bool, as_json: bool, **where: Unpack[DaemonOptions]
 ) -> None:

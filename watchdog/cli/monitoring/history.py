@@ -20,8 +20,8 @@ from ipc.client import UnreachableError
 from watchdog.cli.common import local
 from watchdog.cli.common.arguments import (
     DAEMON_PARAMS,
+    JSON_HELP,
     HintingCommand,
-    json_option,
     moment,
     read_moment,
 )
@@ -210,7 +210,7 @@ LAST_MAX: Final = 1000
     help="Explain the Nth most recent move.",
 )
 @click.option("--at", metavar="TIME", help="The move nearest to this time: 03:12, or 2h ago.")
-@json_option
+@click.option("--json", "as_json", is_flag=True, help=JSON_HELP)
 def why_command(
     *, last: int, at: str | None, as_json: bool, **where: Unpack[DaemonOptions]
 ) -> None:

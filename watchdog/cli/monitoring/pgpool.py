@@ -12,7 +12,7 @@ from typing import Final, Unpack
 import click
 
 from watchdog.cli.common import arguments
-from watchdog.cli.common.arguments import DAEMON_PARAMS, HintingCommand, json_option, text
+from watchdog.cli.common.arguments import DAEMON_PARAMS, JSON_HELP, HintingCommand, text
 from watchdog.cli.common.local import DaemonOptions, find, printable
 from watchdog.cli.common.output import table
 
@@ -22,7 +22,7 @@ HEADINGS: Final = ("ID", "NODE", "ADDRESS", "PGPOOL", "STATE", "NAME OF STATE", 
 
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
-@json_option
+@click.option("--json", "as_json", is_flag=True, help=JSON_HELP)
 def nodes_command(*, as_json: bool, **where: Unpack[DaemonOptions]) -> None:
     """List the nodes as pgpool's clients see them, the local node first.
 

@@ -14,7 +14,7 @@ import click
 
 from ipc.client import RefusedError, Subscription, UnreachableError, call
 from watchdog.cli.common import arguments
-from watchdog.cli.common.arguments import DAEMON_PARAMS, Duration, HintingCommand, json_option
+from watchdog.cli.common.arguments import DAEMON_PARAMS, JSON_HELP, Duration, HintingCommand
 from watchdog.cli.common.local import (
     REFUSED_CODE,
     DaemonOptions,
@@ -34,7 +34,7 @@ CLEAR: Final = "\x1b[H\x1b[2J"
 
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS])
-@json_option
+@click.option("--json", "as_json", is_flag=True, help=JSON_HELP)
 @click.option("-v", "--verbose", is_flag=True, help="Add links, checks, services and alarms.")
 @click.option("--watch", is_flag=True, help="Refresh every second until interrupted.")
 def status_command(

@@ -19,8 +19,8 @@ from ipc.requests import HOLD_MAX_MS
 from watchdog.cli.common import arguments
 from watchdog.cli.common.arguments import (
     DAEMON_PARAMS,
+    JSON_HELP,
     HintingCommand,
-    json_option,
     parse_duration_ms,
 )
 from watchdog.cli.common.local import (
@@ -57,7 +57,7 @@ TEST_OUTPUT_MAX: Final = 160
 @click.option(
     "--test", metavar="COMMAND", help="A shell command that must succeed after each move."
 )
-@json_option
+@click.option("--json", "as_json", is_flag=True, help=JSON_HELP)
 def command(
     *,
     names: tuple[str, ...],

@@ -7,11 +7,11 @@ import click
 from watchdog.cli.common import inherited
 from watchdog.cli.common.arguments import (
     FILE_HELP,
+    JSON_HELP,
     NODE_HELP,
     SET_HELP,
     SOCKET_HELP,
     is_file,
-    json_option,
     list_subcommands,
 )
 from watchdog.cli.common.local import DaemonSocket, find
@@ -46,7 +46,7 @@ class CheckGroup(click.Group):
 @click.option("--set", "settings", multiple=True, metavar="KEY=VALUE", help=SET_HELP)
 @click.option("--strict", is_flag=True, help="Exit with 1 when there are warnings.")
 @click.option("--accept-membership", is_flag=True, help="Validate as `run --accept-membership`.")
-@json_option
+@click.option("--json", "as_json", is_flag=True, help=JSON_HELP)
 @click.option("-v", "--verbose", is_flag=True, help="Explain every part of the time budget.")
 @click.pass_context
 def command(
