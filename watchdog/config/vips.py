@@ -178,6 +178,7 @@ def external_warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
         or (partial.hooks and partial.hooks.de_escalation)
     ):
         return
+    untranslated = "or add `interface` if the provider delivers packets untranslated; "
     gated = {vip.ip for vip in partial.vip.values()}
     for name, table in partial.external.items():
         if table.address not in gated and not table.stateless:
@@ -185,6 +186,7 @@ def external_warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
                 ("external", name),
                 f"nothing stops a former coordinator from answering clients of {table.address}",
                 "their packets arrive at the node's own address, which stays up without a lease",
-                "run the server as a [service.NAME]; or add `interface` if the provider delivers "
-                "packets untranslated; or add stateless = true if two nodes may answer at once",
+                "run the server as a [service.NAME]; "
+                f"{'' if table.provider[0] in SHIPPED else untranslated}"
+                "or add stateless = true if two nodes may answer at once",
             )

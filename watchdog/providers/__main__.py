@@ -54,6 +54,7 @@ def _call(provider: Declaration, request: Request) -> Answer:
     signal.setitimer(signal.ITIMER_REAL, limit_s)
     try:
         _locate(provider.library)
+        _require_readable(provider.library)
         run = getattr(importlib.import_module(f"watchdog.providers.{module}"), function)
         answer: Answer = run(request)
         return answer
@@ -102,6 +103,14 @@ def _locate(library: Library) -> None:
             return
     problem = f"the Python library {library.package} is not installed"
     raise misconfigured(problem, f"run `{_install_command(library.package)}`")
+
+
+def _require_readable(library: Library) -> None:
+    """Python imports an empty or unreadable directory as a namespace package, without an error."""
+    spec = importlib.util.find_spec(library.module)
+    if spec and spec.origin is None:
+        problem = f"the files of the Python library {library.package} are missing or unreadable"
+        raise misconfigured(problem, "run `umask 022`, and reinstall it and its dependencies")
 
 
 def _install_command(package: str) -> str:

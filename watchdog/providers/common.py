@@ -1,5 +1,6 @@
 """What the shipped providers share: errors, credentials and a client for instance metadata."""
 
+import codecs
 from collections.abc import Mapping
 from contextlib import closing
 from http import HTTPStatus
@@ -45,7 +46,10 @@ def is_access_test(request: Request) -> bool:
 
 
 def read_credentials(request: Request) -> str:
-    return Path(request.credentials_file).read_text("utf-8-sig", errors="replace").strip()
+    """Return the secret. Windows PowerShell saves redirected output as UTF-16."""
+    data = Path(request.credentials_file).read_bytes()
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return data.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace").strip()
 
 
 def read_metadata(

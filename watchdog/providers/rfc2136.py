@@ -48,11 +48,17 @@ def parse_key(text: str) -> dns.tsig.Key:
         rf'key\s+"?(?P<name>[\w.-]+)"?\s*\{{(?=[^}}]*algorithm\s+"?(?P<algorithm>{ALGORITHM}))'
         r'[^}]*secret\s+"(?P<secret>[^"]+)"'
     )
+    knot = (
+        rf'id:\s*"?(?P<name>[\w.-]+)"?\s+algorithm:\s*(?P<algorithm>{ALGORITHM})'
+        r'\s+secret:\s*"?(?P<secret>[^"\s]+)'
+    )
     invalid = misconfigured(
         "the credentials file contains no valid TSIG key",
         "write hmac-sha256:NAME:SECRET into it, or the output of `tsig-keygen` or `keymgr -t`",
     )
-    found = re.search(one_line, text, re.IGNORECASE) or re.search(statement, text, re.IGNORECASE)
+    active = re.sub(r"(?m)^\s*(#|//).*", "", text)  # a comment may contain the previous key
+    matches = (re.search(form, active, re.IGNORECASE) for form in (one_line, statement, knot))
+    found = next(filter(None, matches), None)
     if not found:
         raise invalid
     algorithm = found["algorithm"].lower().replace("md5", "md5.sig-alg.reg.int")

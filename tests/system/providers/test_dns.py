@@ -71,6 +71,12 @@ def test_a_late_update_is_rejected(hosts, server, provider):
     assert server.lookup(EPOCH_NAME, "TXT") == ['10 "cluster=web epoch=4 node=alpha"']
 
 
+@ON_BOTH
+def test_a_former_key_in_a_comment_is_ignored(server, provider):
+    secret = f"# hmac-sha256:quorumdog:d3Jvbmc=\n{server.key}"
+    assert replace(provider, secret=secret).test_access().state is State.ELSEWHERE
+
+
 def test_a_lower_epoch_or_another_cluster_is_refused(hosts, server, provider):
     provider.claim("alpha", 10)
     remedy = f"delete the TXT record {EPOCH_NAME}"

@@ -150,6 +150,8 @@ def test_a_package_uses_the_library_of_the_distribution_or_names_it(cloud, provi
     put_script(tmp_path / "bare", f"exec unshare -m sh -c '{hide}' {packaged.python} \"$@\"")
     answer = replace(provider, python=str(tmp_path / "bare")).test_access()
     expect_misconfigured(answer, "hcloud is not installed", "`apt install python3-hcloud`")
+    (next(tmp_path.glob("lib/*/site-packages")) / "hcloud").mkdir()
+    expect_misconfigured(packaged.test_access(), "missing or unreadable", "umask 022")
 
 
 def test_the_example_recovers_from_a_slow_move_to_a_node_that_has_failed(hosts, cloud):
