@@ -1,12 +1,13 @@
 """Reports external addresses that the coordinator lacks, and nodes that could not claim them.
 
-The election ignores all of this. An API outage affects every node, and must move nothing.
+None of this affects eligibility. An API outage affects every node, and must move nothing.
 """
 
 from collections.abc import Iterator, Mapping
 from typing import Final
 
 from watchdog.core.readiness.evidence import Evidence
+from watchdog.core.status import CoreNodeStatus
 from watchdog.providers.protocol import State
 from watchdog.status.external import AddressRow, rows_of
 from watchdog.status.failover import FailoverCode as Code
@@ -25,17 +26,20 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     for key, row in wanted.items():
         if leader and row.is_leading:
             yield from _of_coordinator(leader["name"], addresses.get(key, _UNLISTED), row)
+    extra: dict[str, str] = {}
     for standby in cluster.standbys:
         name, rows = standby["name"], rows_of(standby["facts"])
         for key, row in rows.items():
             yield from _of_standby(name, addresses.get(key, _UNLISTED), row)
-        for key in sorted(wanted.keys() ^ rows.keys()):
+        extra = dict.fromkeys(rows.keys() - wanted.keys(), name) | extra
+        for key in sorted(wanted.keys() - rows.keys()):
             if leader and leader["reachable"]:
                 address = addresses.get(key, _UNLISTED)
-                if key in wanted:
-                    yield _unconfigured(name, address, leader["name"], Severity.PROBLEM)
-                else:  # only a warning, so that it can be added to one node after the other
-                    yield _unconfigured(leader["name"], address, name, Severity.WARNING)
+                yield _unconfigured(standby, address, leader["name"], Severity.PROBLEM)
+    if leader and leader["reachable"]:
+        # Only a warning, so that a table can be added to one node after the other.
+        for key, name in sorted(extra.items()):
+            yield _unconfigured(leader, addresses.get(key, _UNLISTED), name, Severity.WARNING)
 
 
 def _of_coordinator(name: str, address: str, row: AddressRow) -> Iterator[Problem]:
@@ -75,9 +79,13 @@ def _of_standby(name: str, address: str, row: AddressRow) -> Iterator[Problem]:
         yield Problem(name, Code.STARTING, Impact.LEAD, text, "", Severity.NOTE)
 
 
-def _unconfigured(name: str, address: str, other: str, severity: Severity) -> Problem:
+def _unconfigured(node: CoreNodeStatus, address: str, other: str, severity: Severity) -> Problem:
+    name = node["name"]
     text = f"the configuration of {name} lacks the table for {address}, which {other} has"
     remedy = f"copy [external.NAME] from {other} to {name}, and run `quorumdog reload` on {name}"
+    if not node["facts"]:  # a version before 0.4.0, which would not start with that table
+        text = f"{name} runs an older version, which cannot claim {address}"
+        remedy = f"upgrade quorumdog on {name}, copy [external.NAME] from {other}, and restart it"
     return Problem(name, Code.VIPS_MISSING, Impact.LEAD, text, remedy, severity, wins_anyway=True)
 
 
