@@ -25,6 +25,7 @@ from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.settings import Member
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.actions import PromotionAnnounced, ServicesReady, VipsAllowed
+from watchdog.status import external
 from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS, SECOND
 
@@ -393,6 +394,17 @@ class Story:
     def do_route(self, name: str, how: str) -> None:
         """`route a fails|works`: whether this machine can add a route of the VIP."""
         self.machine(name).route_error = {"fails": "eth1 is down", "works": ""}[how]
+
+    def do_provider(self, name: str, *words: str) -> None:
+        """`provider a here|elsewhere|unknown [fails]`: what a knows about an external address."""
+        is_here = words[0] == "here"
+        row = external.AddressRow(
+            location=words[0],
+            failure="unknown" if "fails" in words else "",
+            has_arrived=is_here,
+            holder=external.Holder(1, name if is_here else ""),
+        )
+        self.machine(name).post(ev.FactReported(external.TOPIC, external.encode({"web": row})))
 
     def do_stranded(self, name: str) -> None:
         """`stranded a`: it could not hand over through its second link, and will give that up."""

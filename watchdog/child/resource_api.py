@@ -118,6 +118,8 @@ class ClusterView(NamedTuple):
     """The last known node process of `pair_peer` has announced its exit."""
     isolated: bool = False
     """In a pair: this node has no network, or no gateway answers. Used only in messages."""
+    provider_fails: bool = False
+    """This node could not claim one of the external addresses."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

@@ -133,7 +133,7 @@ class IdlePeriod:
         parts = self._parts
         if parts.leadership is None or not parts.ctx.settings.failback:
             return False
-        return bool(parts.roster.better_than(parts.eligibility.order(now), now))
+        return bool(parts.roster.preferred_to_leader(parts.eligibility.order(now), now))
 
     def _has_routine_effects(self) -> bool:
         for effect in self._parts.out.effects:

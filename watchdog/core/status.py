@@ -19,7 +19,7 @@ from watchdog.core.resources import payload_of
 from watchdog.core.states import State
 from watchdog.core.two_node.gateway import GATEWAY_SILENT
 from watchdog.status import legacy
-from watchdog.status.external import AWAITED
+from watchdog.status.external import AWAITED, count_obtainable, rows_of
 from watchdog.status.facts import Facts
 from watchdog.status.reasons import ELSEWHERE_CODES, NO_REASON, Reason, ReasonCode
 from watchdog.status.reply import (
@@ -152,7 +152,7 @@ def cluster_view(
     is_runner = manager == RUNNER or (settings.has_services and not settings.has_two_managers)
     peers = roster.peers if is_runner else {}
     commands = parts.maintenance.services if is_runner else ()
-    vote = parts.deciding_vote
+    vote, facts = parts.deciding_vote, roster.own_facts
     pair_peer = vote.mode and (roster.pair_peer or "")
     return ClusterView(
         epoch=epoch,
@@ -197,6 +197,7 @@ def cluster_view(
         incarnation=parts.ctx.inc[:8].hex(),
         peer_exited=bool(pair_peer) and roster.lost_reason(pair_peer, now) is LostReason.GONE,
         isolated=bool(pair_peer and why_isolated(parts)),
+        provider_fails=count_obtainable(parts.ctx.me, facts) < len(rows_of(facts)),
     )
 
 

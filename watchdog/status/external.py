@@ -77,6 +77,29 @@ def _decoded(data: bytes) -> Mapping[str, AddressRow]:
     return found
 
 
+def count_obtainable(node: str, published: facts.Facts) -> int:
+    """Return how many addresses `node` still has, or could claim as far as it knows."""
+    return sum(not row.failure or row.holder.node == node for row in rows_of(published).values())
+
+
+def risk_of_move(coordinator: facts.Facts, target: facts.Facts) -> str:
+    """Return why a working address might not follow a move to the target; "" if all would.
+
+    The coordinator's failures count too, because it notices an API outage before a standby does.
+    """
+    for key, own in rows_of(coordinator).items():
+        if not own.has_arrived:
+            continue
+        theirs = rows_of(target).get(key)
+        if theirs is None:
+            return "its configuration lacks an external address"
+        if own.failure or theirs.failure:
+            return "the provider of an external address fails"
+        if theirs.location == State.UNKNOWN:
+            return "it has not yet verified that it can claim an external address"
+    return ""
+
+
 def status_row(name: str, address: str, row: AddressRow | None) -> ExternalStatus:
     """Return the entry of the `status` reply for the coordinator's `row`."""
     row = row if row and row.is_leading else AddressRow()

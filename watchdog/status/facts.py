@@ -1,7 +1,8 @@
 """Encodes the facts that a node publishes about itself, so that all nodes report the same status.
 
 A fact is a small TypedDict under a topic. It travels as JSON in the `facts` field of HELLO, so a
-new topic or key needs no change of the protocol. Facts never influence an election.
+new topic or key needs no change of the protocol. No vote, lease or eligibility depends on a fact.
+Those of `external` affect the order of candidates, and can postpone a failback.
 """
 
 import json

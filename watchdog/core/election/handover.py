@@ -33,7 +33,7 @@ from watchdog.core.events import PreparationReported
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.messages import Ready, Release, ResignReply, Tenure, Transfer
 from watchdog.core.settings import promise_covers
-from watchdog.status import legacy
+from watchdog.status import external, legacy
 from watchdog.status.reasons import NO_REASON, Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
 
@@ -385,6 +385,7 @@ class Handover:
         self._offered: int | None = None
         """The `Tenure.no` for which `ask_best` has made its single offer."""
         self._eligible_since_ns: dict[str, int] = {}
+        self._failback_risks: dict[str, str] = {}
         self._failback_delay_ns = ctx.timing.failback_delay_ns
         self._failed_back: Instant | None = None
         """When this node last resigned for a failback; None once the outcome is known."""
@@ -533,7 +534,7 @@ class Handover:
         refusing = [name for name, why in leadership.lease.refusals.items() if why == "promise"]
         hellos = [roster.peers[name].hello for name in refusing]
         promised_ms = [hello.promise_ms for hello in hellos if hello is not None]
-        for name in roster.better_than((False, -1, -(2**31)), now):
+        for name in roster.preferred_to_leader((False, 0, -1, -(2**31)), now):
             hello = roster.peers[name].hello
             if hello is None or hello.hard_ms >= hard_ms:
                 continue
@@ -650,8 +651,9 @@ class Handover:
             self._eligible_since_ns.clear()  # the delay restarts after the pause
             return None
         self._evaluate_last_failback(now)
-        better = self._ctx.roster.better_than(self._eligibility.order(now), now)
+        better = self._ctx.roster.preferred_to_leader(self._eligibility.order(now), now)
         fit = [name for name in better if not self.objection_to(name, leadership, now)]
+        fit = self._without_risky_targets(fit)
         self._eligible_since_ns = {n: self._eligible_since_ns.get(n, now.boot_ns) for n in fit}
         for name in fit:
             if now.boot_ns - self._eligible_since_ns[name] >= self._failback_delay_ns:
@@ -660,6 +662,16 @@ class Handover:
                 self._failback_delay_ns = min(doubled, FAILBACK_DELAY_MAX_NS)
                 return name
         return None
+
+    def _without_risky_targets(self, names: list[str]) -> list[str]:
+        """Leave out the nodes that an external address might not follow, and log that once."""
+        roster = self._ctx.roster
+        risks = {n: external.risk_of_move(roster.own_facts, roster.facts_of(n)) for n in names}
+        for name, risk in risks.items():
+            if risk and risk != self._failback_risks.get(name):
+                self._ctx.out.log("failback_postponed", to=name, reason=risk)
+        self._failback_risks = risks
+        return [name for name in names if not risks[name]]
 
     def restart_failback(self) -> None:
         self._failback_delay_ns = self._ctx.timing.failback_delay_ns

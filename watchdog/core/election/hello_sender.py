@@ -41,6 +41,7 @@ Findings = tuple[tuple[str, str], ...]
 def record_fact(parts: NodeComponents, event: FactReported) -> None:
     facts = dict(parts.facts) | {event.topic: event.value}
     parts.facts = tuple(sorted((topic, value) for topic, value in facts.items() if value))
+    parts.roster.own_facts = dict(parts.facts)
     assert len(parts.facts) <= TOPICS_MAX, "released versions refuse a longer array"
 
 

@@ -24,6 +24,7 @@ from watchdog.core.members.membership import MemberRole
 from watchdog.core.members.roster import Order
 from watchdog.core.messages import Hello
 from watchdog.status import legacy
+from watchdog.status.external import count_obtainable
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND, Instant
 from watchdog.timing.intervals import Timing
@@ -312,7 +313,8 @@ class Eligibility:
         """Return this node's rank as a candidate; greater is better."""
         me = self._ctx.roster.me
         is_behind = self.is_standing_down(now) or self.is_vetoed
-        return (-self.vip_links.down or not is_behind, self.priority, -me.order)
+        addresses = count_obtainable(me.name, self._ctx.roster.own_facts)
+        return (-self.vip_links.down or not is_behind, addresses, self.priority, -me.order)
 
     def next_change_ns(self, now: Instant) -> int | None:
         """Return the BOOTTIME at which the next temporary restriction expires, if any."""

@@ -241,7 +241,7 @@ class LocalHealth:
             return
         if parts.preparation.plan is not None or now.boot_ns < self._offer_ns:
             return
-        better = parts.roster.better_than(parts.eligibility.order(now), now)
+        better = parts.roster.preferred_to_leader(parts.eligibility.order(now), now)
         for name in sorted(better, key=lambda name: parts.handover.failures[name]):
             reason = self._reason_to_offer(name, now)
             if reason and not parts.handover.objection_to(name, leadership, now):

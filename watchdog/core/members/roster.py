@@ -15,7 +15,8 @@ from typing import Final
 from watchdog.core.members.membership import MemberRole, Membership
 from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.core.settings import Member, Settings, promise_covers
-from watchdog.status import legacy
+from watchdog.status import external, legacy
+from watchdog.status.facts import Facts
 from watchdog.timing.instant import MS, Instant
 
 INCARNATIONS_MAX: Final = 16
@@ -83,8 +84,9 @@ class PeerState:
             self.gone.popitem(last=False)
 
 
-Order = tuple[int, int, int]
-"""A candidate's rank: (health, priority, negated position in the list). Greater is better.
+Order = tuple[int, int, int, int]
+"""A candidate's rank: (health, number of external addresses that it can obtain, priority, negated
+position in the list). Greater is better.
 
 Health is 1 normally, and 0 for a node that has just resigned or is degraded. If VIP interfaces are
 down on the node, it is minus the number of affected VIPs.
@@ -105,6 +107,7 @@ class Roster:
         self._reachable = 0
         self._unreachable: tuple[str, ...] = ()
         self._is_connected = self._is_covered = False
+        self.own_facts: Facts = {}
         self.counts_successors = False
         """Peers that wait only for this leader to stop its workloads count as candidates."""
         self.priorities = {member.name: member.priority for member in settings.members}
@@ -353,18 +356,32 @@ class Roster:
             return "is not eligible; `quorumdog status` on that node says why"
         return "" if peer.hello.quorum_connected else "does not reach a quorum"
 
+    def facts_of(self, name: str) -> Facts:
+        hello = self.peers[name].hello
+        return dict(hello.facts) if hello else {}
+
     def order_of(self, name: str) -> Order:
         """Return a peer's rank as a candidate, from its latest status; greater is better."""
         peer = self.peers[name]
         hello = peer.hello
         if hello is None:
-            return (False, peer.member.priority, -peer.member.order)
+            return (False, 0, peer.member.priority, -peer.member.order)
         is_preferred = not (hello.standing_down or hello.vetoed)
-        return (-hello.vips_down or is_preferred, hello.priority, -peer.member.order)
+        addresses = external.count_obtainable(name, self.facts_of(name))
+        return (-hello.vips_down or is_preferred, addresses, hello.priority, -peer.member.order)
 
     def better_than(self, order: Order, now: Instant) -> list[str]:
         """Return the peers that could lead and rank higher than `order`, the best first."""
         names = [n for n in self.peers if self.is_candidate(n, now) and self.order_of(n) > order]
+        return sorted(names, key=self.order_of, reverse=True)
+
+    def preferred_to_leader(self, order: Order, now: Instant) -> list[str]:
+        """Return the peers to which a leader of rank `order` may yield, the best first.
+
+        External addresses only sort the result, because a failed query must not cause a move.
+        """
+        ranks = {name: self.order_of(name) for name in self.peers if self.is_candidate(name, now)}
+        names = [n for n, rank in ranks.items() if (rank[0], rank[2:]) > (order[0], order[2:])]
         return sorted(names, key=self.order_of, reverse=True)
 
     def best(self, now: Instant) -> str | None:

@@ -62,7 +62,7 @@ def core_status() -> dict[str, Any]:
                 "config_differs": [],
                 "alarms": [],
                 "heir": False,
-                "rank": (1, 3 - number, -number),
+                "rank": (1, 0, 3 - number, -number),
                 "digests": {},
                 "findings": (),
                 "facts": {},

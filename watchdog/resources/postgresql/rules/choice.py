@@ -22,8 +22,9 @@ class Drawback(Flag):
     """Reasons to prefer another standby with the same WAL. A higher value is worse."""
 
     NONE = 0
-    BACKLOG = 1
-    """The standby has much WAL left to replay."""
+    SLOW = 1
+    """Clients would have to wait: much WAL is left to replay, or the provider of an external
+    address fails. Both share a bit, so that earlier versions choose the same standby."""
     PAUSED = 2
     FAILED = 4
     """The standby's promotion failed recently, for example on a full disk."""

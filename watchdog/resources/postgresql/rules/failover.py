@@ -268,7 +268,7 @@ class Selection:
         node, server, stored, cluster, *_ = self._view
         is_stalled = server.disk.bars_promotion(is_elected=cluster.epoch > 0)
         facts = {
-            Drawback.BACKLOG: not server.has_caught_up,
+            Drawback.SLOW: not server.has_caught_up or cluster.provider_fails,
             Drawback.PAUSED: server.replay is ReplayState.PAUSED,
             Drawback.FAILED: self._promotion.has_failed_recently,
             Drawback.DELAYED: bool(server.apply_delay or stored.suspended_delay),

@@ -271,10 +271,10 @@ def test_a_node_that_has_resigned_ranks_last_for_a_second() -> None:
     """This happens after a lost lease or a resignation."""
     given = settings(members=members("abc", a={"priority": 9}))
     eligibility = fit_parts(given=given).eligibility
-    assert eligibility.order(READY) == (True, 9, 0)
+    assert eligibility.order(READY) == (True, 0, 9, 0)
     eligibility.stand_down(READY)
     assert eligibility.is_standing_down(READY)
-    assert eligibility.order(READY) == (False, 9, 0)
+    assert eligibility.order(READY) == (False, 0, 9, 0)
     assert eligibility.may_lead(READY)
     end = ready(TIMING.standdown_ns / MS)
     assert eligibility.next_change_ns(READY) == end.boot_ns

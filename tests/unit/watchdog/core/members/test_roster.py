@@ -188,15 +188,15 @@ def test_rank_is_priority_then_position_with_resigned_nodes_last() -> None:
     assert roster.best(START) == "c"
     roster.hello_received("c", hello("c", priority=5, standing_down=True), START)
     assert roster.best(START) == "b"
-    assert roster.better_than((False, 9, 0), START) == ["b"]
-    assert roster.better_than((False, 0, -9), START) == ["b", "c"]
-    assert roster.better_than((True, 0, 0), START) == []
+    assert roster.better_than((False, 0, 9, 0), START) == ["b"]
+    assert roster.better_than((False, 0, 0, -9), START) == ["b", "c"]
+    assert roster.better_than((True, 0, 0, 0), START) == []
 
 
 def test_without_a_hello_the_order_is_that_of_the_file() -> None:
     """Such a member ranks behind the others."""
     roster = Roster(settings(members=members("abc", b={"priority": 3})))
-    assert roster.order_of("b") == (False, 3, -1)
+    assert roster.order_of("b") == (False, 0, 3, -1)
     assert roster.best(START) is None
 
 

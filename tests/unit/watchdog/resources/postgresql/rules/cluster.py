@@ -66,6 +66,7 @@ class Node:
     synchronous: SynchronousStandbys = ASYNCHRONOUS
     upstream: str | None = None
     is_up: bool = True
+    provider_fails: bool = False
     is_drained: bool = False
     is_stalled: bool = False
     has_standbys: bool = True
@@ -260,6 +261,7 @@ class Cluster:
                 inherited=node.inherited,
                 paused=self.is_paused,
                 eligible=not node.is_drained,
+                provider_fails=node.provider_fails,
             )
             if facts != node.validator.cluster:
                 node.validator.on_cluster_view(facts)

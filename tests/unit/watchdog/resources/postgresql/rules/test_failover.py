@@ -76,6 +76,15 @@ def test_a_drained_standby_hands_its_wal_to_another_one(position):
     assert cluster.nodes["c"].server.position == position
 
 
+@pytest.mark.parametrize(("ahead", "promoted"), [(0, "c"), (10, "b")])
+def test_a_failing_provider_counts_only_between_standbys_with_the_same_wal(ahead, promoted):
+    cluster = settled()
+    cluster.nodes["b"].provider_fails = True
+    cluster.change("b", position=cluster.nodes["c"].server.position + ahead)
+    cluster.lose("a")
+    assert cluster.settle() == promoted
+
+
 def test_a_delayed_standby_catches_up_when_commits_wait_for_it():
     """It connects to the new primary only at the end of its own WAL."""
     cluster = settled()
