@@ -88,8 +88,8 @@ def risk_of_move(coordinator: facts.Facts, target: facts.Facts) -> str:
     The coordinator's failures count too, because it notices an API outage before a standby does.
     """
     for key, own in rows_of(coordinator).items():
-        if not own.has_arrived:
-            continue
+        if own.failure and not own.has_arrived:
+            continue  # it neither works nor is on its way, so a move loses nothing
         theirs = rows_of(target).get(key)
         if theirs is None:
             return "its configuration lacks an external address"
