@@ -17,7 +17,7 @@ from tests.nemesis.services.database import ReplicatedDatabase, connect_locally
 from tests.nemesis.services.machine import ADDRESSES, LINK, LOG, ServiceMachine
 from tests.nemesis.services.verdict import MachineFreeze
 from tests.system.manager import UNIT
-from watchdog.cli.demo.lab import VIP, run
+from watchdog.cli.demo.lab import VIP
 
 CONFIGURATION: Final = """
 [cluster]
@@ -64,8 +64,6 @@ class ServiceCluster:
         self.lab = FaultLab(f"qd-services-{os.getpid()}", ())
         cleanup.callback(self.lab.destroy)
         self.lab.build()
-        # Otherwise the client's MAC address would change when a port leaves the bridge.
-        run(["ip", "-n", self.lab.network, "link", "set", "br0", "address", "02:00:00:00:00:01"])
         self.machines = {
             name: ServiceMachine(name, folder, stage, self.lab.network, cleanup)
             for name in ADDRESSES

@@ -142,7 +142,8 @@ class Lab:
         """Create the bridge and the nodes' namespaces. Raises LabError."""
         run(["ip", "netns", "add", self.network])
         self._in_network(
-            "link add br0 type bridge forward_delay 0 mcast_snooping 0",
+            # Otherwise the bridge borrows a port's MAC address, and changes it when that is cut.
+            "link add br0 address 02:00:00:00:00:01 type bridge forward_delay 0 mcast_snooping 0",
             f"addr add {CLIENT_ADDRESS}/24 dev br0",
             f"addr add {SUBNET6}1/64 dev br0 nodad",
             "link set lo up",
