@@ -145,6 +145,7 @@ def _notify(config: Config) -> list[dict[str, Any]]:
             "sandbox": table.sandbox,
             "umask": int(table.umask, 8),
             "timeout_ms": table.timeout,
+            "master_timeout_ms": table.master_timeout,
         }
         for name, table in config.notify.items()
         if table.scripts

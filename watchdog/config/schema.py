@@ -341,6 +341,7 @@ class NotifyConfig(BaseModel):
     sandbox: Flag = True
     umask: Annotated[str, ValueKind("octal string"), BeforeValidator(_umask)] = "077"
     timeout: Bound = 30_000
+    master_timeout: Bound = 3000  # about how long a starting keepalived stays BACKUP
 
     @property
     def scripts(self) -> dict[str, tuple[str, ...]]:

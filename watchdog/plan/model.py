@@ -327,6 +327,7 @@ class NotifyPlan:
     sandbox: bool
     umask: int
     timeout_ms: int
+    master_timeout_ms: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,7 +2,8 @@
 
 The scripts for a state start when those for the previous state have exited, even if an earlier run
 of the daemon started them. So the last script to finish is that of the current state. No script is
-ever killed: one that exceeds the timeout merely stops holding up the others.
+ever killed: one that exceeds the timeout merely stops holding up the others. MASTER has a shorter
+timeout, because its scripts often start the service, so waiting would prolong an outage.
 """
 
 import asyncio
@@ -64,6 +65,16 @@ class NotificationQueue:
                 self.delivered = first
                 return first
         return None
+
+    def is_master_behind(self, running: NotifyState) -> bool:
+        """Return True if a change to MASTER waits for the scripts of the state `running`."""
+        states = {running, *(one.state for one in self._waiting)}
+        return self.current is NotifyState.MASTER and states != {NotifyState.MASTER}
+
+    def master_skipped(self) -> None:
+        """Let the next MASTER through, because a script for the last one was not started."""
+        if self.delivered.state is NotifyState.MASTER:
+            self.delivered = self.delivered._replace(state=NotifyState.UNKNOWN)
 
     def script_exited(self, state: NotifyState) -> None:
         """Repeat the current state if an overdue script for another `state` may have undone it."""
@@ -190,13 +201,30 @@ class Notifier:
             started.append(tasks.create_task(self._run_script(argv, table, event.state, pids)))
             self._scripts.add(started[-1])
             started[-1].add_done_callback(self._scripts.discard)
-        if started and (await asyncio.wait(started, timeout=table.timeout_ms / 1000))[1]:
-            why = (
-                f"a script is still running after {format_ms(table.timeout_ms)}, and later ones "
-                "do not wait for it; raise `timeout` if they should"
-            )
-            self._log.warning("notify_slow", name=table.name, state=event.state.name, why=why)
-            self._list_scripts([])
+            started[-1].add_done_callback(lambda _: self._changed.set())
+        await self._wait_for_scripts(started, table, event.state)
+
+    async def _wait_for_scripts(
+        self, scripts: list[asyncio.Task[None]], table: NotifyPlan, state: NotifyState
+    ) -> None:
+        loop = asyncio.get_running_loop()
+        started_s = loop.time()
+        while not all(script.done() for script in scripts):
+            option, limit_ms = "timeout", table.timeout_ms
+            if self._queue.is_master_behind(state) and table.master_timeout_ms < limit_ms:
+                option, limit_ms = "master_timeout", table.master_timeout_ms
+            self._changed.clear()
+            try:
+                async with asyncio.timeout_at(started_s + limit_ms / 1000):
+                    await self._changed.wait()
+            except TimeoutError:
+                why = (
+                    f"a script is still running after {format_ms(limit_ms)}, and later ones "
+                    f"do not wait for it; raise `{option}` if they should"
+                )
+                self._log.warning("notify_slow", name=table.name, state=state.name, why=why)
+                self._list_scripts([])
+                return
 
     async def _run_script(
         self, argv: tuple[str, ...], table: NotifyPlan, state: NotifyState, pids: list[int]
@@ -206,6 +234,7 @@ class Notifier:
         try:
             program = await asyncio.to_thread(programs.prepare, argv, table.user)
             if state is NotifyState.MASTER and self._queue.current is not state:
+                self._queue.master_skipped()
                 return
             child = programs.start(program, environment, table.umask)
         except OSError as error:
@@ -226,7 +255,6 @@ class Notifier:
             why = f"{argv[0]} {how}{SANDBOX_HINT if table.sandbox else ''}"
             self._log.warning("notify_failed", **fields, why=why)
         self._queue.script_exited(state)
-        self._changed.set()
 
     def _list_scripts(self, pids: list[int]) -> None:
         """Record `pids` from a thread, and only if the disk keeps up, so that no script waits."""

@@ -274,3 +274,17 @@ def test_master_waits_for_an_external_address_and_outlasts_its_correction():
         cluster.wait("the correction", lambda: cloud.holder == name, 60)
         cluster.stop(name, 30)
         assert lines(cluster, name, "generic") == ["BACKUP", "MASTER", "STOP"]
+
+
+def test_a_slow_notify_backup_does_not_hold_up_the_next_master():
+    table = 'notify_backup = "{shared}/record {home}"\nnotify_master = "touch {home}/master"\n'
+    with run_cluster(start=False, tables=TABLE + table) as cluster:
+        install(cluster, "#!/bin/sh\nwhile [ -e $0 ]; do sleep 0.1; done")
+        cluster.cluster.start_all()
+        try:
+            first = cluster.wait_healthy(90)
+            cluster.kill(first, "node")
+            home = cluster.home(cluster.wait_coordinator(other_than=first))
+            cluster.wait("notify_master", (home / "master").exists, 20)
+        finally:
+            (cluster.folder / "record").unlink()

@@ -2,7 +2,10 @@
 
 import asyncio
 import subprocess
+from dataclasses import replace
 from types import SimpleNamespace
+
+import pytest
 
 from watchdog.child.packets import NotifyState
 from watchdog.plan.model import NotifyPlan
@@ -27,7 +30,8 @@ class Rig:
             info=lambda *_, **__: None, warning=lambda _, why, **__: self.warnings.append(why)
         )
         node = SimpleNamespace(data_dir=self.folder, cluster="c", name="n")
-        made = Notifier(NotifyPlan("V", "INSTANCE", scripts, "", False, 0, timeout_ms), node, log)
+        table = NotifyPlan("V", "INSTANCE", scripts, "", False, 0, timeout_ms, timeout_ms)
+        made = Notifier(table, node, log)
         for state in states:
             made.put(Notification(NotifyState[state], 1))
         if states[-1] != "MASTER":
@@ -87,3 +91,46 @@ def test_a_script_that_others_can_change_is_refused_even_behind_an_interpreter(t
         asyncio.run(rig.notifier("STOP", prefix=prefix).run())
         assert "chmod go-w" in rig.warnings.pop()
     assert rig.done() == []
+
+
+@pytest.mark.parametrize("is_elected_later", [False, True])
+def test_master_overtakes_a_slow_script_and_has_the_last_word(tmp_path, is_elected_later):
+    async def scenario():
+        rig = Rig(tmp_path)
+        (tmp_path / "block.BACKUP").touch()
+        notifier = rig.notifier("BACKUP", "MASTER")
+        notifier.table = replace(notifier.table, master_timeout_ms=100)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(notifier.run())
+            if is_elected_later:
+                notifier.put(Notification(NotifyState.BACKUP, 1))
+                await asyncio.sleep(0.3)
+                assert not rig.warnings
+                notifier.put(Notification(NotifyState.MASTER, 1))
+            try:
+                await rig.wait_done("MASTER")
+                await asyncio.sleep(0.3)
+            finally:
+                (tmp_path / "block.BACKUP").unlink()
+            await rig.wait_done("MASTER", "BACKUP", "MASTER")
+            notifier.close()
+        assert "raise `master_timeout`" in rig.warnings[0]
+
+    asyncio.run(scenario())
+
+
+def test_a_master_that_was_withdrawn_at_the_last_moment_is_delivered_when_it_returns(tmp_path):
+    async def scenario():
+        rig = Rig(tmp_path)
+        notifier = rig.notifier("MASTER")
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(notifier.run())
+            await asyncio.sleep(0)  # it has left the queue, but its script has not started
+            notifier.put(Notification(NotifyState.RELEASING, 1))
+            await asyncio.sleep(0.3)
+            assert rig.done() == []
+            notifier.put(Notification(NotifyState.MASTER, 1))
+            await rig.wait_done("MASTER")
+            notifier.close()
+
+    asyncio.run(scenario())

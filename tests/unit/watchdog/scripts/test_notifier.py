@@ -57,7 +57,7 @@ def test_an_overdue_script_that_exits_in_another_state_repeats_that_state_once()
 @pytest.mark.parametrize(("kind", "priority"), [("INSTANCE", "90"), ("GROUP", "0")])
 def test_only_the_generic_script_gets_arguments_and_it_comes_second(kind, priority):
     scripts = {"notify": ["/all", "x"], "notify_fault": ["/fault"], "notify_stop": ["/stop"]}
-    table = NotifyPlan("VI_1", kind, scripts, "", True, 0, 1)
+    table = NotifyPlan("VI_1", kind, scripts, "", True, 0, 1, 1)
     assert [*commands(table, Notification(NotifyState.FAULT, 90))] == [
         ("/fault",),
         ("/all", "x", kind, "VI_1", "FAULT", priority),
