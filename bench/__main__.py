@@ -21,6 +21,7 @@ from bench import (
     ipc_rate,
     machine,
     many_vips,
+    memory,
     operations,
     pairs,
     postgres_delays,
@@ -106,6 +107,7 @@ MORE: Final = {
     "idle comparison": Part(
         lambda chosen: idle_comparison.measure(chosen.idle, chosen.release), idle_comparison.table
     ),
+    "memory": Part(lambda chosen: memory.measure(chosen.release), memory.table),
     "soak": Part(lambda chosen: soak.measure(chosen.minutes), soak.table),
 }
 PARTS: Final = (*failover.FAULTS, "idle", "status", *MORE)
@@ -137,7 +139,7 @@ def options() -> argparse.Namespace:
         "--release",
         default="",
         metavar="COMMIT",
-        help="also measure this version (outages, idle comparison, postgres ha)",
+        help="also measure this version (outages, idle comparison, memory, postgres ha)",
     )
     parser.add_argument("--out", type=Path, default=FOLDER, help="folder of the raw figures")
     chosen = parser.parse_args()

@@ -16,9 +16,13 @@ class Quorumdog:
     packages: Sequence[str] = ()
     hosts: Sequence[str] = (VIP,)
 
-    def __init__(self, site: DatabaseTestbed, timing: str, release: str = "") -> None:
+    def __init__(
+        self, site: DatabaseTestbed, timing: str, release: str = "", more: str = ""
+    ) -> None:
         self._site = site
-        self._cluster = site.install(release, vips=(f"{VIP}/24",), timing=timing, tables=TABLE)
+        self._cluster = site.install(
+            release, vips=(f"{VIP}/24",), timing=timing, tables=TABLE + more
+        )
 
     def start(self) -> None:
         """Start the servers, then the daemons."""

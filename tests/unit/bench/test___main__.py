@@ -15,7 +15,7 @@ def test_all_is_measured_when_nothing_is_said() -> None:
     """What takes longest comes last."""
     files = ["failover-default", "idle", "postgres-killed", "ipc", "operations", "procd-2008"]
     files += ["detection", "scale", "many-vips", "bgp", "peers", "pairs", "services", "postgres-ha"]
-    files += ["postgres-delays", "slow-disks", "idle-comparison", "soak"]
+    files += ["postgres-delays", "slow-disks", "idle-comparison", "memory", "soak"]
     assert list(parts(_chosen())) == files
 
 
