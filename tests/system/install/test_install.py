@@ -277,7 +277,11 @@ def test_a_wheel_has_the_unit_and_says_how_to_install_it(overlay: Path) -> None:
     wheel = overlay / "upper/wheel"
     pip = [sys.executable, "-m", "pip", "--disable-pip-version-check"]
     build = [*pip, "wheel", "-q", "--no-deps", "--no-build-isolation", "-w", str(wheel), "."]
+    stale = REPOSITORY / "build/lib/watchdog/removed_module.py"  # from an earlier version's build
+    stale.parent.mkdir(parents=True, exist_ok=True)
+    stale.touch()
     subprocess.run(build, cwd=REPOSITORY, check=True, capture_output=True)
+    assert stale.name.encode() not in next(wheel.glob("*.whl")).read_bytes()
     script = WHEEL.replace("$PYTHON", sys.executable).replace("$PIP", " ".join(pip))
     script = script.replace("$LIBRARIES", sysconfig.get_path("purelib"))
     assert _on_the_overlay(overlay, script) == [
