@@ -121,7 +121,8 @@ class Hello:
     unfit_code: str = ""
     """The code for why the sender is ineligible. Versions before 0.3.0 send none."""
     runner_payload: tuple[bytes, ...] = ()
-    """The state of the sender's service manager if it also manages PostgreSQL, as UTF-8."""
+    """The state of the sender's service manager, as chunks of UTF-8. Used only if the sender also
+    manages PostgreSQL; otherwise that state is in `payload` and `payload_rest`."""
     findings: tuple[tuple[str, str], ...] | None = None
     """The code and text of each failover problem of the sender; None before version 0.3.0."""
     unreachable: tuple[str, ...] = ()

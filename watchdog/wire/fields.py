@@ -310,7 +310,10 @@ def check_limits(payload: bytes) -> None:
 
 
 def _read_token(payload: bytes, at: int) -> tuple[int, int] | None:
-    """Return (offset of the next token, child items) of a blob or container; otherwise None."""
+    """Read the msgpack header at offset `at`; return None unless it starts a blob or a container.
+
+    The result is (offset of the next token, number of child items). A map has two items per entry.
+    """
     first = payload[at]
     at += 1
     if (items := _FIXED.get(first)) is not None:

@@ -152,7 +152,10 @@ class AdministrationTracker:
                 watch.start_blocker = self._planner.in_place_blocker(service)
 
     async def is_restarting(self, within_ms: int) -> bool:
-        """Return True if a service is being restarted outside quorumdog, or was `within_ms` ago."""
+        """Return True during a service's restart outside quorumdog, and for `within_ms` after it.
+
+        Schedules a monitor job for each restart that this call discovers.
+        """
         watches = {name: self._workers[name].outside for name in self._running()}
         if any(watch.is_recent(within_ms) for watch in watches.values()):
             return True

@@ -1,10 +1,12 @@
-"""Publishes how this host would answer for the VIPs, for `core/readiness/network` to compare.
+"""Publishes the settings, routes and reachable neighbours of this host's VIP interfaces.
 
-The coordinator and each standby ask each other, and their routers, by ARP or NDP. The neighbour
-table cannot replace that: a TCP connection keeps an entry valid without any request.
+`core/readiness/network` compares them between nodes. The coordinator and each standby probe each
+other and their routers by ARP or NDP. The neighbour table is not enough, because TCP traffic keeps
+an entry valid without a probe.
 
-Hooks and services may set up routes or forwarding in a takeover. So a node that has any requires of
-its successors only what it already had before it first led.
+Hooks and services may add routes or enable forwarding during a takeover, so standbys need not have
+those yet. A node with hooks or services therefore publishes only the routes and forwarding that it
+had before it first became coordinator.
 
 `VipRouting` finds the route that a packet from a VIP would take. The kernel refuses that lookup for
 an address that this host does not have, so the policy rules are evaluated here (rtnetlink(7),

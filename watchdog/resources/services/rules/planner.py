@@ -81,7 +81,7 @@ def _current_run(service: ServiceState, election: ElectionState) -> tuple[str, i
 
 
 def _is_active(service: ServiceState, row: ServiceRow) -> bool:
-    """Return True if `row` shows the service running or promoted as on a coordinator."""
+    """Return True if `row` shows an exclusive service as running, or a promotable as promoted."""
     return row.state == {"coordinator": "running", "promoted": "promoted"}.get(service.plan.where)
 
 

@@ -178,7 +178,7 @@ class ServiceState:
         self.score: int | None = None
         """This node's promotion score; None if the agent has set none, or has deleted it."""
         self.promotion_wait = ""
-        """Why the scores are not final yet, so that no promotion may begin; "" if they are."""
+        """Why a promotion must wait for the final promotion scores; "" once they are known."""
         self.notify_wait = ""
         """The unfinished notification that a promotion here must wait for; "" if there is none."""
         self.replication = ReplicationSample()
@@ -282,7 +282,10 @@ class ServiceState:
         self._due[self.plan.monitors[0]] = 0
 
     def suspect(self, why: str) -> None:
-        """Find out whether the service is being restarted outside quorumdog; see `suspicion`."""
+        """Schedule a monitor job that first checks for a restart outside quorumdog.
+
+        If there is none, the service fails for the reason `why`. With "", the agent decides.
+        """
         self.job = AgentJob("monitor", monitor=self.plan.monitors[0], suspicion=why)
 
     def interrupt(self) -> None:
