@@ -204,10 +204,10 @@ def test_a_second_cluster_runs_beside_the_first(machine: Systemd) -> None:
     """As `init` writes it; when all of it is killed, its own VIP is cleared and no other."""
     prepare_template(machine)
     first = machine.guardian()
-    told = machine.run(
+    reported = machine.run(
         "quorumdog", "init", "--name", "db", "--nodes", f"alpha={ADDRESS}", "--vip", OTHER_VIP
     )
-    assert "systemctl enable --now quorumdog@db" in told
+    assert "systemctl enable --now quorumdog@db" in reported
     machine.run("systemctl", "start", "quorumdog@db")
 
     def has_other() -> bool:

@@ -64,52 +64,52 @@ def check(cluster: SystemCluster, name: str, which: str) -> dict[str, Any]:
     """The state of one check in a node's status."""
     found: dict[str, Any] = {}
 
-    def is_told() -> bool:
+    def is_reported() -> bool:
         found.update(row(cluster, name, name)["checks"].get(which, {}))
         return bool(found)
 
-    cluster.cluster.interrupt.wait(f"{name} tells of {which}", is_told, PATIENCE_S)
+    cluster.cluster.interrupt.wait(f"{name} tells of {which}", is_reported, PATIENCE_S)
     return found
 
 
-def served_by(told: Scenario, fleet: Fleet, name: str) -> None:
+def served_by(run: Scenario, fleet: Fleet, name: str) -> None:
     """Wait until the service of this node answers on the VIP."""
-    told.wait(f"{name} serves on the VIP", lambda: fleet.ask(VIP) == name, PATIENCE_S)
+    run.wait(f"{name} serves on the VIP", lambda: fleet.ask(VIP) == name, PATIENCE_S)
 
 
-def moves(told: Scenario, fleet: Fleet, hurt: Callable[[str], Mend], says: str) -> None:
+def moves(run: Scenario, fleet: Fleet, hurt: Callable[[str], Mend], says: str) -> None:
     """Check that the VIP moves once to a working service, and stays after the repair.
 
     `says` is the expected beginning of the reason.
     """
-    cluster, sick = told.cluster, told.leader
+    cluster, sick = run.cluster, run.leader
     assert fleet.ask(VIP) == sick
     mend = hurt(sick)
     try:
         following = cluster.wait_coordinator(other_than=sick)
-        served_by(told, fleet, following)
+        served_by(run, fleet, following)
         assert cluster.status(following)["last_move"]["reason"].startswith(f"unhealthy: {says}")
-        told.wait(
+        run.wait(
             "the node says why it is unfit",
             lambda: cluster.status(sick)["unfit"].startswith(says),
         )
     finally:
         mend()
-    comes_back(told, sick, following)
+    comes_back(run, sick, following)
     assert fleet.ask(VIP) == following
-    moved_once(told, sick, following)
+    moved_once(run, sick, following)
 
 
-def comes_back(told: Scenario, sick: str, following: str) -> None:
+def comes_back(run: Scenario, sick: str, following: str) -> None:
     """Check that the repaired node is eligible again, and nothing else changes."""
-    assert told.cluster.wait_healthy(PATIENCE_S) == following
-    told.wait(f"{sick} is eligible", lambda: bool(row(told.cluster, following, sick)["eligible"]))
-    told.stays_calm(following, CALM_S)
+    assert run.cluster.wait_healthy(PATIENCE_S) == following
+    run.wait(f"{sick} is eligible", lambda: bool(row(run.cluster, following, sick)["eligible"]))
+    run.stays_calm(following, CALM_S)
 
 
-def moved_once(told: Scenario, giver: str, taker: str) -> None:
+def moved_once(run: Scenario, giver: str, taker: str) -> None:
     """Check that one node released the VIPs, and then one node took them."""
-    changes = told.changes()
+    changes = run.changes()
     assert {change.node for change in changes if not change.is_up} == {giver}
     assert {change.node for change in changes if change.is_up} == {taker}
     is_up = [change.is_up for change in changes]
@@ -117,7 +117,7 @@ def moved_once(told: Scenario, giver: str, taker: str) -> None:
     assert len(changes) == 2 * len({change.what for change in changes})
 
 
-def nothing_moves(told: Scenario, seconds: float = QUIET_S) -> None:
+def nothing_moves(run: Scenario, seconds: float = QUIET_S) -> None:
     """Check that the coordinator and the VIPs have not changed during the scenario."""
-    told.stays_calm(told.leader, seconds)
-    assert told.changes() == []
+    run.stays_calm(run.leader, seconds)
+    assert run.changes() == []

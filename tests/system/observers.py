@@ -179,21 +179,21 @@ def scenario(cluster: SystemCluster, *, most: int | None = 1) -> Iterator[Scenar
         cluster.may_hold = None
     leader = _beginning(cluster)
     sizes = {name: cluster.cluster.log(name).stat().st_size for name in cluster.names}
-    told = Scenario(cluster, leader, now_ns(), HolderEvents(cluster), sizes)
+    run = Scenario(cluster, leader, now_ns(), HolderEvents(cluster), sizes)
     arp = ArpProber(cluster)
     try:
         with arp:
-            yield told
+            yield run
             cluster.pause(0.1)
-        _expect(told, arp, most)
+        _expect(run, arp, most)
     except BaseException as failure:
         for name in cluster.names:
-            print(f"--- {name}:", *told.log(name).splitlines()[-LOG_LINES:], sep="\n")
-        print(*told.changes(), sep="\n")
-        check_too(failure, lambda: _expect(told, arp, most))
+            print(f"--- {name}:", *run.log(name).splitlines()[-LOG_LINES:], sep="\n")
+        print(*run.changes(), sep="\n")
+        check_too(failure, lambda: _expect(run, arp, most))
         raise
     finally:
-        told.seen.close()
+        run.seen.close()
 
 
 def _beginning(cluster: SystemCluster) -> str:
@@ -204,12 +204,12 @@ def _beginning(cluster: SystemCluster) -> str:
         raise
 
 
-def _expect(told: Scenario, arp: "ArpProber", most: int | None) -> None:
+def _expect(run: Scenario, arp: "ArpProber", most: int | None) -> None:
     """Check the kernels' events and the answers of the machines. Raises SafetyViolation."""
     if most is None:
         return
-    if told.holders() > most:
-        raise SafetyViolation(f"more than {most} held at once: {told.changes()}")
+    if run.holders() > most:
+        raise SafetyViolation(f"more than {most} held at once: {run.changes()}")
     if arp.most() > most:
         raise SafetyViolation(f"more than {most} answered one question: {arp.answers}")
 

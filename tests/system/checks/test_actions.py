@@ -83,23 +83,23 @@ def test_a_dead_redis_is_restarted_in_place_until_the_limit_is_reached(
 ) -> None:
     """A restart does not move the VIP. After the last one it moves."""
     cluster, redis = site.cluster, site.redis
-    with scenario(cluster) as told:
-        sick = told.leader
+    with scenario(cluster) as run:
+        sick = run.leader
         for count in range(1, RESTARTS + 1):
-            _kill(told, sick)
-            told.wait("a restart", partial(_has_restarted, told, sick, count))
-            told.wait("the check is up", lambda: check(cluster, sick, "redis")["verdict"] == "up")
-            served_by(told, redis, sick)
+            _kill(run, sick)
+            run.wait("a restart", partial(_has_restarted, run, sick, count))
+            run.wait("the check is up", lambda: check(cluster, sick, "redis")["verdict"] == "up")
+            served_by(run, redis, sick)
             assert cluster.wait_healthy() == sick
-            nothing_moves(told)
-        _kill(told, sick)
+            nothing_moves(run)
+        _kill(run, sick)
         following = cluster.wait_coordinator(other_than=sick)
-        served_by(told, redis, following)
-        assert _has_restarted(told, sick, RESTARTS)
+        served_by(run, redis, following)
+        assert _has_restarted(run, sick, RESTARTS)
         assert f"(after {RESTARTS} restarts)" in cluster.status(sick)["unfit"]
         redis.start(sick)
-        comes_back(told, sick, following)
-        moved_once(told, sick, following)
+        comes_back(run, sick, following)
+        moved_once(run, sick, following)
         assert quorumdog(cluster, sick, "check", "reset", "redis").returncode == 0
 
 
@@ -108,47 +108,47 @@ def test_a_failure_that_lowers_priority_moves_the_vip_and_recovery_does_not(
 ) -> None:
     """The node stays eligible, but another one is preferred."""
     cluster, nginx = site.cluster, site.nginx
-    with scenario(cluster) as told:
-        worse = told.leader
+    with scenario(cluster) as run:
+        worse = run.leader
         mend = nginx.fleet.killed(worse)
         try:
             following = cluster.wait_coordinator(other_than=worse)
-            served_by(told, nginx.fleet, following)
+            served_by(run, nginx.fleet, following)
             assert cluster.status(following)["last_move"]["reason_code"] == "priority_lowered"
             assert cluster.status(worse)["unfit"] == ""
         finally:
             mend()
-        comes_back(told, worse, following)
-        moved_once(told, worse, following)
+        comes_back(run, worse, following)
+        moved_once(run, worse, following)
 
 
 def test_a_failure_that_is_only_reported_never_moves_the_vip(site: CheckedCluster) -> None:
     """It is in `status` and in the log."""
     cluster, nginx = site.cluster, site.nginx
-    with scenario(cluster) as told:
-        name = told.leader
+    with scenario(cluster) as run:
+        name = run.leader
         nginx.answers(name, report=500)
         try:
-            told.wait(
+            run.wait(
                 "the check is down", lambda: check(cluster, name, "report")["verdict"] == "down"
             )
             shown = quorumdog(cluster, name, "status")
             assert shown.returncode == 1
             assert "/report answered 500" in shown.stdout
-            told.wait("it is logged", lambda: "event=check_down" in told.log(name))
-            nothing_moves(told)
+            run.wait("it is logged", lambda: "event=check_down" in run.log(name))
+            nothing_moves(run)
         finally:
             nginx.answers(name)
         assert cluster.wait_healthy() == name
-        nothing_moves(told)
+        nothing_moves(run)
 
 
-def _kill(told: Scenario, name: str) -> None:
-    pid = redis_pid(told.cluster, name)
+def _kill(run: Scenario, name: str) -> None:
+    pid = redis_pid(run.cluster, name)
     assert pid is not None
-    told.cluster.mark(f"{name}: SIGKILL redis")
+    run.cluster.mark(f"{name}: SIGKILL redis")
     os.kill(pid, signal.SIGKILL)
 
 
-def _has_restarted(told: Scenario, name: str, count: int) -> bool:
-    return told.log(name).count("event=restart_started") == count
+def _has_restarted(run: Scenario, name: str, count: int) -> bool:
+    return run.log(name).count("event=restart_started") == count

@@ -61,50 +61,50 @@ def cluster() -> Iterator[SystemCluster]:
 
 def test_the_vip_moves_when_the_service_on_its_holder_dies(cluster: SystemCluster) -> None:
     """Another node leads, and its hook starts the service there."""
-    with scenario(cluster) as told:
-        sick = told.leader
-        served(told, sick)
-        _runs_only_on(told, sick)
+    with scenario(cluster) as run:
+        sick = run.leader
+        served(run, sick)
+        _runs_only_on(run, sick)
         pid = redis_pid(cluster, sick)
         assert pid is not None
         cluster.mark(f"{sick}: SIGKILL redis")
         os.kill(pid, signal.SIGKILL)
         following = cluster.wait_coordinator(other_than=sick)
-        served(told, following)
+        served(run, following)
         assert cluster.status(following)["last_move"]["reason"].startswith("unhealthy: redis: ")
-        comes_back(told, sick, following)
-        _runs_only_on(told, following)
-        moved_once(told, sick, following)
+        comes_back(run, sick, following)
+        _runs_only_on(run, following)
+        moved_once(run, sick, following)
 
 
 def test_a_switchover_is_not_disturbed_by_the_service_that_it_stops(cluster: SystemCluster) -> None:
     """The service exits while its node steps down. This counts against no node."""
     for _ in range(SWITCHOVERS):
-        with scenario(cluster) as told:
-            giver, taker = told.leader, told.others[0]
-            served(told, giver)
+        with scenario(cluster) as run:
+            giver, taker = run.leader, run.others[0]
+            served(run, giver)
             # A node that has just stepped down is eligible again only a moment later.
-            told.wait("the switchover is accepted", partial(_switches, cluster, giver, taker))
-            served(told, taker)
-            comes_back(told, giver, taker)
-            moved_once(told, giver, taker)
+            run.wait("the switchover is accepted", partial(_switches, cluster, giver, taker))
+            served(run, taker)
+            comes_back(run, giver, taker)
+            moved_once(run, giver, taker)
             for name in cluster.names:
-                assert "event=unhealthy" not in told.log(name)
-                assert "unhealthy: " not in told.log(name)
+                assert "event=unhealthy" not in run.log(name)
+                assert "unhealthy: " not in run.log(name)
 
 
 def _switches(cluster: SystemCluster, giver: str, taker: str) -> bool:
     return quorumdog(cluster, giver, "switchover", "--to", taker).returncode == 0
 
 
-def served(told: Scenario, name: str) -> None:
+def served(run: Scenario, name: str) -> None:
     """Wait until the Redis of this node answers on the VIP, and its check is up."""
-    told.wait(f"{name} serves", lambda: ask_redis(told.cluster, VIP) == name, PATIENCE_S)
-    told.wait("the check is up", lambda: check(told.cluster, name, "redis")["verdict"] == "up")
+    run.wait(f"{name} serves", lambda: ask_redis(run.cluster, VIP) == name, PATIENCE_S)
+    run.wait("the check is up", lambda: check(run.cluster, name, "redis")["verdict"] == "up")
 
 
-def _runs_only_on(told: Scenario, name: str) -> None:
-    cluster = told.cluster
+def _runs_only_on(run: Scenario, name: str) -> None:
+    cluster = run.cluster
     for other in cluster.names:
         if other != name:
             assert ask_redis(cluster, cluster.lab.places[other].address) == ""

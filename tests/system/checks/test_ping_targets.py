@@ -56,38 +56,38 @@ def test_a_coordinator_steps_down_if_only_it_cannot_reach_the_gateway(
     cluster: SystemCluster,
 ) -> None:
     """It gives the lead to a node with a working gateway, and still votes."""
-    with scenario(cluster) as told:
-        with deaf(cluster, told.leader):
-            following = cluster.wait_coordinator(other_than=told.leader)
+    with scenario(cluster) as trial:
+        with deaf(cluster, trial.leader):
+            following = cluster.wait_coordinator(other_than=trial.leader)
             reason = cluster.status(following)["last_move"]["reason"]
             assert reason.startswith("unhealthy: gateway: ")
-            assert row(cluster, following, told.leader)["reachable"]
-            assert cluster.status(told.leader)["unfit"].startswith("gateway: ")
-        comes_back(told, told.leader, following)
-        moved_once(told, told.leader, following)
+            assert row(cluster, following, trial.leader)["reachable"]
+            assert cluster.status(trial.leader)["unfit"].startswith("gateway: ")
+        comes_back(trial, trial.leader, following)
+        moved_once(trial, trial.leader, following)
 
 
 def test_a_gateway_that_no_node_can_reach_is_an_alarm_and_moves_nothing(
     cluster: SystemCluster,
 ) -> None:
     """Here the coordinator loses it first and gets it back last. This is no reason to move."""
-    with scenario(cluster) as told:
+    with scenario(cluster) as trial:
         with ExitStack() as all_deaf:
-            for name in (told.leader, *told.others):
+            for name in (trial.leader, *trial.others):
                 all_deaf.enter_context(deaf(cluster, name))
             for name in cluster.names:
-                told.wait(f"{name} is vetoed", partial(_is_vetoed, told, name), PATIENCE_S)
-            told.wait("the alarm", lambda: _alarms(told, told.leader) == [ALARM])
-            nothing_moves(told)
-        assert cluster.wait_healthy() == told.leader
-        told.wait("no veto", lambda: not any(_is_vetoed(told, name) for name in cluster.names))
-        told.wait("no alarm", lambda: not any(_alarms(told, name) for name in cluster.names))
-        nothing_moves(told)
+                trial.wait(f"{name} is vetoed", partial(_is_vetoed, trial, name), PATIENCE_S)
+            trial.wait("the alarm", lambda: _alarms(trial, trial.leader) == [ALARM])
+            nothing_moves(trial)
+        assert cluster.wait_healthy() == trial.leader
+        trial.wait("no veto", lambda: not any(_is_vetoed(trial, name) for name in cluster.names))
+        trial.wait("no alarm", lambda: not any(_alarms(trial, name) for name in cluster.names))
+        nothing_moves(trial)
 
 
-def _is_vetoed(told: Scenario, name: str) -> bool:
-    return bool(row(told.cluster, name, name)["vetoed"])
+def _is_vetoed(trial: Scenario, name: str) -> bool:
+    return bool(row(trial.cluster, name, name)["vetoed"])
 
 
-def _alarms(told: Scenario, name: str) -> list[str]:
-    return [alarm["name"] for alarm in told.cluster.status(name)["alarms"]]
+def _alarms(trial: Scenario, name: str) -> list[str]:
+    return [alarm["name"] for alarm in trial.cluster.status(name)["alarms"]]

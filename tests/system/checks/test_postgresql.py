@@ -62,30 +62,30 @@ def site() -> Iterator[CheckedCluster]:
 
 def test_a_killed_postmaster_loses_the_vip(site: CheckedCluster) -> None:
     """By the event of its death. The database of the next node answers a query over the VIP."""
-    with scenario(site.cluster) as told:
-        moves(told, site.database.fleet, site.database.postmaster_killed, "postgres: ")
+    with scenario(site.cluster) as run:
+        moves(run, site.database.fleet, site.database.postmaster_killed, "postgres: ")
 
 
 def test_a_stopped_postmaster_loses_the_vip(site: CheckedCluster) -> None:
     """The process exists, but a query hangs."""
-    with scenario(site.cluster) as told:
-        moves(told, site.database.fleet, site.database.postmaster_stopped, "postgres-answers: ")
-        assert "event=check_down" in told.log(told.leader)
-        assert "check=postgres " not in _downs(told.log(told.leader))
+    with scenario(site.cluster) as run:
+        moves(run, site.database.fleet, site.database.postmaster_stopped, "postgres-answers: ")
+        assert "event=check_down" in run.log(run.leader)
+        assert "check=postgres " not in _downs(run.log(run.leader))
 
 
 def test_a_postgresql_that_does_not_start_with_its_configuration_loses_the_vip(
     site: CheckedCluster,
 ) -> None:
     """As after an error in the file and a restart."""
-    with scenario(site.cluster) as told:
-        moves(told, site.database.fleet, site.database.broken, "postgres: ")
+    with scenario(site.cluster) as run:
+        moves(run, site.database.fleet, site.database.broken, "postgres: ")
 
 
 def test_a_postgresql_that_refuses_all_users_loses_the_vip(site: CheckedCluster) -> None:
     """It accepts connections, but refuses a query."""
-    with scenario(site.cluster) as told:
-        moves(told, site.database.fleet, site.database.shut_out, "postgres-answers: exit code 2")
+    with scenario(site.cluster) as run:
+        moves(run, site.database.fleet, site.database.shut_out, "postgres-answers: exit code 2")
 
 
 def test_a_checkpointer_that_its_postmaster_starts_again_moves_nothing(
@@ -97,27 +97,27 @@ def test_a_checkpointer_that_its_postmaster_starts_again_moves_nothing(
     once.
     """
     cluster, database = site.cluster, site.database
-    with scenario(cluster) as told:
-        name, before = told.leader, database.checkpointer(told.leader)
+    with scenario(cluster) as run:
+        name, before = run.leader, database.checkpointer(run.leader)
         assert before is not None
-        _wait_checkpointer(told, name, "up")
+        _wait_checkpointer(run, name, "up")
         goes_on = database.postmaster_stopped(name)
         try:
             os.kill(before, signal.SIGKILL)
-            _wait_checkpointer(told, name, "down")
+            _wait_checkpointer(run, name, "down")
         finally:
             goes_on()
-        told.wait("another one", lambda: database.checkpointer(name) not in {None, before})
-        served_by(told, database.fleet, name)
+        run.wait("another one", lambda: database.checkpointer(name) not in {None, before})
+        served_by(run, database.fleet, name)
         assert cluster.wait_healthy() == name
-        nothing_moves(told)
-        assert "check=postgres" not in _downs(told.log(name))
+        nothing_moves(run)
+        assert "check=postgres" not in _downs(run.log(name))
 
 
-def _wait_checkpointer(told: Scenario, name: str, verdict: str) -> None:
-    told.wait(
+def _wait_checkpointer(run: Scenario, name: str, verdict: str) -> None:
+    run.wait(
         f"the checkpointer's check is {verdict}",
-        lambda: check(told.cluster, name, "checkpointer")["verdict"] == verdict,
+        lambda: check(run.cluster, name, "checkpointer")["verdict"] == verdict,
     )
 
 

@@ -158,8 +158,8 @@ def test_tcp_sees_whether_a_real_redis_answers(tmp_path: Path) -> None:
         redis.send_signal(signal.SIGSTOP)
         for _ in range(3):
             assert _once(connects).ok, "the kernel accepts for it"
-            told = f"timed out: 127.0.0.1:{port} said nothing, not '^\\\\+PONG'"
-            assert _once(answers, 0.5) == (False, told)
+            expected = f"timed out: 127.0.0.1:{port} said nothing, not '^\\\\+PONG'"
+            assert _once(answers, 0.5) == (False, expected)
         redis.send_signal(signal.SIGCONT)
         _becomes(answers, True)
     assert _becomes(answers, False) == f"connection refused by 127.0.0.1:{port}"

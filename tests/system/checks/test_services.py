@@ -69,8 +69,8 @@ def test_an_nginx_that_does_not_serve_loses_the_vip_to_one_that_does(
     """SIGKILL, SIGSTOP, and a reload to a configuration that answers 500."""
     fleet = site.nginx
     faults = {"killed": fleet.killed, "stopped": fleet.stopped, "broken": site.nginx_broken}
-    with scenario(site.cluster) as told:
-        moves(told, fleet, faults[fault], "nginx: ")
+    with scenario(site.cluster) as run:
+        moves(run, fleet, faults[fault], "nginx: ")
 
 
 @pytest.mark.parametrize("fault", ["killed", "stopped", "broken"])
@@ -80,34 +80,34 @@ def test_a_redis_that_does_not_answer_loses_the_vip_to_one_that_does(
     """SIGKILL, SIGSTOP, and a password that the clients do not have."""
     fleet = site.redis
     faults = {"killed": fleet.killed, "stopped": fleet.stopped, "broken": site.redis_broken}
-    with scenario(site.cluster) as told:
-        moves(told, fleet, faults[fault], "redis: ")
+    with scenario(site.cluster) as run:
+        moves(run, fleet, faults[fault], "redis: ")
 
 
 def test_no_node_leads_while_the_service_works_nowhere(site: CheckedCluster) -> None:
     """A VIP without a service is useless. The first node with a working service leads."""
     cluster, fleet = site.cluster, site.redis
-    with scenario(cluster) as told:
-        for name in (*told.others, told.leader):
+    with scenario(cluster) as run:
+        for name in (*run.others, run.leader):
             fleet.kill(name)
-        told.wait("nobody leads", lambda: all(_says_why(told, name) for name in cluster.names))
-        told.wait("the VIPs are removed", lambda: told.holding() == set())
+        run.wait("nobody leads", lambda: all(_says_why(run, name) for name in cluster.names))
+        run.wait("the VIPs are removed", lambda: run.holding() == set())
         for name in cluster.names:
             shown = quorumdog(cluster, name, "status")
             assert shown.returncode == 1, shown.stdout
             assert "connection refused by 127.0.0.1:6379" in shown.stdout
-        first = told.others[-1]
+        first = run.others[-1]
         fleet.start(first)
         assert cluster.wait_coordinator() == first
-        served_by(told, fleet, first)
+        served_by(run, fleet, first)
         for name in cluster.names:
             if name != first:
                 fleet.start(name)
         for name in cluster.names:
             if name != first:
-                comes_back(told, name, first)
+                comes_back(run, name, first)
 
 
-def _says_why(told: Scenario, name: str) -> bool:
-    body = told.cluster.status(name)
+def _says_why(run: Scenario, name: str) -> bool:
+    body = run.cluster.status(name)
     return body["coordinator"] is None and body["unfit"].startswith("redis: connection refused")

@@ -55,17 +55,17 @@ def test_two_of_three_verdicts_cause_a_failover_and_a_repeat_only_an_alarm() -> 
     """
     with (
         run_cluster(3, tables=EXTERNAL) as cluster,
-        scenario(cluster) as told,
+        scenario(cluster) as run,
         ExitStack() as voices,
     ):
-        first, second = (voices.enter_context(line(cluster, name)) for name in told.others)
-        first.inform(told.leader, "dead", "as both of us see")
-        cluster.mark(f"{told.leader} is called dead by two")
+        first, second = (voices.enter_context(line(cluster, name)) for name in run.others)
+        first.inform(run.leader, "dead", "as both of us see")
+        cluster.mark(f"{run.leader} is called dead by two")
         since = now_ns()
-        second.inform(told.leader, "dead", "as both of us see")
-        gone = told.wait_gone(told.leader, since)
-        successor = cluster.wait_coordinator(other_than=told.leader)
-        came = told.came(successor, since)
+        second.inform(run.leader, "dead", "as both of us see")
+        gone = run.wait_gone(run.leader, since)
+        successor = cluster.wait_coordinator(other_than=run.leader)
+        came = run.came(successor, since)
         print(f"gone after {(gone.t - since) / MS:.0f} ms, on after {(came.t - since) / MS:.0f} ms")
         expect_in_time(gone.t - since <= GONE_S * 1000 * MS)
         assert cluster.status(successor)["last_move"]["reason"] == "called_dead"
@@ -88,8 +88,8 @@ def _wanders(cluster: SystemCluster) -> bool:
 
 def test_a_coordinator_reported_dead_on_its_own_node_hands_over(cluster: SystemCluster) -> None:
     """By a single `inform`. The node process continues, votes, and says why it does not lead."""
-    with scenario(cluster) as told:
-        leader, third = told.leader, told.others[1]
+    with scenario(cluster) as run:
+        leader, third = run.leader, run.others[1]
         pid = cluster.node_pid(leader)
         cluster.mark(f"{leader} is called dead")
         inform(cluster.cluster.socket(leader), leader, "dead", "its disk smells")
@@ -210,7 +210,7 @@ def test_the_example_moves_the_lead_when_two_nodes_run_it() -> None:
             os.kill(pids[leader], 9)
             until(cluster, "one says it", lambda: callers(cluster, leader, leader) == {first})
             cluster.pause(2 * timing(cluster).promise_ns / 1e9)
-        with story_of(cluster, leader) as told:
+        with story_of(cluster, leader) as run:
             for name in (second, leader):
                 stack.enter_context(example(cluster, name))
             assert cluster.wait_coordinator(other_than=leader) in (first, second)
@@ -221,7 +221,7 @@ def test_the_example_moves_the_lead_when_two_nodes_run_it() -> None:
             )
             moved = cluster.status(leader)["last_move"]
             assert (moved["from"], moved["reason"]) == (leader, "called_dead")
-            assert told.holders() == 1
+            assert run.holders() == 1
 
 
 @contextmanager

@@ -26,15 +26,15 @@ def three() -> Iterator[SystemCluster]:
         yield cluster
 
 
-def _off_by_hard(told: Scenario, since: int) -> None:
+def _off_by_hard(run: Scenario, since: int) -> None:
     """Check that the old holder released the VIPs within `hard` of its last possible renewal."""
-    gone = told.wait_gone(told.leader, since)
-    expect_in_time(gone.t - since <= timing(told.cluster).hard_ms * MS)
+    gone = run.wait_gone(run.leader, since)
+    expect_in_time(gone.t - since <= timing(run.cluster).hard_ms * MS)
 
 
-def _wait_logged_standby(told: Scenario) -> None:
+def _wait_logged_standby(run: Scenario) -> None:
     """A background thread writes the log, so it may lag behind `status`."""
-    told.wait("STANDBY in the log", lambda: told.states(told.leader)[-1:] == ["STANDBY"])
+    run.wait("STANDBY in the log", lambda: run.states(run.leader)[-1:] == ["STANDBY"])
 
 
 @pytest.mark.promise
@@ -42,64 +42,64 @@ def test_a_killed_node_process_sends_an_exit_release_and_the_next_node_takes_ove
     three: SystemCluster,
 ) -> None:
     """The VIP is removed before the exit release, and the others do not wait for the promise."""
-    with scenario(three) as told, ExitReleaseListener(three, told.others[0]) as wills:
+    with scenario(three) as run, ExitReleaseListener(three, run.others[0]) as wills:
         killed = now_ns()
-        pid = three.node_pid(told.leader)
-        three.kill(told.leader)
-        following = three.wait_coordinator(other_than=told.leader)
+        pid = three.node_pid(run.leader)
+        three.kill(run.leader)
+        following = three.wait_coordinator(other_than=run.leader)
         assert three.wait_healthy() == following
-        address = three.lab.places[told.leader].address
+        address = three.lab.places[run.leader].address
         sent = [payload for sender, payload in wills.heard() if sender == address]
         assert len(sent) == 3, "the will is sent three times"
         assert len(set(sent)) == 1
-        changed = told.changes()
+        changed = run.changes()
         ups = [n for n, change in enumerate(changed) if change.is_up]
         downs = [n for n, change in enumerate(changed) if not change.is_up]
         assert max(downs) < min(ups), "on before the other was off"
-        expect_in_time(told.came(following, killed).t - killed < timing(three).promise_ms * MS)
-        assert three.node_pid(told.leader) != pid
-        _wait_logged_standby(told)
+        expect_in_time(run.came(following, killed).t - killed < timing(three).promise_ms * MS)
+        assert three.node_pid(run.leader) != pid
+        _wait_logged_standby(run)
 
 
 def test_a_frozen_node_process_releases_by_the_hard_deadline_and_rejoins_quietly(
     three: SystemCluster,
 ) -> None:
     """SIGSTOP for ten seconds: the guardian does not wait for its node process."""
-    with scenario(three) as told:
+    with scenario(three) as run:
         frozen = now_ns()
-        three.freeze(told.leader)
-        following = three.wait_coordinator(other_than=told.leader)
-        _off_by_hard(told, frozen)
+        three.freeze(run.leader)
+        following = three.wait_coordinator(other_than=run.leader)
+        _off_by_hard(run, frozen)
         left_s = FREEZE_S - (now_ns() - frozen) / SECOND
         three.pause(max(0.0, left_s))
-        three.thaw(told.leader)
+        three.thaw(run.leader)
         assert three.wait_healthy() == following
-        told.stays_calm(following)
+        run.stays_calm(following)
 
 
-def _cut_off(told: Scenario) -> Callable[[], None]:
-    told.cluster.cut(told.leader)
-    return lambda: told.cluster.heal(told.leader)
+def _cut_off(run: Scenario) -> Callable[[], None]:
+    run.cluster.cut(run.leader)
+    return lambda: run.cluster.heal(run.leader)
 
 
-def _cannot_be_heard(told: Scenario) -> Callable[[], None]:
-    for other in told.others:
-        told.cluster.block(told.leader, other)
+def _cannot_be_heard(run: Scenario) -> Callable[[], None]:
+    for other in run.others:
+        run.cluster.block(run.leader, other)
 
     def heal() -> None:
-        for other in told.others:
-            told.cluster.unblock(told.leader, other)
+        for other in run.others:
+            run.cluster.unblock(run.leader, other)
 
     return heal
 
 
-def _cannot_hear(told: Scenario) -> Callable[[], None]:
-    for other in told.others:
-        told.cluster.block(other, told.leader)
+def _cannot_hear(run: Scenario) -> Callable[[], None]:
+    for other in run.others:
+        run.cluster.block(other, run.leader)
 
     def heal() -> None:
-        for other in told.others:
-            told.cluster.unblock(other, told.leader)
+        for other in run.others:
+            run.cluster.unblock(other, run.leader)
 
     return heal
 
@@ -110,51 +110,49 @@ def test_an_isolated_coordinator_releases_by_the_hard_deadline_and_rejoins_quiet
     three: SystemCluster, cut: Callable[[Scenario], Callable[[], None]]
 ) -> None:
     """In both directions, and in each one alone: only answered rounds count."""
-    with scenario(three) as told:
-        heal = cut(told)
+    with scenario(three) as run:
+        heal = cut(run)
         since = now_ns()
         try:
-            following = three.wait_coordinator(other_than=told.leader)
-            _off_by_hard(told, since)
+            following = three.wait_coordinator(other_than=run.leader)
+            _off_by_hard(run, since)
         finally:
             heal()
         assert three.wait_healthy() == following
-        told.stays_calm(following)
+        run.stays_calm(following)
 
 
 @pytest.mark.promise
 def test_a_standby_that_is_cut_off_and_comes_back_changes_nothing(three: SystemCluster) -> None:
     """It cannot win an election alone, and the term of a refused request is not adopted."""
-    with scenario(three) as told:
-        three.cut(told.others[0])
+    with scenario(three) as run:
+        three.cut(run.others[0])
         three.pause(3)
-        three.heal(told.others[0])
-        assert three.wait_healthy() == told.leader
-        assert told.changes() == []
+        three.heal(run.others[0])
+        assert three.wait_healthy() == run.leader
+        assert run.changes() == []
 
 
 def test_a_pulled_cable_is_in_nw_trouble_and_comes_back_by_loading(three: SystemCluster) -> None:
     """The node notices the lost carrier, reports it, and later begins in LOADING."""
-    with scenario(three) as told:
+    with scenario(three) as run:
         since = now_ns()
-        three.mark(f"{told.leader}: cable pulled")
-        three.lab.set_carrier(told.leader, up=False)
+        three.mark(f"{run.leader}: cable pulled")
+        three.lab.set_carrier(run.leader, up=False)
         try:
-            following = three.wait_coordinator(other_than=told.leader)
-            _off_by_hard(told, since)
-            told.wait(
-                "IN_NW_TROUBLE", lambda: three.status(told.leader)["state"] == "IN_NW_TROUBLE"
-            )
-            assert "no carrier" in three.status(told.leader)["uplink"]
+            following = three.wait_coordinator(other_than=run.leader)
+            _off_by_hard(run, since)
+            run.wait("IN_NW_TROUBLE", lambda: three.status(run.leader)["state"] == "IN_NW_TROUBLE")
+            assert "no carrier" in three.status(run.leader)["uplink"]
         finally:
-            three.lab.set_carrier(told.leader, up=True)
+            three.lab.set_carrier(run.leader, up=True)
         assert three.wait_healthy() == following
-        _wait_logged_standby(told)
-        came = told.states(told.leader)
+        _wait_logged_standby(run)
+        came = run.states(run.leader)
         trouble = came.index("IN_NW_TROUBLE")
         assert came[trouble + 1] == "LOADING"
         assert came[-1] == "STANDBY"
-        told.stays_calm(following)
+        run.stays_calm(following)
 
 
 @pytest.mark.promise
@@ -162,13 +160,11 @@ def test_an_orderly_stop_hands_over_and_the_stopped_node_comes_back_as_standby(
     three: SystemCluster,
 ) -> None:
     """SIGTERM: the successor is named, and the exit code is 0."""
-    with scenario(three) as told:
-        three.mark(f"{told.leader}: orderly stop")
-        assert three.stop(told.leader) == 0
-        following = three.wait_coordinator(other_than=told.leader)
-        assert following in told.others
-        assert re.search(
-            r"event=resigns .*reason=stop successor=" + following, told.log(told.leader)
-        )
-        three.start(told.leader)
+    with scenario(three) as run:
+        three.mark(f"{run.leader}: orderly stop")
+        assert three.stop(run.leader) == 0
+        following = three.wait_coordinator(other_than=run.leader)
+        assert following in run.others
+        assert re.search(r"event=resigns .*reason=stop successor=" + following, run.log(run.leader))
+        three.start(run.leader)
         assert three.wait_healthy() == following

@@ -49,12 +49,12 @@ def cluster(request: pytest.FixtureRequest) -> SystemCluster:
     return found
 
 
-def _hard_ns(told: Scenario) -> int:
-    return timing(told.cluster).hard_ms * MS
+def _hard_ns(run: Scenario) -> int:
+    return timing(run.cluster).hard_ms * MS
 
 
-def _sentinel_acted(told: Scenario) -> bool:
-    return "event=sentinel_acted" in told.log(told.leader)
+def _sentinel_acted(run: Scenario) -> bool:
+    return "event=sentinel_acted" in run.log(run.leader)
 
 
 @pytest.mark.promise
@@ -62,20 +62,20 @@ def test_a_killed_guardian_leaves_no_vip_and_the_exit_release_triggers_an_electi
     cluster: SystemCluster,
 ) -> None:
     """The exit release is sent, so the others do not wait for their promises to expire."""
-    with scenario(cluster) as told:
-        node, sentinel = cluster.node_pid(told.leader), cluster.sentinel_pid(told.leader)
-        cluster.kill(told.leader, "guardian")
+    with scenario(cluster) as run:
+        node, sentinel = cluster.node_pid(run.leader), cluster.sentinel_pid(run.leader)
+        cluster.kill(run.leader, "guardian")
         killed = now_ns()
-        assert cluster.cluster.running[told.leader].wait(10) == -signal.SIGKILL
-        expect_in_time(told.wait_gone(told.leader, told.begin).t - killed < _hard_ns(told))
-        following = cluster.wait_coordinator(other_than=told.leader)
-        expect_in_time(told.came(following, told.begin).t - killed < _hard_ns(told))
-        told.wait("the sentinel ended", lambda: not is_alive(sentinel))
-        assert _sentinel_acted(told)
+        assert cluster.cluster.running[run.leader].wait(10) == -signal.SIGKILL
+        expect_in_time(run.wait_gone(run.leader, run.begin).t - killed < _hard_ns(run))
+        following = cluster.wait_coordinator(other_than=run.leader)
+        expect_in_time(run.came(following, run.begin).t - killed < _hard_ns(run))
+        run.wait("the sentinel ended", lambda: not is_alive(sentinel))
+        assert _sentinel_acted(run)
         assert not is_alive(node)
-        cluster.start(told.leader)
+        cluster.start(run.leader)
         assert cluster.wait_healthy() == following
-        told.stays_calm(following)
+        run.stays_calm(following)
 
 
 @pytest.mark.parametrize("what", ["guardian", "both"])
@@ -83,76 +83,76 @@ def test_a_stopped_guardian_leaves_no_vip_after_the_hard_deadline(
     cluster: SystemCluster, what: str
 ) -> None:
     """With its node process or without. It does no harm when it runs again."""
-    with scenario(cluster) as told:
-        cluster.freeze(told.leader, what)
+    with scenario(cluster) as run:
+        cluster.freeze(run.leader, what)
         stopped = now_ns()
         try:
-            expect_in_time(told.wait_gone(told.leader, told.begin).t - stopped < _hard_ns(told))
-            told.wait("the sentinel's alarm", lambda: _sentinel_acted(told))
-            following = cluster.wait_coordinator(other_than=told.leader)
+            expect_in_time(run.wait_gone(run.leader, run.begin).t - stopped < _hard_ns(run))
+            run.wait("the sentinel's alarm", lambda: _sentinel_acted(run))
+            following = cluster.wait_coordinator(other_than=run.leader)
         finally:
-            cluster.thaw(told.leader, what)
-        told.wait("off", lambda: "event=off " in told.log(told.leader))
+            cluster.thaw(run.leader, what)
+        run.wait("off", lambda: "event=off " in run.log(run.leader))
         assert cluster.wait_healthy() == following
-        told.stays_calm(following)
+        run.stays_calm(following)
 
 
 def test_without_its_sentinel_a_guardian_de_escalates_and_is_restarted(
     cluster: SystemCluster,
 ) -> None:
     """A guardian without a sentinel shuts down cleanly, and the other nodes get a RELEASE."""
-    with scenario(cluster) as told:
-        cluster.kill(told.leader, "sentinel")
+    with scenario(cluster) as run:
+        cluster.kill(run.leader, "sentinel")
         killed = now_ns()
-        expect_in_time(told.wait_gone(told.leader, told.begin).t - killed < _hard_ns(told))
-        assert cluster.cluster.running[told.leader].wait(10) == EXIT_AGAIN
-        assert "event=sentinel_lost" in told.log(told.leader)
-        following = cluster.wait_coordinator(other_than=told.leader)
-        cluster.start(told.leader)
+        expect_in_time(run.wait_gone(run.leader, run.begin).t - killed < _hard_ns(run))
+        assert cluster.cluster.running[run.leader].wait(10) == EXIT_AGAIN
+        assert "event=sentinel_lost" in run.log(run.leader)
+        following = cluster.wait_coordinator(other_than=run.leader)
+        cluster.start(run.leader)
         assert cluster.wait_healthy() == following
-        told.stays_calm(following)
+        run.stays_calm(following)
 
 
 def test_a_standby_whose_guardian_dies_moves_nothing(three: SystemCluster) -> None:
     """Its sentinel finds nothing to remove, and exits."""
-    with scenario(three) as told:
-        standby = told.others[0]
+    with scenario(three) as run:
+        standby = run.others[0]
         sentinel = three.sentinel_pid(standby)
         three.kill(standby, "guardian")
         assert three.cluster.running[standby].wait(10) == -signal.SIGKILL
-        told.wait("the sentinel ended", lambda: not is_alive(sentinel))
-        told.stays_calm(told.leader)
+        run.wait("the sentinel ended", lambda: not is_alive(sentinel))
+        run.stays_calm(run.leader)
         three.start(standby)
-        assert three.wait_healthy() == told.leader
+        assert three.wait_healthy() == run.leader
 
 
-def test_a_restart_finds_the_sentinel_done(three: SystemCluster) -> None:
+def test_a_restarted_guardian_waits_for_the_sentinel(three: SystemCluster) -> None:
     """The service manager is fast. The next guardian waits for a sentinel that is still working."""
-    with scenario(three) as told:
-        three.kill(told.leader, "guardian")
-        assert three.cluster.running[told.leader].wait(10) is not None
-        three.start(told.leader)
-        told.wait_gone(told.leader, told.begin)
-        told.wait("started", lambda: "event=node_started" in told.log(told.leader))
-        assert "event=orphan_killed" not in told.log(told.leader)
+    with scenario(three) as run:
+        three.kill(run.leader, "guardian")
+        assert three.cluster.running[run.leader].wait(10) is not None
+        three.start(run.leader)
+        run.wait_gone(run.leader, run.begin)
+        run.wait("started", lambda: "event=node_started" in run.log(run.leader))
+        assert "event=orphan_killed" not in run.log(run.leader)
         following = three.wait_healthy()
-        told.stays_calm(following)
+        run.stays_calm(following)
 
 
 def test_all_stopped_together_without_a_gate_leave_two_holders_for_a_while() -> None:
     """Only the kernel can close this gap: with a gate, or later by the lifetime of the address."""
     takeover = ALONE + 'on_conflict = "takeover"'
-    with run_cluster(3, cluster=takeover) as cluster, scenario(cluster, most=2) as told:
-        cluster.freeze(told.leader, "all")
+    with run_cluster(3, cluster=takeover) as cluster, scenario(cluster, most=2) as run:
+        cluster.freeze(run.leader, "all")
         stopped = now_ns()
         try:
-            cluster.wait_coordinator(other_than=told.leader)
-            lasted = told.wait_gone(told.leader, told.begin).t - stopped
-            expect_in_time(_hard_ns(told) < lasted < _hard_ns(told) + BEYOND_HARD_NS + KERNEL_NS)
-            assert told.holders() == 2, "has something else removed it? Then say so in election.md"
+            cluster.wait_coordinator(other_than=run.leader)
+            lasted = run.wait_gone(run.leader, run.begin).t - stopped
+            expect_in_time(_hard_ns(run) < lasted < _hard_ns(run) + BEYOND_HARD_NS + KERNEL_NS)
+            assert run.holders() == 2, "has something else removed it? Then say so in election.md"
         finally:
-            cluster.thaw(told.leader, "all")
+            cluster.thaw(run.leader, "all")
         woken = now_ns()
-        told.wait("off", lambda: "event=off " in told.log(told.leader))
-        told.stays_calm(cluster.wait_coordinator())
-        assert told.holders(woken) == 1
+        run.wait("off", lambda: "event=off " in run.log(run.leader))
+        run.stays_calm(cluster.wait_coordinator())
+        assert run.holders(woken) == 1

@@ -11,20 +11,20 @@ pytestmark = pytest.mark.root
 
 def test_one_survivor_continues_alone_and_later_all_three_vote_again() -> None:
     """Never two holders, even if both lost nodes return together with the old list."""
-    with run_cluster(3) as cluster, scenario(cluster) as told:
+    with run_cluster(3) as cluster, scenario(cluster) as run:
         survivor, *lost = cluster.names
         for name in lost:
             assert cluster.stop(name) == 0
-        told.wait("nobody leads", lambda: cluster.status(survivor)["coordinator"] is None)
+        run.wait("nobody leads", lambda: cluster.status(survivor)["coordinator"] is None)
         words = ("form", "--yes", "--without")
         refused = quorumdog(cluster, survivor, *words, lost[0])
         assert refused.returncode == 1
         assert f"{lost[1]} cannot be reached either" in refused.stderr
         assert quorumdog(cluster, survivor, *words, ",".join(lost)).returncode == 0
-        told.wait("it serves alone", lambda: cluster.holding() == {survivor}, 20)
+        run.wait("it serves alone", lambda: cluster.holding() == {survivor}, 20)
         for name in lost:
             cluster.start(name)
-        told.wait(
+        run.wait(
             "they follow, without a vote",
             lambda: all(
                 (body := cluster.cluster.status(name)) is not None

@@ -52,10 +52,10 @@ def test_three_seconds_move_nothing_and_a_silent_failure_takes_five():
                     end()
                 cluster.pause(AFTERWARDS_S)
                 assert cluster.wait_healthy() == leader
-        with scenario(cluster) as told:
+        with scenario(cluster) as run:
             since = now_ns()
             cluster.cut(leader)
             successor = cluster.wait_coordinator(other_than=leader)
-            took_ms = (told.came(successor, since).t - since) / MS
+            took_ms = (run.came(successor, since).t - since) / MS
             cluster.heal(leader)
         expect_in_time(took_ms < FAILOVER_MS, f"the failover took {took_ms:.0f} ms")

@@ -56,24 +56,24 @@ def test_two_coordinators_that_meet_both_step_down_and_one_is_reelected(has_udp:
             stack.enter_context(weather({"all": cluster}, "firewall", UDP))
         assert cluster.stop(LIAR) == 0
         start_with_the_bug(cluster, LIAR)
-        with scenario(cluster, most=None) as told:
+        with scenario(cluster, most=None) as trial:
             cluster.block(*LEADERS)
             cluster.block(*reversed(LEADERS))
-            told.wait("two coordinators at once", lambda: _are_both_on(cluster))
-            told.wait("the bug causes two holders", lambda: told.holding() == set(LEADERS))
+            trial.wait("two coordinators at once", lambda: _are_both_on(cluster))
+            trial.wait("the bug causes two holders", lambda: trial.holding() == set(LEADERS))
             cluster.unblock(*LEADERS)
             cluster.unblock(*reversed(LEADERS))
-            told.wait(
+            trial.wait(
                 "both alarm",
-                lambda: all("name=SPLIT_BRAIN" in told.log(name) for name in LEADERS),
+                lambda: all("name=SPLIT_BRAIN" in trial.log(name) for name in LEADERS),
             )
-            told.wait(
+            trial.wait(
                 "both guardians are told to go off",
-                lambda: all("why=split_brain" in told.log(name) for name in LEADERS),
+                lambda: all("why=split_brain" in trial.log(name) for name in LEADERS),
             )
             following = cluster.wait_coordinator()
-            told.wait("one holder", lambda: told.holding() == {following})
-            told.wait("the witness has heard", lambda: "SPLIT_BRAIN" in told.log(LIAR))
+            trial.wait("one holder", lambda: trial.holding() == {following})
+            trial.wait("the witness has heard", lambda: "SPLIT_BRAIN" in trial.log(LIAR))
             for name in cluster.names:
                 assert "SPLIT_BRAIN" in " ".join(_status_json(cluster, name)["warnings"])
-            told.stays_calm(following)
+            trial.stays_calm(following)

@@ -21,14 +21,14 @@ def witnessed() -> Iterator[SystemCluster]:
         yield cluster
 
 
-def _accepted(told: Scenario, at: str, *words: str) -> None:
+def _accepted(run: Scenario, at: str, *words: str) -> None:
     """Retry until the target is ready: an earlier scenario may have left it deprioritized."""
 
     def ask() -> bool:
-        told.cluster.mark(f"switchover asked at {at}")
-        return quorumdog(told.cluster, at, "switchover", *words).returncode == 0
+        run.cluster.mark(f"switchover asked at {at}")
+        return quorumdog(run.cluster, at, "switchover", *words).returncode == 0
 
-    told.wait(f"switchover {words} accepted", ask)
+    run.wait(f"switchover {words} accepted", ask)
 
 
 def _refused(cluster: SystemCluster, at: str, target: str) -> str:
@@ -39,64 +39,62 @@ def _refused(cluster: SystemCluster, at: str, target: str) -> str:
 
 def test_refusals_have_a_reason_and_change_nothing(witnessed: SystemCluster) -> None:
     """The answer is the same on the coordinator and on other nodes."""
-    with scenario(witnessed) as told:
-        other = next(name for name in told.others if name != WITNESS)
-        for at in (told.leader, other, WITNESS):
+    with scenario(witnessed) as run:
+        other = next(name for name in run.others if name != WITNESS)
+        for at in (run.leader, other, WITNESS):
             assert "is a witness" in _refused(witnessed, at, WITNESS)
-            assert f"{told.leader} is the coordinator already" in _refused(
-                witnessed, at, told.leader
-            )
+            assert f"{run.leader} is the coordinator already" in _refused(witnessed, at, run.leader)
             assert "no node is called nobody" in _refused(witnessed, at, "nobody")
         done = quorumdog(witnessed, other, "switchover", "--dry-run")
         assert done.returncode == 0, done.stderr
-        assert done.stdout == f"{other} would take over from {told.leader}\n"
-        assert told.changes() == []
+        assert done.stdout == f"{other} would take over from {run.leader}\n"
+        assert run.changes() == []
 
 
 @pytest.mark.promise
 def test_a_switchover_can_be_requested_on_any_node_and_awaited(witnessed: SystemCluster) -> None:
     """With and without a target. The command ends when the new coordinator is known."""
-    with scenario(witnessed) as told:
-        other = next(name for name in told.others if name != WITNESS)
-        _accepted(told, WITNESS, "--to", other, "--reason", "maintenance", "--wait")
+    with scenario(witnessed) as run:
+        other = next(name for name in run.others if name != WITNESS)
+        _accepted(run, WITNESS, "--to", other, "--reason", "maintenance", "--wait")
         assert witnessed.wait_healthy() == other
-        told.wait(
+        run.wait(
             "every node sees the move",
             lambda: all(witnessed.status(n)["last_move"]["to"] == other for n in witnessed.names),
         )
-        assert witnessed.status(told.leader)["last_move"]["reason"] == "maintenance"
-        _accepted(told, told.leader, "--wait")
-        assert witnessed.wait_healthy() == told.leader
+        assert witnessed.status(run.leader)["last_move"]["reason"] == "maintenance"
+        _accepted(run, run.leader, "--wait")
+        assert witnessed.wait_healthy() == run.leader
 
 
 def test_a_witness_never_leads_but_makes_a_quorum_with_one_node(
     witnessed: SystemCluster,
 ) -> None:
     """One of the two nodes is stopped, then the other one dies. Only this one can lead again."""
-    with scenario(witnessed) as told:
-        other = next(name for name in told.others if name != WITNESS)
-        assert witnessed.stop(told.leader) == 0
-        assert witnessed.wait_coordinator(other_than=told.leader) == other
+    with scenario(witnessed) as run:
+        other = next(name for name in run.others if name != WITNESS)
+        assert witnessed.stop(run.leader) == 0
+        assert witnessed.wait_coordinator(other_than=run.leader) == other
         witnessed.kill(other)
-        told.wait_gone(other, told.begin)
+        run.wait_gone(other, run.begin)
         assert witnessed.wait_coordinator() == other
-        told.wait("the address event", lambda: told.holding() == {other})
-        assert "COORDINATOR" not in told.states(WITNESS)
-        witnessed.start(told.leader)
+        run.wait("the address event", lambda: run.holding() == {other})
+        assert "COORDINATOR" not in run.states(WITNESS)
+        witnessed.start(run.leader)
         assert witnessed.wait_healthy() == other
 
 
 def test_in_a_partitioned_pair_the_tie_breaker_continues() -> None:
     """After a cut, the node that is not the tie-breaker steps down, whichever led before."""
-    with run_cluster(2, cluster='tie_breaker = "alpha"') as cluster, scenario(cluster) as told:
-        if told.leader == "alpha":
-            _accepted(told, "alpha", "--wait")
+    with run_cluster(2, cluster='tie_breaker = "alpha"') as cluster, scenario(cluster) as run:
+        if run.leader == "alpha":
+            _accepted(run, "alpha", "--wait")
         assert cluster.wait_healthy() == "beta"
         cluster.cut("beta")
         since = now_ns()
         assert cluster.wait_coordinator(other_than="beta") == "alpha"
-        expect_in_time(told.wait_gone("beta", since).t - since <= timing(cluster).hard_ms * MS)
-        told.wait("no quorum", lambda: cluster.status("beta")["state"] == "WAITING_FOR_QUORUM")
+        expect_in_time(run.wait_gone("beta", since).t - since <= timing(cluster).hard_ms * MS)
+        run.wait("no quorum", lambda: cluster.status("beta")["state"] == "WAITING_FOR_QUORUM")
         cluster.heal("beta")
         assert cluster.wait_healthy() == "alpha"
-        told.stays_calm("alpha")
+        run.stays_calm("alpha")

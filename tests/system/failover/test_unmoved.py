@@ -313,19 +313,19 @@ def test_registered_client_that_never_reads_is_dropped(minute: SuspectedCluster)
 def test_with_on_loss_release_a_lost_lifecheck_moves_the_lead() -> None:
     """This option is for users who prefer a move. Lifecheck is stopped for the whole deadtime."""
     tables = f'[lifecheck]\ndeadtime = "1s"\non_loss = "release"\n{CHECK}'
-    with run_cluster(3, tables=tables) as cluster, scenario(cluster) as told:
+    with run_cluster(3, tables=tables) as cluster, scenario(cluster) as run:
         until(cluster, "all hear all", lambda: all_alive(cluster))
         cluster.mark("lifecheck kept away")
         for _ in range(KILLS):
-            until(cluster, "there is one", lambda: _kill_lifecheck(cluster, told.leader))
-        assert cluster.wait_coordinator(other_than=told.leader) != told.leader
-        told.wait(
+            until(cluster, "there is one", lambda: _kill_lifecheck(cluster, run.leader))
+        assert cluster.wait_coordinator(other_than=run.leader) != run.leader
+        run.wait(
             "it sees the move",
-            lambda: cluster.status(told.leader)["last_move"]["to"] != told.leader,
+            lambda: cluster.status(run.leader)["last_move"]["to"] != run.leader,
         )
-        moved = cluster.status(told.leader)["last_move"]
+        moved = cluster.status(run.leader)["last_move"]
         assert "the lifecheck is gone" in moved["reason"]
-        until(cluster, "it may lead", lambda: row(cluster, told.leader, told.leader)["eligible"])
+        until(cluster, "it may lead", lambda: row(cluster, run.leader, run.leader)["eligible"])
 
 
 def _kill_lifecheck(cluster: SystemCluster, name: str) -> bool:

@@ -57,7 +57,7 @@ def test_helpers_start_when_the_node_is_up_with_the_normal_class(bench: Bench) -
     assert not is_alive(pid)
 
 
-def test_a_helper_may_not_take_the_guardians_class_by_itself(bench: Bench) -> None:
+def test_a_helper_cannot_give_itself_real_time_priority(bench: Bench) -> None:
     """It inherits the unit's LimitRTPRIO, and with it could take all CPU time."""
     bench.helpers["web"] = program(bench, "web", "exec sleep 60\n")
     before = resource.getrlimit(resource.RLIMIT_RTPRIO)

@@ -109,7 +109,7 @@ def test_a_restart_action_continues_when_lifecheck_dies(bench: Bench, relayed: R
 
 
 @pytest.mark.parametrize("has_cgroup", [True, False])
-def test_a_service_that_counts_always_outlives_the_tenure(
+def test_a_restarted_service_of_every_node_survives_a_de_escalation(
     bench: Bench, relayed: Relayed, has_cgroup: bool
 ) -> None:
     """A de-escalation only kills what hooks have started."""

@@ -37,7 +37,9 @@ def analyzed(folder: Path, *drop_ins: str) -> tuple[float, str]:
     ("drop_in", "most"),
     [("", 3.8), ("witness.conf", 1.5), ("watchdog.conf", 4.0), ("sysrq.conf", 4.0)],
 )
-def test_exposure_of_the_unit(drop_in: str, most: float, tmp_path: Path) -> None:
+def test_the_exposure_score_of_the_unit_is_within_its_limit(
+    drop_in: str, most: float, tmp_path: Path
+) -> None:
     """By `systemd-analyze security`: 0 is best, 10 worst."""
     exposure, words = analyzed(tmp_path, *([drop_in] if drop_in else []))
     assert words == ""

@@ -53,9 +53,9 @@ def lease_left_ms(cluster: SystemCluster, name: str) -> int:
 
 def test_each_path_reports_the_role_of_the_node(cluster: SystemCluster) -> None:
     """The coordinator leads, the others stand by, and all are well."""
-    with scenario(cluster) as told:
+    with scenario(cluster) as run:
         for name in cluster.names:
-            is_leader = name == told.leader
+            is_leader = name == run.leader
             codes = {
                 path: ask(cluster, name, path).code
                 for path in ("/leader", "/standby", "/quorum", "/healthy", "/readyz", "/livez")
@@ -70,76 +70,76 @@ def test_each_path_reports_the_role_of_the_node(cluster: SystemCluster) -> None:
             }
             body = json.loads(ask(cluster, name, "/v1/cluster").body)
             assert body.keys() == cluster.status(name).keys()
-            assert (body["local"], body["coordinator"]) == (name, told.leader)
+            assert (body["local"], body["coordinator"]) == (name, run.leader)
 
 
 def test_leader_follows_a_switchover(cluster: SystemCluster) -> None:
     """Two nodes may answer "yes" for as long as an answer can be old, and no longer."""
-    with scenario(cluster) as told, watching(cluster, "/leader") as watch:
-        told.wait("the leader says so", lambda: bool(watch.yes(told.leader)))
+    with scenario(cluster) as run, watching(cluster, "/leader") as watch:
+        run.wait("the leader says so", lambda: bool(watch.yes(run.leader)))
         cluster.mark("switchover")
-        told.wait(
+        run.wait(
             "switchover accepted",
-            lambda: quorumdog(cluster, told.leader, "switchover").returncode == 0,
+            lambda: quorumdog(cluster, run.leader, "switchover").returncode == 0,
         )
-        taker = cluster.wait_coordinator(other_than=told.leader)
-        told.wait("the new leader alone", lambda: leaders(cluster) == {taker})
-        told.wait("the watch has seen it", lambda: bool(watch.yes(taker)))
+        taker = cluster.wait_coordinator(other_than=run.leader)
+        run.wait("the new leader alone", lambda: leaders(cluster) == {taker})
+        run.wait("the watch has seen it", lambda: bool(watch.yes(taker)))
         cluster.pause(0.3)
-    assert watch.yes(told.leader)
+    assert watch.yes(run.leader)
     assert watch.yes(taker)
-    expect_in_time(watch.overlap_s(told.leader, taker) <= 0.3)
-    third = next(name for name in told.others if name != taker)
+    expect_in_time(watch.overlap_s(run.leader, taker) <= 0.3)
+    third = next(name for name in run.others if name != taker)
     assert watch.yes(third) == []
 
 
 @pytest.mark.parametrize("what", ["node", "both"])
 def test_a_stopped_node_leads_no_longer_than_its_lease(cluster: SystemCluster, what: str) -> None:
     """There is no "yes" after its VIPs are gone, and the port still answers."""
-    with scenario(cluster) as told, watching(cluster, "/leader") as watch:
-        told.wait("the leader says so", lambda: bool(watch.yes(told.leader)))
-        cluster.freeze(told.leader, what)
-        taker = cluster.wait_coordinator(other_than=told.leader)
-        told.wait("the taker says so", lambda: bool(watch.yes(taker)))
+    with scenario(cluster) as run, watching(cluster, "/leader") as watch:
+        run.wait("the leader says so", lambda: bool(watch.yes(run.leader)))
+        cluster.freeze(run.leader, what)
+        taker = cluster.wait_coordinator(other_than=run.leader)
+        run.wait("the taker says so", lambda: bool(watch.yes(taker)))
         if what == "both":
-            cluster.thaw(told.leader, what)
-        gone = told.wait_gone(told.leader, told.begin)
+            cluster.thaw(run.leader, what)
+        gone = run.wait_gone(run.leader, run.begin)
         cluster.pause(0.3)
         watch.stop()
         if what == "node":
-            assert watch.yes(told.leader)[-1].asked <= gone.t
-        watch.expect_no_overlap(told.leader, taker)
+            assert watch.yes(run.leader)[-1].asked <= gone.t
+        watch.expect_no_overlap(run.leader, taker)
         if what == "node":
-            cluster.thaw(told.leader, what)
+            cluster.thaw(run.leader, what)
         cluster.wait_healthy()
-        told.wait("every port answers", lambda: leaders(cluster) == {cluster.wait_coordinator()})
+        run.wait("every port answers", lambda: leaders(cluster) == {cluster.wait_coordinator()})
 
 
 def test_a_killed_health_port_comes_back_and_nothing_moves(cluster: SystemCluster) -> None:
     """On the coordinator. The lease is not affected."""
-    with scenario(cluster) as told:
-        pid = signal_web(cluster, told.leader, signal.SIGKILL)
-        expect_in_time(lease_left_ms(cluster, told.leader) > LEASE_MS)
-        told.wait("another one", lambda: web_pid(cluster, told.leader) not in {None, pid})
-        told.wait("it answers", lambda: ask(cluster, told.leader, "/leader").code == 200)
-        told.stays_calm(told.leader)
-        assert told.changes() == []
+    with scenario(cluster) as run:
+        pid = signal_web(cluster, run.leader, signal.SIGKILL)
+        expect_in_time(lease_left_ms(cluster, run.leader) > LEASE_MS)
+        run.wait("another one", lambda: web_pid(cluster, run.leader) not in {None, pid})
+        run.wait("it answers", lambda: ask(cluster, run.leader, "/leader").code == 200)
+        run.stays_calm(run.leader)
+        assert run.changes() == []
 
 
 def test_a_stopped_health_port_moves_nothing(cluster: SystemCluster) -> None:
     """It gets questions all the time. When it runs again, it answers."""
-    with scenario(cluster) as told:
-        pid = signal_web(cluster, told.leader, signal.SIGSTOP)
+    with scenario(cluster) as run:
+        pid = signal_web(cluster, run.leader, signal.SIGSTOP)
         try:
             with watching(cluster, "/leader") as watch:
-                expect_in_time(lease_left_ms(cluster, told.leader) > LEASE_MS)
-            assert watch.yes(told.leader) == []
+                expect_in_time(lease_left_ms(cluster, run.leader) > LEASE_MS)
+            assert watch.yes(run.leader) == []
         finally:
-            signal_web(cluster, told.leader, signal.SIGCONT)
-        told.wait("it answers", lambda: ask(cluster, told.leader, "/leader").code == 200)
-        assert web_pid(cluster, told.leader) == pid
-        told.stays_calm(told.leader)
-        assert told.changes() == []
+            signal_web(cluster, run.leader, signal.SIGCONT)
+        run.wait("it answers", lambda: ask(cluster, run.leader, "/leader").code == 200)
+        assert web_pid(cluster, run.leader) == pid
+        run.stays_calm(run.leader)
+        assert run.changes() == []
 
 
 @pytest.mark.parametrize(
@@ -150,24 +150,24 @@ def test_a_thousand_idle_connections_move_nothing(cluster: SystemCluster, said: 
 
     Checks from other addresses and from the same one are answered.
     """
-    with scenario(cluster) as told, crowd(cluster, told.leader, CROWD, said):
-        for at in (None, *told.others):
+    with scenario(cluster) as run, crowd(cluster, run.leader, CROWD, said):
+        for at in (None, *run.others):
             for _ in range(10):
-                found = ask(cluster, told.leader, "/leader", at)
+                found = ask(cluster, run.leader, "/leader", at)
                 assert found.code == 200, (at, found)
-        expect_in_time(lease_left_ms(cluster, told.leader) > LEASE_MS)
-        told.stays_calm(told.leader)
-        assert told.changes() == []
+        expect_in_time(lease_left_ms(cluster, run.leader) > LEASE_MS)
+        run.stays_calm(run.leader)
+        assert run.changes() == []
 
 
 def test_readers_that_do_not_read_move_nothing(cluster: SystemCluster) -> None:
     """They request pages without end, on as many connections as permitted."""
     asking = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n" * 200
-    with scenario(cluster) as told, crowd(cluster, told.leader, 40, asking):
-        expect_in_time(lease_left_ms(cluster, told.leader) > LEASE_MS)
-        assert ask(cluster, told.leader, "/leader", told.others[0]).code == 200
-        told.stays_calm(told.leader)
-        assert told.changes() == []
+    with scenario(cluster) as run, crowd(cluster, run.leader, 40, asking):
+        expect_in_time(lease_left_ms(cluster, run.leader) > LEASE_MS)
+        assert ask(cluster, run.leader, "/leader", run.others[0]).code == 200
+        run.stays_calm(run.leader)
+        assert run.changes() == []
 
 
 def _hears(cluster: SystemCluster, name: str) -> bool:
@@ -199,13 +199,13 @@ def test_promtool_and_its_own_parser_accept_the_metrics(cluster: SystemCluster) 
 
 def test_a_port_in_use_is_retried_and_causes_no_failover(cluster: SystemCluster) -> None:
     """The daemon runs without its health port, and opens it when the port is free."""
-    with scenario(cluster) as told:
-        name = told.others[0]
+    with scenario(cluster) as run:
+        name = run.others[0]
         pid = signal_web(cluster, name, signal.SIGSTOP)  # it keeps the port
         try:
             assert ask(cluster, name, "/livez").code == 0
         finally:
             signal_web(cluster, name, signal.SIGKILL)
-        told.wait("a new one has it", lambda: ask(cluster, name, "/livez").code == 200)
+        run.wait("a new one has it", lambda: ask(cluster, name, "/livez").code == 200)
         assert web_pid(cluster, name) != pid
-        assert told.changes() == []
+        assert run.changes() == []

@@ -125,27 +125,27 @@ def test_clients_reach_the_new_coordinator_after_a_switchover(
     cluster: SystemCluster, tmp_path: Path
 ) -> None:
     """And back. One server is up, and no client reaches the third node or the old one again."""
-    with scenario(cluster) as told, running(cluster, tmp_path) as proxy:
+    with scenario(cluster) as run, running(cluster, tmp_path) as proxy:
         # Until its first checks have failed, it treats every server as up.
-        told.wait("the proxy runs", lambda: proxy.query() != "")
-        told.wait("the proxy knows the coordinator", lambda: proxy.up() == {told.leader})
-        taker = _moves(told, proxy, told.leader)
+        run.wait("the proxy runs", lambda: proxy.query() != "")
+        run.wait("the proxy knows the coordinator", lambda: proxy.up() == {run.leader})
+        taker = _moves(run, proxy, run.leader)
         cluster.wait_healthy()
-        _moves(told, proxy, taker)
+        _moves(run, proxy, taker)
 
 
-def _moves(told: Scenario, proxy: Proxy, giver: str) -> str:
+def _moves(run: Scenario, proxy: Proxy, giver: str) -> str:
     """Switch over, and check that the proxy follows. Returns the new coordinator."""
-    told.cluster.mark(f"{giver}: switchover asked")
-    told.wait(
+    run.cluster.mark(f"{giver}: switchover asked")
+    run.wait(
         "switchover accepted",
-        lambda: quorumdog(told.cluster, giver, "switchover").returncode == 0,
+        lambda: quorumdog(run.cluster, giver, "switchover").returncode == 0,
     )
-    taker = told.cluster.wait_coordinator(other_than=giver)
+    taker = run.cluster.wait_coordinator(other_than=giver)
     seconds, answers = followed(proxy, taker)
     expect_in_time(seconds < FOLLOWED_S)
     assert set(answers) <= {giver, "", taker}
-    told.wait("one server is up", lambda: proxy.up() == {taker})
+    run.wait("one server is up", lambda: proxy.up() == {taker})
     assert {proxy.query() for _ in range(20)} == {taker}
     return taker
 
@@ -154,54 +154,54 @@ def test_clients_reach_the_next_coordinator_after_a_death(
     cluster: SystemCluster, tmp_path: Path
 ) -> None:
     """The node process is killed. Its health port reports at once that it does not answer."""
-    with scenario(cluster) as told, running(cluster, tmp_path) as proxy:
-        told.wait("the proxy knows the coordinator", lambda: proxy.query() == told.leader)
-        told.wait("one server is up", lambda: proxy.up() == {told.leader})
-        cluster.kill(told.leader)
-        taker = cluster.wait_coordinator(other_than=told.leader)
+    with scenario(cluster) as run, running(cluster, tmp_path) as proxy:
+        run.wait("the proxy knows the coordinator", lambda: proxy.query() == run.leader)
+        run.wait("one server is up", lambda: proxy.up() == {run.leader})
+        cluster.kill(run.leader)
+        taker = cluster.wait_coordinator(other_than=run.leader)
         seconds, answers = followed(proxy, taker)
         expect_in_time(seconds < FOLLOWED_S)
-        assert set(answers) <= {told.leader, "", taker}
+        assert set(answers) <= {run.leader, "", taker}
         cluster.wait_healthy()
         assert leaders(cluster) == {taker}
 
 
 def test_the_agent_check_follows_a_switchover(cluster: SystemCluster, tmp_path: Path) -> None:
     """The proxy shows why the others are down."""
-    with scenario(cluster) as told, running(cluster, tmp_path) as proxy:
-        told.wait("the proxy runs", lambda: proxy.query(FRONT_BY_AGENT) != "")
-        told.wait("the proxy knows the coordinator", lambda: proxy.up("by_agent") == {told.leader})
-        told.wait(
+    with scenario(cluster) as run, running(cluster, tmp_path) as proxy:
+        run.wait("the proxy runs", lambda: proxy.query(FRONT_BY_AGENT) != "")
+        run.wait("the proxy knows the coordinator", lambda: proxy.up("by_agent") == {run.leader})
+        run.wait(
             "switchover accepted",
-            lambda: quorumdog(cluster, told.leader, "switchover").returncode == 0,
+            lambda: quorumdog(cluster, run.leader, "switchover").returncode == 0,
         )
-        taker = cluster.wait_coordinator(other_than=told.leader)
-        told.wait("the proxy has followed", lambda: proxy.up("by_agent") == {taker})
+        taker = cluster.wait_coordinator(other_than=run.leader)
+        run.wait("the proxy has followed", lambda: proxy.up("by_agent") == {taker})
         assert {proxy.query(FRONT_BY_AGENT) for _ in range(20)} == {taker}
         reason = f"the coordinator is {taker}"
-        told.wait(reason, lambda: reason in proxy.servers("by_agent")[told.leader]["last_agt"])
+        run.wait(reason, lambda: reason in proxy.servers("by_agent")[run.leader]["last_agt"])
         cluster.wait_healthy()
 
 
 def test_a_drained_node_keeps_its_connections(cluster: SystemCluster, tmp_path: Path) -> None:
     """The proxy calls this state DRAIN. Afterwards the node can be used as before."""
-    with scenario(cluster) as told, running(cluster, tmp_path) as proxy:
+    with scenario(cluster) as run, running(cluster, tmp_path) as proxy:
 
         def status() -> str:
-            return proxy.servers("by_agent")[told.leader]["status"]
+            return proxy.servers("by_agent")[run.leader]["status"]
 
-        told.wait("the proxy runs", lambda: proxy.query(FRONT_BY_AGENT) != "")
-        told.wait("the proxy knows the coordinator", lambda: proxy.up("by_agent") == {told.leader})
-        drained = quorumdog(cluster, told.leader, "drain", told.leader, "--for", "10m")
+        run.wait("the proxy runs", lambda: proxy.query(FRONT_BY_AGENT) != "")
+        run.wait("the proxy knows the coordinator", lambda: proxy.up("by_agent") == {run.leader})
+        drained = quorumdog(cluster, run.leader, "drain", run.leader, "--for", "10m")
         assert drained.returncode == 0, drained.stderr
-        taker = cluster.wait_coordinator(other_than=told.leader)
-        told.wait("the proxy has followed", lambda: proxy.up("by_agent") == {taker})
-        told.wait("the drained node keeps its connections", lambda: status().startswith("DRAIN"))
-        assert quorumdog(cluster, taker, "drain", told.leader, "--off").returncode == 0
-        told.wait("it is a standby as before", lambda: status().startswith("DOWN"))
-        told.wait(
+        taker = cluster.wait_coordinator(other_than=run.leader)
+        run.wait("the proxy has followed", lambda: proxy.up("by_agent") == {taker})
+        run.wait("the drained node keeps its connections", lambda: status().startswith("DRAIN"))
+        assert quorumdog(cluster, taker, "drain", run.leader, "--off").returncode == 0
+        run.wait("it is a standby as before", lambda: status().startswith("DOWN"))
+        run.wait(
             "switchover accepted",
-            lambda: quorumdog(cluster, taker, "switchover", "--to", told.leader).returncode == 0,
+            lambda: quorumdog(cluster, taker, "switchover", "--to", run.leader).returncode == 0,
         )
-        told.wait("it is used again", lambda: proxy.up("by_agent") == {told.leader})
+        run.wait("it is used again", lambda: proxy.up("by_agent") == {run.leader})
         cluster.wait_healthy()

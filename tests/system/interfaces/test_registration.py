@@ -60,13 +60,13 @@ def _lose(cluster: SystemCluster, name: str) -> None:
 
 def test_a_switchover_is_pushed_to_all_clients(cluster: SystemCluster) -> None:
     """First the list, then the new coordinator, the node with the VIP, and the states."""
-    with scenario(cluster) as told, ExitStack() as stack:
-        successor, third = told.others
+    with scenario(cluster) as run, ExitStack() as stack:
+        successor, third = run.others
         lines = {name: stack.enter_context(line(cluster, name)) for name in cluster.names}
         for name, one in lines.items():
             assert next(iter(rows(one.nodes))) == name
-            assert one.nodes["LeaderNodeName"] == told.leader
-            assert one.nodes["Escalated"] == int(name == told.leader)
+            assert one.nodes["LeaderNodeName"] == run.leader
+            assert one.nodes["Escalated"] == int(name == run.leader)
         _switch(cluster, third, successor)
         for name, one in lines.items():
             wanted = {"coordinator", "state"} | ({"escalation"} if name != third else set())
@@ -89,8 +89,8 @@ def _led(one: Any, leader: str) -> bool:
 
 def test_death_and_loss_of_the_quorum_are_pushed(cluster: SystemCluster) -> None:
     """Two nodes die, one after the other: no quorum, off. One comes back: quorum, on."""
-    with scenario(cluster) as told:
-        leader, (second, third) = told.leader, told.others
+    with scenario(cluster) as run:
+        leader, (second, third) = run.leader, run.others
         with line(cluster, leader) as one:
             _lose(cluster, third)
             events(one, ["state"])
@@ -142,11 +142,11 @@ def _has_socket(fds: Path) -> bool:
 
 def test_wait_ends_when_the_lead_has_moved(cluster: SystemCluster) -> None:
     """On a third node by the name, on the old coordinator by its own state."""
-    with scenario(cluster) as told:
-        successor, third = told.others
+    with scenario(cluster) as run:
+        successor, third = run.others
         with (
             waiting(cluster, third, "--coordinator", successor) as by_name,
-            waiting(cluster, told.leader, "--state", "standby") as by_state,
+            waiting(cluster, run.leader, "--state", "standby") as by_state,
         ):
             _switch(cluster, third, successor)
             for process in (by_name, by_state):
@@ -174,13 +174,13 @@ def test_wait_ends_at_its_timeout_with_the_present_state(cluster: SystemCluster)
 
 def test_wait_survives_a_restart_of_the_daemon(cluster: SystemCluster) -> None:
     """It also sees what comes after the restart."""
-    with scenario(cluster) as told:
-        name = told.others[0]
+    with scenario(cluster) as run:
+        name = run.others[0]
         with waiting(cluster, name, "--coordinator", name, "--timeout", "40s") as process:
             restart(cluster, name)
             until(cluster, "it is back", lambda: is_back(cluster, name))
             assert process.poll() is None
-            _switch(cluster, told.leader, name)
+            _switch(cluster, run.leader, name)
             text, _ = process.communicate(timeout=PATIENCE_S)
             assert (process.returncode, text) == (
                 0,

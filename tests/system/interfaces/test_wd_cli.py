@@ -137,16 +137,16 @@ def test_inform_without_criteria_means_the_local_node(cluster: SystemCluster) ->
 
     Its process continues.
     """
-    with scenario(cluster) as told:
-        pid = cluster.node_pid(told.leader)
+    with scenario(cluster) as run:
+        pid = cluster.node_pid(run.leader)
         cluster.mark("wd_cli -I DEAD")
-        assert wd_cli(cluster, told.leader, "-I", "DEAD").code == 0
-        successor = cluster.wait_coordinator(other_than=told.leader)
-        assert cluster.node_pid(told.leader) == pid
-        assert cluster.status(told.leader)["unfit"].startswith("reported dead by uid ")
-        assert _state(cluster, told.leader, told.leader) == ("7", "STANDBY")
-        assert wd_cli(cluster, told.leader, "-I", "ALIVE").code == 0
-        may_lead = partial(row, cluster, successor, told.leader)
+        assert wd_cli(cluster, run.leader, "-I", "DEAD").code == 0
+        successor = cluster.wait_coordinator(other_than=run.leader)
+        assert cluster.node_pid(run.leader) == pid
+        assert cluster.status(run.leader)["unfit"].startswith("reported dead by uid ")
+        assert _state(cluster, run.leader, run.leader) == ("7", "STANDBY")
+        assert wd_cli(cluster, run.leader, "-I", "ALIVE").code == 0
+        may_lead = partial(row, cluster, successor, run.leader)
         until(cluster, "it may lead again", lambda: may_lead()["eligible"])
 
 

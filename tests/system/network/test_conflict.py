@@ -51,9 +51,9 @@ def _alarmed(cluster: SystemCluster, names: list[str]) -> bool:
     return any("VIP_CONFLICT" in " ".join(body["warnings"]) for body in bodies)
 
 
-def _lose(told: Scenario) -> None:
-    told.cluster.cut(told.leader)
-    told.wait("the old holder is off", lambda: not told.holding())
+def _lose(trial: Scenario) -> None:
+    trial.cluster.cut(trial.leader)
+    trial.wait("the old holder is off", lambda: not trial.holding())
 
 
 def test_a_new_leader_waits_while_another_machine_answers_and_reports_it(
@@ -63,21 +63,21 @@ def test_a_new_leader_waits_while_another_machine_answers_and_reports_it(
 
     When the other one is gone, the cluster continues.
     """
-    with scenario(waiting) as told:
+    with scenario(waiting) as trial:
         try:
             waiting.cut(
-                told.leader
+                trial.leader
             )  # first, because otherwise the coordinator would find and name the machine
             with _foreign(waiting, VIP6):
-                told.wait("the old holder is off", lambda: not told.holding())
-                told.wait("it says so", lambda: _alarmed(waiting, told.others))
+                trial.wait("the old holder is off", lambda: not trial.holding())
+                trial.wait("it says so", lambda: _alarmed(waiting, trial.others))
                 waiting.pause(HELD_S)
-                assert not told.holding()
-                assert any("VIP_CONFLICT" in told.log(name) for name in told.others)
+                assert not trial.holding()
+                assert any("VIP_CONFLICT" in trial.log(name) for name in trial.others)
             following = waiting.wait_coordinator()
-            assert following in told.others
+            assert following in trial.others
         finally:
-            waiting.heal(told.leader)
+            waiting.heal(trial.leader)
         waiting.wait_healthy()
 
 
@@ -88,25 +88,25 @@ def test_a_known_machine_outside_does_not_stop_the_next_leader(
     # Otherwise a bridge has the address of one of its ports, and changes it without that port.
     fixed = ["link", "set", "br0", "address", "02:00:00:00:99:99"]
     run(["ip", "-n", waiting.lab.network, *fixed])
-    with scenario(waiting) as told, _foreign(waiting, VIP):
+    with scenario(waiting) as trial, _foreign(waiting, VIP):
         try:
-            told.wait("found", lambda: _alarmed(waiting, [told.leader]))
+            trial.wait("found", lambda: _alarmed(waiting, [trial.leader]))
             waiting.pause(HELD_S)
-            _lose(told)
-            assert waiting.wait_coordinator(other_than=told.leader) in told.others
+            _lose(trial)
+            assert waiting.wait_coordinator(other_than=trial.leader) in trial.others
         finally:
-            waiting.heal(told.leader)
+            waiting.heal(trial.leader)
 
 
 def test_a_new_leader_that_may_take_over_does_so_with_an_alarm(taking: SystemCluster) -> None:
     """The guardian's alarm stays for ten minutes. The holder stays the same."""
-    with scenario(taking) as told:
+    with scenario(taking) as trial:
         try:
             with _foreign(taking, VIP):
-                _lose(told)
+                _lose(trial)
                 following = taking.wait_coordinator()
-                told.wait("it says so", lambda: _alarmed(taking, [following]))
+                trial.wait("it says so", lambda: _alarmed(taking, [following]))
         finally:
-            taking.heal(told.leader)
+            taking.heal(trial.leader)
         assert taking.wait_coordinator() == following
-        told.stays_calm(following)
+        trial.stays_calm(following)

@@ -91,12 +91,12 @@ class Ports:
 @contextmanager
 def listening(cluster: SystemCluster) -> Iterator[tuple[Scenario, Ports]]:
     """Begin a scenario that captures frames at every port. Two nodes may have the addresses."""
-    with scenario(cluster, most=None) as told:
+    with scenario(cluster, most=None) as run:
         ports = Ports(cluster)
         ports.start()
         try:
-            told.wait("heard", lambda: bool(ports.frames[told.leader]))
-            yield told, ports
+            run.wait("heard", lambda: bool(ports.frames[run.leader]))
+            yield run, ports
         finally:
             ports.close()
 
@@ -113,28 +113,28 @@ def lease(cluster: SystemCluster, name: str) -> int:
     return nft(cluster, name, "list", "ruleset").count(" expires ")
 
 
-def wait_mended(told: Scenario, ports: Ports, count: int) -> None:
+def wait_mended(run: Scenario, ports: Ports, count: int) -> None:
     """Wait for the alarm with this number, a lease, and an answer after that."""
     alarm = "event=gate_was_gone"
-    told.wait("alarm", lambda: told.log(told.leader).count(alarm) >= count)
-    told.wait("a lease", lambda: lease(told.cluster, told.leader) >= 3)
+    run.wait("alarm", lambda: run.log(run.leader).count(alarm) >= count)
+    run.wait("a lease", lambda: lease(run.cluster, run.leader) >= 3)
     since = time.time_ns()
-    told.wait("heard", lambda: bool(ports.after(told.leader, since)))
+    run.wait("heard", lambda: bool(ports.after(run.leader, since)))
 
 
 def test_every_node_has_a_gate_and_only_the_coordinator_has_a_lease(three: SystemCluster) -> None:
     """A standby can be a client of the VIP although its own gate is closed."""
-    with scenario(three) as told:
+    with scenario(three) as run:
         for name in three.names:
             assert three.status(name)["gate"] == "nft"
             assert nft(three, name, "list", "tables").count("quorumdog_") == 3
-        for name in told.others:
+        for name in run.others:
             for vip in (VIP, VIP6):
                 ping = three.lab.command(name, ["ping", "-c", "3", "-i", "0.2", "-W", "5", vip])
                 done = subprocess.run(ping, capture_output=True, text=True, check=False)
                 assert done.returncode == 0, done.stdout
             assert "elements" not in nft(three, name, "list", "ruleset").partition("tickets")[0]
-        told.wait("a lease", lambda: lease(three, told.leader) >= 3)
+        run.wait("a lease", lambda: lease(three, run.leader) >= 3)
 
 
 def generation(cluster: SystemCluster, name: str) -> int:
@@ -149,10 +149,10 @@ def generation(cluster: SystemCluster, name: str) -> int:
 
 def test_a_renewal_is_one_transaction(three: SystemCluster) -> None:
     """With kernel auditing, each one is a line in the log of the machine."""
-    with scenario(three) as told:
-        first, began = generation(three, told.leader), time.monotonic()
+    with scenario(three) as run:
+        first, began = generation(three, run.leader), time.monotonic()
         three.pause(COUNTED_S)
-        count, seconds = generation(three, told.leader) - first, time.monotonic() - began
+        count, seconds = generation(three, run.leader) - first, time.monotonic() - began
         rounds = seconds * SECOND / timing(three).beacon_ns
         print(f"{count} transactions for {rounds:.1f} rounds in {seconds:.1f} s")
         expect_in_time(0.5 * rounds < count < 1.5 * rounds)
@@ -166,42 +166,40 @@ def test_a_frozen_node_is_silent_by_the_hard_deadline_and_before_its_successor_a
 
     Only the kernel acts.
     """
-    with listening(three) as (told, ports):
-        three.freeze(told.leader, "all")
+    with listening(three) as (run, ports):
+        three.freeze(run.leader, "all")
         stopped = time.time_ns()
         try:
-            following = three.wait_coordinator(other_than=told.leader)
-            told.wait("the next is heard", lambda: bool(ports.frames[following]))
-            last = ports.last_ns(told.leader)
+            following = three.wait_coordinator(other_than=run.leader)
+            run.wait("the next is heard", lambda: bool(ports.frames[following]))
+            last = ports.last_ns(run.leader)
             took_ms = (last - stopped) / MS
             hard_ns = timing(three).hard_ms * MS
             expect_in_time(last <= stopped + hard_ns + TICKS_NS, f"heard for {took_ms:.0f} ms")
-            ports.expect_no_overlap(told.leader, following)
+            ports.expect_no_overlap(run.leader, following)
             print(f"silent {took_ms:.0f} ms after all was stopped; hard is {hard_ns // MS} ms")
             three.pause(0.5)
         finally:
-            three.thaw(told.leader, "all")
-        told.wait("off", lambda: "event=off " in told.log(told.leader))
+            three.thaw(run.leader, "all")
+        run.wait("off", lambda: "event=off " in run.log(run.leader))
         three.wait_healthy()
-        if ports.last_ns(told.leader) != last:
-            raise SafetyViolation(f"{told.leader} spoke for a VIP when it woke")
+        if ports.last_ns(run.leader) != last:
+            raise SafetyViolation(f"{run.leader} spoke for a VIP when it woke")
 
 
 def test_a_flush_of_all_rules_is_repaired_and_moves_nothing() -> None:
     """After two checks and two beacons all is as before, with an alarm in the log."""
-    with run_cluster(3) as cluster, listening(cluster) as (told, ports):  # its alarm stays for long
+    with run_cluster(3) as cluster, listening(cluster) as (run, ports):  # its alarm stays for long
         for count in (1, 2, 3):
-            nft(cluster, told.leader, "flush", "ruleset")
-            wait_mended(told, ports, count)
-        print(f"the VIP stood still for {ports.longest_gap_ns(told.leader) // MS} ms")
-        standby = told.others[0]
+            nft(cluster, run.leader, "flush", "ruleset")
+            wait_mended(run, ports, count)
+        print(f"the VIP stood still for {ports.longest_gap_ns(run.leader) // MS} ms")
+        standby = run.others[0]
         nft(cluster, standby, "flush", "ruleset")
-        told.wait(
-            "mended", lambda: nft(cluster, standby, "list", "tables").count("quorumdog_") == 3
-        )
-        told.stays_calm(told.leader)
-        assert told.changes() == []
-        assert cluster.status(told.leader)["gate"] == "nft"
+        run.wait("mended", lambda: nft(cluster, standby, "list", "tables").count("quorumdog_") == 3)
+        run.stays_calm(run.leader)
+        assert run.changes() == []
+        assert cluster.status(run.leader)["gate"] == "nft"
 
 
 def test_reloads_of_ten_thousand_foreign_rules_move_nothing(three: SystemCluster) -> None:
@@ -210,42 +208,42 @@ def test_reloads_of_ten_thousand_foreign_rules_move_nothing(three: SystemCluster
         f"add rule inet big c ip saddr 10.{n >> 8}.{n & 255}.9 accept\n" for n in range(RULES)
     )
     reload = "add table inet big\nflush table inet big\nadd chain inet big c\n" + rules
-    with listening(three) as (told, ports):
+    with listening(three) as (run, ports):
         end = time.monotonic() + RELOADS_S
         count = 0
         while time.monotonic() < end:
             begin = time.monotonic()
-            nft(three, told.leader, "-f", "-", text=reload)
+            nft(three, run.leader, "-f", "-", text=reload)
             count += 1
             three.pause(max(0.0, begin + 1 - time.monotonic()))
-        nft(three, told.leader, "delete", "table", "inet", "big")
-        gap_ms = ports.longest_gap_ns(told.leader) // MS
+        nft(three, run.leader, "delete", "table", "inet", "big")
+        gap_ms = ports.longest_gap_ns(run.leader) // MS
         print(f"{count} reloads; the longest time without an answer was {gap_ms} ms")
         expect_in_time(count >= RELOADS_S / 4)
-        assert told.changes() == []
-        assert "event=gate_was_gone" not in told.log(told.leader)
-        told.stays_calm(told.leader)
+        assert run.changes() == []
+        assert "event=gate_was_gone" not in run.log(run.leader)
+        run.stays_calm(run.leader)
 
 
 def test_a_killed_node_is_silent_by_the_hard_deadline_and_its_next_start_cleans_up(
     three: SystemCluster,
 ) -> None:
     """The tables stay, closed, until a daemon starts again on that machine."""
-    with listening(three) as (told, ports):
-        three.freeze(told.leader, "all")  # so that none of them sees the end of another one
-        three.kill(told.leader, "all")
+    with listening(three) as (run, ports):
+        three.freeze(run.leader, "all")  # so that none of them sees the end of another one
+        three.kill(run.leader, "all")
         killed = time.time_ns()
-        following = three.wait_coordinator(other_than=told.leader)
-        told.wait("the next is heard", lambda: bool(ports.frames[following]))
-        last = ports.last_ns(told.leader)
+        following = three.wait_coordinator(other_than=run.leader)
+        run.wait("the next is heard", lambda: bool(ports.frames[following]))
+        last = ports.last_ns(run.leader)
         expect_in_time(last <= killed + timing(three).hard_ms * MS + TICKS_NS)
-        ports.expect_no_overlap(told.leader, following)
-        assert nft(three, told.leader, "list", "tables").count("quorumdog_") == 3
-        three.cluster.running[told.leader].wait(5)
-        three.start(told.leader)
+        ports.expect_no_overlap(run.leader, following)
+        assert nft(three, run.leader, "list", "tables").count("quorumdog_") == 3
+        three.cluster.running[run.leader].wait(5)
+        three.start(run.leader)
         three.wait_healthy()
-        assert nft(three, told.leader, "list", "tables").count("quorumdog_") == 3
-        told.stays_calm(following)
+        assert nft(three, run.leader, "list", "tables").count("quorumdog_") == 3
+        run.stays_calm(following)
 
 
 def test_a_stop_removes_the_tables_and_nothing_else() -> None:

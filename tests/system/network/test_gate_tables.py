@@ -206,7 +206,7 @@ def test_an_interface_that_is_not_there_yet_is_guarded_once_it_is(stage: GateTes
     assert driver.renew(1000).ok
 
 
-def test_many_vips_on_one_machine_are_one_lease(stage: GateTestbed) -> None:
+def test_many_vips_share_one_lease(stage: GateTestbed) -> None:
     """Neither a renewal nor the rules grow with their number, and `nft` can restore the sets."""
     many = [VipPlan(f"v{n}", f"10.77.1.{n}", 24, 4, "v0") for n in range(1, 65)]
     many += [VipPlan(f"w{n}", f"fd77::1:{n}", 64, 6, "v0") for n in range(1, 65)]

@@ -113,18 +113,18 @@ class StallDetectors:
         return self
 
     def __exit__(self, *_: object) -> None:
-        told = [one.communicate(timeout=WATCHMAN_S)[0] for one in self._all]
-        self.worst_ms = max(map(float, told))
+        reported = [one.communicate(timeout=WATCHMAN_S)[0] for one in self._all]
+        self.worst_ms = max(map(float, reported))
 
 
 @contextmanager
 def unmoved(clusters: dict[str, SystemCluster]) -> Iterator[None]:
     """Check that no VIP is added or removed anywhere."""
     with ExitStack() as stack:
-        told = {p: stack.enter_context(scenario(cluster)) for p, cluster in clusters.items()}
+        scenarios = {p: stack.enter_context(scenario(cluster)) for p, cluster in clusters.items()}
         with StallDetectors() as watchmen:
             yield
-        for profile, one in told.items():
+        for profile, one in scenarios.items():
             stood_still = watchmen.worst_ms * MS > timing(clusters[profile]).slack_ns
             if profile != PROFILES[0] and stood_still and one.changes():
                 print(f"{profile} is not judged: the machine stood still, {watchmen.worst_ms} ms")
@@ -164,12 +164,12 @@ def all_connected(cluster: SystemCluster) -> bool:
 def all_warned(cluster: SystemCluster) -> bool:
     """True if every node that sends rounds warns of the firewall, once for each peer."""
     leader = cluster.wait_coordinator()
-    told = {
+    reported = {
         name: sum(WARNING in text for text in cluster.status(name)["warnings"])
         for name in cluster.names
     }
     # A node that led until a moment ago still warns of both others.
-    return all(count >= (2 if name == leader else 1) for name, count in told.items())
+    return all(count >= (2 if name == leader else 1) for name, count in reported.items())
 
 
 def test_a_firewall_that_drops_udp_moves_nothing_and_is_reported(
@@ -189,10 +189,10 @@ def test_a_firewall_that_drops_udp_moves_nothing_and_is_reported(
             for profile, cluster in clusters.items():
                 leader = cluster.wait_coordinator()
                 for name in cluster.names:
-                    told = cluster.status(name)
-                    warned = [text for text in told["warnings"] if WARNING in text]
-                    assert len(warned) >= (2 if name == leader else 1), (profile, name, told)
-                    rows = {row["name"]: row["last_round"] for row in told["nodes"]}
+                    reported = cluster.status(name)
+                    warned = [text for text in reported["warnings"] if WARNING in text]
+                    assert len(warned) >= (2 if name == leader else 1), (profile, name, reported)
+                    rows = {row["name"]: row["last_round"] for row in reported["nodes"]}
                     asked = [other for other in cluster.names if other != leader]
                     rounds = [rows[other] for other in (asked if name == leader else [leader])]
                     assert set(rounds) == {"tcp"}, (profile, name)

@@ -63,7 +63,7 @@ def test_a_pulled_cable_and_a_removed_address_are_seen_and_so_is_their_return(
         try:
             lines = iter(watcher.stdout)
             assert next(lines) == "watching True\n"
-            for change, told in (
+            for change, reported in (
                 ("link set qother down", "False quplink is down or has no carrier\n"),
                 ("link set qother up", f"True quplink has {ADDRESS} and is up\n"),
                 (
@@ -77,6 +77,6 @@ def test_a_pulled_cable_and_a_removed_address_are_seen_and_so_is_their_return(
                 ("link del quplink", "False quplink is down or has no carrier\n"),
             ):
                 ip(change)
-                assert next(lines) == told
+                assert next(lines) == reported
         finally:
             watcher.terminate()  # `timeout` passes it on; a kill would leave its child

@@ -151,7 +151,7 @@ def _closed() -> list[str]:
     return sorted(str(folder) for folder in ways if not folder.stat().st_mode & stat.S_IXOTH)
 
 
-def test_an_ordinary_user_sees_the_cut_too(folder: Path, tmp_path: Path) -> None:
+def test_an_unprivileged_user_also_sees_the_partition(folder: Path, tmp_path: Path) -> None:
     """In the user's namespace the directories of root belong to no known user."""
     os.chown(folder, STRANGER, STRANGER)
     around = ["unshare", "--mount", "sh", "-c", AS_A_STRANGER, str(tmp_path), " ".join(_closed())]

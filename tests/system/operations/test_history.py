@@ -71,18 +71,18 @@ def hanging(cluster: SystemCluster, name: str) -> Iterator[None]:
 
 def test_a_hanging_disk_does_not_delay_the_exit_of_a_node_process(cluster: SystemCluster) -> None:
     """The stopped history process stands for one that waits for its disk in the kernel."""
-    with scenario(cluster) as told:
-        with hanging(cluster, told.leader):
+    with scenario(cluster) as trial:
+        with hanging(cluster, trial.leader):
             began = time.monotonic()
-            cluster.kill(told.leader)
-            cluster.wait_coordinator(other_than=told.leader)
+            cluster.kill(trial.leader)
+            cluster.wait_coordinator(other_than=trial.leader)
             expect_in_time(time.monotonic() - began < OUTAGE_S)
             cluster.wait_healthy()  # only the next node process can report the late history
-            slow = f"{told.leader}: its history process did not answer"
-            told.wait(slow, lambda: slow in str(explained(cluster, told.others[0])["unknown"]))
+            slow = f"{trial.leader}: its history process did not answer"
+            trial.wait(slow, lambda: slow in str(explained(cluster, trial.others[0])["unknown"]))
         cluster.wait_healthy()
-        cause = f"on {told.leader}, the node process was killed by SIGKILL"
-        told.wait(cause, lambda: explained(cluster, told.others[0])["cause"] == cause)
+        cause = f"on {trial.leader}, the node process was killed by SIGKILL"
+        trial.wait(cause, lambda: explained(cluster, trial.others[0])["cause"] == cause)
 
 
 @contextmanager
@@ -98,72 +98,72 @@ def filled(folder: Path) -> Iterator[None]:
         filler.unlink()
 
 
-def test_a_full_disk_costs_entries_which_are_counted(cluster: SystemCluster) -> None:
+def test_entries_lost_to_a_full_disk_are_counted(cluster: SystemCluster) -> None:
     """The node can lead all the time, `status` warns, and later the number is in the history."""
-    with scenario(cluster) as told:
-        with filled(data(cluster, told.leader)):
-            cluster.services.kill(told.leader)
-            taker = cluster.wait_coordinator(other_than=told.leader)
-            cluster.services.start(told.leader)
+    with scenario(cluster) as trial:
+        with filled(data(cluster, trial.leader)):
+            cluster.services.kill(trial.leader)
+            taker = cluster.wait_coordinator(other_than=trial.leader)
+            cluster.services.start(trial.leader)
             for number in range(25):  # the last block of the file may have had room
                 words = ("inform", taker, "alive", "--message", f"{number} " * 80)
-                assert quorumdog(cluster, told.leader, *words).returncode == 0
-            done = quorumdog(cluster, told.leader, "status")
+                assert quorumdog(cluster, trial.leader, *words).returncode == 0
+            done = quorumdog(cluster, trial.leader, "status")
             assert "the history cannot be written: No space left on device" in done.stdout
-        quorumdog(cluster, told.leader, "inform", taker, "alive")
+        quorumdog(cluster, trial.leader, "inform", taker, "alive")
         cluster.cluster.interrupt.wait(
-            "their number", lambda: '"history_lost"' in stored(cluster, told.leader), 10
+            "their number", lambda: '"history_lost"' in stored(cluster, trial.leader), 10
         )
         cluster.wait_healthy()
 
 
 def test_a_killed_writer_is_started_again(cluster: SystemCluster) -> None:
     """Nothing moves."""
-    with scenario(cluster) as told:
-        writer = cluster.history_pids(told.leader)[-1]
+    with scenario(cluster) as trial:
+        writer = cluster.history_pids(trial.leader)[-1]
         os.kill(writer, signal.SIGKILL)
         cluster.cluster.interrupt.wait(
             "another one",
             lambda: (
-                len(cluster.history_pids(told.leader)) == 1
-                and writer not in cluster.history_pids(told.leader)
+                len(cluster.history_pids(trial.leader)) == 1
+                and writer not in cluster.history_pids(trial.leader)
             ),
             10,
         )
-        assert "event=history_interrupted" in cluster.log(told.leader)
+        assert "event=history_interrupted" in cluster.log(trial.leader)
 
 
 def test_the_last_entries_of_a_daemon_are_written(cluster: SystemCluster) -> None:
     """They record the clean shutdown."""
-    with scenario(cluster) as told:
-        assert cluster.stop(told.leader) == 0
+    with scenario(cluster) as trial:
+        assert cluster.stop(trial.leader) == 0
         # The guardian does not wait long for its history process.
-        told.wait("the last entry", lambda: '"guardian_ended"' in stored(cluster, told.leader))
-        cluster.start(told.leader)
+        trial.wait("the last entry", lambda: '"guardian_ended"' in stored(cluster, trial.leader))
+        cluster.start(trial.leader)
         cluster.wait_healthy()
 
 
 def test_a_writer_error_is_logged_and_the_writer_continues(cluster: SystemCluster) -> None:
     """Its directory cannot be opened for a moment. Nothing moves."""
-    with scenario(cluster) as told:
-        folder = data(cluster, told.leader)
+    with scenario(cluster) as trial:
+        folder = data(cluster, trial.leader)
         old = folder / "history"
         old.rename(folder / "away")
         old.mkdir()
-        writer = cluster.history_pids(told.leader)[-1]
+        writer = cluster.history_pids(trial.leader)[-1]
         os.kill(writer, signal.SIGKILL)
         cluster.cluster.interrupt.wait(
             "the warning",
             lambda: (
-                "the history cannot be written" in quorumdog(cluster, told.leader, "status").stdout
+                "the history cannot be written" in quorumdog(cluster, trial.leader, "status").stdout
             ),
             10,
         )
         old.rmdir()
         (folder / "away").rename(old)
-        quorumdog(cluster, told.leader, "inform", told.others[0], "alive")
+        quorumdog(cluster, trial.leader, "inform", trial.others[0], "alive")
         cluster.cluster.interrupt.wait(
-            "the entry", lambda: '"history_lost"' in stored(cluster, told.leader), 10
+            "the entry", lambda: '"history_lost"' in stored(cluster, trial.leader), 10
         )
 
 

@@ -54,27 +54,27 @@ def checks(cluster: SystemCluster, name: str) -> dict[str, Any]:
     return {row["name"]: row for row in cluster.status(name)["lifecheck"]["checks"]}
 
 
-def wait_checks(told: Scenario, name: str, **wanted: str) -> None:
+def wait_checks(run: Scenario, name: str, **wanted: str) -> None:
     """Wait until the node has exactly these checks, with these verdicts."""
 
     def verdicts() -> dict[str, str]:
-        return {check: row["verdict"] for check, row in checks(told.cluster, name).items()}
+        return {check: row["verdict"] for check, row in checks(run.cluster, name).items()}
 
-    told.wait(f"the checks {wanted}", lambda: verdicts() == wanted)
+    run.wait(f"the checks {wanted}", lambda: verdicts() == wanted)
 
 
 @contextmanager
 def undisturbed(cluster: SystemCluster) -> Iterator[Scenario]:
     """A scenario in which no VIP may move and the client may miss no answer."""
-    with scenario(cluster) as told:
+    with scenario(cluster) as run:
         before = len(cluster.observations())
-        yield told
-        assert told.changes() == []
-        assert told.states(told.leader) == []
+        yield run
+        assert run.changes() == []
+        assert run.states(run.leader) == []
         seen = cluster.observations()[before:]
         answers = sorted(one["seq"] for one in seen if one["kind"] == "answer")
         assert answers == list(range(answers[0], answers[-1] + 1))
-        assert not any("crashed" in told.log(name) for name in cluster.names)
+        assert not any("crashed" in run.log(name) for name in cluster.names)
 
 
 def test_sighup_during_the_start_causes_a_reload_afterwards() -> None:
@@ -91,8 +91,8 @@ def test_sighup_during_the_start_causes_a_reload_afterwards() -> None:
 
 def test_a_faulty_file_and_a_dry_run_change_nothing(three: SystemCluster) -> None:
     """The errors are those of `check`, also if the file is no longer valid TOML."""
-    with undisturbed(three) as told:
-        name = told.leader
+    with undisturbed(three) as run:
+        name = run.leader
         edit(three, name, nodes={name: "priority = 7"})
         last = three.status(name)["last_reload"]
         dry = quorumdog(three, name, "reload", "--dry-run")
@@ -111,18 +111,18 @@ def test_a_faulty_file_and_a_dry_run_change_nothing(three: SystemCluster) -> Non
         edit(three, name)
         assert "last reload: failed " in quorumdog(three, name, "status").stdout
         three.signal(name, "guardian", signal.SIGHUP)
-        told.wait("the reload", lambda: three.status(name)["last_reload"]["ok"])
-        told.wait("its record", lambda: "SIGHUP" in quorumdog(three, name, "history").stdout)
+        run.wait("the reload", lambda: three.status(name)["last_reload"]["ok"])
+        run.wait("its record", lambda: "SIGHUP" in quorumdog(three, name, "history").stdout)
         assert "reload_failed" in quorumdog(three, name, "history").stdout
 
 
 def test_only_the_command_shows_the_value_of_a_faulty_option(three: SystemCluster) -> None:
     """It may contain a password, and the health port serves status and history without one."""
-    with scenario(three) as told:
-        name = told.leader
+    with scenario(three) as run:
+        name = run.leader
         edit(three, name, tables='[check.db]\ncommand = "mysql -pSECRET"')
         assert "SECRET" in quorumdog(three, name, "reload").stderr
-        for shown in (json.dumps(three.status(name)), told.log(name)):
+        for shown in (json.dumps(three.status(name)), run.log(name)):
             assert "has an error; see `quorumdog reload --dry-run`" in shown
             assert "SECRET" not in shown
         reload(three, name)
@@ -130,67 +130,67 @@ def test_only_the_command_shows_the_value_of_a_faulty_option(three: SystemCluste
 
 def test_the_coordinator_gets_and_loses_checks_and_a_health_port(three: SystemCluster) -> None:
     """Lifecheck and web start, take a new plan without a restart, and end."""
-    with undisturbed(three) as told:
-        name, other = told.leader, told.others[0]
+    with undisturbed(three) as run:
+        name, other = run.leader, run.others[0]
         (three.cluster.folder / name / "flag").touch()
         first = f'{health.TABLES}\n[lifecheck]\non_loss = "release"\n{FLAG}'
         said = reload(three, name, tables=first)
         assert f"{other} runs another configuration in: check, lifecheck" in said
-        wait_checks(told, name, flag="up")
+        wait_checks(run, name, flag="up")
         assert quorumdog(three, name, "check", "set", "flag", "fails=9").returncode == 0
         pids = three.lifecheck_pid(name), health.web_pid(three, name)
         three.cluster.pidfile(name).write_text(str(os.getpid()))
         more = f'[check.peer]\nping = "{three.lab.places[other].address}"\n'
         more += '[check.here]\npidfile = "{home}/service.pid"\non_fail = "elsewhere"\n'
         reload(three, name, tables=first + more, cluster='log_format = "json"')
-        wait_checks(told, name, flag="up", peer="up", here="up")
+        wait_checks(run, name, flag="up", peer="up", here="up")
         assert checks(three, name)["flag"]["changed"] == ""
         assert (three.lifecheck_pid(name), health.web_pid(three, name)) == pids
-        lines = [json.loads(line) for line in told.log(name).splitlines() if line[0] == "{"]
+        lines = [json.loads(line) for line in run.log(name).splitlines() if line[0] == "{"]
         assert {"reloaded", "check_up"} <= {line["event"] for line in lines}
         os.kill(three.history_pids(name)[-1], signal.SIGKILL)
-        told.wait("a line in JSON", lambda: '"history_interrupted"' in told.log(name))
+        run.wait("a line in JSON", lambda: '"history_interrupted"' in run.log(name))
         metrics = health.ask(three, name, "/metrics").body
         assert "quorumdog_last_reload_successful 1.0" in metrics
         assert f'quorumdog_peer_config_differs{{peer="{other}",table="check"}} 1.0' in metrics
         reload(three, name, tables=first.replace(str(health.PORT), "8790"))
         moved = three.lab.network, (three.lab.places[name].address, 8790), "/metrics"
-        told.wait("the new port", lambda: health.get(*moved).code == 200)
+        run.wait("the new port", lambda: health.get(*moved).code == 200)
         assert health.ask(three, name, "/metrics").code == 0
         assert "another configuration" not in reload(three, name)
-        told.wait("the end of web", lambda: health.web_pid(three, name) is None)
-        wait_checks(told, name)
+        run.wait("the end of web", lambda: health.web_pid(three, name) is None)
+        wait_checks(run, name)
 
 
 def test_a_failing_check_stays_down_and_later_children_get_the_plan(three: SystemCluster) -> None:
     """With `fails = 100`, a lifecheck that restarted would let the node lead for minutes."""
-    with undisturbed(three) as told:
-        name = told.others[0]
+    with undisturbed(three) as run:
+        name = run.others[0]
         (three.cluster.folder / name / "flag").unlink(missing_ok=True)
         reload(three, name, tables=FLAG)
-        wait_checks(told, name, flag="down")
+        wait_checks(run, name, flag="down")
         patient = FLAG.replace("fails = 1", "fails = 100").replace("/flag", "/other")
         reload(three, name, tables=patient, nodes={name: "priority = 0"})
         assert checks(three, name)["flag"]["verdict"] == "down"
-        assert "event=healthy" not in told.log(name)
+        assert "event=healthy" not in run.log(name)
         (three.cluster.folder / name / "other").touch()
         last = three.status(name)["last_reload"]
         os.kill(three.lifecheck_pid(name), signal.SIGKILL)
         three.kill(name)
-        told.wait("a new node process", lambda: "event=node_started" in told.log(name))
-        told.wait("it is back", partial(is_back, three, name))
-        wait_checks(told, name, flag="up")
+        run.wait("a new node process", lambda: "event=node_started" in run.log(name))
+        run.wait("it is back", partial(is_back, three, name))
+        wait_checks(run, name, flag="up")
         assert three.status(name)["last_reload"] == last
-        assert three.status(told.leader)["nodes"][three.names.index(name)]["priority"] == 0
+        assert three.status(run.leader)["nodes"][three.names.index(name)]["priority"] == 0
         reload(three, name)
 
 
 def test_what_cannot_change_is_named_and_the_rest_is_applied(three: SystemCluster) -> None:
     """The command finds the daemon although the file has another port, and --set still counts."""
-    with undisturbed(three) as told:
-        name = told.leader
+    with undisturbed(three) as run:
+        name = run.leader
         addresses = {**three.cluster.layout.addresses}
-        addresses["delta"] = addresses.pop(told.others[0])
+        addresses["delta"] = addresses.pop(run.others[0])
         nodes = {name: "priority = 4, pgpool_port = 5000"}
         said = reload(three, name, port=9100, addresses=addresses, nodes=nodes)
         assert "needs a restart:\n  cluster.port: 9000 -> 9100\n" in said
@@ -203,8 +203,8 @@ def test_what_cannot_change_is_named_and_the_rest_is_applied(three: SystemCluste
 
 def test_the_control_socket_gets_a_key_and_a_group(three: SystemCluster) -> None:
     """The helpers stay connected, and the key can be taken away again."""
-    with undisturbed(three) as told:
-        name, socket = told.leader, three.cluster.socket(told.leader)
+    with undisturbed(three) as run:
+        name, socket = run.leader, three.cluster.socket(run.leader)
         gid = socket.stat().st_gid
         for file in ("flag", "key"):
             (three.cluster.folder / name / file).write_text("secret")
@@ -215,16 +215,16 @@ def test_the_control_socket_gets_a_key_and_a_group(three: SystemCluster) -> None
             client.call(socket, "status")
         assert socket.stat().st_gid == grp.getgrnam("adm").gr_gid
         up = 'quorumdog_check_up{check="flag"} 1.0'
-        told.wait("the metrics", lambda: up in health.ask(three, name, "/metrics").body)
+        run.wait("the metrics", lambda: up in health.ask(three, name, "/metrics").body)
         reload(three, name)
         assert socket.stat().st_gid == gid
-        assert "lifecheck_lost" not in told.log(name)
+        assert "lifecheck_lost" not in run.log(name)
 
 
 def test_reloads_during_a_switchover_and_each_other_all_succeed(three: SystemCluster) -> None:
     """Afterwards the new failback brings the VIPs to the node with the new priority."""
-    with scenario(three) as told, ThreadPoolExecutor(9) as pool:
-        first, best = told.others
+    with scenario(three) as run, ThreadPoolExecutor(9) as pool:
+        first, best = run.others
         sockets = [three.cluster.socket(name) for name in three.names] * 3
         for name in three.names:
             edit(three, name, nodes={best: "priority = 9"})

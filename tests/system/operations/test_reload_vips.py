@@ -20,12 +20,12 @@ def test_a_vip_comes_and_goes_without_an_outage_and_fails_over() -> None:
     """The client of the first VIP misses no answer."""
     with run_cluster(3, ask_every_ms=ASK_MS) as cluster:
         more = (*VIPS, f"{ADDED}/24")
-        with undisturbed(cluster) as told:
-            leader = told.leader
+        with undisturbed(cluster) as run:
+            leader = run.leader
             edit(cluster, leader, vips=more)
             assert quorumdog(cluster, leader, "reload", "--dry-run").returncode == 0
             assert holders(cluster) == []
-            for name in (leader, *told.others):
+            for name in (leader, *run.others):
                 reload(cluster, name, vips=more)
                 assert holders(cluster) == [leader]
             reload(cluster, leader)
@@ -33,7 +33,7 @@ def test_a_vip_comes_and_goes_without_an_outage_and_fails_over() -> None:
             reload(cluster, leader, vips=more)
         cluster.kill(leader, "guardian")
         successor = cluster.wait_coordinator(other_than=leader)
-        told.wait("the added VIP on the successor", lambda: holders(cluster) == [successor])
+        run.wait("the added VIP on the successor", lambda: holders(cluster) == [successor])
         cluster.expect_one_holder()
 
 

@@ -30,26 +30,26 @@ def three() -> Iterator[SystemCluster]:
         yield cluster
 
 
-def _moves(told: Scenario) -> list[str]:
+def _moves(run: Scenario) -> list[str]:
     """Return the nodes that took the VIPs over during the scenario, in order."""
-    holders = [told.leader, *(change.node for change in told.changes() if change.is_up)]
+    holders = [run.leader, *(change.node for change in run.changes() if change.is_up)]
     return [name for giver, name in pairwise(holders) if giver != name]
 
 
-def _roll(told: Scenario, names: list[str], layout: ClusterLayout) -> None:
+def _roll(run: Scenario, names: list[str], layout: ClusterLayout) -> None:
     for name in names:
-        configure(told.cluster, name, layout)
-        restart(told.cluster, name)
-        told.wait(f"{name} is back", partial(is_back, told.cluster, name))
+        configure(run.cluster, name, layout)
+        restart(run.cluster, name)
+        run.wait(f"{name} is back", partial(is_back, run.cluster, name))
 
 
 @pytest.mark.promise
 def test_a_rolling_restart_moves_the_vip_once(three: SystemCluster) -> None:
     """Standbys first. The coordinator hands over, and returns as a standby."""
-    with scenario(three) as told:
-        _roll(told, [*told.others, told.leader], three.cluster.layout)
-        assert three.wait_healthy() in told.others
-        assert len(_moves(told)) == 1
+    with scenario(three) as run:
+        _roll(run, [*run.others, run.leader], three.cluster.layout)
+        assert three.wait_healthy() in run.others
+        assert len(_moves(run)) == 1
 
 
 def test_a_rolling_change_of_timing_moves_the_vip_once_each_way(three: SystemCluster) -> None:
@@ -59,25 +59,25 @@ def test_a_rolling_change_of_timing_moves_the_vip_once_each_way(three: SystemClu
     """
     short = three.cluster.layout
     longer = replace(short, tables=LONGER)
-    with scenario(three) as told:
-        first, *rest = told.others
-        _roll(told, [first], longer)
-        for name, other in ((told.leader, first), (first, told.leader)):
+    with scenario(three) as run:
+        first, *rest = run.others
+        _roll(run, [first], longer)
+        for name, other in ((run.leader, first), (first, run.leader)):
             assert (
                 f"{other} has a different configuration in: timing"
                 in three.status(name)["warnings"]
             )
-        assert _moves(told) == []
-        _roll(told, [*rest, told.leader], longer)
-        assert three.wait_healthy() in told.others
-        assert len(_moves(told)) == 1
+        assert _moves(run) == []
+        _roll(run, [*rest, run.leader], longer)
+        assert three.wait_healthy() in run.others
+        assert len(_moves(run)) == 1
         for name in three.names:
             assert not any("different configuration" in w for w in three.status(name)["warnings"])
-    with scenario(three) as told:
-        first, last = told.others
-        _roll(told, [first, told.leader, last], short)
+    with scenario(three) as run:
+        first, last = run.others
+        _roll(run, [first, run.leader, last], short)
         three.wait_healthy()
-        assert len(_moves(told)) in {1, 2}, "once for each coordinator that was restarted"
+        assert len(_moves(run)) in {1, 2}, "once for each coordinator that was restarted"
 
 
 def test_a_rolling_acceptance_of_five_members_ends_in_a_quorum_of_three() -> None:
@@ -91,21 +91,21 @@ def test_a_rolling_acceptance_of_five_members_ends_in_a_quorum_of_three() -> Non
         for name in old:
             configure(cluster, name, three)
             cluster.start(name)
-        with scenario(cluster) as told:
-            for name in (*told.others, told.leader):
+        with scenario(cluster) as run:
+            for name in (*run.others, run.leader):
                 configure(cluster, name, five)
                 restart(cluster, name, "--accept-membership")
             for name in added:
-                told.log_sizes[name] = 0
+                run.log_sizes[name] = 0
                 cluster.start(name)
             cluster.cluster.names = cluster.names = names
-            told.seen.names = names
+            run.seen.names = names
             leader = cluster.wait_healthy()
             for name in names:
                 body = cluster.status(name)
                 assert (body["memory"], len(body["nodes"])) == ("intact", 5)
                 assert (body["quorum"]["need"], body["coordinator"]) == (3, leader)
-            told.stays_calm(leader)
+            run.stays_calm(leader)
 
 
 def _replayed(path: Path) -> int:
@@ -121,9 +121,9 @@ def test_recordings_of_a_real_failover_replay_to_the_same_effects() -> None:
     with run_cluster(3, start=False) as cluster:
         for name in cluster.names:
             cluster.start(name, "--record", str(_recording(cluster, name)))
-        with scenario(cluster) as told:
-            cluster.kill(told.leader)
-            following = cluster.wait_coordinator(other_than=told.leader)
+        with scenario(cluster) as run:
+            cluster.kill(run.leader)
+            following = cluster.wait_coordinator(other_than=run.leader)
             assert cluster.wait_healthy() == following
         for name in cluster.names:
             assert cluster.stop(name) == 0

@@ -54,8 +54,10 @@ def _hooks(cluster: SystemCluster, name: str, scripts: Path) -> str:
     vip = f"{scripts}/vip.sh {VIP}/24 {INTERFACE}"
     service = f"{scripts}/service.sh run {_pid_file(cluster, name)} sleep 3600"
     command = json.dumps([f"{scripts}/chain.sh", vip, service])
-    told = json.dumps([f"{scripts}/note.sh", str(_notes(cluster, name))])
-    return f"[hooks]\nescalation = {command}\nde_escalation = {command}\nstate_change = {told}"
+    state_hook = json.dumps([f"{scripts}/note.sh", str(_notes(cluster, name))])
+    return (
+        f"[hooks]\nescalation = {command}\nde_escalation = {command}\nstate_change = {state_hook}"
+    )
 
 
 @pytest.fixture(scope="module")
@@ -93,20 +95,20 @@ def _told(cluster: SystemCluster, name: str) -> list[dict[str, Any]]:
 
 def test_the_scripts_move_address_and_service_three_times(hooked: SystemCluster) -> None:
     """A switchover, one back, and a death. Address and service are always on the coordinator."""
-    with scenario(hooked) as told:
-        first, second = told.leader, told.others[0]
-        told.wait("the first has both", lambda: _is_only(hooked, first))
-        _switch(told, first, second)
-        _switch(told, second, first)
+    with scenario(hooked) as run:
+        first, second = run.leader, run.others[0]
+        run.wait("the first has both", lambda: _is_only(hooked, first))
+        _switch(run, first, second)
+        _switch(run, second, first)
         hooked.kill(first)
         third = hooked.wait_coordinator(other_than=first)
-        told.wait("the third has both", lambda: _is_only(hooked, third))
+        run.wait("the third has both", lambda: _is_only(hooked, third))
         assert hooked.wait_healthy() == third
-        told.wait(
+        run.wait(
             "the third told of its lead", lambda: _states(hooked, third)[-1:] == ["COORDINATOR"]
         )
         _check_note(hooked, third)
-        told.wait(
+        run.wait(
             "the killed one told of its return", lambda: _states(hooked, first)[-1] == "STANDBY"
         )
         assert "COORDINATOR" in _states(hooked, first)
@@ -116,12 +118,12 @@ def _states(cluster: SystemCluster, name: str) -> list[str]:
     return [note["event"]["new_state"] for note in _told(cluster, name)]
 
 
-def _switch(told: Scenario, giver: str, taker: str) -> None:
-    cluster = told.cluster
+def _switch(run: Scenario, giver: str, taker: str) -> None:
+    cluster = run.cluster
     order = ("switchover", "--to", taker)
-    told.wait("accepted", lambda: quorumdog(cluster, giver, *order).returncode == 0)
+    run.wait("accepted", lambda: quorumdog(cluster, giver, *order).returncode == 0)
     assert cluster.wait_coordinator(other_than=giver) == taker
-    told.wait(f"{taker} has both", lambda: _is_only(cluster, taker))
+    run.wait(f"{taker} has both", lambda: _is_only(cluster, taker))
     cluster.wait_healthy()
 
 

@@ -116,88 +116,88 @@ def restarted(cluster: SystemCluster, name: str) -> None:
     cluster.cluster.interrupt.wait("it takes part again", lambda: is_back(cluster, name), 30)
 
 
-def test_a_service_that_was_killed(cluster: SystemCluster) -> None:
+def test_why_explains_a_service_that_was_killed(cluster: SystemCluster) -> None:
     """The check names it."""
-    with scenario(cluster) as told:
-        cluster.services.kill(told.leader)
-        taker, other = moved(cluster, told.leader)
+    with scenario(cluster) as trial:
+        cluster.services.kill(trial.leader)
+        taker, other = moved(cluster, trial.leader)
         found = why(cluster, other)
-        assert (found["from"], found["to"]) == (told.leader, taker)
-        assert found["cause"].startswith(f"on {told.leader}, the check service went down: ")
+        assert (found["from"], found["to"]) == (trial.leader, taker)
+        assert found["cause"].startswith(f"on {trial.leader}, the check service went down: ")
         killed = " was killed by SIGKILL"
-        told.wait("the signal", lambda: why(cluster, other)["cause"].endswith(killed))
+        trial.wait("the signal", lambda: why(cluster, other)["cause"].endswith(killed))
         expect_in_time(found["away_ms"] < 1000)
         assert found["unknown"] == []
         assert quorumdog(cluster, other, "why").returncode == 0
-        cluster.services.start(told.leader)
+        cluster.services.start(trial.leader)
         cluster.wait_healthy()
 
 
-def test_a_node_process_that_was_killed(cluster: SystemCluster) -> None:
+def test_why_explains_a_node_process_that_was_killed(cluster: SystemCluster) -> None:
     """With the signal."""
-    with scenario(cluster) as told:
-        cluster.kill(told.leader)
-        _, other = moved(cluster, told.leader)
+    with scenario(cluster) as trial:
+        cluster.kill(trial.leader)
+        _, other = moved(cluster, trial.leader)
         cluster.wait_healthy()
-        cause = f"on {told.leader}, the node process was killed by SIGKILL"
+        cause = f"on {trial.leader}, the node process was killed by SIGKILL"
         assert why(cluster, other)["cause"] == cause
 
 
-def test_a_guardian_that_was_killed(cluster: SystemCluster) -> None:
+def test_why_explains_a_guardian_that_was_killed(cluster: SystemCluster) -> None:
     """First without its own history, then with it."""
-    with scenario(cluster) as told:
-        cluster.kill(told.leader, "guardian")
-        _, other = moved(cluster, told.leader)
+    with scenario(cluster) as trial:
+        cluster.kill(trial.leader, "guardian")
+        _, other = moved(cluster, trial.leader)
         found = why(cluster, other)
-        assert found["cause"].startswith(f"the daemon of {told.leader} died")
-        assert any(told.leader in text for text in found["unknown"])
-        restarted(cluster, told.leader)
-        cause = f"the guardian of {told.leader} was killed or crashed"
+        assert found["cause"].startswith(f"the daemon of {trial.leader} died")
+        assert any(trial.leader in text for text in found["unknown"])
+        restarted(cluster, trial.leader)
+        cause = f"the guardian of {trial.leader} was killed or crashed"
         assert why(cluster, other)["cause"].startswith(cause)
 
 
-def test_a_machine_without_power(fresh: SystemCluster) -> None:
+def test_why_explains_a_machine_without_power(fresh: SystemCluster) -> None:
     """All its processes end at once. Its kernel still runs here, and the gate blocks the VIP."""
-    with scenario(fresh, most=None) as told:
-        power_off(fresh, told.leader, is_cut=True)
-        _, other = moved(fresh, told.leader)
-        found = why(fresh, other, silent=told.leader)
-        assert found["cause"].startswith(f"{told.leader} stopped responding")
-        fresh.heal(told.leader)
-        restarted(fresh, told.leader)
+    with scenario(fresh, most=None) as trial:
+        power_off(fresh, trial.leader, is_cut=True)
+        _, other = moved(fresh, trial.leader)
+        found = why(fresh, other, silent=trial.leader)
+        assert found["cause"].startswith(f"{trial.leader} stopped responding")
+        fresh.heal(trial.leader)
+        restarted(fresh, trial.leader)
         # The clock of its kernel has not begun again; the unit test has that case.
-        cause = f"all processes of the daemon on {told.leader} died at the same time"
+        cause = f"all processes of the daemon on {trial.leader} died at the same time"
         assert why(fresh, other)["cause"].startswith(cause)
 
 
-def test_a_cable_that_was_pulled(cluster: SystemCluster) -> None:
+def test_why_explains_a_cable_that_was_pulled(cluster: SystemCluster) -> None:
     """The interface has no carrier."""
-    with scenario(cluster) as told:
+    with scenario(cluster) as trial:
         cluster.mark("cable")
-        cluster.lab.set_carrier(told.leader, up=False)
-        _, other = moved(cluster, told.leader)
-        cluster.lab.set_carrier(told.leader, up=True)
+        cluster.lab.set_carrier(trial.leader, up=False)
+        _, other = moved(cluster, trial.leader)
+        cluster.lab.set_carrier(trial.leader, up=True)
         cluster.wait_healthy()
         cause = why(cluster, other)["cause"]
-        assert cause.startswith(f"on {told.leader}, the network was lost: ")
+        assert cause.startswith(f"on {trial.leader}, the network was lost: ")
         assert "carrier" in cause
 
 
-def test_a_leader_that_was_cut_from_its_peers(cluster: SystemCluster) -> None:
+def test_why_explains_a_leader_that_was_cut_from_its_peers(cluster: SystemCluster) -> None:
     """Its own interface worked."""
-    with scenario(cluster) as told:
-        cluster.cut(told.leader)
-        _, other = moved(cluster, told.leader)
-        cluster.heal(told.leader)
+    with scenario(cluster) as trial:
+        cluster.cut(trial.leader)
+        _, other = moved(cluster, trial.leader)
+        cluster.heal(trial.leader)
         cluster.wait_healthy()
-        cause = f"{told.leader} lost contact with a quorum, although its own interface"
+        cause = f"{trial.leader} lost contact with a quorum, although its own interface"
         assert why(cluster, other)["cause"].startswith(cause)
 
 
-def test_a_hook_that_fails(fresh: SystemCluster) -> None:
+def test_why_explains_a_hook_that_fails(fresh: SystemCluster) -> None:
     """The new coordinator cannot keep the lead."""
-    with scenario(fresh) as told:
-        first = max(told.others, key=lambda n: fresh.status(n)["nodes"][0]["priority"])
+    with scenario(fresh) as trial:
+        first = max(trial.others, key=lambda n: fresh.status(n)["nodes"][0]["priority"])
         bad = home(fresh, first) / "bad"
         bad.touch()
         assert quorumdog(fresh, first, "switchover", "--to", first).returncode == 0
@@ -210,11 +210,11 @@ def test_a_hook_that_fails(fresh: SystemCluster) -> None:
         assert why(fresh, first, "--last", "2")["to"] == first
 
 
-def test_a_switchover_by_an_operator(cluster: SystemCluster) -> None:
+def test_why_explains_a_switchover_by_an_operator(cluster: SystemCluster) -> None:
     """The command was typed on a third node."""
     cluster.wait_healthy(60)
-    with scenario(cluster) as told:
-        to, other = told.others
+    with scenario(cluster) as trial:
+        to, other = trial.others
         # An earlier test may have restarted its service less than a second ago.
         cluster.cluster.interrupt.wait(to, lambda: not cluster.status(to)["unfit"], 30)
         words = ("switchover", "--to", to, "--reason", "new disk", "--wait")
@@ -223,10 +223,10 @@ def test_a_switchover_by_an_operator(cluster: SystemCluster) -> None:
         assert why(cluster, to)["cause"] == f'{cause} reason "new disk"'
 
 
-def test_a_node_that_was_drained(cluster: SystemCluster) -> None:
+def test_why_explains_a_node_that_was_drained(cluster: SystemCluster) -> None:
     """It is maintenance, and its command is not listed a second time beside it."""
-    with scenario(cluster) as told:
-        leader, other = told.leader, told.others[0]
+    with scenario(cluster) as trial:
+        leader, other = trial.leader, trial.others[0]
         words = ("drain", leader, "--for", "10m", "--reason", "new disk")
         assert quorumdog(cluster, other, *words).returncode == 0
         cluster.wait_coordinator(other_than=leader)
@@ -239,78 +239,78 @@ def test_a_node_that_was_drained(cluster: SystemCluster) -> None:
         cluster.wait_healthy()
 
 
-def test_an_orderly_stop(cluster: SystemCluster) -> None:
+def test_why_explains_an_orderly_stop(cluster: SystemCluster) -> None:
     """Known even before the daemon is back."""
-    with scenario(cluster) as told:
-        assert cluster.stop(told.leader) == 0
-        _, other = moved(cluster, told.leader)
-        assert why(cluster, other)["cause"] == f"the daemon of {told.leader} was stopped"
-        restarted(cluster, told.leader)
-        cause = f"on {told.leader}, the daemon received SIGTERM"
+    with scenario(cluster) as trial:
+        assert cluster.stop(trial.leader) == 0
+        _, other = moved(cluster, trial.leader)
+        assert why(cluster, other)["cause"] == f"the daemon of {trial.leader} was stopped"
+        restarted(cluster, trial.leader)
+        cause = f"on {trial.leader}, the daemon received SIGTERM"
         assert why(cluster, other)["cause"] == cause
 
 
-def test_a_machine_starved_of_cpu(cluster: SystemCluster) -> None:
+def test_why_explains_a_machine_starved_of_cpu(cluster: SystemCluster) -> None:
     """The processes stalled for longer than the lease."""
-    with scenario(cluster) as told:
-        cluster.freeze(told.leader, "both")
-        _, other = moved(cluster, told.leader)
+    with scenario(cluster) as trial:
+        cluster.freeze(trial.leader, "both")
+        _, other = moved(cluster, trial.leader)
         began = time.monotonic()
-        silent = why(cluster, other, silent=told.leader)
+        silent = why(cluster, other, silent=trial.leader)
         took_s = time.monotonic() - began
         print(f"why over three nodes of which one hangs: {took_s * 1000:.0f} ms")
-        cluster.thaw(told.leader, "both")
+        cluster.thaw(trial.leader, "both")
         cluster.wait_healthy()
         assert any("did not answer" in text for text in silent["unknown"])
         expect_in_time(took_s < 5 * WHY_HANGING_S, "this machine is busy, but not that much")
         assert "did not run for" in why(cluster, other)["cause"]
 
 
-def test_another_machine_that_answers_for_the_vip(fresh: SystemCluster) -> None:
+def test_why_explains_another_machine_that_answers_for_the_vip(fresh: SystemCluster) -> None:
     """It has the VIP when the next coordinator looks for it."""
-    with scenario(fresh) as told:
+    with scenario(fresh) as trial:
         address = [f"{VIP}/32", "dev", "br0"]
-        fresh.cut(told.leader)
+        fresh.cut(trial.leader)
         run(["ip", "-n", fresh.lab.network, "addr", "add", *address])
         try:
             fresh.cluster.interrupt.wait(
-                "the alarm", lambda: any("VIP_CONFLICT" in fresh.log(n) for n in told.others), 20
+                "the alarm", lambda: any("VIP_CONFLICT" in fresh.log(n) for n in trial.others), 20
             )
         finally:
             with suppress(LabError):
                 run(["ip", "-n", fresh.lab.network, "addr", "del", *address])
-            fresh.heal(told.leader)
+            fresh.heal(trial.leader)
         fresh.wait_coordinator()
         fresh.wait_healthy(60)
-        found = why(fresh, told.leader)
+        found = why(fresh, trial.leader)
         said = " ".join([found["cause"], *found["besides"]])
         assert "another machine answers for the VIP" in said
 
 
-def test_two_faults_at_once(cluster: SystemCluster) -> None:
+def test_why_explains_two_faults_at_once(cluster: SystemCluster) -> None:
     """One moves the VIP, the other one is listed beside it."""
-    with scenario(cluster) as told:
-        victim = told.others[0]
+    with scenario(cluster) as trial:
+        victim = trial.others[0]
         cluster.kill(victim)
-        cluster.services.kill(told.leader)
-        cluster.wait_coordinator(other_than=told.leader)
-        cluster.services.start(told.leader)
+        cluster.services.kill(trial.leader)
+        cluster.wait_coordinator(other_than=trial.leader)
+        cluster.services.start(trial.leader)
         cluster.wait_healthy()
         found = why(cluster, victim)
-        assert found["cause"].startswith(f"on {told.leader}, the check service went down: ")
+        assert found["cause"].startswith(f"on {trial.leader}, the check service went down: ")
         assert f"on {victim}, the node process was killed by SIGKILL" in found["besides"]
 
 
 def test_what_the_histories_cannot_explain(fresh: SystemCluster) -> None:
     """The history of the former coordinator is lost, and it is not there."""
-    with scenario(fresh, most=None) as told:
-        power_off(fresh, told.leader)
-        _, other = moved(fresh, told.leader)
-        for file in (home(fresh, told.leader) / "data").glob("history*"):
+    with scenario(fresh, most=None) as trial:
+        power_off(fresh, trial.leader)
+        _, other = moved(fresh, trial.leader)
+        for file in (home(fresh, trial.leader) / "data").glob("history*"):
             file.unlink()
-        restarted(fresh, told.leader)
+        restarted(fresh, trial.leader)
         found = why(fresh, other)
-        assert found["cause"].startswith(f"{told.leader} stopped responding")
+        assert found["cause"].startswith(f"{trial.leader} stopped responding")
         assert any("begins after the move" in text for text in found["unknown"])
         assert quorumdog(fresh, other, "history", "--moves").stdout.count("\n") == 1
 
@@ -322,9 +322,9 @@ def test_what_the_histories_cannot_explain(fresh: SystemCluster) -> None:
 def test_the_outage_figure_matches_what_a_client_saw(
     cluster: SystemCluster, fault: str, bound: str
 ) -> None:
-    with scenario(cluster) as told:
-        to, leader = told.others[0], told.leader
-        told.wait("a successor", lambda: not cluster.status(to)["unfit"])
+    with scenario(cluster) as trial:
+        to, leader = trial.others[0], trial.leader
+        trial.wait("a successor", lambda: not cluster.status(to)["unfit"])
         cluster.mark(f"figure: {fault}")
         {
             "switchover": lambda _: quorumdog(cluster, leader, "switchover", "--to", to),
@@ -333,7 +333,7 @@ def test_the_outage_figure_matches_what_a_client_saw(
             "cut": cluster.cut,
         }[fault](leader)
         taker, other = moved(cluster, leader)
-        told.wait("an answer", lambda: cluster.outages()[-1].after == taker)
+        trial.wait("an answer", lambda: cluster.outages()[-1].after == taker)
         seen_ms = (cluster.outages()[-1].gap_ns or 0) / 1e6
         early = why(cluster, other, silent=leader if fault == "cut" else "")
         if fault == "cut":
@@ -353,16 +353,16 @@ def test_the_outage_figure_matches_what_a_client_saw(
 
 def test_an_outage_is_explained_while_it_lasts_and_afterwards(cluster: SystemCluster) -> None:
     """The quorum is lost, because both other daemons are stopped."""
-    with scenario(cluster) as told:
-        for name in told.others:
+    with scenario(cluster) as trial:
+        for name in trial.others:
             cluster.stop(name)
-        told.wait("the outage", lambda: why(cluster, told.leader)["state"] == "outage")
-        during = why(cluster, told.leader)
-        for name in told.others:
+        trial.wait("the outage", lambda: why(cluster, trial.leader)["state"] == "outage")
+        during = why(cluster, trial.leader)
+        for name in trial.others:
             cluster.start(name)
         cluster.wait_healthy()
-        after = why(cluster, told.others[0])
-        assert during["cause"].startswith(f"{told.leader} lost its quorum, because the daemon was")
-        assert during["now"][0].startswith(f"{told.leader} has no quorum")
+        after = why(cluster, trial.others[0])
+        assert during["cause"].startswith(f"{trial.leader} lost its quorum, because the daemon was")
+        assert during["now"][0].startswith(f"{trial.leader} has no quorum")
         assert (after["state"], after["cause"]) == ("done", during["cause"])
         assert after["away_ms"] > 0

@@ -29,11 +29,13 @@ def refused(
     addresses = {testbed.lab.places[attacker].address, *more}
     with steady(testbed) as coordinator:
         node = victim or coordinator
-        count = testbed.told(node)["refusals"].get(kind, {"count": 0})["count"]
+        count = testbed.required_status(node)["refusals"].get(kind, {"count": 0})["count"]
         yield
 
         def counted() -> bool:
-            found = testbed.told(node)["refusals"].get(kind, {"count": 0, "last_address": ""})
+            found = testbed.required_status(node)["refusals"].get(
+                kind, {"count": 0, "last_address": ""}
+            )
             return bool(found["count"] > count and found["last_address"] in addresses)
 
         until(f"status counts {kind} of {attacker}", counted)
@@ -53,9 +55,9 @@ def steady(testbed: SecurityTestbed, *, may_confirm: bool = False) -> Iterator[s
     """
     coordinator = testbed.led()
     kept = ("coordinator", "epoch") if may_confirm else ("coordinator", "epoch", "term")
-    before = testbed.told(coordinator)
+    before = testbed.required_status(coordinator)
     yield coordinator
-    after = testbed.told(coordinator)
+    after = testbed.required_status(coordinator)
     assert [after[key] for key in kept] == [before[key] for key in kept]
     assert after["quorum"]["ok"]
     testbed.expect_holder(coordinator)

@@ -162,7 +162,7 @@ def test_an_unusable_escalation_hook_is_found_before_a_switchover(
     testbed: SecurityTestbed, elsewhere: str, fault: str
 ) -> None:
     """The target checks its hooks first. The switchover is refused, and nothing moves."""
-    hurt, told = UNUSABLE[fault]
+    hurt, expected = UNUSABLE[fault]
     file = hook(testbed, SUBJECT, "escalation")
     hurt(file)
     with steady(testbed):
@@ -173,7 +173,7 @@ def test_an_unusable_escalation_hook_is_found_before_a_switchover(
             check=False,
         )
         assert done.returncode == 1
-        assert told in done.stderr, done.stderr
+        assert expected in done.stderr, done.stderr
 
 
 @pytest.mark.parametrize("fault", ["missing", "world-writable", "parent writable"])
@@ -184,9 +184,9 @@ def test_another_node_takes_over_when_a_hook_cannot_be_run(
 
     Alpha tries, reports the reason, and steps down.
     """
-    hurt, told = UNUSABLE[fault]
+    hurt, expected = UNUSABLE[fault]
     hurt(hook(testbed, SUBJECT, "escalation"))
-    gives_its_place(testbed, elsewhere, told)
+    gives_its_place(testbed, elsewhere, expected)
 
 
 @pytest.mark.parametrize("fault", MISBEHAVING)
@@ -194,26 +194,26 @@ def test_another_node_takes_over_when_a_hook_misbehaves(
     testbed: SecurityTestbed, elsewhere: str, fault: str
 ) -> None:
     """Hanging hooks are killed at their timeout, with all that they have started."""
-    text, told = MISBEHAVING[fault]
+    text, expected = MISBEHAVING[fault]
     put(hook(testbed, SUBJECT, "escalation"), text)
-    gives_its_place(testbed, elsewhere, told)
+    gives_its_place(testbed, elsewhere, expected)
 
 
-def gives_its_place(testbed: SecurityTestbed, leader: str, told: str) -> None:
+def gives_its_place(testbed: SecurityTestbed, leader: str, expected: str) -> None:
     """Check that alpha is elected and fails, and that another node then has the VIP."""
     before = len(testbed.log(SUBJECT))
     fail_over_to_alpha(testbed, leader, before)
     until("alpha failed", lambda: "HOOK_FAILED" in testbed.log(SUBJECT)[before:])
     successor = until("another one leads", lambda: leads(testbed, but=SUBJECT))
-    assert told in testbed.log(SUBJECT)[before:]
-    assert told in alarms(testbed)["HOOK_FAILED"]
+    assert expected in testbed.log(SUBJECT)[before:]
+    assert expected in alarms(testbed)["HOOK_FAILED"]
     testbed.expect_holder(successor)
     until("nothing of the hook is left", lambda: not strays(testbed, SUBJECT))
 
 
 def alarms(testbed: SecurityTestbed) -> dict[str, str]:
     """The alarms of alpha."""
-    return {alarm["name"]: alarm["text"] for alarm in testbed.told(SUBJECT)["alarms"]}
+    return {alarm["name"]: alarm["text"] for alarm in testbed.required_status(SUBJECT)["alarms"]}
 
 
 def leads(testbed: SecurityTestbed, but: str) -> str:
@@ -261,13 +261,13 @@ def test_a_bad_de_escalation_hook_never_keeps_the_vip(
     put(hook(testbed, SUBJECT, "escalation"), GOOD + SERVICE)
     switch(testbed, SUBJECT)
     assert strays(testbed, SUBJECT), "the escalated service runs"
-    hurt, told = DE_ESCALATION[fault]
+    hurt, expected = DE_ESCALATION[fault]
     hurt(hook(testbed, SUBJECT, "de_escalation"))
     before = len(testbed.log(SUBJECT))
     fail_over(testbed, SUBJECT)
     successor = until("another one leads", lambda: leads(testbed, but=SUBJECT))
     said = testbed.log(SUBJECT)[before:]
     assert "event=de_escalation_failed" in said
-    assert told in said
+    assert expected in said
     testbed.expect_holder(successor)
     until("nothing of the hooks is left", lambda: not strays(testbed, SUBJECT))

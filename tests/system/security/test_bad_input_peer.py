@@ -111,7 +111,7 @@ def test_a_truncated_record_ends_with_its_connection(testbed: SecurityTestbed) -
     with steady(testbed) as coordinator:
         with legit(testbed) as peer:
             peer.say_cut(fresh())
-        rows = {row["name"]: row for row in testbed.told(coordinator)["nodes"]}
+        rows = {row["name"]: row for row in testbed.required_status(coordinator)["nodes"]}
         assert not rows[LEGIT]["reachable"]
 
 

@@ -271,9 +271,9 @@ def test_with_a_file_that_only_adds_a_member_the_stored_list_is_obeyed(
         until("charlie is back", lambda: testbed.is_whole(SUBJECT))
         status = testbed.status_json(SUBJECT)
         assert [row["name"] for row in status["nodes"]] == list(MEMBERS)
-        told = "delta is in the file, but not stored"
-        assert any(told in text for text in status["warnings"])
-        assert told in said()
+        expected = "delta is in the file, but not stored"
+        assert any(expected in text for text in status["warnings"])
+        assert expected in said()
         assert testbed.stop(SUBJECT) == 0
 
 
@@ -285,16 +285,16 @@ def test_accepted_members_take_over_only_together() -> None:
         wider = replace(testbed.shape, members=(*MEMBERS, NEWCOMER))
         testbed.start("alpha", "--accept-membership", shape=wider)
         until("alpha waits", lambda: testbed.status("alpha").get("waiting_for"))
-        assert testbed.told("alpha")["memory"] != "intact"
+        assert testbed.required_status("alpha")["memory"] != "intact"
         testbed.expect_holder()
         for name in (*MEMBERS[1:], NEWCOMER):
             testbed.start(name, "--accept-membership", shape=wider)
         leader = testbed.led()
         until("all four", lambda: all(testbed.is_whole(name) for name in (*MEMBERS, NEWCOMER)))
-        assert testbed.told(leader)["quorum"]["need"] == 3
+        assert testbed.required_status(leader)["quorum"]["need"] == 3
 
 
-def test_the_file_itself_can_be_bad(testbed: SecurityTestbed) -> None:
+def test_an_unusable_configuration_file_is_refused(testbed: SecurityTestbed) -> None:
     """Missing, a directory, no text, no TOML: reported before anything is changed."""
     file = testbed.write(SUBJECT)
     run = testbed.command(SUBJECT, "run", "--node", SUBJECT)

@@ -163,13 +163,13 @@ def test_a_foreign_state_file_is_refused_with_a_remedy(
     testbed: SecurityTestbed, fault: str
 ) -> None:
     """`run` ends by itself, prints the path and the remedy, and does not change the file."""
-    file, plant, told = REFUSED[fault]
+    file, plant, expected = REFUSED[fault]
     with steady(testbed), other_data(testbed) as data:
         plant(data / file, testbed)
         before = facts(data / file)
         code, text = testbed.refused(SUBJECT)
         assert code in {1, 2}
-        for words in (str(data / file), *told):
+        for words in (str(data / file), *expected):
             assert words in text, text
         assert "Traceback" not in text
         assert text.count("1 error; nothing was done") == 1, "the preflight of `check` finds it"
@@ -235,7 +235,7 @@ def test_damaged_state_is_reported_and_recovered_from_the_peers(
         assert f"{file} is damaged" in lines[-1]
         status = testbed.status_json(SUBJECT)
         assert any(f"{file} is damaged" in text for text in status["warnings"])
-        assert status["term"] == testbed.told(coordinator)["term"]
+        assert status["term"] == testbed.required_status(coordinator)["term"]
         assert testbed.stop(SUBJECT) == 0
     healed = slot_format.choose(file.read_bytes(), cluster_id(CLUSTER), SUBJECT)
     assert healed.fault is None, "the next start finds nothing to say"
@@ -281,7 +281,8 @@ def test_a_full_disk_keeps_no_node_out(testbed: SecurityTestbed) -> None:
             testbed.start(SUBJECT)
             until("charlie is back", lambda: testbed.is_whole(SUBJECT))
             until(
-                "the warning", lambda: "free some space" in str(testbed.told(SUBJECT)["warnings"])
+                "the warning",
+                lambda: "free some space" in str(testbed.required_status(SUBJECT)["warnings"]),
             )
             assert testbed.stop(SUBJECT) == 0
     finally:
@@ -313,7 +314,7 @@ def test_two_damaged_nodes_never_elect_a_coordinator() -> None:
     shape = NodeSettings(MEMBERS, first="alpha")
     with opened(MEMBERS, shape) as testbed:
         testbed.form(MEMBERS)
-        term = testbed.told("alpha")["term"]
+        term = testbed.required_status("alpha")["term"]
         testbed.stop_together()
         for name in ("bravo", "charlie"):
             testbed.state(name).write_bytes(os.urandom(slot_format.FILE_SIZE))
@@ -334,4 +335,4 @@ def test_two_damaged_nodes_never_elect_a_coordinator() -> None:
             time.sleep(0.05)
         testbed.start("alpha")
         leader = testbed.led()
-        assert testbed.told(leader)["term"] > term
+        assert testbed.required_status(leader)["term"] > term

@@ -175,7 +175,7 @@ def test_a_daemon_with_another_authkey_stays_out(scene: CapturedCluster) -> None
     leader = scene.testbed.led()
     until("charlie says why", lambda: "authkey" in reason(scene, "charlie", leader), 30)
     until("the others say why", lambda: "authkey" in reason(scene, leader, "charlie"), 30)
-    assert scene.testbed.told("charlie")["coordinator"] is None
+    assert scene.testbed.required_status("charlie")["coordinator"] is None
     assert scene.testbed.stop("charlie") == 0
 
 

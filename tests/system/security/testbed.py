@@ -163,7 +163,7 @@ class SecurityTestbed:
             return call(self.cluster.cluster.socket(name), "status")
         return {}
 
-    def told(self, name: str) -> dict[str, Any]:
+    def required_status(self, name: str) -> dict[str, Any]:
         """The status of its daemon. Waits for a busy machine, and fails if there is no answer."""
         found: dict[str, Any] = until(f"{name} answers", lambda: self.status(name))
         return found

@@ -107,10 +107,10 @@ def test_holders_are_also_counted_after_a_failed_scenario() -> None:
     """By the kernels' events since it began, however short the overlap was."""
 
     def fail(cluster: SystemCluster) -> None:
-        with scenario(cluster) as told:
-            cluster.lab.add_address(told.others[0], VIPS[0])
+        with scenario(cluster) as run:
+            cluster.lab.add_address(run.others[0], VIPS[0])
             with suppress(LabError):  # the daemon there may have been quicker
-                cluster.lab.remove_address(told.others[0], VIPS[0])
+                cluster.lab.remove_address(run.others[0], VIPS[0])
             raise LATE
 
     with run_cluster(3) as cluster:

@@ -24,7 +24,7 @@ def test_nobody_is_killed_before_the_cluster_is_calm_again() -> None:
         assert all(wait_s(every_s, 0.7, n, 20) >= CALM_S for n in range(20))
 
 
-def test_what_is_told_at_once_is_killed_when_calm() -> None:
+def test_without_a_polling_period_the_wait_before_a_kill_is_fixed() -> None:
     """There is no period."""
     assert wait_s(0.0, 0.0, 3, 5) == CALM_S
 

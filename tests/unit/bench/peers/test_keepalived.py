@@ -4,7 +4,7 @@ from bench.peers import keepalived
 from harness.hosts import NODES
 
 
-def test_keepalived_is_told_its_adverts() -> None:
+def test_the_configuration_sets_the_advertisement_interval() -> None:
     """Each node has a priority of its own, or they would all stand at once."""
     texts = [keepalived.text(node, "c", "l", keepalived.TUNED) for node in NODES]
     assert all("advert_int 0.1\n" in text for text in texts)

@@ -51,7 +51,9 @@ def port(monkeypatch: pytest.MonkeyPatch) -> FakePort:
     return made
 
 
-def told(wire: ArpProber, port: FakePort, path: Path, *answers: bytes) -> list[dict[str, Any]]:
+def observed_rows(
+    wire: ArpProber, port: FakePort, path: Path, *answers: bytes
+) -> list[dict[str, Any]]:
     """Ask once for each of `answers` (empty: none comes); what the journal has then."""
     for answer in answers:
         wire.ask()
@@ -67,7 +69,7 @@ def test_a_node_that_falls_silent_and_speaks_again_is_written_twice(
     path = tmp_path / "journal"
     wire = ArpProber("alpha", "p-alpha", VIP, Journal(path))
     silence = [b""] * (SILENT_MIN + 3)
-    rows = told(wire, port, path, ARP_REPLY, ARP_REPLY, *silence, ARP_REPLY, ARP_REPLY)
+    rows = observed_rows(wire, port, path, ARP_REPLY, ARP_REPLY, *silence, ARP_REPLY, ARP_REPLY)
     assert [(row["node"], row["answers"]) for row in rows] == [("alpha", False), ("alpha", True)]
     assert 0 < rows[0]["last"] < rows[0]["t"] < rows[1]["t"]
 
@@ -76,7 +78,7 @@ def test_what_others_say_is_no_answer(port: FakePort, tmp_path: Path) -> None:
     """Frames about other addresses come on the same wire all the time."""
     path = tmp_path / "journal"
     wire = ArpProber("alpha", "p-alpha", VIP, Journal(path))
-    rows = told(wire, port, path, ARP_REPLY, *[OTHERS_REPLY] * (SILENT_MIN + 3))
+    rows = observed_rows(wire, port, path, ARP_REPLY, *[OTHERS_REPLY] * (SILENT_MIN + 3))
     assert [row["answers"] for row in rows] == [False]
 
 
@@ -86,9 +88,9 @@ def test_what_the_bridge_sends_to_the_node_is_no_answer_of_it(
     """The announcements of a new holder go to every port, that of a dead one too."""
     path = tmp_path / "journal"
     wire = ArpProber("alpha", "p-alpha", VIP, Journal(path))
-    told(wire, port, path, ARP_REPLY)
+    observed_rows(wire, port, path, ARP_REPLY)
     port.kind = socket.PACKET_OUTGOING
-    rows = told(wire, port, path, *[ARP_REPLY] * (SILENT_MIN + 3))
+    rows = observed_rows(wire, port, path, *[ARP_REPLY] * (SILENT_MIN + 3))
     assert [row["answers"] for row in rows] == [False]
 
 
@@ -96,5 +98,5 @@ def test_two_missing_answers_are_no_silence(port: FakePort, tmp_path: Path) -> N
     """A busy machine answers late."""
     path = tmp_path / "journal"
     wire = ArpProber("alpha", "p-alpha", VIP, Journal(path))
-    told_nothing = (*[b""] * (SILENT_MIN - 1), ARP_REPLY) * 4
-    assert told(wire, port, path, *told_nothing) == []
+    no_answers = (*[b""] * (SILENT_MIN - 1), ARP_REPLY) * 4
+    assert observed_rows(wire, port, path, *no_answers) == []

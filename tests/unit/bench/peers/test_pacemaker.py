@@ -28,7 +28,7 @@ def test_pacemaker_is_not_well_when_anything_is_missing() -> None:
     assert not pacemaker.is_well(_monitor(role="Stopped"))
 
 
-def test_corosync_is_told_its_token() -> None:
+def test_the_corosync_configuration_sets_the_token_timeout() -> None:
     """That is what the variants differ in, and the nodes have the names of the laboratory."""
     conf = pacemaker.corosync_conf(ADDRESSES, pacemaker.TUNED)
     assert "token: 300\n" in conf

@@ -5,7 +5,7 @@ from bench.peers import pgpool
 ADDRESSES = {"alpha": "10.77.0.11", "beta": "10.77.0.12", "gamma": "10.77.0.13"}
 
 
-def test_pgpool_is_told_all_nodes() -> None:
+def test_the_configuration_lists_all_nodes() -> None:
     """The file is the same on each but for the folder; a small file says which it is."""
     text = pgpool.text(ADDRESSES, "/home", pgpool.DEFAULT)
     assert "wd_heartbeat_deadtime = 30" in text
