@@ -122,8 +122,9 @@ part-integration::
 part-scenarios::
 	$(PYTEST) tests/scenarios
 
+# The shortest run whose coverage of faults is checked. `make long` begins with the same seeds.
 part-simulation::
-	nice -n 19 $(PY) -m tests.simulation --hours 2 --jobs $(JOBS)
+	nice -n 19 $(PY) -m tests.simulation --hours 1 --jobs $(JOBS)
 
 part-promises::
 ifneq ($(ROOT),)
