@@ -19,15 +19,15 @@ def test_failing_providers_keep_all_invariants(seed: int) -> None:
     world, rng = World(replace(draw(seed), failback=True)), Random(seed)
     states = set()
 
-    def report() -> None:
+    def post_random_result() -> None:
         process = rng.choice(world.machines).node
         if process is not None and world.is_faulting:
             state, failure = process.node.state.value, rng.choice(("", "unknown"))
             row = external.AddressRow("elsewhere", failure, has_arrived=state == "COORDINATOR")
             states.add(state)
             process.post(FactReported(external.TOPIC, external.encode({"web": row})))
-        world.heap.after(rng.randrange(SECOND // 2), report)
+        world.heap.after(rng.randrange(SECOND // 2), post_random_result)
 
-    world.heap.after(0, report)
+    world.heap.after(0, post_random_result)
     world.run()
     assert "STANDBY" in states
