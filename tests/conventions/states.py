@@ -38,6 +38,7 @@ def render() -> str:
         "# States",
         "",
         "Generated from `TABLE` in `watchdog/core/states.py` by `make fix`; do not edit.",
+        "[Concepts](../concepts.md#the-states-of-a-node) has a simpler diagram for operators.",
         "A candidate has no state of its own: it is in STANDBY.",
         "[election.md](election.md#7-states-and-events) has the details of some transitions.",
         "",
