@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Self
 
-from watchdog.system import procfs as stolen
+from watchdog.system import procfs
 
 EVERY_S: Final = 0.1
 WITHIN_S: Final = 1.0
@@ -33,7 +33,7 @@ def lost_ms(before: Sequence[Sample], now: Sample) -> int:
     """
     return max(
         (
-            stolen.most_steal_ms(one.stolen, now.stolen) // max(1, math.ceil(now.at_s - one.at_s))
+            procfs.most_steal_ms(one.stolen, now.stolen) // max(1, math.ceil(now.at_s - one.at_s))
             for one in before
         ),
         default=0,
@@ -43,7 +43,7 @@ def lost_ms(before: Sequence[Sample], now: Sample) -> int:
 class Sampler:
     """Reads the counters during a `with` block, and whenever it is asked."""
 
-    def __init__(self, read: Callable[[], Counters] = stolen.read_steal) -> None:
+    def __init__(self, read: Callable[[], Counters] = procfs.read_steal) -> None:
         self._read = read
         self._kept: list[Sample] = []
         self._worst = 0

@@ -19,13 +19,13 @@ from pathlib import Path
 from tests.system.failures import FailureClassifier
 from tests.system.file_queue import FileQueue
 from tests.system.stall_sampler import Sampler
-from watchdog.system import cpu_steal as stolen
+from watchdog.system import procfs
 
 def pytest_addoption(parser):
     parser.addoption("--failed-to")
 
 def pytest_configure(config):
-    read = partial(stolen.read, "stat")
+    read = partial(procfs.read_steal, "stat")
     config.pluginmanager.register(FailureClassifier(lambda item: True, lambda: Sampler(read)))
     if Path(".claims").exists():
         config.pluginmanager.register(FileQueue(Path(".claims"), lane=0))
