@@ -10,7 +10,7 @@ from tests.fuzz.engine import Target
 PLACES: Final = {
     "frames": "peers:frames",
     "codec": "peers:codec",
-    "wills": "datagrams:wills",
+    "wills": "datagrams:exit_releases",
     "rounds": "datagrams:rounds",
     "unsealed": "datagrams:unsealed",
     "link-probes": "datagrams:link_probes",
