@@ -189,7 +189,13 @@ def test_a_split_at_layer_2_heals_behind_a_firewall_and_is_reported() -> None:
         for name in pair.names:
             wait_warning(pair, name, "SPLIT_BRAIN")
         pair.wait("a link", lambda: pair.status(leader)["quorum"]["have"] == 2, PATIENCE_S)
-        said = " ".join(quorumdog(pair, leader, "why").stdout.split())
+
+        def why() -> str:
+            return " ".join(quorumdog(pair, leader, "why").stdout.split())
+
+        # Heartbeats can restore the quorum before the connection that carries the history is back.
+        pair.wait("its history", lambda: f"what happened on {standby}" not in why(), PATIENCE_S)
+        said = why()
         assert f"split brain: both {leader} and {standby} held the VIPs from" in said
 
 
