@@ -17,8 +17,8 @@ from bench.peers.faults import FAULTS, LASTS_S, LINGER_S, Fault, Peer
 from bench.peers.testbed import PeerTestbed
 from bench.peers.variants import Variant
 from harness.hosts import NAMES
-from watchdog.cli.demo.cluster import children
 from watchdog.cli.demo.lab import VIP
+from watchdog.cli.demo.scenario import children
 
 PAIR: Final = NAMES[:2]
 ROUTER: Final = "router"

@@ -20,8 +20,8 @@ from bench.peers.analysis import judge
 from bench.peers.testbed import PeerTestbed, open_testbed
 from harness.hosts import NODES
 from ipc.client import call
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import VIP, Interrupt, LabError
+from watchdog.cli.demo.scenario import RunningNode
 from watchdog.system.libc import PR_SET_CHILD_SUBREAPER
 
 REPS: Final = 5

@@ -17,10 +17,9 @@ from harness.hosts import NODES, create_hosts
 from harness.journal_reader import JournalReader
 from harness.lab import FaultLab
 from harness.processes import REPOSITORY
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import Interrupt, bridge_port, run
 from watchdog.cli.demo.observer import ObserverSpec, now_ns
-from watchdog.cli.demo.scenario import ObserverProcess
+from watchdog.cli.demo.scenario import ObserverProcess, RunningNode
 
 EXAMPLE: Final = REPOSITORY / "examples/bgp"
 ROUTER: Final = "router"

@@ -19,10 +19,16 @@ from harness.hosts import NAMES, Hosts, create_hosts
 from harness.journal_reader import JournalReader
 from harness.safety import Check, SafetyViolation, guarded
 from watchdog.cli.demo import timeline
-from watchdog.cli.demo.cluster import NODE_MODULE, DemoCluster, DemoServices, RunningNode, runs
 from watchdog.cli.demo.lab import VIP, VIP6, Interrupt, TooLateError
 from watchdog.cli.demo.observer import Journal, ObserverSpec
-from watchdog.cli.demo.scenario import ObserverProcess
+from watchdog.cli.demo.scenario import (
+    NODE_MODULE,
+    DemoCluster,
+    DemoServices,
+    ObserverProcess,
+    RunningNode,
+    runs,
+)
 from watchdog.guardian import directories
 from watchdog.log import history_writer
 

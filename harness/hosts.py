@@ -13,9 +13,8 @@ from typing import Any, Final
 from harness import leftovers
 from harness.lab import FaultLab
 from harness.release import use_release
-from watchdog.cli.demo.cluster import ClusterLayout, DemoCluster
 from watchdog.cli.demo.lab import Interrupt
-from watchdog.cli.demo.scenario import built
+from watchdog.cli.demo.scenario import ClusterLayout, DemoCluster, built
 from watchdog.cli.setup.kernel import best_scheduling
 
 NAMES: Final = ("alpha", "beta", "gamma", "delta", "epsilon")

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from harness.processes import REPOSITORY
-from watchdog.cli.demo.cluster import DemoCluster
+from watchdog.cli.demo.scenario import DemoCluster
 
 V0_2_0: Final = "9795431b"
 V0_3_0: Final = "e8f70936"

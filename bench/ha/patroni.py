@@ -15,8 +15,8 @@ from typing import Any, Final, NamedTuple
 from bench.ha.testbed import DatabaseTestbed
 from harness.hosts import NODES
 from harness.postgresql import AS_OWNER, PORT, USER, postgresql
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import LabError
+from watchdog.cli.demo.scenario import RunningNode
 
 VERSION: Final = "4.1.5"
 PROGRAM: Final = Path(f"/var/cache/quorumdog-tests/patroni-{VERSION}/bin/patroni")

@@ -18,9 +18,9 @@ from bench.ha.insert_client import CREATE, IDLE_MS, Commit, Writer
 from bench.peers import cost
 from harness.hosts import NODES, Hosts, create_hosts
 from harness.postgresql import USER, Instance, postgresql, psql, run_as_owner
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import Interrupt, LabError, pids, run
 from watchdog.cli.demo.observer import now_ns
+from watchdog.cli.demo.scenario import RunningNode
 
 FOLDER: Final = "/var/tmp"
 DATA: Final = "pg"

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 
 from bench.peers.testbed import PeerTestbed
 from harness.hosts import NODES
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import INTERFACE, VIP
+from watchdog.cli.demo.scenario import RunningNode
 
 PACKAGES: Final = ("keepalived",)
 PRIORITIES: Final = dict(zip(NODES, (102, 101, 100), strict=True))

@@ -13,8 +13,8 @@ from xml.etree import ElementTree as ET
 
 from bench.peers.testbed import PeerTestbed
 from harness.hosts import NODES
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import VIP, LabError, run
+from watchdog.cli.demo.scenario import RunningNode
 
 PACKAGES: Final = ("corosync", "pacemaker", "resource-agents")
 LOOK_S: Final = 0.5

@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 
 from bench.peers.testbed import PeerTestbed
 from harness.hosts import NODES
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, INTERFACE, VIP, LabError
+from watchdog.cli.demo.scenario import RunningNode
 
 PACKAGES: Final = ("pgpool2",)
 STARTS_MAX: Final = 4

@@ -3,8 +3,8 @@
 from typing import Final
 
 from bench.peers.testbed import PIDFILE, PeerTestbed
-from watchdog.cli.demo.cluster import PIDFILE as WATCHED
 from watchdog.cli.demo.lab import VIP, run
+from watchdog.cli.demo.scenario import PIDFILE as WATCHED
 
 PACKAGES: Final = ()
 assert PIDFILE == WATCHED

@@ -17,9 +17,9 @@ from bench.peers.analysis import State
 from bench.peers.observer import Spec
 from harness.hosts import NODES, Hosts, create_hosts
 from harness.processes import HelperProcess
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import NETNS_FOLDER, VIP, Interrupt, LabError
 from watchdog.cli.demo.observer import Journal, now_ns, read_journal
+from watchdog.cli.demo.scenario import RunningNode
 
 END_S: Final = 5.0
 PIDFILE: Final = "service.pid"

@@ -25,8 +25,8 @@ from tests.support import REPOSITORY
 from watchdog.cli.group import main
 from watchdog.config.options import OPTIONS
 from watchdog.web.answers import ROUTES
-from watchdog.web.pages import PATHS
 from watchdog.web.series import SERIES
+from watchdog.web.server import PATHS
 
 LOG_METHODS = {"info", "warning", "error", "note", "log", "_line", "say", "log_event"}
 MINIMAL_CONFIG = """

@@ -187,7 +187,6 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
 PURE = (
     "watchdog.masking",
     "watchdog.resources.agents.calls",
-    "watchdog.resources.agents.clones",
     "watchdog.resources.agents.metadata",
     "watchdog.resources.agents.fence_checks",
     "watchdog.status.services",
@@ -213,7 +212,6 @@ PURE = (
     "watchdog.guardian.network.arp",
     "watchdog.guardian.network.nft_codec",
     "watchdog.shell.probes.results",
-    "watchdog.shell.views.health",
     "watchdog.shell.views.pgpool",
     "watchdog.shell.views.status",
     "watchdog.web.answers",
@@ -275,7 +273,7 @@ CORE_STDLIB = (
 LATE_IMPORTS = (
     "watchdog.cli",
     "lifecheck.probes",
-    "watchdog.resources.postgresql.tasks.route_finder",
+    "watchdog.resources.postgresql.tasks.logins",
     "watchdog.system.executables",
     "watchdog.authkey",
 )

@@ -33,9 +33,9 @@ from tests.nemesis.production import KEEP_MIB
 from tests.nemesis.servers import TABLE, DatabaseWorkload
 from tests.nemesis.verdict import Edge, Record, Span, holding, overlaps
 from tests.support import REPOSITORY
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import LabError, TooLateError, pids
 from watchdog.cli.demo.observer import now_ns
+from watchdog.cli.demo.scenario import RunningNode
 from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
 

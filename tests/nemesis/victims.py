@@ -15,7 +15,7 @@ from typing import Final
 
 from harness.deadlines import expect_in_time
 from tests.nemesis.testbed import NemesisTestbed
-from watchdog.cli.demo.cluster import children, runs
+from watchdog.cli.demo.scenario import children, runs
 
 UNIFIED: Final = "/sys/fs/cgroup/unified"
 CGROUP2: Final = "/sys/fs/cgroup"

@@ -4,7 +4,7 @@ import subprocess
 from dataclasses import replace
 
 from harness.cluster import SystemCluster
-from watchdog.cli.demo.cluster import ClusterLayout
+from watchdog.cli.demo.scenario import ClusterLayout
 
 VERB_S = 40.0
 

@@ -95,7 +95,7 @@ RECOVERY: Final = {
         "Form a cluster without missing or lost nodes.",
     ),
     "accept": (
-        "watchdog.cli.operations.accept",
+        "watchdog.cli.operations.recovery:accept_command",
         "Adopt the configured member list at the next start.",
     ),
 }

@@ -1,4 +1,10 @@
-"""Runs a resource manager as a process: start-up, logging and the connection to the election."""
+"""Runs a resource manager as a process: start-up, logging and the connection to the election.
+
+Sends the requests of a resource manager to the privileged (guardian) process.
+
+Each request gets one reply. The client never reconnects, because a resource manager is killed when
+the guardian exits.
+"""
 
 import argparse
 import asyncio
@@ -10,8 +16,15 @@ import traceback
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.child.guardian_client import GuardianClient
 from watchdog.child.node_link import NodeLink
+from watchdog.child.packets import (
+    PACKET_SIZE_MAX,
+    FromKeeper,
+    PacketError,
+    RequestEnded,
+    pack,
+    unpack_to_keeper,
+)
 from watchdog.child.resource_api import KEEPER, VIEW_EVENT, ClusterView, ResourceManager
 from watchdog.child.startup import make_undumpable, read
 from watchdog.log.history_sink import HistorySink
@@ -19,6 +32,59 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanUpdate, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, IpcPlan, Plan, parse_plan
 from watchdog.system import libc
+
+BURST: Final = 64
+
+
+class GuardianClient:
+    """Sends requests to the guardian and awaits their replies. Needs a running event loop."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        connection.setblocking(False)
+        self._connection = connection
+        self._ticket = 0
+        self._waiting: dict[int, asyncio.Future[RequestEnded]] = {}
+
+    async def ask(self, request: FromKeeper) -> str:
+        """Send a request and wait for its reply; return the error message, or "" on success.
+
+        The caller must apply a timeout. Raises OSError.
+        """
+        loop = asyncio.get_running_loop()
+        self._ticket += 1
+        ticket, answer = self._ticket, loop.create_future()
+        if not self._waiting:
+            loop.add_reader(self._connection, self._receive)
+        self._waiting[ticket] = answer
+        try:
+            self._connection.send(pack(request._replace(ticket=ticket)))
+            ended = await answer
+        finally:
+            del self._waiting[ticket]
+            if not self._waiting:
+                loop.remove_reader(self._connection)
+        return "" if ended.ok else ended.detail or "refused by the guardian"
+
+    def _receive(self) -> None:
+        for _ in range(BURST):
+            try:
+                data = self._connection.recv(PACKET_SIZE_MAX)
+            except OSError:
+                return None
+            if not data:
+                return self._fail()
+            with contextlib.suppress(PacketError):  # ignore packets of a newer version
+                ended = unpack_to_keeper(data)
+                answer = self._waiting.get(ended.ticket)
+                if answer is not None and not answer.done():
+                    answer.set_result(ended)
+        return None
+
+    def _fail(self) -> None:
+        for answer in self._waiting.values():
+            if not answer.done():
+                answer.set_exception(ConnectionResetError("the guardian has exited"))
+
 
 DESCRIPTORS: Final = ("plan", "guard", "memory", "history", "reload")
 REPEAT_S: Final = 5.0

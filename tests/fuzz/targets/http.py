@@ -26,8 +26,7 @@ from watchdog.web.collector import HistoryClient, OtherNodes, PageCollector
 from watchdog.web.connection_limiter import ClientConnection, ConnectionLimiter
 from watchdog.web.log import HTTP, LibraryLog, WebLog
 from watchdog.web.node_client import NodeClient, StatusResult
-from watchdog.web.pages import HttpRoutes
-from watchdog.web.server import HttpServer
+from watchdog.web.server import HttpRoutes, HttpServer
 
 CODES: Final = frozenset({200, 404, 405, 503})
 LOCAL: Final = HttpPlan("127.0.0.1", 8780)

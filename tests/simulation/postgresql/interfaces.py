@@ -24,7 +24,6 @@ from watchdog.resources.postgresql import (
     markers,
     monitor,
     postmaster,
-    recovery,
     registration,
 )
 from watchdog.resources.postgresql.rules import synchronous, wal
@@ -84,19 +83,19 @@ class SimulatedSession:
             case monitor.QUERY:
                 specific = _standby_facts if instance.in_recovery else _primary_facts
                 return json.dumps(_settings(server)), json.dumps(specific(server))
-            case recovery.RECEIVER:
+            case controller.RECEIVER:
                 return (str(instance.receiver.pid),) if instance.receiver else ()
-            case recovery.IN_RECOVERY:
+            case controller.IN_RECOVERY:
                 return ("t" if instance.in_recovery else "f",)
             case controller.WRITERS:
                 return "0", "0"
-            case controller.LOGICAL_SENDERS | recovery.TERMINATE_SLOT_SYNC:
+            case controller.LOGICAL_SENDERS | controller.TERMINATE_SLOT_SYNC:
                 return (None,)
             case "SHOW synchronous_standby_names":
                 return (server.machine.database.standby_names,)
             case "CHECKPOINT":
                 server.checkpoint()
-            case recovery.TERMINATE_CONFLICTS:
+            case controller.TERMINATE_CONFLICTS:
                 if instance.wait_event == "RecoveryConflictSnapshot":
                     instance.query_until_ns = 0
             case "SELECT pg_wal_replay_resume()":

@@ -16,7 +16,7 @@ from harness.cluster import SystemCluster, run_cluster
 from tests.system.failover import planted
 from tests.system.network.test_loss import UDP, weather
 from tests.system.observers import scenario
-from watchdog.cli.demo.cluster import RunningNode
+from watchdog.cli.demo.scenario import RunningNode
 
 pytestmark = pytest.mark.root
 LEADERS = ("alpha", "beta")

@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 from harness.cluster import SystemCluster
 from harness.safety import SafetyViolation
 from tests.system.observers import SECOND
-from watchdog.cli.demo.cluster import children
 from watchdog.cli.demo.observer import inside, now_ns
+from watchdog.cli.demo.scenario import children
 
 PORT: Final = 8780
 TABLES: Final = f'[http]\nlisten = "0.0.0.0:{PORT}"'

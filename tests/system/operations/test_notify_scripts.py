@@ -10,8 +10,8 @@ import pytest
 from harness.cluster import run_cluster
 from tests.system.network.test_external import cloud_cluster, expect_serving
 from tests.system.operator_actions import quorumdog
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import VIP
+from watchdog.cli.demo.scenario import RunningNode
 from watchdog.guardian.programs import processes
 
 pytestmark = pytest.mark.root

@@ -13,7 +13,7 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from tests.system.observers import Scenario, scenario
 from tests.system.operator_actions import configure, is_back, members_only, restart
-from watchdog.cli.demo.cluster import ClusterLayout
+from watchdog.cli.demo.scenario import ClusterLayout
 
 pytestmark = pytest.mark.root
 LONGER = '[timing]\nsoft = "1100ms"'

@@ -13,8 +13,7 @@ from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo
 from watchdog.resources.postgresql.session import PgSession
-from watchdog.resources.postgresql.tasks.login_probe import LoginProbe
-from watchdog.resources.postgresql.tasks.route_finder import RouteFinder
+from watchdog.resources.postgresql.tasks.logins import LoginProbe, RouteFinder
 from watchdog.resources.postgresql.tasks.settings_reconciler import SettingsReconciler
 
 USER: Final = "postgres"

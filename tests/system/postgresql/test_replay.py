@@ -12,7 +12,7 @@ from harness.safety import expect_safe
 from tests.system.postgresql.test_cluster import lose, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import postmaster
-from watchdog.resources.postgresql.recovery import RELOADS_SINCE
+from watchdog.resources.postgresql.controller import RELOADS_SINCE
 
 pytestmark = pytest.mark.root
 ANY_ONE = "ANY 1 (alpha, beta, gamma)"

@@ -16,10 +16,10 @@ from harness.safety import expect_safe
 from tests.system.postgresql.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
 from tests.system.postgresql.servers import Servers
 from watchdog.resources.postgresql import controller, session
-from watchdog.resources.postgresql.recovery import ArchiveProbe
+from watchdog.resources.postgresql.controller import ArchiveProbe
 from watchdog.resources.postgresql.rules import conninfo, streaming, wal
 from watchdog.resources.postgresql.rules.server import position_of
-from watchdog.resources.postgresql.tasks import route_finder, settings_reconciler
+from watchdog.resources.postgresql.tasks import logins, settings_reconciler
 
 pytestmark = pytest.mark.root
 SETTINGS = """
@@ -38,7 +38,7 @@ SLOTS = "SELECT slot_name, active FROM pg_replication_slots ORDER BY 1"
 @pytest.fixture
 def pair(make_servers, monkeypatch: pytest.MonkeyPatch) -> ReplicatingPair:
     """`b` streams from `a`. The user `repl` needs a password, and no host name resolves."""
-    monkeypatch.setattr(route_finder, "resolve", lambda host: [host] * conninfo.is_address(host))
+    monkeypatch.setattr(logins, "resolve", lambda host: [host] * conninfo.is_address(host))
     monkeypatch.setattr(socket, "gethostbyaddr", lambda address: (address, [], [address]))
     servers = make_servers(SETTINGS)
     servers.ask("a", f"CREATE USER repl REPLICATION PASSWORD {conninfo.literal(PASSWORD)}")
@@ -173,7 +173,7 @@ def test_a_running_server_gets_what_it_lacks(pair) -> None:
 def test_a_probe_that_ends_after_a_disconnect_does_not_reconnect(pair, monkeypatch) -> None:
     pair.restart("b", cluster_name="15/main")  # so the probe wants to change primary_conninfo
     pair.restart_keepers(rejoin="off")  # one login, so one disconnect
-    standby, query = pair.keepers["b"], route_finder.query_peer
+    standby, query = pair.keepers["b"], logins.query_peer
 
     async def overtaken(*arguments):
         answer = await query(*arguments)
@@ -181,7 +181,7 @@ def test_a_probe_that_ends_after_a_disconnect_does_not_reconnect(pair, monkeypat
         return answer
 
     with monkeypatch.context() as patch:
-        patch.setattr(route_finder, "query_peer", overtaken)
+        patch.setattr(logins, "query_peer", overtaken)
         standby.state.primary, standby.state.peers = "a", {"a": {}}
         asyncio.run(standby.probe.probe())
     pair.restart_keepers()

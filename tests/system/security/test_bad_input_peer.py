@@ -18,9 +18,9 @@ from tests.system.security.attackers import IdleConnections, Insider, dial, hell
 from tests.system.security.refusal_checks import CLOSED_S, refused, steady
 from tests.system.security.testbed import CLUSTER, NodeSettings, SecurityTestbed, opened
 from watchdog.cli.demo import lab as labs
-from watchdog.cli.demo.cluster import PORT
 from watchdog.cli.demo.lab import INTERFACE, SUBNET
 from watchdog.cli.demo.observer import inside
+from watchdog.cli.demo.scenario import PORT
 from watchdog.shell.transport.sockets import PER_ADDRESS_MAX
 from watchdog.wire import codec
 from watchdog.wire.seal import is_round

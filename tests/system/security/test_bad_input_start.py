@@ -23,8 +23,8 @@ from tests.support import REPOSITORY
 from tests.system.security.refusal_checks import steady
 from tests.system.security.testbed import NodeSettings, SecurityTestbed, make_folder, opened
 from watchdog.cli.demo import lab as labs
-from watchdog.cli.demo.cluster import PORT
 from watchdog.cli.demo.observer import inside
+from watchdog.cli.demo.scenario import PORT
 
 pytestmark = pytest.mark.root
 

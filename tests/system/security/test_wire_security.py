@@ -27,7 +27,7 @@ from tests.system.security.attackers import (
 )
 from tests.system.security.refusal_checks import CLOSED_S, refused
 from tests.system.security.testbed import CLUSTER, NodeSettings, SecurityTestbed, make_key, opened
-from watchdog.cli.demo.cluster import PORT
+from watchdog.cli.demo.scenario import PORT
 from watchdog.core.messages import MaintenanceEntry
 
 pytestmark = pytest.mark.root

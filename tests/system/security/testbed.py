@@ -18,8 +18,8 @@ from harness.hosts import create_hosts
 from harness.safety import SafetyViolation
 from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.demo import lab as labs
-from watchdog.cli.demo.cluster import ClusterLayout, RunningNode, stop_all
 from watchdog.cli.demo.lab import VIP
+from watchdog.cli.demo.scenario import ClusterLayout, RunningNode, stop_all
 from watchdog.cli.setup.kernel import best_scheduling
 
 CLUSTER: Final = "demo"

@@ -16,8 +16,8 @@ from harness.cluster import run_cluster
 from harness.processes import put_script
 from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import AGENT, FENCE, Managed, table
-from watchdog.cli.demo.cluster import RunningNode
 from watchdog.cli.demo.lab import VIP, LabError, run
+from watchdog.cli.demo.scenario import RunningNode
 from watchdog.guardian.resources import service_groups
 
 pytestmark = pytest.mark.root

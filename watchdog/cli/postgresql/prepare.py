@@ -28,7 +28,7 @@ from watchdog.resources.postgresql.admin.installation import Installation, LastS
 from watchdog.resources.postgresql.admin.preparing import Preparer, copy_warnings, require_space
 from watchdog.resources.postgresql.rules import preparation, requirements
 from watchdog.resources.postgresql.rules.preparation import Preparation, Request, ServerFacts
-from watchdog.resources.postgresql.tasks import route_finder
+from watchdog.resources.postgresql.tasks import logins
 
 SYNCHRONOUS_HELP: Final = "Make commits wait for N standbys, once that many stream; 0 turns it off."
 REPEAT: Final = "once that is corrected, repeat this command: it does only the remaining steps"
@@ -113,7 +113,7 @@ def _request(local: ServerNode, choices: Choices) -> Request:
         )
     vips, hosts = [vip.address for vip in local.plan.vips], {}
     for name, host in (table.hosts or {}).items():
-        hosts[name] = [one for one in route_finder.resolve(host) if one not in vips]
+        hosts[name] = [one for one in logins.resolve(host) if one not in vips]
         if name in local.servers and not hosts[name]:
             raise AdminError(
                 f"{host} does not resolve, or is a VIP\ncorrect hosts.{name} in [postgresql]"

@@ -97,7 +97,7 @@ def try_check(
     Exit code: 0 the check would be UP, 1 DOWN, 2 errors or no such check, 3 no file.
     """
     installation.require_system_calls()
-    from watchdog.cli.workloads.check_test import run_check
+    from watchdog.cli.workloads.checks import run_check
 
     above = _above(ctx)
     run_check(name, file or above["file"], (*above["settings"], *settings), user)
@@ -131,7 +131,7 @@ def change(
     Exit code: 0 done, 1 refused (the reason is printed), 2 no such key or value, 3 no daemon.
     With --all, 1 also if a node has not confirmed it; the others keep the change.
     """
-    from watchdog.cli.workloads.check_change import set_check
+    from watchdog.cli.workloads.checks import set_check
 
     set_check(_daemon(ctx, file, socket), name, changes, is_all=is_all)
 
@@ -149,7 +149,7 @@ def restore(
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 no daemon.
     """
-    from watchdog.cli.workloads.check_change import reset_check
+    from watchdog.cli.workloads.checks import reset_check
 
     reset_check(_daemon(ctx, file, socket), name, is_all=is_all)
 

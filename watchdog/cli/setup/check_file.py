@@ -18,13 +18,12 @@ from typing import Final
 from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.common import clusters
 from watchdog.cli.common.configured import flags_of
-from watchdog.cli.setup.conflicts import shared
 from watchdog.cli.setup.kernel import (
     audit_problem,
     is_recorded,
     scheduling_refusal,
 )
-from watchdog.cli.setup.preflight import VALIDATORS, ConfigReport, is_key_hidden, preflight
+from watchdog.cli.setup.preflight import VALIDATORS, ConfigReport, is_key_hidden, preflight, shared
 from watchdog.config.budget import budget, failover_ms, summary
 from watchdog.config.derived import final_weights, socket_path
 from watchdog.config.errors import EXIT_INVALID, ConfigDiagnostic, ConfigError, OptionProblem

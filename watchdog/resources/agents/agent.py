@@ -26,6 +26,7 @@ from watchdog.resources.agents.calls import (
     AgentContext,
     AgentResult,
     CallExit,
+    CloneEvent,
     State,
     StatusText,
     call_for,
@@ -34,7 +35,6 @@ from watchdog.resources.agents.calls import (
     secrets_of,
     systemctl,
 )
-from watchdog.resources.agents.clones import CloneEvent
 from watchdog.resources.agents.systemd import UnitFamily, UnitStatus, useful_line
 from watchdog.timing import clock
 

@@ -11,11 +11,10 @@ from watchdog.child.startup import die_with_the_guardian
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.resources.postgresql import markers
-from watchdog.resources.postgresql.controller import ServerController
+from watchdog.resources.postgresql.controller import ArchiveProbe, ServerController
 from watchdog.resources.postgresql.files import DivergedWalLog
 from watchdog.resources.postgresql.keeper import BackgroundTask, Keeper, KeeperStateFile
 from watchdog.resources.postgresql.monitor import ServerMonitor
-from watchdog.resources.postgresql.recovery import ArchiveProbe
 from watchdog.resources.postgresql.registration import AdminRequests, PostmasterRegistration
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState, ServerMembers
@@ -25,9 +24,8 @@ from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.tasks.disk_probe import DiskProbe
 from watchdog.resources.postgresql.tasks.drift_probe import DriftProbe
-from watchdog.resources.postgresql.tasks.login_probe import LoginProbe
+from watchdog.resources.postgresql.tasks.logins import LoginProbe, RouteFinder
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
-from watchdog.resources.postgresql.tasks.route_finder import RouteFinder
 from watchdog.resources.postgresql.tasks.settings_reconciler import (
     MemberAdmission,
     SettingsReconciler,

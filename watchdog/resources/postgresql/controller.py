@@ -3,28 +3,336 @@
 A clean shutdown interrupts clients as briefly as possible. The checkpoint and the wait for open
 write transactions come first, while clients keep working. Only then is a fast shutdown requested,
 which completes when the standbys have received all WAL.
+
+Controls recovery on the running local standby: its WAL receiver, its replay, its promotion.
+
+PostgreSQL reports none of these changes as an event, so each is polled. The caller limits the wait.
+
+Recovery also reads the WAL archive, which may have died with the primary. `ArchiveProbe` regularly
+times `restore_command`, suspends it in a failover, and enables it again if it responds. The server
+runs the command, so it has the environment that it would have in a failover.
 """
 
 import asyncio
 import contextlib
 import os
+import shlex
 import signal
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from watchdog.resources.postgresql import files, postmaster, recovery
-from watchdog.resources.postgresql.monitor import ServerMonitor, in_thread
+from watchdog.log.writer import LogWriter
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.monitor import IS_CONFLICT, ServerMonitor, in_thread, query_state
 from watchdog.resources.postgresql.postmaster import Postmaster
-from watchdog.resources.postgresql.recovery import ArchiveProbe
 from watchdog.resources.postgresql.registration import AdminRequests, PostmasterRegistration
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules import actions, synchronous
+from watchdog.resources.postgresql.rules import actions, synchronous, wal
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult
-from watchdog.resources.postgresql.rules.server import ServerState
+from watchdog.resources.postgresql.rules.conninfo import literal
+from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.wal import SHUT_DOWN, ControlData
-from watchdog.resources.postgresql.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.session import (
+    PG_ERRORS,
+    PgRefusedError,
+    PgSession,
+    rewrite_auto_conf,
+)
+from watchdog.system import procfs
+
+RECOVERY_POLL_S: Final = 0.005
+TERMINATE_EVERY_S: Final = 0.05
+"""How often a promotion looks for sessions that hold it up. Searching more often would compete with
+the promotion for CPU time."""
+REPLAY_S: Final = 1.0
+"""How long to wait for a restarted standby to find the end of its WAL before a failover."""
+STALL_S: Final = 3.0
+"""How long a transfer between two standbys may make no progress."""
+STALL_SYNCS: Final = 8
+"""On a slow disk, STALL_S is raised to this many syncs. A new WAL segment takes several."""
+RECEIVER: Final = "SELECT pid FROM pg_stat_wal_receiver"
+IN_RECOVERY: Final = "SELECT pg_is_in_recovery()"
+STARTUP: Final = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"
+OWN_BACKEND: Final = "SELECT pg_backend_pid(), current_setting('restart_after_crash')"
+TERMINATE_SLOT_SYNC: Final = """
+SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+WHERE backend_type = 'slotsync worker'
+   OR (backend_type = 'client backend' AND lower(wait_event) LIKE 'libpqwalreceiver%')
+"""
+"""SQL: terminates the slot synchronization worker, and sessions in `pg_sync_replication_slots()`. A
+promotion waits for them. While they wait for a dead primary, they ignore a reload, and in some
+releases also the promotion."""
+TERMINATE_CONFLICTS: Final = f"""
+SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+WHERE backend_type = 'client backend' AND (xact_start IS NOT NULL OR backend_xmin IS NOT NULL)
+  AND NOT (application_name = 'quorumdog' AND usename = session_user)
+  AND EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND {IS_CONFLICT})
+"""  # noqa: S608 only a constant is inserted
+"""SQL: terminates all open transactions if a query blocks replay. PostgreSQL does not show which
+one conflicts, and a cancel request would not end one that is idle."""
+
+
+async def stop_receiver(session: PgSession) -> None:
+    """Terminate the WAL receiver, which flushes what it has written.
+
+    A reload is not enough: the startup process restarts the receiver only when it needs more WAL.
+    """
+    while row := await session.ask(RECEIVER):
+        with contextlib.suppress(ProcessLookupError):
+            for number in (signal.SIGTERM, signal.SIGCONT):
+                os.kill(int(row[0] or ""), number)
+        await asyncio.sleep(RECOVERY_POLL_S)
+
+
+async def final_position(session: PgSession, data: Path) -> ServerState:
+    """Stop the WAL receiver, and return the standby's state with its last WAL position.
+
+    `primary_conninfo` must already point to an unreachable host.
+    """
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + REPLAY_S
+    while True:
+        await stop_receiver(session)
+        server = await query_state(session, data)
+        if server.role is not ServerRole.STANDBY:
+            raise ValueError("the server is not a standby")
+        is_replaying = server.replay in (ReplayState.IDLE, ReplayState.RUNNING)
+        is_held_up = not is_replaying or loop.time() > deadline
+        if not server.is_streaming and (server.is_end_known or is_held_up):
+            return server
+        await asyncio.sleep(RECOVERY_POLL_S)
+
+
+async def wait_for_wal(session: PgSession, data: Path, position: int, sync_s: float = 0) -> None:
+    """Wait until the standby has flushed `position`. Raises TimeoutError if it stalls.
+
+    `sync_s` is the time that a slow disk needs for a sync.
+    """
+    stall_s = max(STALL_S, STALL_SYNCS * sync_s)
+    loop = asyncio.get_running_loop()
+    reached, deadline = 0, 0.0
+    while reached < position:
+        server = await query_state(session, data)
+        if server.position > reached:
+            reached, deadline = server.position, loop.time() + stall_s
+        elif loop.time() > deadline:
+            raise TimeoutError(f"no WAL arrived for {stall_s:g} s")
+        await asyncio.sleep(RECOVERY_POLL_S)
+
+
+async def restore_calls(session: PgSession) -> set[int]:
+    """Return the pids of the calls of the real `restore_command` that replay is waiting for."""
+    startup = [int(pid or 0) for pid in await session.ask(STARTUP)]
+    children = (pid for pid in procfs.pids() if (one := procfs.stat(pid)) and one.parent in startup)
+    return {
+        pid
+        for pid in children
+        # Until its exec, a child has the title of the startup process.
+        if (command := procfs.command(pid)) and not command.startswith(b"postgres: ")
+        if wal.SUSPENDED_RESTORE.encode() not in command
+    }
+
+
+async def wait_for_reload(session: PgSession, data: Path) -> None:
+    """Wait until the startup process cannot end recovery with the suspended `restore_command`.
+
+    It reloads its settings after each wait and each record, and asks the archive once more before
+    it obeys a promotion.
+    """
+    first = server = await query_state(session, data)
+    while server.replay is ReplayState.RUNNING and not await restore_calls(session):
+        if server.position - server.backlog > first.position - first.backlog:
+            return
+        await asyncio.sleep(RECOVERY_POLL_S)
+        server = await query_state(session, data)
+
+
+async def restart_replay(session: PgSession) -> None:
+    """Make the postmaster restart its children, which ends `session` and a hung `restore_command`.
+
+    Killing only the command would shut the server down. All WAL on disk is replayed afterwards.
+    """
+    pid, restarts = await session.ask(OWN_BACKEND)
+    if restarts == "on":
+        os.kill(int(pid or ""), signal.SIGQUIT)
+        await session.ended()
+
+
+async def promote(session: PgSession) -> None:
+    """Promote the standby and wait for it. A promotion overrides paused or delayed replay."""
+    if await session.ask(IN_RECOVERY) == ("t",):
+        await session.ask("SELECT pg_promote(false)")
+    loop, due = asyncio.get_running_loop(), 0.0
+    while await session.ask(IN_RECOVERY) == ("t",):
+        if loop.time() >= due:
+            await session.ask(TERMINATE_CONFLICTS)
+            await session.ask(TERMINATE_SLOT_SYNC)
+            due = loop.time() + TERMINATE_EVERY_S
+        await asyncio.sleep(RECOVERY_POLL_S)
+    # Until there is a checkpoint, `pg_rewind` does not see the new timeline here.
+    await session.begin("CHECKPOINT")
+
+
+# --- the WAL archive
+
+PROBE_POLL_S: Final = 2.0
+PROBE_INTERVAL_S: Final = 60.0
+PROBE_LIMIT_S: Final = 30.0
+PROBE_LIMIT_SYNCS: Final = 10
+FAILURES_MIN: Final = 2
+TARGET: Final = "pgsql_tmp.quorumdog-probe"
+"""The probe's output file in the data directory. Backups skip names with this prefix."""
+COMMAND: Final = f"""
+SELECT coalesce(
+         nullif(current_setting('restore_command'), '{wal.SUSPENDED_RESTORE}'),
+         (SELECT setting FROM pg_file_settings
+          WHERE lower(name) = 'restore_command' AND setting <> '{wal.SUSPENDED_RESTORE}'
+          ORDER BY seqno DESC LIMIT 1)),
+       current_setting('restore_command') = '{wal.SUSPENDED_RESTORE}',
+       pg_try_advisory_lock(hashtextextended('quorumdog archive probe', 0))
+"""  # noqa: S608 only a constant is inserted
+"""SQL: the configured `restore_command`, whether it is suspended, and whether no other probe is
+running. The lock keeps probes that cannot be killed from using up the server's connections."""
+UNLOCK: Final = "SELECT pg_advisory_unlock_all()"
+SETTING: Final = "SHOW restore_command"
+RELOADS_SINCE: Final = 14
+"""The first PostgreSQL version in which a reload changes `restore_command`."""
+URGENT_POLL_S: Final = 0.02
+CALLS_PER_SYNC: Final = 0.25
+"""Converts the archive's response time into the time of a disk sync, by which the time limits of a
+failover are scaled."""
+
+
+class ArchiveProbe:
+    def __init__(self, data: str, user: str, replication: Replication, log: LogWriter) -> None:
+        self._log = log
+        self._data = Path(data)
+        self._user = user
+        self._replication = replication
+        self._state = replication.state
+        self._failures = 0
+        self._usual_s: dict[str | None, float] = {}
+        """The command that has last responded, and how long it took."""
+        self._command: str | None = None
+        """The command that was last probed or suspended."""
+        self._suspended_at: float | None = None
+        """When a failover suspended the command; None once the archive has responded."""
+        self.was_suspended = False
+        """A failover has suspended the command, so a promotion must call `await_response` first."""
+        self._is_due = asyncio.Event()
+
+    async def run(self) -> None:
+        """Probe at intervals, in a failover, and for each new server or command."""
+        loop, state = asyncio.get_running_loop(), self._state
+        probed, due = None, 0.0
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PROBE_POLL_S):
+                    await self._is_due.wait()
+            is_urgent = self._is_due.is_set() or self._suspended_at is not None
+            self._is_due.clear()
+            self.was_suspended &= is_urgent or state.primary is None
+            # Other tasks report an unreachable server.
+            with contextlib.suppress(*PG_ERRORS):
+                server = await in_thread(postmaster.find, self._data)
+                subject = server, state.restore_command
+                is_due = subject != probed or self._failures or loop.time() >= due
+                if server and not server.is_stopping and (is_urgent or (state.primary and is_due)):
+                    probed = None
+                    await self.probe(server)
+                    probed, due = subject, loop.time() + PROBE_INTERVAL_S
+
+    async def probe(self, server: Postmaster) -> None:
+        """Time `restore_command` once, and re-enable it if it responds.
+
+        Raises OSError, PgRefusedError, PgProtocolError, ValueError.
+        """
+        async with asyncio.timeout(PROBE_LIMIT_S + PROBE_LIMIT_SYNCS * self._state.sync_s):
+            with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
+                command, suspended, is_alone = await session.ask(COMMAND)
+                self._command, suspended_at = command, self._suspended_at
+                took_s = (
+                    await _time_command(session, command) if is_alone == "t" else wal.ARCHIVE_HUNG_S
+                )
+                await session.ask(UNLOCK)
+                self._failures = self._failures + 1 if took_s > wal.ARCHIVE_SLOW_S else 0
+                problems = [wal.ARCHIVE_UNRESPONSIVE] * (self._failures >= FAILURES_MIN)
+                self._state.set_problems("archive", problems)
+                # A call that began before a failover proves nothing about the archive since then.
+                if took_s >= wal.ARCHIVE_HUNG_S or (suspended_at is None and self._suspended_at):
+                    return
+                self._usual_s, self._suspended_at = {command: took_s}, None
+                self._state.archive_sync_ms = int(1000 * CALLS_PER_SYNC * took_s)
+                if suspended == "t":
+                    await self._set(session, is_suspended=False)
+
+    async def suspend(self, session: PgSession, server: Postmaster) -> None:
+        """Keep the standby from calling the archive until a probe has shown that it responds."""
+        (command,) = await session.ask(SETTING)
+        if not command or server.version < RELOADS_SINCE:
+            return
+        if command != wal.SUSPENDED_RESTORE:
+            self._command = command
+            await self._set(session, is_suspended=True)
+        now = asyncio.get_running_loop().time()
+        if self._suspended_at is None or now - self._suspended_at > wal.ARCHIVE_HUNG_S:
+            self._suspended_at = now
+        self.was_suspended = True
+        self._is_due.set()
+
+    async def await_response(self, session: PgSession, *, is_promoting: bool) -> bool:
+        """Wait until the archive responds or times out. Return True if replay hangs in it.
+
+        If the archive responds, a promotion that follows replays all WAL that it has.
+        """
+        calls = await restore_calls(session)
+        if not (calls or is_promoting):
+            return False
+        is_stuck = False
+        if not await self._responds():
+            is_stuck = bool(calls & await restore_calls(session))
+        elif is_promoting:
+            await self._set(session, is_suspended=False)
+            await wait_for_reload(session, self._data)
+        return is_stuck
+
+    async def _responds(self) -> bool:
+        state, loop = self._state, asyncio.get_running_loop()
+        may_lack_wal = not 0 < state.reached <= state.flushed
+        limit_s = wal.response_timeout_s(
+            self._usual_s.get(self._command), may_lack_wal=may_lack_wal
+        )
+        while self._suspended_at is not None:
+            if loop.time() > self._suspended_at + limit_s:
+                why = f"restore_command did not respond within {limit_s:.1f} s"
+                self._log.warning("archive_skipped", why=why)
+                return False
+            await asyncio.sleep(URGENT_POLL_S)
+        return True
+
+    async def _set(self, session: PgSession, *, is_suspended: bool) -> None:
+        edit = partial(wal.with_suspension, is_suspended=is_suspended)
+        async with self._replication.locked(session):
+            await rewrite_auto_conf(session, edit, always_reloads=True)
+
+
+async def _time_command(session: PgSession, command: str | None) -> float:
+    if not command:
+        return 0.0
+    call = shlex.quote(wal.expand_command(command, {"f": wal.ABSENT_FILE, "p": TARGET}))
+    # A status above 125 stops the server, so it counts as a hang. A failing COPY would log `call`.
+    program = (
+        f"(PATH=$PATH:/usr/bin:/bin; timeout -s KILL {wal.ARCHIVE_HUNG_S:g} sh -c {call}; "
+        f"[ $? -le 125 ] || sleep {wal.ARCHIVE_HUNG_S:g}; rm -f {TARGET}) >/dev/null 2>&1"
+    )
+    loop = asyncio.get_running_loop()
+    start = loop.time()
+    await session.ask(f"COPY (SELECT 1 WHERE false) TO PROGRAM {literal(program)}")
+    return loop.time() - start
+
 
 # --- stopping the server
 
@@ -287,7 +595,7 @@ class ServerController:
 
     async def _await_lease(self, epoch: int) -> None:
         """Poll until the guardian allows the promotion; back off, or it kills us for flooding."""
-        pause_s = recovery.POLL_S
+        pause_s = RECOVERY_POLL_S
         while not await self._registration.may_promote(epoch):
             await asyncio.sleep(pause_s)
             pause_s = min(1.25 * pause_s, LEASE_POLL_MAX_S)
@@ -332,7 +640,7 @@ class ServerController:
         ) as session:
             if not await self._archive.await_response(session, is_promoting=is_promoting):
                 return
-            await recovery.restart_replay(session)
+            await restart_replay(session)
         while True:
             await asyncio.sleep(RESTART_POLL_S)
             server = await self._running()
@@ -347,17 +655,17 @@ class ServerController:
             case actions.Detach():
                 await self._archive.suspend(session, server)
                 await self._replication.disconnect(session, server)
-                await session.ask(recovery.TERMINATE_SLOT_SYNC)
-                at = await recovery.final_position(session, self._data)
+                await session.ask(TERMINATE_SLOT_SYNC)
+                at = await final_position(session, self._data)
                 names = synchronous.read(at.policy.names)
                 return DetachResult(at.system, at.timeline, at.position, names, at.is_end_known)
             case actions.Follow(node):
                 await self._replication.follow(session, server, node)
             case actions.Fetch(node, position):
                 await self._replication.follow(session, server, node)
-                await recovery.wait_for_wal(session, self._data, position, self.sync_s)
+                await wait_for_wal(session, self._data, position, self.sync_s)
             case actions.TerminateQueries():
-                await session.ask(recovery.TERMINATE_CONFLICTS)
+                await session.ask(TERMINATE_CONFLICTS)
             case actions.ResumeReplay():
                 await session.ask("SELECT pg_wal_replay_resume()")
             case actions.SetApplyDelay(value):
@@ -379,4 +687,4 @@ class ServerController:
         if names is not None and (names,) != await session.ask("SHOW synchronous_standby_names"):
             await self._replication.configure(session, {"synchronous_standby_names": names})
         await self._replication.prepare_promotion(session)
-        await recovery.promote(session)
+        await promote(session)

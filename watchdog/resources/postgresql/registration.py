@@ -22,12 +22,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from watchdog.child.guardian_client import GuardianClient
 from watchdog.child.packets import PromotionWanted, ServerFound, ServerWanted, VipsWanted
 from watchdog.resources.postgresql import markers, postmaster
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.recovery_policy import UNFINISHED
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
+from watchdog.resources.process import GuardianClient
 from watchdog.system import procfs
 
 REPORT: Final = "server.report"

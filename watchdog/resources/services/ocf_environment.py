@@ -15,7 +15,7 @@ from typing import Final
 from ipc.requests import NOTE_MAX
 from watchdog.log.writer import LogWriter
 from watchdog.resources.agents.agent_files import ToolFiles
-from watchdog.resources.agents.clones import OPERATIONS, ROLES
+from watchdog.resources.agents.calls import OPERATIONS, ROLES
 from watchdog.resources.services.replication_watch import ReplicationWatch
 from watchdog.resources.services.rules.agent_view import AgentView
 from watchdog.resources.services.rules.ocf_exchange import (

@@ -52,7 +52,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.model import NodePlan, Plan
 from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.views.health import (
+from watchdog.shell.views.status import (
     LIFECHECK_LATE,
     NO_KEEPER,
     NO_LIFECHECK,

@@ -8,7 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.web import WebFixture, run_scenario
 from tests.unit.watchdog.web import samples
-from watchdog.web.pages import ALLOW, PATHS
+from watchdog.web.server import ALLOW, PATHS
 
 ASKING = ("/leader", "/standby", "/quorum", "/healthy", "/readyz", "/v1/cluster")
 

@@ -4,7 +4,7 @@ import pytest
 
 from lifecheck import settings
 from watchdog.cli.common.arguments import Duration
-from watchdog.cli.workloads import check_change
+from watchdog.cli.workloads import checks
 from watchdog.config.values import read_duration
 from watchdog.timing.duration import format_ms, in_ms
 
@@ -30,7 +30,7 @@ def test_milliseconds_are_written_with_the_largest_unit() -> None:
 @pytest.mark.parametrize("text", ["500ms", "1s", "1.5s", "2m", "1h"])
 def test_a_duration_means_the_same_wherever_it_is_written(text: str) -> None:
     """The configuration file, `check set` and `--timeout` agree."""
-    any_probe = check_change._ANY
+    any_probe = checks._ANY
     (changed,) = settings.apply([any_probe], {"window": text})
     assert changed.window_ms == read_duration(text)
     assert Duration()(text) * 1000 == read_duration(text)

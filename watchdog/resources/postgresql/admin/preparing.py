@@ -39,7 +39,7 @@ from watchdog.resources.postgresql.rules.preparation import Preparation, Role, S
 from watchdog.resources.postgresql.rules.settings import listed_hosts
 from watchdog.resources.postgresql.rules.synchronous import COMMITS_WAIT, identifier
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession, alter_system
-from watchdog.resources.postgresql.tasks import route_finder
+from watchdog.resources.postgresql.tasks import logins
 
 USER: Final = "postgres"
 DEBIAN_DATA: Final = Path("/var/lib/postgresql")
@@ -245,7 +245,7 @@ class Preparer:
             has_export=role is not None and self._has_export(),
             has_passfile=durable.read(self._passfile) == conninfo.passfile_with(self._password)
             and not self._passfile.stat().st_mode & 0o077,
-            host_addresses={host: route_finder.resolve(host) for host in hosts},
+            host_addresses={host: logins.resolve(host) for host in hosts},
             trusted=json.loads(trusted or "[]"),
             commits_wait=waits == "t",
         )

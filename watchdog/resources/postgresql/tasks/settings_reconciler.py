@@ -51,7 +51,7 @@ from watchdog.resources.postgresql.session import (
     stored_values,
     write_server_file,
 )
-from watchdog.resources.postgresql.tasks import route_finder
+from watchdog.resources.postgresql.tasks import logins
 
 # --- replication slots
 
@@ -310,7 +310,7 @@ class MemberAdmission:
             if lookup is None or lookup.done():
                 if lookup is not None and (found := lookup.result()):
                     self._resolved[node] = [one for one in found if one not in self._state.vips]
-                self._lookups[node] = self._thread.submit(route_finder.resolve, host)
+                self._lookups[node] = self._thread.submit(logins.resolve, host)
         return {node: self._resolved.get(node, present.get(node, ())) for node in self._hosts}
 
     async def _update_rules(

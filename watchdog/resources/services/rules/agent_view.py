@@ -28,7 +28,7 @@ import zlib
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from watchdog.resources.agents.clones import ROLES
+from watchdog.resources.agents.calls import ROLES
 from watchdog.resources.services.rules.ocf_exchange import (
     SIZES_MAX,
     AttributeStore,

@@ -24,7 +24,7 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
-from watchdog.resources.agents.clones import OPERATIONS, ROLES, CloneEvent
+from watchdog.resources.agents.calls import OPERATIONS, ROLES, CloneEvent
 from watchdog.resources.services.rules.state import RETRY_MS
 
 SIZES_MAX: Final = {"reboot": 4096, "forever": 2048}

@@ -32,7 +32,7 @@ def has_0_2(command: Path, config: Path) -> bool:
 
 
 def has_storage_fencing(config: Path) -> bool:
-    """Return True if nodes must unfence themselves, by the rules of `fence_metadata.py`."""
+    """Return True if nodes must unfence themselves, by the rules of `agents/metadata.py`."""
     try:
         fence = tomllib.loads(config.read_text(encoding="utf-8"))["cluster"]["fence"]
         agent = Path(fence if isinstance(fence, str) else fence[0])

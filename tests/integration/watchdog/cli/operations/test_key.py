@@ -14,7 +14,7 @@ from click.testing import CliRunner, Result
 from ipc.messages import ok
 from tests.integration.scripted import ScriptedDaemon
 from watchdog.authkey import fingerprint
-from watchdog.cli.demo.cluster import ClusterLayout
+from watchdog.cli.demo.scenario import ClusterLayout
 from watchdog.cli.group import main
 from watchdog.config.derived import cluster_id
 from watchdog.core.key_rotation import Key, KeyRing

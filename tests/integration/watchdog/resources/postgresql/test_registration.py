@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.watchdog.child.test_guardian_client import FakeGuardian, play
-from watchdog.child.guardian_client import GuardianClient
+from tests.integration.watchdog.resources.test_guardian_client import FakeGuardian, play
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration, has_own_cgroup
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.process import GuardianClient
 
 
 class FakeServer:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from watchdog.cli.demo.cluster import ClusterLayout
+from watchdog.cli.demo.scenario import ClusterLayout
 from watchdog.config.load import validate
 
 ADDRESSES = {"alpha": "10.77.0.11", "beta": "10.77.0.12", "gamma": "10.77.0.13"}

@@ -15,8 +15,7 @@ from watchdog.cli.monitoring import status_details, status_text
 from watchdog.cli.monitoring.status_text import WIDTH
 from watchdog.plan.model import LifecheckPlan
 from watchdog.shell.monitors.moves import LastMove
-from watchdog.shell.views.health import LifecheckState
-from watchdog.shell.views.status import ProcessState, view
+from watchdog.shell.views.status import LifecheckState, ProcessState, view
 from watchdog.status import health as health_module
 from watchdog.status.reasons import Reason, ReasonCode
 

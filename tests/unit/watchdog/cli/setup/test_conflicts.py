@@ -4,7 +4,7 @@ from pathlib import Path
 
 from tests.unit.watchdog.cli.runs import configured
 from watchdog.cli.common.clusters import LocalCluster, known
-from watchdog.cli.setup.conflicts import shared
+from watchdog.cli.setup.preflight import shared
 from watchdog.config.load import load
 
 VIP = """

@@ -20,12 +20,12 @@ from watchdog.resources.postgresql.rules import payload
 from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawback
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.resources.services.rules.payload import DataRank, ServiceRow, ServicesPayload
-from watchdog.shell.views.health import validated
 from watchdog.shell.views.status import (
     ProcessState,
     node_preferences,
     recovered_nodes,
     role_fact,
+    validated,
     view,
 )
 from watchdog.status import health, postgresql, role

@@ -10,8 +10,14 @@ from dataclasses import replace
 import pytest
 
 from watchdog.plan.services import MonitorPlan, ServicePlan
-from watchdog.resources.agents.calls import AgentContext, CallExit, StatusText, call_for, result_of
-from watchdog.resources.agents.clones import CloneEvent
+from watchdog.resources.agents.calls import (
+    AgentContext,
+    CallExit,
+    CloneEvent,
+    StatusText,
+    call_for,
+    result_of,
+)
 from watchdog.resources.agents.systemd import unit_cgroup
 
 SITE = AgentContext("beta", {"alpha": "10.0.0.1", "beta": "10.0.0.2"}, "/run/s")

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents.clones import CloneEvent, clone_attributes, notify_attributes
+from watchdog.resources.agents.calls import CloneEvent, clone_attributes, notify_attributes
 
 PLAN = ServicePlan("db", "ocf:p:T", "ocf", "/p/T", where="promoted", notify_timeout_ms=1)
 

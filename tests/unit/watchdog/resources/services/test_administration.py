@@ -7,7 +7,7 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import PAIR, Cluster, running, service
 from watchdog.resources.agents.systemd import UnitStatus
-from watchdog.resources.services import outside_watch
+from watchdog.resources.services import worker
 from watchdog.resources.services.rules.outside_restart import OutsideEvidence, OutsideStep
 from watchdog.resources.services.runner import AdministrationTracker
 
@@ -17,9 +17,9 @@ STOPPED = UnitStatus("inactive", is_stop_requested=True)
 
 @pytest.fixture(autouse=True)
 def without_delays(monkeypatch) -> None:
-    monkeypatch.setattr(outside_watch, "POLL_S", (0, 0))
-    monkeypatch.setattr(outside_watch, "AFTERMATH_MS", 0)
-    monkeypatch.setattr(outside_watch, "is_upgrading", lambda: False)
+    monkeypatch.setattr(worker, "POLL_S", (0, 0))
+    monkeypatch.setattr(worker, "AFTERMATH_MS", 0)
+    monkeypatch.setattr(worker, "is_upgrading", lambda: False)
 
 
 class Unit:
@@ -41,7 +41,7 @@ class Coordinator:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.units = {plan.name: Unit(plan) for plan in cluster.services}
-        self.watches = {k: outside_watch.OutsideWatch(x, LOG) for k, x in self.units.items()}
+        self.watches = {k: worker.OutsideWatch(x, LOG) for k, x in self.units.items()}
         workers = {name: SimpleNamespace(outside=x) for name, x in self.watches.items()}
         self.tracker = AdministrationTracker(cluster.nodes["a"], workers, LOG)
 

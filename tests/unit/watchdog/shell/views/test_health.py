@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from watchdog.plan.model import NO_LIFECHECK
-from watchdog.shell.views.health import NOTHING, LifecheckState, checks, lifecheck, rows
+from watchdog.shell.views.status import NOTHING, LifecheckState, checks, lifecheck, rows
 
 ROW: dict[str, Any] = {
     "name": "postgres",

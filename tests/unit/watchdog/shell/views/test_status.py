@@ -13,8 +13,7 @@ from tests.unit.watchdog.shell.samples import core_status, plan
 from watchdog.core.key_rotation import KeyRing
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.views import status
-from watchdog.shell.views.health import LifecheckState
-from watchdog.shell.views.status import ProcessState, heartbeat, view, warnings
+from watchdog.shell.views.status import LifecheckState, ProcessState, heartbeat, view, warnings
 from watchdog.status.reasons import Reason, ReasonCode
 
 PROCESS = ProcessState(

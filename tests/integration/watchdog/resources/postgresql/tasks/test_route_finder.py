@@ -9,7 +9,7 @@ import pytest
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.remote_login import RemoteLogin
 from watchdog.resources.postgresql.rules import conninfo
-from watchdog.resources.postgresql.tasks import route_finder
+from watchdog.resources.postgresql.tasks import logins
 
 SERVER = Postmaster(os.getpid(), 5432, "", "")
 PLACE = "host=10.0.0.1 user=rep password='se cret' sslpassword=hush"
@@ -20,9 +20,9 @@ def ask(directory: Path, script: str, monkeypatch: pytest.MonkeyPatch) -> str:
     program = directory / "psql"
     program.write_text(f"#!/bin/sh\n{script}\n", encoding="utf-8")
     program.chmod(0o755)
-    monkeypatch.setattr(route_finder, "_psql_of", lambda _: program)
+    monkeypatch.setattr(logins, "_psql_of", lambda _: program)
     login = RemoteLogin(conninfo.read(PLACE))
-    return asyncio.run(route_finder.query_peer(SERVER, login, login.replication, "SHOW port"))
+    return asyncio.run(logins.query_peer(SERVER, login, login.replication, "SHOW port"))
 
 
 def test_the_password_is_in_the_environment(

@@ -14,7 +14,6 @@ from watchdog.resources.postgresql.rules import actions, failover, payload, vali
 from watchdog.resources.postgresql.rules.actions import Action, Promote, ReleaseServer, StopServer
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateChoice, LastPrimary
 from watchdog.resources.postgresql.rules.failover import Promotion, Selection
-from watchdog.resources.postgresql.rules.handover import PrimaryHandover
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, KeeperView, StandbyDisk
 from watchdog.resources.postgresql.rules.server import (
     HUNG_MS,
@@ -31,6 +30,7 @@ from watchdog.resources.postgresql.rules.takeover import (
     SUCCESSOR_MS,
     UNKILLED_MS,
     DiskPolicy,
+    PrimaryHandover,
     Takeover,
 )
 

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from watchdog.child.guardian_client import GuardianClient
 from watchdog.child.packets import RequestEnded, ServerFound, pack, unpack_from_keeper
+from watchdog.resources.process import GuardianClient
 
 
 class FakeGuardian:
