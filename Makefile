@@ -128,7 +128,7 @@ part-simulation::
 
 part-promises::
 ifneq ($(ROOT),)
-	$(PY) -m tests.system --lanes 1 -m promise
+	$(PY) -m tests.system --lanes $(JOBS) -m promise
 else
 	@echo "skipped because they need root: the real clusters that test each guarantee in the README"
 endif
