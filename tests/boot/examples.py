@@ -32,7 +32,7 @@ class ExampleReader(Reader):
         page = self.machines["a"].root / "srv/example/README.md"
         self.follow(steps("Set up", page))
         if "a is COORDINATOR" not in self.run("a", "quorumdog status"):
-            self.run("a", "quorumdog switchover --wait && quorumdog wait --healthy")
+            self.run("a", "quorumdog switchover a --wait && quorumdog wait --healthy")
         self.follow(steps("Try a failover", page))
         assert self.outdated == []
 

@@ -1,11 +1,13 @@
 """Follows the READMEs of the examples. Each ends with a client that is served after a failover."""
 
+import json
 import shlex
 
 import pytest
 
 from harness.fence_devices import CHASSIS, EMULATION, LAN
 from harness.processes import put_script
+from tests.boot.guide import VIP
 from tests.packages.systems import create_default_cluster
 from tests.packages.test_rpm import output
 from tests.system.manager import INTERFACE
@@ -40,6 +42,34 @@ def start_bmc(machine, address):
     return folder / "power"
 
 
+def test_the_vip_leaves_an_haproxy_that_stops_or_hangs_but_not_one_that_reloads(boot_example):
+    reader = boot_example("haproxy", "abc")
+    reader.follow_to_failover()
+    request = f"curl -fsI -m 1 http://{VIP}/"
+    reader.run("a", "systemctl reload haproxy; sleep 4")  # longer than the checks need to fail
+    assert "x-proxy: a" in reader.run("c", request)
+    reader.run("a", "systemctl kill --signal=STOP haproxy")
+    assert "x-proxy: b" in reader.run("c", f"until {request}; do sleep 1; done")
+
+
+def test_a_pair_serves_after_the_loss_of_a_node_and_of_a_web_server(boot_example):
+    reader = boot_example("pair", "abc")
+    reader.run("c", f"ip address add 10.0.0.1/24 dev {INTERFACE}")  # the client is also the router
+    reader.follow_to_failover()
+    assert [node for node in "ab" if VIP in reader.run(node, "ip -brief address")] == ["a"]
+
+
+def test_an_external_lifecheck_moves_the_vip_and_its_absence_is_reported(boot_example):
+    reader = boot_example("external-lifecheck", "abc")
+    for node in "abc":  # the README installs the package, but these machines have `make install`
+        reader.run(node, "ln -sT /opt/quorumdog/share /usr/share/quorumdog")
+    reader.follow_to_failover()
+    status = json.loads(reader.run("a", "quorumdog status --json"))
+    assert status["last_move"]["reason_code"] == "called_dead"
+    reader.run("a", "systemctl stop external-lifecheck")
+    assert "no lifecheck is registered" in reader.run("a", "quorumdog status || true")
+
+
 def test_redis_keeps_its_data_and_accepts_writes_after_a_failover(boot_example):
     reader = boot_example("redis", "abc")
     reader.follow_to_failover()
@@ -56,15 +86,28 @@ def test_the_shared_disk_moves_and_only_the_lost_node_is_fenced(disk, boot_examp
     assert [file.read_text().strip() for file in power] == ["0", "1"]
 
 
-@pytest.mark.parametrize(
-    ("example", "nodes"), [("postgresql", "abc"), ("postgresql-haproxy", "abcd")]
-)
-def test_postgresql_keeps_its_data_and_accepts_writes_after_a_failover(
-    boot_example, example, nodes
-):
-    reader = boot_example(example, nodes)
-    for node in nodes[:-1]:
+def fail_over_postgresql(reader, servers):
+    for node in servers:
         reader.run(node, "make-ssl-cert generate-default-snakeoil --force-overwrite")
         create_default_cluster(reader.machines[node])
     reader.follow_to_failover()
     assert reader.run("a", "cd /; runuser -u postgres -- psql -Atc 'show in_hot_standby'") == "on\n"
+
+
+def test_postgresql_keeps_its_data_and_accepts_writes_after_a_failover(boot_example):
+    fail_over_postgresql(boot_example("postgresql", "abc"), "ab")
+
+
+def test_haproxy_sends_writes_to_the_new_primary_and_reads_to_both_standbys(boot_example):
+    reader = boot_example("postgresql-haproxy", "abcd")
+    fail_over_postgresql(reader, "abc")
+    answers = set()
+
+    def both_standbys_answered():
+        query = "select inet_server_addr(), pg_is_in_recovery(), note from notes"
+        url = "postgresql://app:change-me@127.0.0.1:5001/app"
+        answers.add(reader.run("d", f"psql {url} -Atc '{query}'"))
+        return sum(answer.endswith("|t|hello again\n") for answer in answers) == 2
+
+    reader.machines["d"].wait("reads from both standbys", both_standbys_answered, 30)
+    assert not any("|f|" in answer for answer in answers)

@@ -27,7 +27,7 @@ FENCE = re.compile(r"`[^`\n]+`|^```.*?^```", re.MULTILINE | re.DOTALL)
 def documents() -> list[Path]:
     """Return all documents of the repository."""
     top = sorted(REPOSITORY.glob("*.md"))
-    folders = [REPOSITORY / name for name in ("bench", "docs", "scripts")]
+    folders = [REPOSITORY / name for name in ("bench", "docs", "examples", "scripts")]
     return [*top, *(file for folder in folders for file in sorted(folder.rglob("*.md")))]
 
 
