@@ -158,7 +158,7 @@ system: $(VENV)/.providers ## real processes in network namespaces (as root; MAR
 	$(PY) -m tests.system -m "$(MARKER)" $(ARGS)
 
 boot: $(VENV)/.providers ## the unit under a real systemd, in namespaces (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system services deb packages)
+	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system agents services deb packages)
 	$(PY) -m pytest -q -p no:randomly tests/boot $(ARGS)
 
 packages: $(STAMP) ## both packages and the Ansible role on clean Debian systems; emulated arm64 (as root)

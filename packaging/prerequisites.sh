@@ -120,6 +120,8 @@ for group in "$@"; do
         # For `make boot`, and `make nemesis ARGS="--service NAME"`.
         need /usr/sbin/mariadbd mariadb-server
         need bc bc
+        need /usr/sbin/conntrackd conntrackd
+        need socat socat
         need dbus-daemon dbus
         set -- /usr/lib/*/security/pam_systemd.so
         [ -e "$1" ] || missing="$missing libpam-systemd"
@@ -183,7 +185,7 @@ if [ -n "$missing" ]; then
     case " $* " in *" ipmitool "*) set -- "$@" ipmievd ;; esac
     case " $* " in *" bird2 "*) set -- "$@" bird ;; esac
     for unit in keepalived corosync pacemaker logd etcd openipmi ipmievd pgbouncer mariadb \
-        bird frr knot named; do
+        bird frr knot named conntrackd; do
         # They must not start at the next boot either: tests and benchmarks run their own.
         case " $* " in
         *" $unit "*) systemctl disable --no-reload "$unit" >/dev/null 2>&1 || true ;;
