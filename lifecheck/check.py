@@ -32,7 +32,7 @@ class CheckRestarts:
         """The request ID of the restart in progress, or None."""
         self.has_given_up = limit == 0
         self.note = ""
-        """Error of the last restart; "" if it succeeded."""
+        """The error of the last restart, or "" if that restart succeeded."""
 
     @property
     def count(self) -> int:
@@ -49,7 +49,10 @@ class CheckRestarts:
         self.budget.limit, self.budget.window = limit, within_ms
 
     def is_due(self, now_ms: int) -> bool:
-        """Return whether to restart a DOWN service now. At the limit, stop further restarts."""
+        """Return True if a service that is DOWN should be restarted now.
+
+        If the restart limit has been reached, this also sets `has_given_up`.
+        """
         if self.ticket is not None or self.has_given_up:
             return False
         self.has_given_up = self.budget.is_exhausted(now_ms)
@@ -84,7 +87,8 @@ class CheckImpact(NamedTuple):
     is_dead: bool = False
     is_unknown: bool = False
     elsewhere: str | None = None
-    """Why the check bars this node from the VIPs; "" if it allows them, None if undecided."""
+    """Why a check with `on_fail = "elsewhere"` keeps this node from holding the VIPs. It is "" if
+    the check is UP, and None if it has no verdict yet or another `on_fail` action."""
     is_veto: bool = False
     handicap: int = 0
     epoch: int = 0
@@ -150,9 +154,11 @@ class CheckState:
         return self.is_armed and self.restarts.ticket is None
 
     def arm(self, now_ms: int, epoch: int) -> bool:
-        """Enable a check that applies only while this node holds the VIPs; `epoch` 0 disables it.
+        """Enable or disable a check that applies only while this node holds the VIPs.
 
-        If `epoch` is new, reset the verdict, ignore any running restart's result, and return True.
+        `epoch` numbers the period in which this node holds the VIPs, and 0 disables the check. If
+        the epoch has changed, reset the verdict, ignore the result of any running restart, and
+        return True.
         """
         if self.plan.when == "always" or self.epoch == epoch:
             return False
@@ -170,7 +176,11 @@ class CheckState:
         return self._update_verdict(now_ms)
 
     def restart_is_due(self, now_ms: int) -> bool:
-        """Return whether to restart the service now; gives up if the restart limit is reached."""
+        """Return True if the service should be restarted now.
+
+        If the restart limit has been reached, the check gives up instead, and the node counts as
+        failed.
+        """
         wants = self.plan.on_fail.kind == "restart" and not self.overrides.is_muted
         is_down = self.is_counting and self.verdict is CheckVerdict.DOWN
         return wants and is_down and self.restarts.is_due(now_ms)
@@ -360,6 +370,7 @@ def reconcile(
     found = []
     for plan in plans:
         identities = list(map(identity_of, plan.probes))
+        # A check with a new name but the same probes was only renamed, and keeps its state.
         renamed = (old for old in dropped if list(map(identity_of, old.probes)) == identities)
         check = by_name.get(plan.name) or next(renamed, None) or CheckState(plan, now_ms)
         if check in dropped:

@@ -134,7 +134,11 @@ class Detector:
         return self.verdict is (CheckVerdict.UP if self._was_ok else CheckVerdict.DOWN)
 
     def pause_ms(self, every_ms: int) -> int:
-        """Return `every_ms`, but at most `retry_ms` while the probe is failing but not yet DOWN."""
+        """Return the time until the probe's next run, which is normally `every_ms`.
+
+        A probe that is failing but not yet DOWN is retried after `retry_ms` if that is shorter, so
+        that a long interval does not delay the verdict.
+        """
         is_unconfirmed = not self._was_ok and not self.is_settled
         return min(every_ms, self.thresholds.retry_ms) if is_unconfirmed else every_ms
 
@@ -179,7 +183,7 @@ def _seconds(ms: int) -> str:
 
 
 class ProcessCountOutcome(NamedTuple):
-    """Whether enough processes run.
+    """The result of comparing the number of running processes with the required minimum.
 
     `ok` is None while too few run but the grace period, which ends at `due_ms`, is not over.
     """

@@ -95,7 +95,8 @@ CANCEL_GRACE_S: Final = 0.25
 """Time allowed for a cancelled run to close its sockets and kill its processes."""
 
 TakeOutcome = Callable[[ProbeOutcome], int]
-"""Callback for a probe outcome; returns the interval in ms from that run's start to the next."""
+"""A callback that records the outcome of a probe run. It returns the milliseconds from the start of
+that run to the start of the next run."""
 
 
 class ProbeSchedule:

@@ -56,10 +56,11 @@ def node_health(checks: Sequence[CheckState]) -> HealthSummary:
 
 
 def _elsewhere(impacts: Sequence[tuple[CheckState, CheckImpact]]) -> str | None:
-    """Return which checks with on_fail="elsewhere" are DOWN, as a text for the operator.
+    """Return why a check with on_fail="elsewhere" keeps this node from holding the VIPs.
 
-    Return "" if none is DOWN, and None if that is not known yet or there are no such checks. A
-    starting node is ineligible until it gets "", so that also waits for the awaited checks.
+    Return "" if all such checks are UP, and every check that a starting node waits for
+    (`CheckPlan.is_awaited`) has a verdict. Return None while a verdict is missing, or if there are
+    no checks of either kind. A starting node that has such checks cannot lead until it gets "".
     """
     deciding = [pair for pair in impacts if pair[0].plan.on_fail.kind == "elsewhere"]
     if absent := [check for check, impact in deciding if impact.elsewhere]:

@@ -120,7 +120,8 @@ class RestartClient:
 
 
 REPEATS: Final = 3
-"""How often the health report is sent before it would expire, so that one may be lost or late."""
+"""The health report is sent this many times within its period of validity, so that a single lost or
+late report does not let it expire."""
 
 
 class StopError(Exception):

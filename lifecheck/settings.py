@@ -91,7 +91,10 @@ def shortened(probes: Sequence[ProbePlan]) -> dict[str, str]:
 
 
 def _is_timeout_too_long(probe: ProbePlan) -> bool:
-    """As in keepalived, a command with a `user` may run for longer than its interval."""
+    """Return True if the probe's timeout exceeds its interval and must be shortened.
+
+    A command with a `user` is exempt, because keepalived also lets such scripts run for longer.
+    """
     return probe.timeout_ms > probe.every_ms and not probe.is_delegated
 
 

@@ -1,4 +1,4 @@
-"""`python -m watchdog`: the same as the command `quorumdog`."""
+"""Entry point for `python -m watchdog`, which is equivalent to the command `quorumdog`."""
 
 from watchdog.cli import main
 

@@ -20,14 +20,16 @@ VARIETY_MIN: Final = 16
 SPELLED_VARIETY_MIN: Final = 20
 """Minimum number of distinct byte values in a hex or base64 key, where patterns are more likely."""
 SAME_CASE_MAX: Final = 0.55
-"""The share of adjacent letters of equal case above which a key is rejected as words.
+"""The threshold that distinguishes a passphrase from a random base64 key.
 
-It is about 0.6 in words, and 0.16 in random base64.
+A key is rejected if a larger fraction of its adjacent characters are both lower case, or both upper
+case. The fraction is about 0.6 in words, and 0.16 in random base64.
 """
 WORD_SHARE_MIN: Final = 0.9
 """A file with at least this fraction of printable ASCII counts as text. Random bytes have 0.38."""
 ROUNDS: Final = 50_000
-"""PBKDF2 iterations, so that a fingerprint makes key guessing no easier than a certificate does."""
+"""The number of PBKDF2 iterations for a fingerprint. Fingerprints are not secret, so testing a
+guessed key against one must be slow."""
 _WORD_BYTES: Final = frozenset(range(0x20, 0x7F)) | frozenset(b"\t\r\n")
 _HEX: Final = frozenset("0123456789abcdefABCDEF")
 _MARKS: Final = {

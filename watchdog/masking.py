@@ -10,7 +10,8 @@ from typing import Final
 
 HIDDEN: Final = "***"
 CREDENTIAL_MAX: Final = 2048
-"""To show N characters of a long text, it is enough to mask N plus this many."""
+"""The length of the longest credential that is recognised. A caller that shows only the first N
+characters of a text must mask N plus this many, so that no credential is cut before masking."""
 is_secret: Final = re.compile(
     r"(?<!by)pass(?!ed|es|ive)|pwd|secret|token|credential|cookie|community"
     r"|(?:key|auth|authorization|pw|psk)$",
@@ -19,7 +20,8 @@ is_secret: Final = re.compile(
 """Matches the name of a parameter, variable or option whose value must be masked."""
 
 _VALUE_MAX: Final = 512
-"""Matching needs memory for each character, so a longer value is masked to the end of its line."""
+"""The longest secret value whose end is searched for, because the search needs memory for each
+character. A longer value is masked up to the end of its line."""
 _MANY: Final = f"{{0,{_VALUE_MAX}}}"
 # Atomic groups, because `(...)*+` matches too much before Python 3.11.5, as in Debian 12.
 _QUOTED: Final = rf"""'(?>(?:[^'\\\n]|\\.){_MANY})'?|"(?>(?:[^"\\\n]|\\.){_MANY})"?"""
@@ -36,9 +38,11 @@ _NAMED: Final = re.compile(
     )""",
     re.VERBOSE | re.MULTILINE,
 )
-"""A name, up to where its value begins. After a colon, only a single word counts as a value."""
+"""Matches the name and separator before a value: `name=`, `--name `, `"name":` or `name: `. The
+last form matches only before a single word, so that ordinary sentences are not masked."""
 _BEFORE_AT: Final = re.compile(r"(?<!\S)\S*@")
-"""A word up to its last `@`. Searching only there keeps a long line of URLs from being slow."""
+"""Matches a word up to its last `@`. Passwords in URLs are searched for only within such words,
+which keeps masking fast on a long line of URLs."""
 _IN_URL: Final = (
     re.compile(r"://[^:/\s]{0,256}+:(?!\d{1,5}[/?])(\S{1,2048})@"),  # scheme://user:password@
     re.compile(r"https?://([^:/@\s]{1,2048}+)@"),  # a token in place of the user

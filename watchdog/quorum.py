@@ -2,9 +2,10 @@
 
 A quorum has more than half of all *configured* vote weight, so two quorums always share a voter. A
 tie-breaker node needs no rule here, because the configuration doubles every weight and adds 1 to
-the tie-breaker's (docs/internals/election.md, "Two nodes"). Only the node that has the deciding
-vote of a pair counts exactly half as a quorum, if it is part of that half. During a membership
-change, a quorum is needed in both the old and the new member list.
+the tie-breaker's (docs/internals/election.md, "Two nodes"). In a two-node cluster, one node may
+hold the *deciding vote* (`tie_breaker`). For that node, exactly half of the weight is a quorum,
+provided that its own vote is included. During a membership change, a quorum is needed in both the
+old and the new member list.
 """
 
 from collections.abc import Collection, Mapping

@@ -47,7 +47,10 @@ class PingSockets:
     """The `EchoSocket` that reads each raw socket, by file descriptor."""
 
     def add(self, icmp: Sequence[int], icmp6: Sequence[int]) -> None:
-        """Keep one ICMP and one ICMPv6 socket, preferring those already held; close the rest."""
+        """Adopt the ICMP and ICMPv6 descriptors that arrive with a reloaded configuration.
+
+        One socket per IP version is enough, so a descriptor is closed if there already is one.
+        """
         self.icmp, self.icmp6 = _first(self.icmp, icmp), _first(self.icmp6, icmp6)
 
 
@@ -61,7 +64,10 @@ def _first(own: socket.socket | None, descriptors: Sequence[int]) -> socket.sock
 
 
 def make_delegated(plan: ProbePlan, node: NodePlan) -> Probe:
-    """Create the probe for a command with a `user`."""
+    """Create the probe for a command that is configured to run as a particular `user`.
+
+    This process cannot change its user, so the probe asks a privileged process to run the command.
+    """
     from lifecheck.probes.command import DelegatedProbe, request_run, runner_socket
 
     path = runner_socket(node, is_sandboxed=plan.options["sandbox"])

@@ -38,10 +38,11 @@ KEY_SIZE_MAX: Final = 256
 REPLY: Final = struct.Struct("=i")
 """The script runner's reply begins with the exit code, and continues with the output."""
 NOT_RUN: Final = 1000
-"""In place of an exit code: the command has no result, and the reason follows."""
+"""The script runner sends this in place of an exit code if the command could not be started or
+timed out. The rest of the reply is then the reason."""
 REFUSALS_MAX: Final = 100
-"""How many attempts to reach the script runner may fail before the probe does. They are 0.1 s
-apart, which gives a runner that starts or reloads 10 s."""
+"""The number of consecutive failures to reach the script runner that do not count against the
+check. Attempts are 0.1 s apart, so the script runner has 10 s to start or reload."""
 
 
 class CommandProbe:
@@ -98,7 +99,10 @@ class CommandProbe:
 
 
 class DelegatedProbe:
-    """A command with a `user`. `execute` returns its exit code and output, or raises OSError."""
+    """A probe whose command is run by the script runner, because it has a configured `user`.
+
+    `execute` requests one run. It returns the exit code and the output, or raises OSError.
+    """
 
     def __init__(
         self, options: Mapping[str, Any], execute: Callable[[], Awaitable[tuple[int, bytes]]]
@@ -124,7 +128,7 @@ class DelegatedProbe:
         return _evaluate(self._style, self._output, code, outcomes.decoded(output))
 
     def close(self) -> None:
-        """Nothing is held between runs."""
+        """Do nothing; this probe holds no resources between runs."""
 
 
 def runner_socket(node: NodePlan, *, is_sandboxed: bool) -> str:
@@ -132,9 +136,10 @@ def runner_socket(node: NodePlan, *, is_sandboxed: bool) -> str:
 
 
 async def request_run(path: str, key: str) -> tuple[int, bytes]:
-    """Have the script runner at `path` run a command. Raises OSError if it is absent or declines.
+    """Ask the script runner to run the command `key`, and return its exit code and output.
 
-    Each run has its own connection. Closing it kills the command.
+    `path` is the script runner's socket. Each run has its own connection, and closing it kills the
+    command. Raises OSError if the script runner is not running or declines the request.
     """
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK) as runner:
         runner.connect(path)

@@ -35,7 +35,8 @@ from lifecheck.probes.limits import TOO_SLOW, BoundedPattern, TooSlowError
 HEAD_MAX: Final = 16 * 1024
 BODY_MAX: Final = 64 * 1024
 FEED_SIZE: Final = 256
-"""Bytes fed to the h11 parser at once; parsing a header line can take 1000 times its size."""
+"""The number of bytes passed to the h11 parser at once. It is small because parsing a header line
+can need 1000 times as much memory as the line itself."""
 INTERIM: Final = (100, *range(102, 200))
 """Status codes that are followed by another response."""
 NO_TLS: Final = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
@@ -49,6 +50,8 @@ class _Body:
         self.raw = self.decoded = b""
         self.is_complete = False
         self._parser = h11.Connection(h11.CLIENT, max_incomplete_event_size=FEED_SIZE)
+        # h11 decodes a body only after a header. Give it a valid one, as the real one may be
+        # malformed.
         self._parser.receive_data(b"HTTP/1.1 200\r\nTransfer-Encoding: chunked\r\n\r\n")
         self._is_chunked = bool(re.search(rb"(?i)\ntransfer-encoding:[ \t]*chunked", head))
 

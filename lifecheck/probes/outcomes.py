@@ -114,7 +114,8 @@ CODES: Final[Mapping[str, Mapping[int, ExitCodeMeaning]]] = {
 ENVIRONMENTS: Final[Mapping[str, Mapping[str, str]]] = {
     "ocf": {"OCF_ROOT": "/usr/lib/ocf", "OCF_RA_VERSION_MAJOR": "1", "OCF_RA_VERSION_MINOR": "1"}
 }
-"""Environment variables that a convention requires; OCF agents need OCF_ROOT."""
+"""The environment variables that commands of each exit code style need. OCF resource agents do not
+run without OCF_ROOT."""
 
 
 def interpret_exit(style: Style, code: int, output: str) -> ProbeOutcome:

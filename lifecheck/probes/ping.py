@@ -132,7 +132,11 @@ class PingProbe:
     def _expect(
         self, pending: dict[bytes, tuple[EchoSocket, str]], first: "asyncio.Future[str]"
     ) -> list[str]:
-        """Add a nonce per address to `pending`; any reply completes `first`. Return the errors."""
+        """Prepare to receive an echo reply from each address, and return any error messages.
+
+        Each address gets a random payload (nonce), which is added to `pending`. The first address
+        that replies becomes the result of the future `first`.
+        """
         errors = []
         for address in self._addresses:
             version = _version(address)

@@ -147,7 +147,11 @@ class Connector:
             self._only = only
 
     def drain(self) -> tuple[set[int], set[int], bool]:
-        """Read queued events; return (pids that exec'd or renamed, pids dumping core, overflow)."""
+        """Read the queued process events.
+
+        Return the pids that called exec or changed their name, the pids that are dumping core, and
+        whether events were lost because the socket's queue overflowed.
+        """
         changed: set[int] = set()
         dumping: set[int] = set()
         is_lost = False
@@ -203,7 +207,10 @@ def program() -> list[tuple[int, int, int, int]]:
 
 
 def _only(pids: Collection[int]) -> list[tuple[int, int, int, int]]:
-    """Return BPF instructions that drop the events of all other processes, or none."""
+    """Return BPF instructions that drop the events of every process that is not in `pids`.
+
+    If `pids` is empty, there are no instructions, so nothing is dropped.
+    """
     if not pids:
         return []
     jumps = [(_JUMP_IF_EQUAL, len(pids) - n, 0, socket.htonl(pid)) for n, pid in enumerate(pids)]
@@ -302,7 +309,8 @@ def rss(pid: int) -> int:
 # --- all sources together
 
 SMALL: Final = 16 << 20
-"""Below this resident size, a pidfd reports an exit about 1 ms after the tracepoint at most."""
+"""A process with a smaller resident size, in bytes, frees its memory in about 1 ms. Its pidfd then
+reports the exit soon enough, so the exit tracepoint is not needed."""
 MEASURED_MAX: Final = 16
 
 
@@ -386,9 +394,11 @@ class AcceleratorSet:
         self._follow_exits(is_wanted=True)
 
     def narrow(self, pids: Collection[int], *, needs_other_processes: bool) -> None:
-        """Ignore the events that cannot matter while all of `pids` run.
+        """Receive fewer kernel events while no monitored process (`pids`) is missing.
 
-        Otherwise every exec and exit on the machine would wake this process.
+        Otherwise every exec and exit on the machine would wake this process. With
+        `needs_other_processes`, all execs are still received, because a new process may match a
+        check.
         """
         self._restrict(frozenset(() if needs_other_processes else pids))
         if self._rings:
@@ -396,7 +406,7 @@ class AcceleratorSet:
             self._follow_exits(is_wanted=is_wanted)
 
     def widen(self) -> None:
-        """Undo `narrow`, because any new process may replace one that is missing."""
+        """Receive the events of all processes again, to find the replacement of a missing one."""
         self._restrict(frozenset())
         self._follow_exits(is_wanted=True)
 

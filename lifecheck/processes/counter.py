@@ -75,7 +75,11 @@ def _is_readable(fd: int) -> bool:
 
 
 def track(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | None:
-    """Open a pidfd for `pid`; return None if it has exited or `find` matches it to no pattern."""
+    """Open a pidfd for `pid`, so that its exit can be detected.
+
+    `find(pid)` returns the patterns that the process matches. Return None if it matches no pattern,
+    or has already exited.
+    """
     try:
         fd = os.pidfd_open(pid)
     except OSError as error:
@@ -181,7 +185,10 @@ _EXIT_CODE_FIELD: Final = 49
 
 
 class ExitStatusReader:
-    """Finds out how a process exited, and calls `report(pid, text)`, as with "exit code 1"."""
+    """Finds out how monitored processes have exited.
+
+    It calls `report(pid, text)` with a text such as "exit code 1" or "signal 9".
+    """
 
     def __init__(self, report: Callable[[int, str], None]) -> None:
         self._report = report
@@ -260,14 +267,21 @@ def zombie_status(pid: int, fd: int) -> int | None:
 # --- counting
 
 FEW: Final = 16
-"""When processes are missing, the remaining matches are rechecked if there are at most this many.
-One may be a child that matched only by its parent's command line."""
+"""When a pattern has too few processes, the remaining ones are rechecked, up to this number.
+
+A remaining process may be a forked child that matched only because it still had its parent's
+command line. If more processes remain, none is rechecked.
+"""
 PIDS_MAX: Final = 64
 Targets = frozenset[int] | set[int]
 
 
 class MatchCounts(NamedTuple):
-    """A probe's process counts, for the command-line prefix that has the fewest live processes."""
+    """The process counts of one probe.
+
+    If the probe lists several command-line prefixes, these are the counts of the prefix with the
+    fewest live processes, because that prefix decides whether the probe fails.
+    """
 
     alive: int
     exiting: int
@@ -333,7 +347,11 @@ class ProcessCounter:
         return self.examine(pid)
 
     def examine_few(self, targets: Iterable[int]) -> set[int]:
-        """Recheck the processes matching the patterns `targets`; skip patterns with over 16."""
+        """Check that the processes counted for the patterns `targets` still match.
+
+        Patterns with more than FEW processes are skipped to save time. Return the patterns whose
+        counts changed.
+        """
         touched: set[int] = set()
         for target in targets:
             members = self.table.members[target]

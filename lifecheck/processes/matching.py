@@ -99,7 +99,11 @@ class InspectionResult(NamedTuple):
 
 
 class MatchTarget(NamedTuple):
-    """A process pattern: one command-line prefix of a probe, or a probe that has no prefixes."""
+    """One pattern whose matching processes are counted together.
+
+    A probe has one pattern for each of its command-line prefixes, or a single pattern if it has no
+    prefix. `rule` is the index of the probe.
+    """
 
     rule: int
     what: str
@@ -255,7 +259,10 @@ def scan_once(rule: ProcessRule) -> InspectionResult:
 
 
 def _other_than_named(pidfile: str, named: frozenset[int]) -> str:
-    """Describe the process whose pid (`named`) is in `pidfile`, to explain why a probe fails."""
+    """Explain why the process named in `pidfile` does not match: it has exited, or is another.
+
+    `named` contains the pid from that file. Return "" if it is empty.
+    """
     pid = next(iter(named), 0)
     if not pid:
         return ""

@@ -38,7 +38,11 @@ class NewPidTracker:
         return born if len(born) <= RANGE_MAX else None
 
     def again(self, now_ms: int, at_most: int = YOUNG_MAX) -> list[int]:
-        """Return pids to recheck: up to `at_most` recent ones, and as many not yet in /proc."""
+        """Return the recently assigned pids that must be examined again.
+
+        These are up to `at_most` new processes, whose command line may still change, and up to
+        `at_most` pids that were not yet visible in /proc.
+        """
         _expire(self._young, now_ms)
         _expire(self._unused, now_ms)
         newest = (itertools.islice(reversed(t), at_most) for t in (self._young, self._unused))

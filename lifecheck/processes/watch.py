@@ -78,7 +78,8 @@ class ProcessWatch:
         self._missed = 0
         """Number of polls that could not examine all new processes."""
         self._covered = 0
-        """The number of incomplete polls that a later full /proc scan has made up for."""
+        """The value of `_missed` when the last completed scan of /proc began. If `_missed` is
+        higher, some new processes have not been examined yet."""
         self._scan_wanted = asyncio.Event()
         self._must_hurry = asyncio.Event()
         self._step = len(FAST_POLL_S)

@@ -23,7 +23,8 @@ UNSENT_SIZE_MAX: Final = 256 * 1024
 BACK_OFF_MIN_S: Final = 0.05
 BACK_OFF_MAX_S: Final = 2.0
 READ_SIZE: Final = 16 * 1024
-"""Without its own buffer, asyncio would map and unmap 256 KiB for every reply."""
+"""The size of the reusable receive buffer. Without this buffer, asyncio would map and unmap 256 KiB
+of memory for every reply."""
 KEY_SIZE_MAX: Final = 4096
 
 

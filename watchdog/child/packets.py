@@ -1,10 +1,17 @@
 """Packets between the privileged guardian process and its children, sent over socketpairs.
 
+The guardian adds and removes the VIPs. Its children are the *node process*, which runs the
+election, the health-check process, the script runner, and the *resource managers*, which run
+PostgreSQL (the *keeper*) and the services.
+
 The layouts are fixed, so the guardian needs no parser for data that originates on the network. A
-packet is a kind byte, a reserved zero byte (not for helpers), and the fields of one NamedTuple
-below, big-endian. Strings are truncated and padded with NUL. The field `no` identifies a period of
-leadership, and `round` identifies a lease renewal in that period. `n` is the sequence number of a
-command that changes what the guardian holds. Replies carry the `n` of the last executed command
+packet is a kind byte, followed by the fields of one NamedTuple below, big-endian. Packets to or
+from the node process or script runner have a reserved zero byte after the kind. Strings are
+truncated and padded with NUL.
+
+The field `no` identifies a period of leadership, and `round` identifies a lease renewal in that
+period. `epoch` is the cluster-wide number of that period. `n` is the sequence number of a command
+that changes what the guardian holds. Replies carry the `n` of the last executed command
 (docs/internals/election.md, "The guardian").
 """
 
@@ -27,19 +34,22 @@ CLAIM_SIZE: Final = 22
 CLAIMS_MAX: Final = 11
 RECORDS_SIZE_MAX: Final = 1024
 STORE_EPOCH: Final = 1 << 63
-"""A flag in the request ID of CheckReady. The other bits are the epoch in which this node expects
+"""A flag in the request ID of CheckReady that asks the guardian to store an epoch in advance, so
+that a failover need not wait for the disk. The other bits are the epoch in which this node expects
 to add the VIPs, or 0 for none. The guardian writes it to disk and then replies. An older guardian
 treats the request as an ordinary check."""
 STILL_VOTING: Final = 1 << 62
-"""The request ID of a CheckReady with which a stopping voter asks for more time, because the
-coordinator may need its vote. An older guardian treats the request as an ordinary check."""
+"""A special request ID for CheckReady. With it, a node process that is shutting down asks not to be
+killed yet, because the coordinator may still need its vote. An older guardian treats the request as
+an ordinary check."""
 RESTARTING: Final = STILL_VOTING + 1
 """The request ID with which the guardian answers STILL_VOTING if the daemon is being restarted
 rather than stopped."""
 ASK_NONE: Final = 0
 ASK_ECHO: Final = 1
 ASK_NEIGHBOUR: Final = 2
-"""How a ProbeGateway asks a gateway: not at all, by ICMP echo, or by ARP or NDP."""
+"""The values of `ProbeGateway.method`: send no request to the gateway, send an ICMP echo request,
+or send an ARP or NDP request."""
 _INC_SIZE: Final = 16
 
 
@@ -56,7 +66,8 @@ class NotifyState(IntEnum):
     FAULT = 3
     STOP = 4
     RELEASING = 5
-    """No longer MASTER, but not yet in the next state. Like UNKNOWN, it runs no script."""
+    """The node has stopped being MASTER, and its next state is not decided yet. No notify script
+    runs for this state."""
 
 
 # --- node process -> guardian
@@ -119,9 +130,10 @@ class ProbeVip(NamedTuple):
 class ProbeGateway(NamedTuple):
     """Asks the guardian to probe the gateway, and to broadcast an ARP or NDP request for a VIP.
 
-    A `rank` other than 0 tells the peer that this node is about to take the VIPs. Once they are up,
-    the guardian broadcasts that it holds them instead. An older guardian rejects this packet, but
-    its plan never has `two_node = "gateway"`.
+    A two-node cluster uses this to decide which node may hold the VIPs when the nodes cannot reach
+    each other. A `rank` other than 0 tells the peer that this node is about to take the VIPs. Once
+    they are up, the guardian broadcasts that it holds them instead. The packet is sent only with
+    `two_node = "gateway"`, so it never reaches a guardian that is too old for that mode.
     """
 
     rid: int
@@ -130,7 +142,11 @@ class ProbeGateway(NamedTuple):
 
 
 class IgnoreClaims(NamedTuple):
-    """Lists the machines outside the cluster that answer for a VIP, for the next ProbeGateway."""
+    """Tells the guardian which answers for a VIP it may ignore during the next ProbeGateway.
+
+    Each entry of `claims` has the MAC address of a machine outside the cluster, and the VIP for
+    which that machine answers.
+    """
 
     claims: tuple[bytes, ...]
 
@@ -143,10 +159,11 @@ class ProbeNeighbour(NamedTuple):
 
 
 class ResolveAddress(NamedTuple):
-    """Asks the guardian who answers one ARP or NDP request for a VIP within `wait_ms`.
+    """Asks the guardian to send one ARP or NDP request for a VIP, and to report who answers.
 
-    Unless `is_routed`, its sender is 0.0.0.0 or the link-local address. An older guardian rejects
-    this packet, but its plan never has `vip_probes`.
+    The guardian collects answers for `wait_ms`. With `is_routed`, the request has this host's usual
+    source address; otherwise it has 0.0.0.0 or the link-local address. Older guardians reject this
+    packet, so it is sent only if `Plan.vip_probes` is set.
     """
 
     rid: int
@@ -178,7 +195,11 @@ class Notify(NamedTuple):
 
 
 class StateReported(NamedTuple):
-    """Reports a NotifyState. An older guardian rejects it, but its plan never has `notify`."""
+    """Reports the node's keepalived state (a NotifyState) and priority, for the notify scripts.
+
+    It is sent only if such scripts are configured, so it never reaches a guardian that is too old
+    to support them.
+    """
 
     state: int
     priority: int
@@ -267,7 +288,8 @@ class ProbeFinished(NamedTuple):
 class VipClaims(NamedTuple):
     """The MAC address and VIP of each machine that answered the ARP or NDP probe with ID `rid`.
 
-    It precedes ProbeFinished, and is omitted (senders unknown) if more than CLAIMS_MAX answered.
+    This packet precedes ProbeFinished. It is omitted if more than CLAIMS_MAX machines answered, so
+    the node process then does not learn which ones did.
     """
 
     rid: int
@@ -317,16 +339,22 @@ class NeighbourAnswered(NamedTuple):
 
 
 class ExternalState(NamedTuple):
-    """What the provider has answered about an external address. The core never gets it."""
+    """Tells the node process where an external address, such as a cloud IP, currently points.
+
+    The guardian learns this from the address's provider program. The packet is not an input of the
+    election's state machine.
+    """
 
     key: str
     epoch: int
     """The epoch in which this node holds the lease; 0 on a standby."""
     location: str
-    """The result of the last successful call; `unknown` if there was none in this epoch."""
+    """The provider's last successful answer: `here`, `elsewhere` or `pending`. It is `unknown`
+    before the first such answer, and again after this node has become coordinator."""
     is_contested: bool
     failure: str
-    """`unknown` or `misconfigured` while calls keep failing; otherwise empty."""
+    """The kind of error while calls to the provider keep failing: `unknown` or `misconfigured`. It
+    is empty while they succeed."""
     detail: str
     remedy: str
 
@@ -387,9 +415,11 @@ class ServerWanted(NamedTuple):
 
     ticket: int
     work: str
-    """The job: one of those in `watchdog.resources.postgresql.admin`."""
+    """The name of a command of `watchdog.resources.postgresql.admin`, such as `start` or
+    `rejoin`."""
     node: str
-    """The node to replicate from: its name, its address if it joined after start-up, or empty."""
+    """The name of the node to replicate from, or "" if the job needs none. A node that joined after
+    the guardian started is given by its address, because the guardian does not know its name."""
 
 
 class VipsWanted(NamedTuple):
@@ -526,7 +556,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (164, PromotionWanted, "qq"),
     (225, RequestEnded, "q?r"),
 )
-"""(kind byte, packet class, one format letter per field)."""
+"""The kind byte and the field formats of each packet class. `_FORMATS` defines the letters."""
 _FORMATS: Final = {
     "q": "Q",
     "?": "B",
@@ -547,7 +577,8 @@ _DIRECTION: Final = 0b1110_0000
 _BY_NODE, _BY_LIFECHECK, _TO_NODE, _TO_LIFECHECK, _BY_KEEPER, _TO_KEEPER = 0, 32, 64, 96, 160, 224
 _TO_SCRIPTS: Final = 128
 _OF_HELPER: Final = 32
-"""Bit set in the kind byte unless the packet is to or from the node process or script runner."""
+"""The bit that is set in the kind byte of packets to or from the health-check process or a resource
+manager. These packets have no reserved byte."""
 
 
 class _Kind(NamedTuple):

@@ -20,13 +20,15 @@ from watchdog.status.reasons import Reason
 
 KEEPER: Final = "keeper"
 RUNNER: Final = "runner"
-"""The names under which the managers of PostgreSQL and of services register. Without PostgreSQL,
-the latter registers as KEEPER, because a node process of 0.2.0 knows only that name."""
+"""The names under which the PostgreSQL manager and the service manager register with the node
+process. On a node without PostgreSQL, the service manager registers as KEEPER, because a node
+process of version 0.2.0 knows only that name."""
 VIEW_EVENT: Final = "council"
 PEER_KEYS: Final = ("node", "weight", "note")
 HANDOVER_KEYS: Final = ("needed", "heir", "done", "successor", "failure")
-"""The names that released versions use in IPC messages: for a `ClusterView`, and for the fields of
-`PeerView` and of `HandoverProgress`."""
+"""The spellings that released versions expect in IPC messages. VIEW_EVENT is the event name of a
+`ClusterView`. PEER_KEYS and HANDOVER_KEYS are the JSON keys for the fields of `PeerView` and
+`HandoverProgress`."""
 
 
 class PeerView(NamedTuple):
@@ -42,7 +44,8 @@ class PeerFence(NamedTuple):
 
     no: int = 0
     action: Literal["", "off", "status"] = ""
-    """Empty once the request is answered or withdrawn."""
+    """What the fence device must do: power the peer off, or report its power status. It is empty
+    once the request has been answered or withdrawn."""
 
 
 PeerFenceOutcome = Literal["", "off", "on", "failed", "cancelled"]
@@ -59,24 +62,26 @@ class ClusterView(NamedTuple):
     """The epoch in which this node was elected; 0 if it is not the coordinator."""
     coordinator: str | None = None
     need: int = 1
-    """The weight of a quorum."""
+    """The total vote weight that is needed for a quorum."""
     others: tuple[PeerView, ...] = ()
     weight: int = 0
     preparation: int = 0
-    """The number of the planned handover for which the manager must stop its workload; 0: none."""
+    """The number of the planned handover for which the manager must now stop its workload, or 0 if
+    no handover is in progress."""
     successor: str = ""
-    """The target of that handover; "" lets the manager choose."""
+    """The node that should take over in the planned handover; "" lets the manager choose."""
     must: bool = False
-    """This node steps down even if no other node can take over."""
+    """True if the planned handover must proceed even if no other node can take over."""
     inherited: int = 0
-    """The last epoch whose coordinator completed a planned handover to this node; 0: none."""
+    """The last epoch whose coordinator completed a planned handover to this node, or 0."""
     sync_ms: int = 0
     """How long this node's disk has recently needed for a sync; 0 if it is not slow."""
     paused: bool = False
     coming: tuple[tuple[str, int], ...] = ()
     """During a membership change: the names and weights of the next voters."""
     eligible: bool = True
-    """This node could be coordinator, leaving aside what the PostgreSQL manager itself reports."""
+    """True if this node could be coordinator. The PostgreSQL manager's own report is not taken into
+    account."""
     escalated: bool = False
     """The privileged guardian process has accepted this node's lease for `epoch`."""
     armed: bool = False
@@ -85,41 +90,51 @@ class ClusterView(NamedTuple):
     """The manager must not start its workload yet: PostgreSQL waits for fencing, and the services
     wait for PostgreSQL's promotion."""
     released: int = 0
-    """The last epoch whose coordinator has confirmed that it stopped everything; 0: none."""
+    """The last epoch whose coordinator has confirmed that it released its VIPs and stopped its
+    workloads, or 0 if none has."""
     off: bool = True
-    """Only with two managers: the guardian process confirms that no VIP or workload is left."""
+    """True if the guardian process has confirmed that no VIP or workload is active on this node.
+    The field is used only on a node that runs both resource managers."""
     fit: tuple[str, ...] = ()
-    """Only for the manager of services: the peers that could become coordinator."""
+    """The peers that could become coordinator. Only the service runner receives this."""
     witnesses: tuple[str, ...] = ()
-    """Only for the manager of services: the peers that vote but never become coordinator."""
+    """The peers that vote but never become coordinator. Only the service runner receives this."""
     servers: tuple[tuple[str, str], ...] = ()
     """Names and addresses of the members that are not witnesses; empty if unknown."""
     commands: tuple[tuple[Any, ...], ...] = ()
-    """Only for the manager of services: the replicated commands, as `MaintenanceEntry` rows."""
+    """The operators' commands that the cluster replicates to all nodes, as `MaintenanceEntry` rows.
+    Only the service runner receives this."""
     stores: tuple[tuple[str, bool], ...] = ()
-    """Only for the manager of services: each peer that stores `quorumdog service` commands, and
-    whether it has all of them."""
+    """The name of each peer that stores `quorumdog service` commands, and whether its copy of them
+    is complete. Only the service runner receives this."""
     stopping: tuple[str, ...] = ()
     """The peers whose daemons are stopping. They still vote, but will not take over."""
     two_node: str = ""
     """The two-node mode that is in effect; "" if there is none."""
     pair_peer: str = ""
-    """With such a mode: the other voter. Two quorums may then have no member in common."""
+    """The name of the other voter if a two-node mode is in effect. In such a mode, either node may
+    form a quorum alone, so two successive quorums need not have a member in common."""
     vote_source: str = ""
-    """The lower-case `VoteSource` of the deciding vote; "" if this node does not have it."""
+    """How this node got the deciding vote, which lets one node of a pair lead without the other. It
+    is the name of a `VoteSource` in lower case, or "" if this node does not have that vote."""
     was_away: bool = False
-    """This node was frozen or had no network, and its view of the peer may be from before that."""
+    """True if this node was frozen or had no network, so that what it knows about its peer may be
+    out of date."""
     peer_fence: PeerFence = PeerFence()
     vote_since_ms: int = 0
-    """BOOTTIME since which this node has had the deciding vote without interruption; 0: not."""
+    """The CLOCK_BOOTTIME since which this node has continuously had the deciding vote of a two-node
+    cluster, or 0 if it does not have that vote."""
     incarnation: str = ""
-    """Identifies the node process."""
+    """The ID of the current run of the node process. It changes when that process restarts."""
     peer_exited: bool = False
-    """The last known node process of `pair_peer` has announced its exit."""
+    """True if the other node of a two-node cluster has announced that its node process exits, and
+    no newer process has been seen there."""
     isolated: bool = False
-    """In a pair: this node has no network, or no gateway answers. Used only in messages."""
+    """True if this node of a two-node cluster has no network, or no gateway answers it. This
+    affects only the messages shown to operators."""
     provider_fails: bool = False
-    """This node could not claim one of the external addresses."""
+    """True if this node could not have an external address, such as a cloud IP, routed to
+    itself."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""
@@ -174,8 +189,8 @@ class ResourceReport(NamedTuple):
     ready_epoch: int = 0
     """The last epoch in which this manager allows the node to begin acquiring the VIPs."""
     completed_epoch: int = 0
-    """The epoch in which this manager completed the step that the other one waits for: fencing (for
-    services), or a primary that a quorum has confirmed (for PostgreSQL)."""
+    """The epoch in which this manager finished the work that the other manager waits for. The
+    service runner sets it after fencing, and the keeper once a quorum has confirmed its primary."""
     handover: HandoverProgress = HandoverProgress()
     payload: str = ""
     """The state that this manager sends to the managers of the same kind on all other nodes."""
@@ -188,7 +203,8 @@ class ResourceReport(NamedTuple):
     warning: str = ""
     """A problem that `status` shows, and that causes no failover."""
     sync_ms: int = 0
-    """How long a sync takes on the workload's disks, which raises time limits; 0: not slow."""
+    """How long an fsync takes on the workload's disks, or 0 if they are not slow. Time limits are
+    extended accordingly."""
 
     @property
     def ineligible_text(self) -> str:

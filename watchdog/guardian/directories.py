@@ -270,13 +270,13 @@ RUN_LOCK: Final = "guardian.run.lock"
 WAIT_S: Final = 0.01
 WAITS_MAX: Final = 500
 SENTINEL_WAITS: Final = 100
-"""How often the lock is polled before a dead guardian's sentinel is killed. That is safe, because
-the new guardian has already removed the VIPs."""
+"""The number of attempts to take `node.lock` before a dead guardian's sentinel is killed. That is
+safe, because the new guardian has already removed the VIPs."""
 OWNER_SIZE_MAX: Final = 4096
 DRAINED_MAX: Final = 16
 """Maximum number of connections dropped per call. The listen backlog holds 128."""
 _CREDENTIALS: Final = struct.Struct("3i")
-"""pid, uid, gid (SO_PEERCRED, unix(7))."""
+"""The layout of SO_PEERCRED: pid, uid and gid (unix(7))."""
 
 
 class LockedError(Exception):

@@ -38,7 +38,10 @@ END_WITHIN_MS: Final = 300
 
 
 class RestartContext(NamedTuple):
-    """What is needed to spawn a new history process. `plan_fd()` returns the current plan."""
+    """What the guardian needs to restart the history process.
+
+    `plan_fd()` returns a descriptor of the current configuration, which a reload may replace.
+    """
 
     loop: EventLoop
     reaper: Reaper
@@ -65,7 +68,10 @@ class HistoryProcess:
         self._pidfd = -1
 
     def prepare(self, plan: Plan, account: users.Account | None) -> None:
-        """Permit the process to start, now that this guardian owns the data directory."""
+        """Store the configuration and the user for `start`, which does nothing without them.
+
+        Call this only after locking the data directory, where the history process writes.
+        """
         self._prepared = plan, account
 
     def start(self) -> None:

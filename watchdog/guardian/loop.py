@@ -25,7 +25,8 @@ from watchdog.timing.instant import MS
 WATCHED_MAX: Final = 256
 CALLS_MAX: Final = 1024
 TIMER_EARLY_NS: Final = 50 * MS
-"""The timer is not reprogrammed if it would fire less than this much early."""
+"""A timer that is already set to fire up to this much before a new deadline is left unchanged. That
+saves a system call, and the loop sets the timer again when it wakes."""
 CALL_LATE_NS: Final = MS
 """Margin by which a wake-up follows its deadline, so that the deadline has certainly passed."""
 

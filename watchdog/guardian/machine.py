@@ -160,14 +160,15 @@ class Machine:
 
     @property
     def has_gate(self) -> bool:
-        """True if the gate exists. A reload adding the first VIP may create it."""
+        """True if the nftables filter for VIP traffic exists. A reload can create it later."""
         return self._protected.gate is not None
 
     def clean(self, server: str, *, had_vips: bool) -> None:
-        """Remove the VIPs, primary (`server`), processes and nftables rules of a dead guardian.
+        """Remove the VIPs, routes, processes and nftables rules that a dead guardian has left.
 
-        `had_vips` means that it had VIPs, even if none is configured now. No process is started
-        here, so `node.lock` is not needed yet.
+        `server` identifies its PostgreSQL primary, which is killed. `had_vips` means that the dead
+        guardian had VIPs, even if none is configured now. No process is started here, so
+        `node.lock` is not needed yet.
         """
         problem = self._vips.remove()
         kill_leftover(server, self._log)  # deleting the gate would let clients reach it again
@@ -233,7 +234,10 @@ class Machine:
         self._hooks.poll()
 
     def close(self) -> None:
-        """Stop all children at exit. Keep the sentinel and the gate if anything is still active."""
+        """Stop all child processes, because the guardian is exiting.
+
+        If a VIP or workload is still active, the sentinel and the gate are kept to deal with it.
+        """
         self.reloads.stop()
         self._helpers.close()
         self._admin.close()

@@ -214,7 +214,7 @@ TRIGGER: Final = "/proc/sysrq-trigger"
 RESET: Final = b"b"
 
 trigger_path: str = TRIGGER
-"""The file that resets the machine. Tests replace it."""
+"""The path of the sysrq trigger file. Tests replace it, so that they do not reset the machine."""
 
 
 def self_fence(how: str, trigger: str = "") -> str:

@@ -69,7 +69,8 @@ from watchdog.timing.instant import MS, SECOND, Instant
 # --- shared memory
 
 READS_MAX: Final = 16
-"""Read attempts for a record under concurrent writes. Each write leaves one slot intact."""
+"""How often to try reading a shared record. A read can fail while the guardian is writing, but each
+write leaves one slot intact, so a retry is likely to succeed."""
 SLOTS: Final = 2
 _HEAD: Final = struct.Struct("=QII")
 """Slot header: sequence number (0 if unused), payload size, and a CRC over both and the payload."""
@@ -80,7 +81,7 @@ WATCHED_SIZE: Final = _WATCHED.size
 NODE_SIZE: Final = _NODE.size + PACKET_SIZE_MAX
 SERVER_SIZE: Final = TEXT_SIZE_MAX
 TARGETS_SIZE: Final = VIP_LIST_SIZE_MAX
-"""Room for the `CleanupTargets`. It is large, but only written pages use memory."""
+"""The bytes of shared memory for one `CleanupTargets`. Only pages that are written use RAM."""
 
 
 class WatchedClaim(NamedTuple):
@@ -96,7 +97,7 @@ class NodeRecord(NamedTuple):
     """The node process's pid and start time, and its message to peers that gives up the lease."""
 
     pid: int
-    """0 if no node process is running."""
+    """The pid of the node process, or 0 if none is running."""
     start: int
     exit_release: bytes
 
@@ -249,7 +250,8 @@ PRIORITY: Final = 11
 """Real-time priority; above the guardian's, so that a spinning guardian cannot starve it."""
 FAST_RETRIES: Final = 50
 FAST_RETRY_NS: Final = MS
-"""Interval of the first retries; short, because systemd may soon kill the sentinel too."""
+"""The interval between the first attempts to clean up after a dead guardian. It is short, because
+systemd may soon kill the sentinel too."""
 RETRY_NS: Final = 50 * MS
 LOG_GAP_NS: Final = SECOND
 COUNT_SIZE: Final = 8
@@ -600,7 +602,10 @@ class Sentinel:
         self._page.write_node(self._node)
 
     def node_gone(self) -> None:
-        """Tell the sentinel that the node process exited; keep its exit release."""
+        """Tell the sentinel that the node process has exited.
+
+        Its exit release is kept, so that the sentinel can send it if the guardian dies too.
+        """
         self._node = self._node._replace(pid=0, start=0)
         self._page.write_node(self._node)
 

@@ -1,1 +1,1 @@
-"""The log of every process, and the history: the copy of it that each node keeps on disk."""
+"""Logging for all processes, and the history, which is each node's copy of its log on disk."""

@@ -163,7 +163,8 @@ PAGE_SIZE: Final = 64 * 1024
 LOCAL_PAGE_SIZE: Final = 512 * 1024
 """The uncompressed size of a page for a local reader, in bytes."""
 RATIO: Final = 4
-"""The compression ratio that a history page must reach; otherwise it is shortened."""
+"""A compressed history page may have at most its requested size divided by this number. If it
+compresses less well, its oldest lines are left for the next page."""
 PACKED_MAX: Final = PAGE_SIZE // RATIO
 LEVEL: Final = 6
 MOVES: Final = (

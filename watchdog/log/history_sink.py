@@ -22,7 +22,8 @@ LEFT_OUT: Final = frozenset(
 )
 """Log events kept out of the history: they explain no failover, and can occur in floods."""
 PER_S: Final = 1 / 60
-"""The sustained rate limit per event name, so that a flapping check cannot fill the history."""
+"""How many entries per second each event name may add to the history after an initial burst. The
+limit keeps a flapping check from displacing all other entries."""
 FLAGS: Final = int(socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)
 
 

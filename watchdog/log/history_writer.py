@@ -266,7 +266,10 @@ def _first_line(parts: Sequence[tuple[int, int]], start: int, end: int) -> _Line
 
 
 def _lines_before(parts: Sequence[tuple[int, int]], end: int, size: int) -> tuple[int, list[bytes]]:
-    """Return (offset of the first line, lines) for the `size` history bytes that precede `end`."""
+    """Read the complete lines within the `size` bytes before the offset `end`.
+
+    Return the offset of the first of these lines, and the lines.
+    """
     start = max(0, end - size)
     data = _read(parts, start, end)
     cut = data.find(b"\n") + 1 if start > 0 else 0

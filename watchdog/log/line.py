@@ -96,7 +96,11 @@ class EventRateLimiter:
         self._suppressed: dict[str, int] = {}
 
     def admit(self, event: str, now_s: float) -> int | None:
-        """Return None to drop this log line, else how many lines of `event` were just dropped."""
+        """Apply the rate limit to one log line of `event`.
+
+        Return None if the line must be dropped. Otherwise return how many lines of this event were
+        dropped since the last one that was written.
+        """
         key = event if event in self._buckets or len(self._buckets) < EVENTS_MAX else OTHER
         left, at_s = self._buckets.get(key, (float(BURST), now_s))
         left = min(float(BURST), left + max(0.0, now_s - at_s) * self._per_s)

@@ -23,7 +23,8 @@ LIVE: Final = "live"
 LOCAL: Final = "local"
 """Annotates an option that may differ between nodes, so the configuration digests omit it."""
 INLINE: Final = "inline"
-"""Annotates an option that version 0.2.0 reads from its own JSON table, not from `options`."""
+"""Annotates an option that is stored in the JSON object of its table instead of in `options`,
+because version 0.2.0 expects it there."""
 
 
 class PlanKey(NamedTuple):

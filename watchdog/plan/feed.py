@@ -41,13 +41,14 @@ class FileFindings(NamedTuple):
 
 
 class PlanUpdate(NamedTuple):
-    """A reloaded configuration, with descriptors that root opened and the control socket's key."""
+    """A reloaded configuration, as a child process receives it from the guardian."""
 
     plan: Plan
     opened: Mapping[str, list[int]]
     """Privileged descriptors for the health-check process, keyed by command-line option name."""
     ipc_key: str | None
-    """The key of the control socket, so that the node process need not wait for a disk."""
+    """The key that requests on the control socket must carry. It is sent with the configuration, so
+    that the node process does not block on reading the key file."""
 
 
 class Readers(Protocol):
@@ -89,7 +90,11 @@ class PlanFeed:
         self.notify(TAKEN, self._number)
 
     def notify(self, kind: int, number: int) -> None:
-        """Send the guardian the version in use, a reload requester's uid or a saved key's ID."""
+        """Send the guardian a packet of `kind`, ignoring errors.
+
+        `number` is the configuration version for TAKEN, the requester's uid for RELOAD and DRY_RUN,
+        and the key's ID for KEY_SAVED.
+        """
         with contextlib.suppress(OSError):
             self._socket.send(PACKET.pack(kind, number), socket.MSG_NOSIGNAL)
 

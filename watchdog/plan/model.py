@@ -22,7 +22,8 @@ PLAN_SIZE_MAX: Final = 1 << 20
 VIPS_MAX: Final = 256
 ROUTES_MAX: Final = 256
 VIP_LIST_SIZE_MAX: Final = 2 * VIPS_MAX * 512
-"""Bytes for the VIPs and their routes as JSON: during a reload, both the old and the new ones."""
+"""The size limit, in bytes, of the VIPs and their routes as JSON. It allows for two full lists,
+because both the old and the new VIPs are stored during a reload."""
 EXTERNALS_MAX: Final = 8
 WAL_MAX_MIB: Final = 1 << 20
 PROBES_MAX: Final = 16
@@ -31,7 +32,8 @@ EVERY_MIN_MS: Final = 50
 TIMEOUT_MIN_MS: Final = 10
 """The shortest interval and timeout of a probe, both in the file and for `quorumdog check set`."""
 REPEAT_MS: Final = 1000
-"""How soon a probe is repeated after an unconfirmed failure, unless its interval is shorter."""
+"""A probe that has failed, but is not DOWN yet, is repeated after this time, or after its
+configured interval if that is shorter."""
 
 HANDOVER_MS: Final = 60_000
 """Time allowed for stopping the old primary and promoting the new one, after clients drained."""
@@ -117,11 +119,13 @@ class PostgresqlPlan:
     data: str
     """The server's data directory; empty on a witness, which has no server."""
     uid: int | None
-    """Who runs the manager: the owner of the data directory at start-up, or else `postgres`."""
+    """The uid of the process that manages PostgreSQL. It is the owner of the data directory when
+    the daemon started, or else the user `postgres`."""
     takes_over: bool = False
     """Whether this server may be promoted when the primary is lost."""
     rejoin: Annotated[Literal["copy", "rewind", "off"], PlainOption(), INLINE] = "copy"
-    """How a server with diverged WAL becomes a standby again. `copy`: rewind, else re-clone."""
+    """How a server with diverged WAL becomes a standby again. `rewind` uses pg_rewind, `copy` also
+    re-clones the server if that fails, and `off` leaves it to the operator."""
     drain_ms: Annotated[int, PlainOption("duration", key="drain_timeout"), INLINE] = 10_000
     """How long a planned shutdown waits for open write transactions."""
     wal_keep_mib: Annotated[int, PlainOption(range(WAL_MAX_MIB + 1)), INLINE] = 1024
@@ -134,7 +138,7 @@ class PostgresqlPlan:
     """Host name or address of each member's server, if it is not derived from the member list."""
     replication_user: Annotated[str, PlainOption("string")] = "quorumdog_replication"
     password_file: Annotated[str | None, PlainOption("path"), LOCAL] = None
-    """The file with that role's password; None if replication was set up manually."""
+    """The file with the password of `replication_user`; None if replication was set up manually."""
     first_primary: Annotated[str | None, PlainOption("string")] = None
     """The only node whose database may be prepared for a new cluster; None allows any."""
 
@@ -197,7 +201,11 @@ class CheckPlan:
 
 
 def is_awaited(when: str, on_fail: str, *, has_user: bool) -> bool:
-    """As in keepalived, `notify_master` must not run on a node whose script has never passed."""
+    """Return True if a starting node may not lead until a check with these settings has a verdict.
+
+    This applies to keepalived-style check scripts, which have a `user`. As in keepalived,
+    `notify_master` must not run on a node whose script has never passed.
+    """
     return has_user and when == "always" and on_fail == "release"
 
 
@@ -211,7 +219,8 @@ class LifecheckPlan:
     deadtime_ms: Annotated[int, PlanKey("node_process.lifecheck.deadtime_ms")]
     """How long the health-check process may stay silent before the `on_loss` action is taken."""
     follows: Annotated[bool, PlanKey("node_process.lifecheck.follows")] = False
-    """Whether leading needs a check's verdict: on_fail = "elsewhere", or `CheckPlan.is_awaited`."""
+    """True if this node may not become coordinator before its health checks have reported. That is
+    the case if a check has on_fail = "elsewhere", or `CheckPlan.is_awaited` is true for it."""
     accelerators: Annotated[tuple[str, ...], PlanKey("lifecheck.accelerators")] = ()
     checks: Annotated[tuple[CheckPlan, ...], PlanKey("lifecheck.checks")] = ()
 
@@ -254,7 +263,7 @@ class RoutePlan(NamedTuple):
     kind: str
     scope: str
     settings: tuple[tuple[str, int], ...]
-    """Values such as `mtu`."""
+    """The route's numeric options, such as `mtu` or `advmss`, as (name, value) pairs."""
 
     @property
     def family(self) -> int:
@@ -283,7 +292,7 @@ class ExternalPlan:
     name: str
     address: str
     provider: tuple[str, ...]
-    """A command line, or only the name of a provider that comes with quorumdog."""
+    """The command line of the provider program, or just its name if it comes with quorumdog."""
     params: Mapping[str, str]
     """The provider's parameters for this node. Unprivileged processes can read them."""
     interface: str = ""
@@ -292,12 +301,13 @@ class ExternalPlan:
     """The path of the provider's secret. Only the guardian's user needs access to it."""
     user: str = ""
     every_ms: int = 60_000
-    """How often the coordinator verifies the address long after a move."""
+    """The interval at which the coordinator verifies that the address still points to it. Shortly
+    after a move, it verifies more often."""
     timeout_ms: int = 20_000
 
     @property
     def key(self) -> str:
-        """A short identifier that is the same on all nodes."""
+        """A short identifier of this external address, which is the same on all nodes."""
         return f"{binascii.crc32(f'{self.name} {self.address}'.encode()):08x}"
 
 
@@ -322,7 +332,7 @@ class NotifyPlan:
     name: str
     type: Literal["INSTANCE", "GROUP"]
     scripts: Mapping[str, list[str]]
-    """The commands by their keyword, such as `notify_master`."""
+    """Maps each keepalived keyword, such as `notify_master`, to the command line of its script."""
     user: str
     sandbox: bool
     umask: int
@@ -358,7 +368,8 @@ class NodePlan:
     stored_term: Annotated[int, PlanKey("node_process.stored_term")] = 0
     """The term in the state file when the daemon started."""
     stored_list: Annotated[tuple[int, ...], PlanKey("node_process.stored_list")] = ()
-    """Version of the stored member list at daemon start, as (era, number); () without a list."""
+    """The version of the member list in the state file when the daemon started, as (era, number).
+    It is empty if the state file had no member list."""
     config_digests: Annotated[Digests, PlanKey("node_process.config_digests", _digests)]
     """A digest of each part of the configuration that must be equal on all nodes."""
     hook_marks: Annotated[Digests, PlanKey("node_process.hook_marks", _digests)] = ()
@@ -390,9 +401,11 @@ class NodePlan:
     services: tuple[ServicePlan, ...] = ()
     """The services, in start order; empty on a witness."""
     had_runner: bool = False
-    """A service runner ran before the last reload. It stays, even if no service is left."""
+    """True if the process that runs services was needed before the last reload. It keeps running
+    even if no service is configured now, because it may still have to stop the removed ones."""
     earlier_handover_ms: int = 0
-    """`handover_ms` before the last reload."""
+    """The time that a planned handover was allowed before the last reload. A service that was
+    started earlier may still be stopped with its old timeouts."""
     fence: FencePlan | None = None
     fence_delay_ms: Annotated[int, PlainOption("duration"), LIVE, LOCAL] = 5_000
     """How long an unreachable former coordinator gets to return before it is fenced."""
@@ -408,9 +421,11 @@ class NodePlan:
     """The path of each file that a restart needs, and its metadata at start-up, to detect changes.
     Empty with older guardians."""
     reset_connections: bool = False
-    """Whether to reset TCP connections after a VIP move. Older guardians cannot, hence False."""
+    """True if clients' TCP connections are reset after a VIP has moved. The default applies to
+    plans from older guardians, which cannot do that."""
     probes_neighbours: bool = False
-    """Whether the guardian accepts ProbeNeighbour and IgnoreClaims, as it does since 0.4.0."""
+    """True if the running guardian understands the packets ProbeNeighbour and IgnoreClaims.
+    Guardians before version 0.4.0 reject them."""
 
     @property
     def peers(self) -> tuple[MemberPlan, ...]:
@@ -494,13 +509,16 @@ class Plan:
 
     @property
     def script_sandboxes(self) -> set[bool]:
-        """The `sandbox` settings in use. Each needs a script runner process of its own."""
+        """The distinct values of the `sandbox` option among notify scripts and check commands.
+
+        Scripts inside and outside the systemd unit's sandbox need separate script runner processes.
+        """
         of_checks = {probe.options["sandbox"] for probe in self.node.lifecheck.delegated_probes}
         return of_checks | {table.sandbox for table in self.notify}
 
     @property
     def vips_by_address(self) -> list[VipPlan]:
-        """The VIPs in an order that does not depend on this node's file."""
+        """The VIPs sorted by address, so that all nodes see them in the same order."""
         return sorted(self.vips, key=lambda vip: (vip.address, vip.name))
 
     @property
@@ -510,7 +528,10 @@ class Plan:
 
     @property
     def has_gated_traffic(self) -> bool:
-        """True if the kernel gate has something to block: VIPs, or a PostgreSQL primary's port."""
+        """True if nftables has traffic to block while this node has no lease.
+
+        That is the traffic of the VIPs, and of a PostgreSQL server that may be promoted.
+        """
         server = None if self.node.is_witness else self.node.postgresql
         return bool(self.held_vips or (server and server.takes_over))
 

@@ -26,7 +26,8 @@ LAG_UNITS: Final = {"redis": "bytes", "mariadb": "transactions"}
 CATCH_UP_MS: Final = 5_000
 """How long a replica may take to catch up, in each phase of a handover."""
 CATCH_UP_AT_STOP_MS: Final = 30_000
-"""How long a stopping daemon keeps serving for a replica that lags."""
+"""How long a coordinator that is shutting down keeps its service running, so that a lagging replica
+can catch up."""
 
 
 class MonitorPlan(NamedTuple):
@@ -74,7 +75,7 @@ class ServicePlan:
 
     @property
     def identity(self) -> str:
-        """A checksum of the settings that a running instance depends on."""
+        """A checksum of the settings that cannot change without a restart of the service."""
         return f"{zlib.crc32(repr(self.instance).encode()):08x}"
 
     @property
@@ -128,4 +129,5 @@ class FencePlan:
     argv: tuple[str, ...] = field(repr=False)
     timeout_ms: int = 60_000
     params: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)
-    """Agent parameters by the node to fence; the key "" holds those common to all nodes."""
+    """Maps a node's name to the agent parameters for fencing that node. The key "" has the
+    parameters that apply to all nodes."""

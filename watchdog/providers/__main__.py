@@ -1,8 +1,9 @@
 """Runs one call of a shipped provider: `python -I -m watchdog.providers NAME claim|report`.
 
-A request that arrives after this node has lost its lease takes the address from the next
-coordinator. The providers therefore never repeat a claim themselves, and this process leaves
-nothing for the kernel to send after it has been killed.
+A provider routes an external address, such as a cloud IP, to this node (`claim`), or tells where it
+points (`report`). An API request that arrives after this node has lost its lease takes the address
+from the next coordinator. The providers therefore never repeat a claim themselves, and this process
+leaves nothing for the kernel to send after it has been killed.
 """
 
 import importlib
@@ -22,13 +23,18 @@ from watchdog.providers.common import ProviderError, misconfigured
 from watchdog.providers.protocol import Answer, Request, State, parse_request
 
 EXTRA_ENVIRONMENT: Final = "/usr/local/lib/quorumdog"
-"""A virtual environment for the libraries, where the distribution has no package of them."""
+"""An optional virtual environment, in which the operator can install a provider's Python library if
+the distribution has no package for it."""
 DEADLINE_SHARE: Final = 0.9
-"""Stop this early, to report the timeout before the daemon kills the process."""
+"""The fraction of the time limit after which a call is aborted. The rest is left for reporting the
+timeout before the daemon kills this process."""
 
 
 class DeadlineExpired(BaseException):
-    """Not an `Exception`, which the libraries would catch and wrap."""
+    """Raised by the SIGALRM handler when a provider call has run out of time.
+
+    It does not derive from `Exception`, because the cloud libraries would catch and wrap it.
+    """
 
 
 def main() -> int:
@@ -106,7 +112,11 @@ def _locate(library: Library) -> None:
 
 
 def _require_readable(library: Library) -> None:
-    """Python imports an empty or unreadable directory as a namespace package, without an error."""
+    """Raise ProviderError if the directory of `library` is empty or unreadable.
+
+    Python would silently import such a directory as a namespace package, and fail later with a
+    misleading error.
+    """
     spec = importlib.util.find_spec(library.module)
     if spec and spec.origin is None:
         problem = f"the files of the Python library {library.package} are missing or unreadable"

@@ -36,7 +36,7 @@ Json = dict[str, Any]
 
 
 class InstanceMetadata:
-    """An IMDSv2 session."""
+    """A client for the EC2 instance metadata service, with an IMDSv2 session token."""
 
     def __init__(self, request: Request) -> None:
         self._request = request
@@ -47,7 +47,7 @@ class InstanceMetadata:
             raise misconfigured("the metadata service issues no IMDSv2 token", remedy)
 
     def get(self, item: str) -> str:
-        """Return an item, or "" if it does not exist."""
+        """Return the metadata value at the path `item`, or "" if it does not exist."""
         headers = {"X-aws-ec2-metadata-token": self._token}
         return read_metadata(self._request, f"/latest/meta-data/{item}", headers=headers)
 

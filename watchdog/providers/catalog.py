@@ -13,11 +13,14 @@ from urllib.parse import urlsplit
 from watchdog.plan.model import ExternalPlan
 
 Problems = Iterator[tuple[str, str]]
-"""Errors in a table, each as (problem, remedy)."""
+"""The errors in one `[external.NAME]` table, each as (problem, remedy)."""
 
 
 class Library(NamedTuple):
-    """An optional dependency. Debian's package is python3-`package`."""
+    """A Python library that a provider needs, and that is not installed with quorumdog.
+
+    `module` is its import name, and `package` its name on PyPI. Debian adds the prefix `python3-`.
+    """
 
     module: str
     package: str
@@ -26,7 +29,7 @@ class Library(NamedTuple):
 class Parameter(NamedTuple):
     is_valid: Callable[[str], object]
     expected: str
-    """Completes the remedy "write ..."."""
+    """A description of the valid values, which error messages print after the word "write"."""
 
 
 class Declaration(NamedTuple):
@@ -37,7 +40,7 @@ class Declaration(NamedTuple):
     rules: Callable[[ExternalPlan], Problems]
 
     def problems(self, plan: ExternalPlan) -> Problems:
-        """Yield each error in the table, as one node sees it."""
+        """Yield each error in an `[external.NAME]` table, given one node's settings for it."""
         yield from self.rules(plan)
         for key, value in plan.params.items():
             if not self.params[key].is_valid(value):

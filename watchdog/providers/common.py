@@ -14,13 +14,18 @@ from watchdog.providers.protocol import Answer, Request, State
 METADATA_ENDPOINT: Final = "http://169.254.169.254"
 METADATA_BYTES_MAX: Final = 65_536
 CONNECT_S: Final = 4
-"""The time for each address of a host, so that a broken IPv6 route leaves time to try IPv4."""
+"""The timeout for connecting to each IP address of a host. It is short, so that a broken IPv6 route
+leaves time to try IPv4."""
 RATE_LIMIT_PAUSE_S: Final = 5
-"""Both clouds refill a quota continuously, and a longer pause would delay a failover."""
+"""How long to wait after an API has reported that its rate limit is exceeded. AWS and Hetzner
+refill their quotas continuously, and a longer pause would delay a failover."""
 
 
 class ProviderError(Exception):
-    """Ends a call with `answer`. `code` is the API's error code, if it sent one."""
+    """Aborts a provider call, and carries the `answer` that is reported to the daemon.
+
+    `code` is the cloud API's error code, if it sent one.
+    """
 
     def __init__(self, answer: Answer, code: str = "") -> None:
         super().__init__(answer.detail)
@@ -41,12 +46,18 @@ def unreachable(what: str, error: BaseException, remedy: str) -> ProviderError:
 
 
 def is_access_test(request: Request) -> bool:
-    """Whether a standby or `quorumdog check` asks if a claim would succeed."""
+    """Return True if the request should also test the permission to move the address.
+
+    Standbys and `quorumdog check` send such requests, to find bad credentials before a failover.
+    """
     return request.action == "report" and request.epoch == 0
 
 
 def read_credentials(request: Request) -> str:
-    """Return the secret. Windows PowerShell saves redirected output as UTF-16."""
+    """Return the text of the credentials file.
+
+    UTF-16 is accepted too, because Windows PowerShell saves redirected output in that encoding.
+    """
     data = Path(request.credentials_file).read_bytes()
     is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     return data.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace").strip()

@@ -108,7 +108,7 @@ def _own_server_id(request: Request) -> int:
 
 
 def _find(api: Api, address: str) -> Json:
-    """Return the floating IP that contains `address`. One of IPv6 is a /64 network."""
+    """Return the floating IP that contains `address`. An IPv6 floating IP is a /64 network."""
     for page in range(1, PAGES_MAX + 1):
         reply = api.call("GET", "/floating_ips", params={"page": page, "per_page": PAGE_SIZE})
         floating: Json

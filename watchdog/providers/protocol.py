@@ -22,7 +22,7 @@ class State(StrEnum):
     PENDING = "pending"
     """The provider has accepted a move, and has not completed it."""
     UNKNOWN = "unknown"
-    """The query failed for a reason that may pass, such as an outage or a rate limit."""
+    """The call failed for a reason that may be temporary, such as an outage or a rate limit."""
     MISCONFIGURED = "misconfigured"
     """The query failed for a reason that the operator must correct."""
 

@@ -199,7 +199,11 @@ def _targets(request: Request) -> dict[str, set[str]]:
 
 
 def _verify_stored_epoch(request: Request, epoch_name: str, texts: list[str]) -> bool:
-    """Return whether `texts` has a claim. Raises ProviderError if this node may not replace it."""
+    """Return True if the TXT records `texts` contain the epoch of an earlier claim.
+
+    Raises ProviderError if that claim is from another cluster, or from a later epoch than this
+    coordinator's.
+    """
     claims = re.findall(r'"cluster=(\S+) epoch=([0-9]+) node=(\S+)"', " ".join(texts))
     for cluster, epoch, node in claims:
         if cluster != request.cluster:

@@ -23,11 +23,14 @@ from watchdog.scripts import programs
 from watchdog.system.child_process import ChildProcess
 
 GAP_MS: Final = 500
-"""The least time between two starts of a command, unless its configured `every` needs less."""
+"""The minimum time between two starts of the same command. Half of the check's interval is used
+instead if that is shorter."""
 RUN_S: Final = 60.0
-"""How much longer than its configured timeout a command may run, for `check set timeout=...`."""
+"""How long a command may run beyond its configured timeout before this process kills it. The margin
+lets an operator raise the timeout with `quorumdog check set`."""
 CLEANUP_S: Final = 1.0
-"""The time from SIGTERM to SIGKILL. A script that left its lock behind would fail forever."""
+"""The time between SIGTERM and SIGKILL for a cancelled command. It lets a script remove its lock
+file, which would otherwise make all later runs fail."""
 REQUEST_S: Final = 1.0
 ACCEPT_GAP_S: Final = 0.001
 
@@ -64,18 +67,25 @@ class CheckCommand:
 
 
 class CheckServer:
-    """Serves the probes whose `sandbox` option equals `is_sandboxed`, with tasks in `tasks`."""
+    """Accepts the health-check process's requests on a Unix socket, and runs the commands.
+
+    It serves only the probes whose `sandbox` option equals `is_sandboxed`.
+    """
 
     def __init__(self, tasks: asyncio.TaskGroup, *, is_sandboxed: bool) -> None:
         self._tasks = tasks
         self._is_sandboxed = is_sandboxed
         self._commands: dict[bytes, CheckCommand] = {}
         self._runs: dict[bytes, asyncio.Task[None]] = {}
-        """A command is not started while it has an entry here."""
+        """The task of each command that is running or has just run. Further requests for that
+        command are refused until the entry is removed, which limits the rate."""
         self._acceptor: asyncio.Task[None] | None = None
 
     def apply_plan(self, plan: Plan) -> None:
-        """Offer exactly the commands of `plan`. Raises OSError if it cannot create the socket."""
+        """Accept requests for the check commands in `plan`, and for no others.
+
+        Raises OSError if the socket cannot be created.
+        """
         known, self._commands = self._commands, {}
         for probe in plan.node.lifecheck.delegated_probes:
             if probe.options["sandbox"] == self._is_sandboxed:
@@ -87,7 +97,10 @@ class CheckServer:
             self._acceptor = self._tasks.create_task(self._accept(listener))
 
     def close(self) -> None:
-        """Kill the running commands. The socket file stays, as it may be a successor's by now."""
+        """Stop accepting requests, and kill the running commands.
+
+        The socket file is not removed, because the next script runner may already have replaced it.
+        """
         for task in filter(None, (self._acceptor, *self._runs.values())):
             task.cancel()
 

@@ -25,7 +25,8 @@ from watchdog.timing import clock
 from watchdog.timing.duration import format_ms
 
 HEAD_START_S: Final = 0.2
-"""How long `notify` waits for the state's own script. keepalived starts them in that order."""
+"""How long the generic `notify` script waits for the state's specific script, such as
+`notify_master`, to finish. keepalived also starts the specific script first."""
 POLL_S: Final = 0.05
 LINES_MAX: Final = 20
 LINE_MAX: Final = 1000
@@ -41,10 +42,10 @@ class Notification(NamedTuple):
 
 
 class NotificationQueue:
-    """The states whose scripts have yet to start.
+    """The state changes whose notify scripts have not been started yet.
 
-    MASTER is withdrawn when the node loses the VIPs. Any other state waits at most once, at the
-    place of its latest occurrence, so flapping builds up no backlog behind a slow script.
+    A queued MASTER is dropped when the node loses the VIPs. If a state is queued again, its earlier
+    entry is dropped, so that flapping builds no backlog behind a slow script.
     """
 
     def __init__(self) -> None:
@@ -67,17 +68,27 @@ class NotificationQueue:
         return None
 
     def is_master_behind(self, running: NotifyState) -> bool:
-        """Return True if a change to MASTER waits for the scripts of the state `running`."""
+        """Return True if the node is MASTER, but scripts for another state must finish first.
+
+        `running` is the state whose scripts are running now.
+        """
         states = {running, *(one.state for one in self._waiting)}
         return self.current is NotifyState.MASTER and states != {NotifyState.MASTER}
 
     def master_skipped(self) -> None:
-        """Let the next MASTER through, because a script for the last one was not started."""
+        """Record that a MASTER script was skipped, because the node had already lost the VIPs.
+
+        The next change to MASTER must then run the scripts, and not be dropped as a duplicate.
+        """
         if self.delivered.state is NotifyState.MASTER:
             self.delivered = self.delivered._replace(state=NotifyState.UNKNOWN)
 
     def script_exited(self, state: NotifyState) -> None:
-        """Repeat the current state if an overdue script for another `state` may have undone it."""
+        """Record that a script for `state` has exited.
+
+        If it outlasted its timeout, it may have undone the work of a later state's scripts. The
+        current state is then queued again.
+        """
         if state is not self.delivered.state:
             if self.delivered.state is self.current:
                 self.put(self.delivered)
@@ -94,10 +105,12 @@ def commands(table: NotifyPlan, event: Notification) -> Iterator[tuple[str, ...]
 
 
 class TicketLock:
-    """Orders the processes that run the scripts of one table, such as before and after a restart.
+    """A first-come, first-served lock for the processes that run one set of notify scripts.
 
-    Each locks the byte of a file whose offset is its time of arrival, and waits until no lower byte
-    is locked. The file lists the latest scripts, which keep running if their process is killed.
+    After a restart of the daemon, the new process must wait until the old one has finished its
+    scripts. Each process locks one byte of a file, at the offset given by its arrival time, and
+    waits until no lower byte is locked. The file also lists the pids of the latest scripts, because
+    they keep running if the process that started them is killed.
     """
 
     def __init__(self, path: str) -> None:
@@ -130,7 +143,10 @@ class TicketLock:
 
 
 class Notifier:
-    """Delivers the states given to `put`. A reload may replace `table` at any time."""
+    """Runs the scripts of one `[notify.NAME]` table for each state that is passed to `put`.
+
+    A reload may replace `table` at any time.
+    """
 
     def __init__(self, table: NotifyPlan, node: NodePlan, log: LogWriter) -> None:
         self.table = table
@@ -148,7 +164,11 @@ class Notifier:
         self._changed.set()
 
     def close(self) -> None:
-        """Make `run` return after the waiting states, except MASTER, which nothing confirms now."""
+        """Make `run` return once the scripts for the queued states have run.
+
+        A queued MASTER is dropped, because this notifier would no longer learn that the VIPs are
+        gone.
+        """
         self._is_closed = True
         self.put(Notification(NotifyState.UNKNOWN, 0))
 
@@ -168,7 +188,11 @@ class Notifier:
             self._lock.close()
 
     async def _wait_for_predecessors(self, lock: TicketLock) -> bool:
-        """Return False if the daemon was restarted again meanwhile, so our states are outdated."""
+        """Wait for the notify scripts of earlier runs of the daemon to finish.
+
+        Return False if the daemon was restarted again meanwhile, which makes our queued states
+        obsolete.
+        """
         while lock.has_predecessor():
             if self._is_closed and lock.has_successor():
                 return False
@@ -257,7 +281,11 @@ class Notifier:
         self._queue.script_exited(state)
 
     def _list_scripts(self, pids: list[int]) -> None:
-        """Record `pids` from a thread, and only if the disk keeps up, so that no script waits."""
+        """Write the pids of the running scripts to the lock file, for the next run of the daemon.
+
+        The write runs in a thread, and is skipped if the previous write has not finished, so that a
+        slow disk delays no script.
+        """
         if self._lock and (self._listing is None or self._listing.done()):
             loop = asyncio.get_running_loop()
             self._listing = loop.run_in_executor(None, self._lock.list_scripts, pids)

@@ -90,7 +90,11 @@ def finish(child: ChildProcess) -> bytes:
 
 
 def _discard_output(pipe: int) -> None:
-    """Leave `pipe` to a `cat` that outlives this process, as SIGPIPE would kill its writers."""
+    """Start a detached `cat` that reads `pipe` and discards the data.
+
+    Daemons that a script has started may still write to the pipe, and would die of SIGPIPE if it
+    had no reader.
+    """
     os.set_blocking(pipe, True)
     with contextlib.suppress(OSError), open(os.devnull, "wb") as null:  # noqa: PTH123
         pid = popen(("setsid", "--fork", "cat"), null.fileno(), stdin=pipe, env=ENVIRONMENT)

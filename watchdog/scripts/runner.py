@@ -24,7 +24,8 @@ from watchdog.timing.instant import SECOND
 
 NAME: Final = "scripts"
 SILENCE_S: Final = 2.0
-"""How much longer than a lease the guardian may be silent. It repeats MASTER every second."""
+"""The guardian repeats the state MASTER every second. If it sends nothing for the length of a lease
+plus this time, it is assumed to hang, and the FAULT scripts run."""
 TRACEBACK_SIZE_MAX: Final = 1900
 
 

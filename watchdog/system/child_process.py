@@ -30,9 +30,10 @@ _UNREAPED: Final[set[int]] = set()
 class ChildProcess:
     """A running program. The constructor starts it, and raises OSError on failure.
 
-    Only the first `head_max` and the last `tail_max` bytes of its output are kept. Unless
-    `spares_group` is set, the rest of its process group is killed when the program exits, and its
-    whole session when it is released while it still runs.
+    Only the first `head_max` and the last `tail_max` bytes of its output are kept. When the program
+    exits, the rest of its process group is killed. If `release` is called while it still runs, its
+    whole session is killed. `spares_group` turns off both, so that daemons that it has started
+    survive.
     """
 
     def __init__(
@@ -69,7 +70,10 @@ class ChildProcess:
         return self.exit_code
 
     async def terminate(self, grace_s: float) -> None:
-        """Send the group SIGTERM, and wait up to `grace_s`. The program's exit kills the rest."""
+        """Send SIGTERM to the process group, and wait up to `grace_s` for the program to exit.
+
+        When it exits, the remaining processes of the group are killed.
+        """
         if not self._exited.is_set():
             self._is_terminated = True
             with contextlib.suppress(OSError):  # includes TimeoutError

@@ -22,7 +22,8 @@ NLM_F_CREATE: Final = 0x400
 NLM_F_DUMP_INTR: Final = 0x10
 """Set if the kernel's table changed during a dump, so that entries may be missing."""
 IFF_WITHOUT_NEIGHBOURS: Final = 0x8 | 0x10 | 0x80
-"""IFF_LOOPBACK, IFF_POINTOPOINT and IFF_NOARP."""
+"""The flags of interfaces that do not use ARP or NDP: IFF_LOOPBACK, IFF_POINTOPOINT and
+IFF_NOARP."""
 IFA_ADDRESS: Final = 1
 IFA_LOCAL: Final = 2
 ERRNO_MAX: Final = 4095

@@ -91,7 +91,10 @@ class SlotFile:
         return self._fd
 
     def load(self) -> SlotContents:
-        """Read the newest record and any damage. Call before fallocate, which hides truncation."""
+        """Read the newest record, and report any damage to the file.
+
+        Call this before fallocate, which would hide that the file was truncated.
+        """
         raw = self._disk.read(self.descriptor(), FILE_SIZE + 1)
         contents = slot_format.choose(raw, *self._owner)
         self._seq, self._slot = contents.seq, contents.next_slot

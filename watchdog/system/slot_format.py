@@ -57,7 +57,10 @@ class SlotContents:
 
 @dataclass(frozen=True, slots=True)
 class _Slot:
-    """One of the file's two copies of the record; valid and this node's own if `fault` is None."""
+    """One of the file's two copies of the record.
+
+    `fault` is None if the copy is intact and was written by this node.
+    """
 
     index: int
     fault: SlotDamage | None

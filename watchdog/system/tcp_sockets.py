@@ -113,7 +113,11 @@ def abort(connection: TcpEndpoints, interface: int) -> None:
 
 
 def abort_half_open_clients(connections: Iterable[TcpEndpoints], interface: int) -> None:
-    """Abort local clients of `connections` whose local server socket is gone. Raises OSError."""
+    """Abort client sockets on this host that are still connected to a VIP's former holder.
+
+    `connections` are given from the server's side. A client is spared if its server socket exists
+    on this host. Raises OSError.
+    """
     with _open_netlink() as kernel:
         for server in connections:
             ends = TcpEndpoints(server.remote_port, server.local_port, server.remote, server.local)

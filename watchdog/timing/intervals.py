@@ -4,7 +4,8 @@
 between them. Messages between peers carry whole milliseconds.
 
 If round trips are much longer than `rtt_max`, elections may never succeed, and the failover times
-that `quorumdog check` prints are wrong. Both `status` and `check` print the warning.
+that `quorumdog check` prints are wrong. `round_trip_warning` builds the warning that `status` and
+`check` then show.
 """
 
 from collections.abc import Mapping
@@ -38,7 +39,8 @@ class Timing:
     promise_ns: int
     """How long a voter refuses other candidates after a leader's heartbeat, or after start-up."""
     slot_ns: int
-    """Delay between the election timeouts of two candidates of successive rank."""
+    """Candidates start their elections one after another, in order of preference, so that they do
+    not split the vote. This is the delay from one candidate to the next."""
     jitter_ns: int
     """Maximum random delay added to a candidate's election timeout."""
     window_ns: int
@@ -65,7 +67,11 @@ class Timing:
 
     @property
     def standby_gap(self) -> int:
-        """The most heartbeat intervals between two status messages from one standby to another."""
+        """How many heartbeat intervals may pass between two status messages among standbys.
+
+        Longer gaps save CPU time, but a silent peer must still be detected before `promise_ns` is
+        over.
+        """
         limit_ns = self.promise_ns - self.beacon_ns
         fits = (gap for gap in STANDBY_GAPS if self.reach_after(gap * self.beacon_ns) < limit_ns)
         return next(fits, 1)

@@ -61,7 +61,8 @@ MESSAGES_MAX: Final = 100_000
 DUMPS_MAX: Final = 5
 TIMEOUT_S: Final = 2
 SEARCHED_MAX: Final = 4
-"""Searching a message for more addresses than this takes longer than parsing it."""
+"""If at most this many addresses are wanted, each netlink message is first searched for their
+bytes, and parsed only on a match. With more addresses, parsing every message is faster."""
 
 _TIMES: Final = struct.Struct("=II")
 """The first fields of IFA_CACHEINFO: preferred and valid lifetime."""
@@ -82,7 +83,7 @@ class AddressRank(NamedTuple):
 
     packed: bytes
     subnet: tuple[int, int]
-    """Prefix length and network bits."""
+    """The subnet of the address, as its prefix length and its network bits."""
     is_first: bool
     """True for the primary address of its subnet."""
     valid_s: int
@@ -276,7 +277,10 @@ class AddressSocket:
     def _listed(
         self, family: int = socket.AF_UNSPEC, interface: int = 0
     ) -> Iterator[NetlinkMessage]:
-        """Yield an address dump's messages. Linux < 4.20 ignores `interface`. Raises OSError."""
+        """Request a list of addresses from the kernel, and yield the replies. Raises OSError.
+
+        Before Linux 4.20, the kernel ignores `interface` and lists the addresses of all interfaces.
+        """
         self._send(RTM_GETADDR, NLM_F_DUMP, ADDRESS.pack(family, 0, 0, 0, interface))
         for message in self._answers():
             if message.kind in (NLMSG_DONE, NLMSG_ERROR):

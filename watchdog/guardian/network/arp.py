@@ -85,9 +85,10 @@ def probe(mac: bytes, packed: bytes) -> bytes:
 
 
 def request(mac: bytes, sender: bytes, packed: bytes, mark: bytes = NOBODY) -> bytes:
-    """Build a request for address `packed` from the IP address `sender`, which may be all zeros.
+    """Build an ARP or NDP request for the IP address `packed`. `sender` may be all zeros.
 
-    Receivers ignore the six bytes of `mark`: the target hardware address, or a nonce (RFC 7527).
+    `mark` carries six bytes for another quorumdog node, in a field that ordinary hosts ignore: the
+    target hardware address in ARP, or a nonce option in NDP (RFC 7527).
     """
     if len(packed) == 4:
         return _arp(ARP_REQUEST, mac, sender, mark, packed)
@@ -166,7 +167,8 @@ def claim_filter(addresses: list[bytes], neighbours: Iterable[bytes] = ()) -> by
 
     All addresses must be of one family. Only their last four bytes are compared, so the caller must
     check an IPv6 address. A longer program would exceed `net.core.optmem_max`, which is 20 KiB
-    before Linux 6.9. Of `neighbours`, only replies pass.
+    before Linux 6.9. The filter also passes replies from the addresses in `neighbours`, but not
+    their requests.
     """
     required = [(12, 2, ETH_IPV6), (20, 1, ICMPV6), (54, 1, ND_ADVERTISEMENT)]
     offset = _ND_TARGET + 12
@@ -210,7 +212,7 @@ def _requiring(fields: Iterable[FrameField]) -> list[_Instruction]:
 
 
 def _assembled(program: list[_Instruction]) -> bytes:
-    """Encode `program`, followed by the rejection of the frame."""
+    """Encode BPF instructions, and append one that drops every frame that reaches the end."""
     return b"".join(struct.pack("=HBBI", *step) for step in [*program, (_RETURN, 0, 0, 0)])
 
 
@@ -283,8 +285,9 @@ class HolderEvidence:
     def is_holder(self) -> bool:
         """True if the replies come from a host that has the VIP, not just a cache or a proxy.
 
-        Without an IP reply, direct requests must get over 1.5 times as many replies as the equally
-        many decoys: a cache answers both kinds, and a host behind it doubles the direct replies.
+        An IP reply proves that. Otherwise the replies to direct requests are compared with those to
+        the same number of decoys. A cache answers both kinds equally often, whereas a real host
+        answers only direct requests. So over 1.5 times as many direct replies indicate a host.
         """
         answers_itself = 2 * self.direct_replies > 3 * self.decoy_replies
         return self.has_ip_reply or (answers_itself and not self.is_forwarder)

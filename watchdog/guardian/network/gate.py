@@ -269,8 +269,9 @@ _GENERATIONS: Final = 1 << 32
 class GateResult(NamedTuple):
     """The result of changing the gate. `why` is the error, or "" on success.
 
-    `remade` is the reason if the tables were recreated. `is_lost` means that the gate is unusable.
-    It stays False if only deleting the lease entry failed, as that entry expires anyway.
+    If the tables had to be recreated, `remade` gives the reason. `is_lost` means that the gate is
+    unusable. A failure to delete the lease element does not set `is_lost`, because that element
+    expires anyway.
     """
 
     why: str
@@ -285,7 +286,8 @@ class GateTables:
         self._table = table
         self._kernel = kernel
         self._interfaces: dict[str, int] = {}
-        """The index of each interface when the tables were created. Recreating one changes it."""
+        """The index that each interface had when the tables were created. A different index shows
+        that the interface was deleted and created again."""
         self._ports: tuple[int, ...] = ()
         self._prepare(vips)
         self._created: tuple[NftObject, ...] = ()
@@ -293,8 +295,9 @@ class GateTables:
         self._commits = 0
         """How many transactions we have committed since reading the ruleset's generation number."""
         self._is_counted = False
-        """True if `_commits` is exact. It is not after a transaction that may have changed nothing,
-        because the kernel does not count those."""
+        """True if `_commits` matches the kernel's count of our transactions. The kernel does not
+        count a transaction that changes nothing, so this is False after any that may have been a
+        no-op."""
         self._is_proven = False
         self._unanswered = 0
 
@@ -321,7 +324,10 @@ class GateTables:
         return self._replace(vips, self._ports)
 
     def cover_ports(self, ports: tuple[int, ...]) -> GateResult:
-        """Filter exactly these local TCP ports, keeping the lease unless the tables are damaged."""
+        """Set the local TCP ports that the gate blocks when there is no lease.
+
+        The current lease is kept, unless the tables are damaged and have to be recreated.
+        """
         if ports == self._ports:
             return GateResult("")
         try:
@@ -614,9 +620,10 @@ def clear(tag: str) -> str:
 
 
 class Gate:
-    """The gate and its worker thread. `fd` is readable when replies are waiting.
+    """The event loop's interface to the gate, which passes all work to a thread.
 
-    It starts closed. Only `destroy` and the constructor (raises OSError) block.
+    `fd` is readable when replies are waiting. A new gate blocks VIP traffic. Only `destroy` and the
+    constructor wait for the kernel. The constructor raises OSError.
     """
 
     def __init__(self, vips: tuple[VipPlan, ...], tag: str, scheduling_class: str) -> None:
@@ -665,7 +672,7 @@ class Gate:
     def cover_ports(self, ports: tuple[int, ...]) -> None:
         """Set the local TCP ports that the gate covers, from the next lease renewal on.
 
-        An empty tuple takes effect without a renewal, because none may follow.
+        An empty tuple unblocks the ports without waiting, because there may be no further renewal.
         """
         is_freed, self._ports = bool(self._ports and not ports), ports
         if is_freed:

@@ -63,7 +63,8 @@ from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import Plan, VipPlan
 
 ETH_HOLDER: Final = 0x88B5
-"""IEEE 802's first EtherType for local use."""
+"""The EtherType of the frame in which a node states that it holds the VIPs. IEEE 802 reserves this
+number for local use."""
 _MAGIC: Final = 0x0271
 _HOLDER: Final = struct.Struct(">6s6sHH17pQI15x")
 _NONCE: Final = arp.ND_NONCE << 8 | 1
@@ -81,7 +82,10 @@ _ECHO6: Final[list[FrameField]] = [(20, 1, ICMPV6), (54, 1, 129)]
 
 
 class NeighbourFrame(NamedTuple):
-    """An ARP or NDP frame that states a hardware address. `is_reply`: it answers a request."""
+    """An ARP or NDP frame that gives the MAC address for an IP address.
+
+    `is_reply` is True if the frame answers a request.
+    """
 
     claim: VipClaim
     is_reply: bool
@@ -172,7 +176,8 @@ def _matches(frame: bytes, fields: list[FrameField]) -> bool:
 
 BURST: Final = 64
 _ETHER_TYPES: Final = ((ETH_ARP, 4), (ETH_IP, 4), (ETH_IPV6, 16), (ETH_HOLDER, None))
-"""Each type of frame, with the size of the addresses for which it is needed."""
+"""The EtherTypes to listen for. Each is paired with the address size (4 for IPv4, 16 for IPv6) for
+which it is needed, or with None if it is always needed."""
 
 
 class GatewaySockets:
@@ -230,10 +235,12 @@ class GatewaySockets:
 
 ECHOES_MAX: Final = 4
 REPORTS_MAX: Final = 8
-"""How many frames of each type are reported per probe, so that no flood fills the socket.
+"""The most frames of each type that are reported to the node process per probe.
 
-One would not suffice: if the next probe is delayed in the guardian, the node process counts its
-silence from before the later frames."""
+The limit keeps a flood from filling the socket. Reporting only the first frame would not be enough:
+if the next probe is delayed, the node process would wrongly conclude that nothing has answered
+since that frame.
+"""
 
 
 @dataclass(eq=False, slots=True)
@@ -249,8 +256,8 @@ class _Gateway:
     source: bytes = b""
     """This host's address toward the gateway, as of the latest ARP or NDP request."""
     ignored_source: bytes | None = None
-    """A source address that this gateway seems to ignore: while this host had it, the gateway
-    answered a request from 0.0.0.0 instead."""
+    """A source address of this host that the gateway seems to ignore, because it answered only a
+    request from 0.0.0.0. While this host has that address, requests from 0.0.0.0 are preferred."""
     echoes: deque[tuple[int, int]] = field(default_factory=lambda: deque(maxlen=ECHOES_MAX))
     """(ICMP sequence number, probe ID) of the latest unanswered pings."""
 
@@ -272,8 +279,8 @@ class GatewayProber:
         self._sockets: dict[str, GatewaySockets] = {}
         self._gateways: list[_Gateway] = []
         self._answering: _Gateway | None = None
-        """The gateway that answered last. Only it is asked, until it misses two requests in a
-        row."""
+        """The gateway that answered most recently. No other gateway is probed until this gateway
+        misses two requests in a row."""
         self._unanswered = 0
         self._claimed: bytes | None = None
         """The VIP for which another machine has answered since the last probe."""
@@ -284,7 +291,8 @@ class GatewayProber:
         self._reported: Counter[type] | None = None
         """How many frames of each type were reported since the last probe; None before any."""
         self._holder_frames: dict[str, bytes] = {}
-        """The holder frame last sent on each interface, kept to answer another holder once."""
+        """The frame "this node holds the VIPs" that the last probe sent on each interface. It is
+        sent once more if another node also claims to hold them."""
         self._error = ""
         self.follow(plan)
 
@@ -361,10 +369,12 @@ class GatewayProber:
     def _vip_frame(
         self, interface: str, claimed: bytes | None, rank: int, *, has_vips: bool
     ) -> bytes:
-        """Build a request for the VIP that has just answered, or else for the first one.
+        """Build the broadcast of one probe: a request for a VIP, or a holder's announcement.
 
-        Every other request has no sender address. A host answers those whatever its routes and
-        firewall say about this node, but a switch that inspects ARP may drop them.
+        The frame names `claimed`, the VIP for which another host has just answered, or else the
+        interface's first VIP. Every second request has no sender address. A host answers such
+        requests regardless of its routes and firewall, but a switch that inspects ARP may drop
+        them.
         """
         vip = self._first_vip(interface)
         if claimed is not None and self._vips[claimed].interface == interface:

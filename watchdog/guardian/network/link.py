@@ -78,13 +78,14 @@ SO_ATTACH_FILTER: Final = 26
 SO_SNDBUFFORCE: Final = 32
 SO_RCVBUFFORCE: Final = 33
 BUFFER_SIZE: Final = 1 << 20
-"""Room for the announcements of 256 VIPs, or for the answers to a probe of them."""
+"""The size of the socket buffers, in bytes. It fits the announcements of 256 VIPs, or the answers
+to a probe for all of them."""
 SIOCGIFHWADDR: Final = 0x8927
 PACKET_OTHERHOST: Final = 3
 PACKET_OUTGOING: Final = 4
 FRAME_MAX: Final = 2048
 BURST: Final = 3
-"""Copies of each announcement, because a frame may be lost."""
+"""How many times each announcement is sent, because a frame may be lost."""
 NEIGHBOURS_MAX: Final = 32
 LOOPBACK_MAC: Final = bytes(6)
 """The MAC address of `lo`, which returns every frame to its sender. Those frames must not be
@@ -115,7 +116,8 @@ class PacketSocket:
         self._neighbours: dict[bytes, Callable[[], None] | None] = {}
         """The addresses asked for by `probe_neighbour`, each with its callback until it answers."""
         self.own_claims: set[arp.VipClaim] = set()
-        """Received claims with this interface's MAC address: from a cache, or reflected frames."""
+        """The received announcements of a VIP that carry this interface's own MAC address. They
+        come from an ARP or NDP cache, or are our own frames that the network has reflected."""
 
     @property
     def fd(self) -> int:
@@ -154,7 +156,10 @@ class PacketSocket:
                 self._socket.send(arp.probe(mac, packed))
 
     def probe_neighbour(self, sender: bytes, packed: bytes, answered: Callable[[], None]) -> None:
-        """Ask for an address that is not a VIP, as a client would. Raises OSError."""
+        """Send an ARP or NDP request for `packed`, which is not a VIP. Raises OSError.
+
+        `answered` is called when the reply arrives.
+        """
         if packed not in self._neighbours:
             if len(self._neighbours) >= NEIGHBOURS_MAX:
                 del self._neighbours[next(iter(self._neighbours))]
@@ -237,10 +242,12 @@ ALL_HOSTS: Final = {
     socket.AF_INET: socket.inet_aton("224.0.0.1"),
     socket.AF_INET6: socket.inet_pton(socket.AF_INET6, "ff02::1"),
 }
-"""Destinations for which the kernel selects an address of the interface, whatever the routes."""
+"""The all-hosts multicast address of each family. Connecting a socket to it makes the kernel choose
+a source address of the interface, regardless of the routing table."""
 FRAMES_MAX: Final = 8192
 FRAMES_PER_SUSPECT: Final = 16 * ROUNDS
-"""Added to FRAMES_MAX: in each round, a host and a cache may each answer four requests."""
+"""How many more frames `find_holders` accepts for each suspect, on top of FRAMES_MAX. In each round
+of requests, a host and a cache may each answer four of them."""
 _ETH_ALL: Final = 3
 
 
@@ -270,10 +277,12 @@ def find_holders(
 
 
 def source_for(interface: str, packed: bytes, port: int, *, is_routed: bool) -> ChallengeSource:
-    """Return the source addresses that the kernel would use to reach `packed`. Raises OSError.
+    """Return the MAC and IP address from which to send a frame to `packed`. Raises OSError.
 
-    Unless `is_routed`, or without a route, the IP address is 0.0.0.0 or the link-local one. The
-    `src` of a VIP's route is ignored: if two nodes have that VIP, the reply may go to the other.
+    With `is_routed`, the IP address is the one that the kernel would choose. Otherwise, or if there
+    is no route, it is 0.0.0.0 or the link-local address. The `src` option of a route that quorumdog
+    has added is ignored: it may be a VIP, and if two nodes have that VIP, the reply may go to the
+    other node.
     """
     family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
     target = socket.inet_ntop(family, packed)
@@ -309,7 +318,7 @@ class _Examination:
         self._evidence = [HolderEvidence() for _ in suspects]
         self._claims = {claim for _, claim in suspects}
         self._numbers: dict[bytes, list[int]] = {}
-        """The positions in `_suspects` for each VIP."""
+        """Maps each VIP to the indexes in `_suspects` of the machines that answered for it."""
         for number, (_, claim) in enumerate(suspects):
             self._numbers.setdefault(claim.packed, []).append(number)
         self._is_decoy = True

@@ -96,7 +96,8 @@ class _RunningProbe:
     """The hosts that answered, with a description of each answer."""
     disproved: set[arp.VipClaim] = field(default_factory=set)
     waits: int = 1
-    """How many events must still occur before the reply: the timer, and a running verification."""
+    """The number of events that must occur before the probe's result is reported. One is the end of
+    its duration, and another is added while its answers are being verified."""
 
 
 class VipProber:
@@ -120,7 +121,8 @@ class VipProber:
         self._rotation = ProbeRotation()
         self._self_test_due_ns = 0
         self._cached: bytes | None = None
-        """The VIP for which the alarm about a cache was raised."""
+        """The VIP for which an ARP or NDP cache answers like a live host, or None. It is included
+        in every probe, so that the alarm is cleared when the cache stops answering."""
         self._is_proxy: dict[arp.VipClaim, bool] = {}
         self._proxy_test_due_ns = 0
 
@@ -294,7 +296,10 @@ class AddressResolver:
         self._requests: dict[int, _Request] = {}
 
     def ask(self, asked: ResolveAddress, vips: tuple[VipPlan, ...], *, has_vips: bool) -> None:
-        """Send one request for a VIP on its interface, and reply exactly once."""
+        """Send one ARP or NDP request for a VIP, and pass the answers to the `reply` callback.
+
+        The callback runs exactly once, even if the request cannot be sent.
+        """
         has_room = len(self._requests) < REQUESTS_MAX and asked.rid not in self._requests
         is_vip = any((x.interface, x.address) == (asked.interface, asked.address) for x in vips)
         if has_room and is_vip and not has_vips:

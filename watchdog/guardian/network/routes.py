@@ -39,7 +39,8 @@ RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PRIORITY, RTA_PREFSRC = 1, 4, 5, 6, 7
 RTA_METRICS, RTA_MULTIPATH, RTA_TABLE = 8, 9, 15
 RTNH_F_ONLINK: Final = 0x4
 RTM_F_FIB_MATCH: Final = 0x2000
-"""Makes a lookup return the matching entry of the table."""
+"""The flag that makes a route lookup return the matching entry of the routing table, as `ip route
+get fibmatch` does."""
 IFF_UP: Final = 0x1
 
 _HEADER: Final = struct.Struct("=BBxxxBBBI")
@@ -109,7 +110,10 @@ class RouteSet:
         return "; ".join(filter(None, map(self._remove, reversed(self._routes))))
 
     def switch(self, routes: tuple[RoutePlan, ...]) -> str:
-        """Replace the list, and remove the routes that have left it. Return the errors, or ""."""
+        """Switch to the reloaded `routes`, and delete those that are no longer configured.
+
+        New routes are not added here. Return the errors, or "".
+        """
         dropped = self._added.difference(routes)
         self.set_routes(routes)
         return "; ".join(filter(None, map(self._remove, dropped)))
@@ -211,9 +215,9 @@ def predict(routes: tuple[RoutePlan, ...], vips: tuple[VipPlan, ...]) -> list[Ro
 
 @lru_cache(maxsize=1024)
 def dictates_source(address: str, interface: str, source: bytes) -> bool:
-    """Return True if packets to `address` get their `source` from a VIP's route. Raises OSError.
+    """Return True if a route added by quorumdog sets `source` for packets to `address`.
 
-    Gateways are probed several times a second, so the kernel is asked only about a new source.
+    The result is cached, because gateways are probed several times a second. Raises OSError.
     """
     with contextlib.closing(AddressSocket()) as kernel:
         match = _look_up(kernel, address, _index_of(interface))

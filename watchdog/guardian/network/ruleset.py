@@ -111,13 +111,16 @@ class GateSetup(NamedTuple):
 
 
 class _Rule(NamedTuple):
-    """Drop packets that match `before`, have one of `vips` at `field`, and match `after`."""
+    """A rule that drops packets with one of `vips` in the header `field` if there is no lease.
+
+    `before` and `after` are further encoded conditions, tested before and after the address.
+    """
 
     family: int
     chain: str
     before: bytes
     field: tuple[int, int]
-    """Header and offset."""
+    """Where the address is in the packet: which header, and the byte offset within it."""
     vips: tuple[VipPlan, ...]
     after: bytes = b""
 

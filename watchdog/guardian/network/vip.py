@@ -110,7 +110,10 @@ class VipSet:
             self._retired.append(self._links.pop(key))
 
     def set_routed(self, addresses: frozenset[str]) -> None:
-        """Exempt `addresses` from announcements and probes, because a provider routes them."""
+        """Stop announcing and probing `addresses` by ARP or NDP.
+
+        These VIPs are moved by an external provider, such as a cloud API, and not by announcements.
+        """
         if addresses != self._routed:
             self._routed = addresses
             self.set_vips(self._vips)

@@ -57,7 +57,7 @@ def sealed(name: str, data: bytes) -> int:
 class SealedPlan(NamedTuple):
     """Two memfds of the configuration: `whole` includes passwords, and `public` omits them.
 
-    They are the same descriptor if neither services nor fencing are configured.
+    Both fields have the same descriptor if neither services nor fencing are configured.
     """
 
     whole: int

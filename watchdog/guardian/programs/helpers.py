@@ -137,7 +137,7 @@ class Helper:
         self.changed: Callable[[], None] = lambda: None
 
     def owns(self, pid: int) -> bool:
-        """Return True if `pid` is this helper process or an orphan that descends from it."""
+        """Return True if `pid` is this helper process or one of its descendants."""
         return pid == self.pid or processes.oom_score_of(pid) == self._oom_score
 
     def poll(self, setup: HelperSetup) -> None:
@@ -408,7 +408,10 @@ class Helpers:
         self._wakeups.arm()
 
     def close(self) -> None:
-        """Stop all helper processes, killing any left after 1.5 s. The node process has exited."""
+        """Stop all helper processes, and kill those that still run after 1.5 s.
+
+        This blocks, so call it only after the node process has exited.
+        """
         self.stop()
         until = Due(clock.now(), CLOSE_NS)
         for _ in range(CLOSE_POLLS_MAX):

@@ -29,8 +29,8 @@ JOIN: Final = (
 )
 """Fixed shell code that joins the cgroup, sets OOM score and process limit, and execs the hook."""
 PROCESSES_MAX: Final = {"state_change": 4096}
-"""The process limit (RLIMIT_NPROC) by hook; it has no effect on root. The other hooks have none,
-because a service that they start would inherit it."""
+"""The process limit (RLIMIT_NPROC) for each kind of hook; it has no effect on root. Hooks that are
+not listed have no limit, because a service that they start would inherit it."""
 OUTPUTS_MAX: Final = 64
 """Maximum number of output pipes that processes left by earlier hooks may keep open."""
 NOT_KEPT: Final = (

@@ -296,7 +296,7 @@ class HookRunner:
 
 def kill_session(pid: int) -> None:
     """SIGKILL child `pid`, which must not have been reaped, and the process group that it leads."""
-    # It has not called setsid yet, so it has no children.
+    # The group does not exist if the child has not called setsid yet. It then has no children.
     with contextlib.suppress(ProcessLookupError):
         os.killpg(pid, signal.SIGKILL)
     os.kill(pid, signal.SIGKILL)
@@ -421,7 +421,11 @@ class RestartRunner:
             self._group = HookGroup(self._group_name, lambda _: True, is_used=True)
 
     def keeps(self, pid: int) -> bool:
-        """True if child `pid` comes from a restart command and must survive the lease's end."""
+        """Return True if child `pid` must not be killed when this node releases the VIPs.
+
+        That applies to the restart commands of checks with `when = "always"`, and to the services
+        that they have started.
+        """
         if any(pid == r.pid and r.check.when == "always" for r in self._running.values()):
             return True
         return processes.oom_score_of(pid) == processes.KEPT_OOM_SCORE
@@ -446,7 +450,10 @@ class RestartRunner:
             answer(RestartEnded(wanted.ticket, ok=False, detail=problem))
 
     def drop_pending_replies(self) -> None:
-        """Drop replies to the health-check process, which has exited. Commands keep running."""
+        """Send no result for the running restarts, because their requester has exited.
+
+        The restart commands themselves keep running.
+        """
         self._answer = None
         self._running = {name: r._replace(ticket=0) for name, r in self._running.items()}
 

@@ -88,9 +88,11 @@ OUR_SIGNALS: Final = (signal.SIGPIPE, signal.SIGTERM, signal.SIGINT, *IGNORED)
 
 
 KEPT_OOM_SCORE: Final = 11
-"""OOM score that tags the long-lived processes of restart actions. It is inherited across exec."""
+"""The oom_score_adj that identifies processes that may outlive the lease, such as a service started
+by a restart command. It serves as a tag, because children inherit it."""
 HELPER_OOM_SCORE: Final = 21
-"""OOM score that tags the first helper process and its descendants. Each further one adds 1."""
+"""The oom_score_adj that identifies the guardian's first helper process (such as the health checks)
+and its descendants. The second helper gets this value plus 1, and so on."""
 
 
 def read_text(path: str) -> str:
@@ -266,10 +268,10 @@ def _own_directory() -> str:
 
 
 def remove_cgroups(tag: str) -> None:
-    """Remove the groups of the guardian with `tag`, briefly waiting for killed processes to exit.
+    """Remove the cgroups whose names end in `tag`, waiting briefly for killed processes to exit.
 
-    A group that still has processes stays. The caller must hold the guardian's lock, or a successor
-    could lose the groups that it has just opened.
+    A cgroup that still has processes stays. The caller must hold the lock on the data directory.
+    Otherwise this could remove cgroups that the next guardian has just opened.
     """
     parent = _own_directory()
     # The services' tree has the same kind of name, but its empty directories are state.

@@ -1,10 +1,12 @@
 """The process that runs one call of a provider without privileges, and prints its answer.
 
-It has the guardian's privileges, so that it can read the credentials. The call is in its
-environment. On stdin, the guardian sends the end of the lease after each renewal, and closes the
-pipe to cancel the call. A claim is started and kept running only before the last such time, by
-this process's own reading of the clock. A guardian that is frozen, or that spawned this process
-just before the whole machine was suspended, therefore causes no claim without a lease.
+A *provider* is a program that routes an external address, such as a cloud IP, to this node
+(`claim`), or tells where it points (`report`). This supervising process has the privileges of the
+guardian, its parent, so that it can read the credentials. It gets the request in environment
+variables. On stdin, the guardian sends the end of the lease after each renewal, and closes the pipe
+to cancel the call. A claim is started and kept running only before the last such time, by this
+process's own reading of the clock. A guardian that is frozen, or that spawned this process just
+before the whole machine was suspended, therefore causes no claim without a lease.
 """
 
 import contextlib
@@ -39,8 +41,8 @@ from watchdog.timing.instant import MS, SECOND
 SHIPPED: Final = (sys.executable, "-I", "-m", "watchdog.providers")
 NOBODY: Final = users.Account("nobody", 65534, 65530, (65530,))
 """The default account for providers. It is not the user `quorumdog`, who can obtain the cluster
-key. The group is an unassigned one, because the kernel lets a process inspect another only if both
-their user and their group are equal."""
+key. The group ID is unassigned, so that other processes of `nobody` cannot read the credentials:
+the kernel lets a process inspect another only if both user and group are equal."""
 CREDENTIALS_FD: Final = 8
 SIZE_MAX: Final = 64 * 1024
 TEXT_MAX: Final = 400
@@ -58,7 +60,11 @@ class AbortedError(Exception):
 
 
 class Permit:
-    """How long the program may run: until its timeout, a cancellation, or the end of the lease."""
+    """Tracks how long the provider may keep running.
+
+    It must stop at its timeout, when the guardian cancels the call, or, if it is claiming the
+    address, when the lease ends.
+    """
 
     def __init__(self, request: Request) -> None:
         self._timeout_ms = request.deadline_ms
@@ -126,7 +132,7 @@ def _call(external: ExternalPlan, request: Request) -> Answer:
 
 
 def _account(user: str) -> users.Account | None:
-    """Return the account that runs the program; None for that of this process."""
+    """Return the account that runs the provider, or None if no change of user is needed."""
     account = users.find(user) if user else NOBODY
     if account is None:
         raise SetupError(f"there is no user {user}", "create it, or correct the option `user`")
@@ -188,7 +194,10 @@ def _read_until_exit(pid: int, pipes: tuple[int, int], permit: Permit) -> dict[i
 
 
 def _kill_descendants() -> None:
-    """Kill what has left the program's process group, as `timeout curl` does."""
+    """Kill the provider's remaining descendants.
+
+    Killing its process group is not enough, because programs such as timeout(1) create their own.
+    """
     with contextlib.suppress(ChildProcessError):
         for _ in range(KILLS_MAX):
             while os.waitpid(-1, os.WNOHANG)[0]:

@@ -1,7 +1,9 @@
 """Calls the providers of the external addresses, and passes the results to the node process.
 
-`rules.external` decides what to call and when. Each call has a supervising process of its own
-(`provider_supervisor`), which does everything that may block, so the guardian never waits.
+An *external address* is a cloud IP or DNS name. Its *provider* is a program that routes it to this
+node (`claim`), or tells where it points (`report`). `rules.external` decides what to call and when.
+Each call has a supervising process of its own (`provider_supervisor`), which does everything that
+may block, so the guardian never waits.
 """
 
 import contextlib
@@ -39,7 +41,10 @@ HUNG: Final = Answer(State.UNKNOWN, "the provider's files cannot be read in time
 
 
 class ProviderCall:
-    """A running call. The caller reaps `pid`, and calls `finish` once. Raises OSError."""
+    """One running call of a provider. The constructor starts it, and may raise OSError.
+
+    The caller must reap the process `pid`, and call `finish` exactly once.
+    """
 
     def __init__(self, node: NodePlan, external: ExternalPlan, action: Action, epoch: int) -> None:
         self.action = action
@@ -69,7 +74,7 @@ class ProviderCall:
             self._opened = opened.pop_all()
 
     def permit(self, until_ns: int) -> None:
-        """Let a claim start and run until the CLOCK_BOOTTIME `until_ns`."""
+        """Allow the provider to claim the address until the lease ends at `until_ns` (BOOTTIME)."""
         with contextlib.suppress(BlockingIOError):
             os.write(self._leases, LEASE_END.pack(until_ns))
 
@@ -98,7 +103,10 @@ class _Address:
 
 
 class ProviderRunner:
-    """Reconciles all external addresses of this node, from the first call of `follow` on."""
+    """Runs the provider calls that keep each external address pointed at the coordinator.
+
+    It does nothing until `follow` has supplied the configuration.
+    """
 
     def __init__(
         self,
@@ -139,7 +147,10 @@ class ProviderRunner:
         self._wakeups.arm()
 
     def set_lease(self, lease: Claim | None) -> None:
-        """Follow the lease under which this node holds its VIPs; None if it does not."""
+        """Record the lease under which this node holds the VIPs, or None if it has no lease.
+
+        A renewal gives running claims more time. Gaining or losing the lease cancels running calls.
+        """
         if lease is not self._lease:
             self._lease = lease
             self._apply_lease()
@@ -168,7 +179,11 @@ class ProviderRunner:
         return [Due(now, address.due_ns - now.boot_ns) for address in self._addresses.values()]
 
     def _on_due(self) -> None:
-        """Serve only one address, so that a lease renewal never waits for several spawns."""
+        """Start or time out the call for one address that is due.
+
+        Other addresses wait for the next wake-up, so that a lease renewal is never delayed by
+        spawning several processes.
+        """
         now_ns = clock.boot_ns()
         address = next((one for one in self._addresses.values() if one.due_ns <= now_ns), None)
         if address is None:

@@ -1,8 +1,9 @@
 """Supervises the script runners (`watchdog.scripts`), and tells them the node's keepalived state.
 
-A node has up to two: one inside the restrictions of its systemd unit, and one in a unit of its own.
-A runner is never killed, and neither is anything that it has started. It counts as running while
-its socket is open, and finishes its scripts when the guardian closes that socket or dies.
+A script runner is the process that runs notify scripts, and check commands that have a `user`. A
+node has up to two runners: one inside the restrictions of its systemd unit, and one in a unit of
+its own. A runner is never killed, and neither is anything that it has started. It counts as running
+while its socket is open, and finishes its scripts when the guardian closes that socket or dies.
 """
 
 import contextlib
@@ -37,7 +38,7 @@ STATES_AT_STOP: Final = 4
 """The most state changes whose scripts can be pending at shutdown: the current one, BACKUP, FAULT
 and STOP. Each gets its full timeout."""
 START_NS: Final = 5 * SECOND
-"""Extra time at a stop for a runner that has only just been started."""
+"""Extra time to wait for a script runner at shutdown, in case it is still starting up."""
 
 
 def runners_of(plan: Plan) -> set[str]:
@@ -47,10 +48,12 @@ def runners_of(plan: Plan) -> set[str]:
 def next_state(
     last: NotifyState, reported: NotifyState, *, has_vips: bool, is_on: bool, is_stopping: bool
 ) -> NotifyState:
-    """Combine the state that the node process `reported` with what this machine really holds.
+    """Return the keepalived state for the notify scripts, given the previous state `last`.
 
-    MASTER lasts exactly as long as the VIPs. The next state begins when nothing `is_on` any more
-    and the node process has given the reason, so that no BACKUP precedes a FAULT or STOP.
+    The state that the node process `reported` may lag behind what this machine holds. MASTER
+    therefore ends exactly when the VIPs are lost. The state is then RELEASING while a VIP, hook or
+    service may be active (`is_on`), or the node process still reports MASTER. This keeps the BACKUP
+    scripts from running just before those for FAULT or STOP.
     """
     if has_vips and NotifyState.MASTER in (last, reported):
         return NotifyState.MASTER
@@ -98,7 +101,11 @@ class ScriptRunners:
         self._wakeups.arm()
 
     def replace(self, name: str) -> None:
-        """Let the runner `name`, if there is one, exit without reporting FAULT; start another."""
+        """Make the script runner `name` exit if it is running, and schedule its restart.
+
+        It is first sent the state UNKNOWN, so that it does not mistake the closed socket for a
+        crash of the guardian and run the FAULT scripts.
+        """
         if link := self._links.get(name):
             with contextlib.suppress(OSError):
                 link.send(pack(StateEntered(NotifyState.UNKNOWN, 0)), children.SEND_FLAGS)
@@ -113,7 +120,10 @@ class ScriptRunners:
             self._reported = NotifyState.FAULT
 
     def observe(self, deadline: Deadline) -> None:
-        """Pass on a change of state. Call after the actions of each step of `deadline`."""
+        """Tell the script runners if the node's keepalived state has changed.
+
+        Call this after executing the actions of each step of the lease state machine `deadline`.
+        """
         if not self._plan.notify:
             return
         state = next_state(
@@ -128,9 +138,10 @@ class ScriptRunners:
             self._send()
 
     def close(self, systemd: SystemdNotifier, *, is_restart: bool) -> None:
-        """Report STOP and wait for the scripts, which the end of a unit or container would kill.
+        """Send STOP to the script runners, and wait for their scripts to finish.
 
-        Call this last: nothing that another node needs may wait for a script.
+        If the guardian exited first, systemd or the container runtime would kill the scripts. Call
+        this last during shutdown, so that a slow script cannot delay a failover.
         """
         self._state = NotifyState.STOP
         self._send()

@@ -121,8 +121,9 @@ def prefix(
 ) -> list[str]:
     """Return the setpriv command prefix that runs a command as `account`.
 
-    With `has_extra_groups`, use the groups in `account` instead of those in the user database.
-    `may_lock_memory` exempts CAP_IPC_LOCK from `keeps_nothing`.
+    `keeps_nothing` drops all capabilities, and `dies_with_us` has the command killed when this
+    process exits. With `has_extra_groups`, use the groups in `account` instead of those in the user
+    database. `may_lock_memory` exempts CAP_IPC_LOCK from `keeps_nothing`.
     """
     parts = [setpriv(), f"--reuid={account.uid}", f"--regid={account.gid}"]
     if has_extra_groups:

@@ -46,8 +46,9 @@ POLL_MS: Final = 3000
 class FileWatcher:
     """Polls the configuration and key files, and reports those that changed since validation.
 
-    A change is first reported one poll after it was seen, when its writer has finished and a reload
-    after the edit has updated `known`. It is then reported at every poll.
+    A change is reported only from the second poll that sees it. The delay lets the editor finish
+    writing, and lets a reload validate the file first. The change is then reported at every poll
+    until `known` is updated.
 
     The polls run in a thread, because stat(2) may block. The thread is permanent and has the
     guardian's scheduling class. A new thread for each poll would begin with normal priority, and
@@ -105,7 +106,8 @@ class FileChecker:
         self._findings = FileFindings()
         self._firewall_alarm = ""
         self._version = 0
-        """Incremented when newer facts arrive, which make a running check obsolete."""
+        """Counts the updates of `_findings`. If it changes while a check runs, the result of that
+        check is out of date and is discarded."""
         self._is_paused = self._is_stopping = False
         self._retry: Due | None = None
         self._wakeups = WakeupTimer(
@@ -220,7 +222,8 @@ WORKER: Final = (sys.executable, "-I", "-m", "watchdog.guardian.reload.worker")
 PLAN_FD, NEXT_FD, REPORT_FD = 3, 4, 5
 READ_S: Final = 18
 DELIVER_S: Final = 10
-"""Time for children to acknowledge a reload. With READ_S, it fits the control socket's timeout."""
+"""How long the child processes have to acknowledge a new configuration. READ_S plus this time must
+be shorter than the timeout of a request on the control socket."""
 REFUSED: Final = 1
 LOGGED_MAX: Final = 1000
 """Maximum length of a logged list, in characters."""
@@ -245,7 +248,11 @@ class ReloadTarget(Protocol):
 
 @dataclass(slots=True)
 class _Run:
-    """One reload or dry run, requested by `by`. `is_taken` is True once the guardian uses it."""
+    """The state of one reload or dry run.
+
+    `by` names the requester. `is_taken` is True once the guardian has switched to the new
+    configuration.
+    """
 
     by: str
     is_dry: bool

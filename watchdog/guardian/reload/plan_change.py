@@ -184,7 +184,8 @@ class ProtectedVips:
 
 PROBES: Final = 3
 PROBE_MIN_NS: Final = 50 * MS
-"""Minimum wait for answers; longer than in a failover, because no client is waiting."""
+"""The least time to wait for another host to answer a probe for an added VIP. It can be longer than
+in a failover, because no client is waiting for that VIP yet."""
 
 
 class PlanChangeContext(NamedTuple):

@@ -124,7 +124,8 @@ class ProcessKiller:
         self._searched_ns = 0
         self._inspected_ns = 0
         self.blocked: list[int] = []
-        """The processes that count as dead although the kernel has not let them exit."""
+        """The pids of killed processes that are stuck in uninterruptible sleep. They count as dead,
+        because they can never run their own code again."""
 
     @classmethod
     def of(cls, text: str) -> Self | None:

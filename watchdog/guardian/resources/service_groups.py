@@ -171,7 +171,10 @@ class ServiceGroups:
         return f"{self.root}/{HELD}*/+{name}"
 
     def allow_start(self, name: str) -> None:
-        """Let systemd start the unit of a service that has its cgroup under the current lease."""
+        """Create the marker directory that permits systemd to start the unit of service `name`.
+
+        This does nothing unless `hold` has created the service's cgroup under the current lease.
+        """
         with contextlib.suppress(FileExistsError, FileNotFoundError):
             os.mkdir(f"{self.root}/{HELD}{self.epoch_of(name)}/+{name}")
 
@@ -208,11 +211,14 @@ class ServiceGroups:
         return [self.held(name, self.epoch_of(name)), self.kept(name), self.stopping(name), *others]
 
     def owe(self, name: str) -> None:
-        """Make a lease release wait for the resource agent to stop the service. Raises OSError."""
+        """Record that the service counts as stopped only after its resource agent has run `stop`.
+
+        This node does not report its resources as released until then. Raises OSError.
+        """
         make(f"{self.root}/owed/{_entry(name)}")
 
     def waive(self, name: str) -> None:
-        """Let a lease release proceed without waiting for this service's resource agent `stop`."""
+        """Undo `owe`: the service no longer needs its agent's `stop` to count as stopped."""
         remove(f"{self.root}/owed/{_entry(name)}")
 
     def release(self, name: str) -> None:

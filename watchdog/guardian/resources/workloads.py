@@ -62,7 +62,8 @@ class PostgresTerminator:
 
     def __init__(self, loop: EventLoop, log: GuardianLog, feed: Callable[[Input], None]) -> None:
         self.owner = 0
-        """The uid whose servers the keeper may register; 0 for any."""
+        """The uid that must own a PostgreSQL server that the keeper registers; 0 allows any
+        owner."""
         self.store: Callable[[str], None] = lambda _: None
         """Passes the server's identity to the sentinel."""
         self.ports: tuple[int, ...] = ()
@@ -136,7 +137,10 @@ class PostgresTerminator:
 
 
 def kill_leftover(server: str, log: GuardianLog) -> None:
-    """Send SIGKILL to a dead guardian's primary. The first teardown waits for its exit."""
+    """Send SIGKILL to the PostgreSQL primary that a dead guardian has left running.
+
+    This does not wait. The clean-up that follows at start-up confirms that the server has exited.
+    """
     if killer := ProcessKiller.of(server):
         if left := killer.kill():
             log.warning("server_killed", left=left)
@@ -180,7 +184,10 @@ class ServiceTerminator:
             self._feed(VipsAdded(ok=False, why=f"no cgroup for the services: {error}"))
 
     def kill(self) -> None:
-        """Kill the coordinator-only services, even a previous guardian's; repeat until all exit."""
+        """Kill the services that may run only on the coordinator, repeating until all have exited.
+
+        This includes services that were started under a previous guardian.
+        """
         groups = self._groups = self._groups or ServiceGroups(self._tree)
         had_killed = groups.has_killed
         self.is_killing = bool(groups.kill_exclusive())
@@ -214,7 +221,9 @@ REPORT: Final = "server.report"
 """File in the run directory with the admin program's progress and last error."""
 SYSTEMD: Final = "/run/systemd/system"
 SYSTEMD_RUN: Final = ("/usr/bin/systemd-run", "--quiet", "--collect", "--service-type=oneshot")
-"""Without D-Bus, systemd-run waits only for the start, which for a oneshot unit is its exit."""
+"""The command that runs the admin program in its own systemd unit. Without D-Bus, systemd-run can
+wait only until the unit has started. The type is therefore oneshot, which counts as started when
+the program exits."""
 DURING_SHUTDOWN: Final = ("--property=DefaultDependencies=no", "--property=Before=shutdown.target")
 """Unit options that let `standby.signal` be written while systemd is shutting the host down."""
 CLOSE_NS: Final = SECOND
@@ -260,7 +269,7 @@ class AdminLauncher:
         self._answer = lambda ended: answer(ended._replace(ticket=wanted.ticket))
 
     def drop_pending_replies(self) -> None:
-        """Drop the reply to the keeper, which has exited. The command runs on."""
+        """Send no result for the running admin command, because the keeper has exited."""
         self._answer = None
 
     def close(self) -> None:
@@ -331,7 +340,11 @@ def is_under_systemd() -> bool:
 
 
 class KeeperHandler:
-    """Serves the keeper and the service runner. `register_server` returns an error or ""."""
+    """Answers the requests of the keeper and the service runner.
+
+    `register_server` records the PostgreSQL server to kill at lease expiry, and returns an error
+    message or "".
+    """
 
     def __init__(self, register_server: Callable[[ServerFound], str], work: AdminLauncher) -> None:
         self._register_server = register_server
@@ -368,5 +381,9 @@ class KeeperHandler:
         answer(RequestEnded(request.ticket, ok=True, detail=""))
 
     def drop_pending_replies(self) -> None:
-        """Drop replies to an exited keeper, as its successor reuses request IDs."""
+        """Discard the replies owed to a keeper that has exited.
+
+        The next keeper reuses the request IDs, and would mistake them for replies to its own
+        requests.
+        """
         self._work.drop_pending_replies()

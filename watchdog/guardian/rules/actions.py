@@ -44,7 +44,8 @@ class LedgerRecord(NamedTuple):
     has_services: bool = False
     """True if services may be running and must be killed."""
     is_tentative: bool = False
-    """True if the epoch was stored before its election, so that possibly no node has held it."""
+    """True if `last_epoch` was written in advance, before this node had won the election. It is
+    then possible that no node was ever coordinator in that epoch."""
 
 
 # --- inputs
@@ -136,7 +137,10 @@ class HooksKilled(NamedTuple):
 
 
 class ServerRegistered(NamedTuple):
-    """The keeper has registered the primary to kill at lease expiry; "" for a standby."""
+    """The keeper has identified the PostgreSQL primary to kill when the lease expires.
+
+    `server` is its serialized identity, or "" if the local server is a standby.
+    """
 
     server: str
 
@@ -189,13 +193,16 @@ class VipsProbed(NamedTuple):
 
 
 class ProbeAnswered(NamedTuple):
-    """A result of SendProbe, for the node process."""
+    """A gateway or another host has answered a SendProbe. The node process gets the answer."""
 
     answer: ProbeAnswer
 
 
 class TicketOpened(NamedTuple):
-    """The result of OpenTicket. Results arrive in the order of the requests."""
+    """The kernel has added or refused the ticket that OpenTicket requested.
+
+    These results arrive in the order of the requests.
+    """
 
     no: int
     round: int
@@ -204,7 +211,10 @@ class TicketOpened(NamedTuple):
 
 
 class GateArmed(NamedTuple):
-    """The result of ArmGate. After a failure, the gate closes at its previous timeout."""
+    """The kernel has applied or refused the lease renewal that ArmGate requested.
+
+    After a refusal, the gate blocks VIP traffic when the previous renewal expires.
+    """
 
     no: int
     round: int
@@ -281,7 +291,7 @@ class PlanChangeRequested(NamedTuple):
 
 
 class VipsProtected(NamedTuple):
-    """The result of ProtectVips. `why` is the error, or "" on success."""
+    """The sentinel and the gate now cover a reload's new VIPs, unless `why` has an error."""
 
     why: str
     has_gate: bool
@@ -489,7 +499,10 @@ class ProbeVips(NamedTuple):
 
 
 class SendProbe(NamedTuple):
-    """Send the requests of `gateway` mode. `has_vips` is True if the VIPs are up on this node."""
+    """Probe the gateway and a VIP, for a cluster with `two_node = "gateway"`.
+
+    `has_vips` is True if the VIPs are up on this node.
+    """
 
     probe: ProbeGateway
     has_vips: bool
@@ -542,7 +555,10 @@ class ExitGuardian(NamedTuple):
 
 
 class ProtectVips(NamedTuple):
-    """Add a reload's new VIPs to the sentinel, the gate and the stored list."""
+    """Add a reload's new VIPs to the sentinel, the gate and the list of VIPs on disk.
+
+    This precedes adding the addresses, so that they are blocked and removed if the guardian fails.
+    """
 
 
 class ProbeAddedVips(NamedTuple):

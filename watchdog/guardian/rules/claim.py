@@ -43,11 +43,11 @@ class Epochs:
         self.last = ledger.last_epoch
         self.for_hooks = 0 if ledger.is_tentative else ledger.last_epoch
         """The epoch that hooks receive: the last one that this node is known to have won, or 0. An
-        epoch stored before its election is no safe fencing token, because it may exceed that of the
-        real coordinator."""
+        epoch stored before its election is not safe as a fencing token, because it may exceed the
+        real coordinator's epoch."""
         self._is_tentative = ledger.is_tentative
-        """True if the last epoch was stored before its election, and is still flagged so on
-        disk."""
+        """True if the state file must mark the last epoch as tentative, which means that it was
+        written before this node had won the election. `confirm` clears the mark."""
         self.last_no: int | None = None
         """The node process's number for the leadership period that used the last epoch. None after
         that process has exited, so that its successor cannot reuse the epoch."""
@@ -71,7 +71,10 @@ class Epochs:
         return ""
 
     def claim(self, epoch: int, no: int, *, owes_hook: bool) -> None:
-        """Make `epoch` the last one. `owes_hook` means that de-escalation must run a hook."""
+        """Record that this node acquires the VIPs in `epoch`, as its leadership period `no`.
+
+        `owes_hook` means that the de-escalation hook must run when they are released.
+        """
         if epoch > self.last:  # removing the mark now would cost another write
             self._is_tentative = epoch == self._expected
         self._is_tentative &= not owes_hook
@@ -80,14 +83,18 @@ class Epochs:
         self.expect(0)
 
     def confirm(self) -> list[act.Action]:
-        """Record on disk that the last epoch is in use, if it was stored before its election."""
+        """Clear the tentative mark of the last epoch, now that this node holds the VIPs in it.
+
+        Return the action that writes the state file, if a write is needed.
+        """
         was_tentative, self._is_tentative = self._is_tentative, False
         return self.save() if was_tentative else []
 
     def expect(self, epoch: int) -> None:
-        """Have `epoch` written to disk before the VIPs are requested in it; 0 cancels that.
+        """Include `epoch` in the next write, before this node has won it; 0 cancels that.
 
-        Only the next guardian uses the record: it refuses `epoch`, but passes it to no hook.
+        Acquiring the VIPs then need not wait for the disk. If the guardian restarts meanwhile, it
+        treats `epoch` as used, but does not pass it to hooks.
         """
         self._expected = epoch
 
@@ -215,7 +222,10 @@ class ClaimState:
 
     @property
     def _is_lease_extended(self) -> bool:
-        """True if the lease can be renewed: the VIPs are held or, with services, being added."""
+        """True once the node process has been told that its claim was accepted (`Escalated`).
+
+        That happens when the VIPs are up or, if there are services, as soon as those may start.
+        """
         is_early = self.phase is ClaimPhase.ADDING and self.policy.has_services
         return is_early or self.phase is ClaimPhase.ON
 

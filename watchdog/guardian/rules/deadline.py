@@ -64,7 +64,10 @@ TRANSITION_MAX_NS: Final = 10 * SECOND
 
 
 class PlanTransitionStep(Enum):
-    """The steps of reloading VIPs and hooks. Each value tells the operator what is awaited."""
+    """The steps of reloading VIPs and hooks.
+
+    Each value completes the message "waited 10 s for ...", which is shown if that step times out.
+    """
 
     COVERING = "the data directory, the user database or nf_tables"
     WAITING = "this node to finish acquiring or releasing the VIPs"
@@ -141,9 +144,11 @@ class PlanTransition:
 
     @property
     def _may_apply_early(self) -> bool:
-        """True if the VIPs wait for the service runner, and the reload does not change them.
+        """True if the reload may be applied although this node is still acquiring the VIPs.
 
-        That wait is unbounded, and may end only when the reload has corrected the fence agent.
+        That is allowed while the VIPs wait for the service runner, if the reload does not change
+        them. The wait has no time limit, and may end only when this reload has corrected the fence
+        agent.
         """
         asked = self._asked
         return self._claims.is_waiting_for_services and not (asked.added or asked.removed)
@@ -233,7 +238,8 @@ class Deadline:
         self._out = self._claims.out
         self._asked: set[tuple[str, int]] = set()
         self._epoch_rid = 0
-        """The ID of the request to store an epoch that is not answered yet; 0 if none."""
+        """The ID of the node process's pending request to write an epoch to disk, or 0. The request
+        is answered when the write has finished."""
         self.next_deadline: int | None = None
         """The next wake-up time in CLOCK_BOOTTIME nanoseconds; None if no timer is needed."""
 
@@ -287,7 +293,7 @@ class Deadline:
 
     @property
     def is_port_gated(self) -> bool:
-        """True if the kernel must block PostgreSQL's port unless it has the lease."""
+        """True if the gate must block PostgreSQL's port whenever this node has no valid lease."""
         return self._claims.is_port_gated
 
     def is_server_bound(self, epoch: int) -> bool:

@@ -1,8 +1,10 @@
 """Decides when to claim an external address, and when to ask its provider where it is. No I/O.
 
-Most providers accept no fencing token, so a request of a former coordinator can take effect at any
-later time. The coordinator therefore never stops verifying the address, and claims it whenever it
-is elsewhere. A failed call says nothing about the address, and leaves `location` unchanged.
+An *external address* is a cloud IP or DNS name. Its *provider* is a program that routes it to this
+node (`claim`), or tells where it points (`report`). Most providers accept no fencing token, so a
+request of a former coordinator can take effect at any later time. The coordinator therefore never
+stops verifying the address, and claims it whenever it is elsewhere. A failed call says nothing
+about the address, and leaves `location` unchanged.
 
 Nothing here affects the lease or the election. Times are CLOCK_BOOTTIME in nanoseconds.
 """
@@ -15,13 +17,15 @@ from watchdog.providers.protocol import FAILURES, Action, Answer, State
 from watchdog.timing.instant import SECOND
 
 AGE_DIVISOR: Final = 5
-"""The interval between calls is the time since the address last moved, divided by this. A former
-coordinator's delayed request becomes less likely as time passes."""
+"""The interval between provider calls is the time since the address last moved, divided by this
+number. Calls can become rarer, because a former coordinator's delayed request becomes less likely
+as time passes."""
 VERIFY_GAP_MIN_NS: Final = 2 * SECOND
 MISSING_GAP_MIN_NS: Final = SECOND // 2
 MISSING_GAP_MAX_NS: Final = 5 * SECOND
 """The longest interval between calls while the address is elsewhere. It is multiplied by the number
-of addresses, so that a lasting fault costs 720 calls per hour."""
+of addresses, so that all of them together are polled only 720 times per hour during a lasting
+fault."""
 PENDING_MAX_NS: Final = 30 * SECOND
 FAILURES_TOLERATED: Final = 1
 LOSSES_TOLERATED: Final = 3
@@ -41,7 +45,7 @@ class Budget(NamedTuple):
 
 
 class Reconciler:
-    """The schedule of one address on one node. The caller runs one call at a time."""
+    """Schedules the provider calls for one external address. Only one call runs at a time."""
 
     def __init__(self, budget: Budget, now_ns: int) -> None:
         self.epoch = 0
@@ -79,7 +83,10 @@ class Reconciler:
         return ExternalState(key, self.epoch, self.location, self._is_contested, *texts)
 
     def set_epoch(self, epoch: int, now_ns: int) -> None:
-        """Begin to lead in `epoch`, or step down with 0. The caller discards a running call."""
+        """Record that this node has become coordinator in `epoch`, or a standby if `epoch` is 0.
+
+        The caller must discard the result of any provider call that is still running.
+        """
         self.epoch, self._changed_ns, self._claim_ns = epoch, now_ns, now_ns
         # Claim even if the address seems to be here, so that the provider can store the epoch.
         self._needs_claim = epoch != 0
@@ -91,7 +98,7 @@ class Reconciler:
         self._report_ns = now_ns + (self._gap_ns(now_ns) if is_verified else 0)
 
     def reloaded(self, budget: Budget, now_ns: int) -> None:
-        """Verify at once, because the operator may have corrected something."""
+        """Call the provider right after a reload, which may have corrected its settings."""
         self._budget, self._report_ns, self._claim_ns = budget, now_ns, now_ns
 
     def suspend(self, until_ns: int) -> None:

@@ -31,8 +31,8 @@ ROUNDS_MAX: Final = 64
 class Rounds:
     """The times at which the node process announced its latest lease renewals to the guardian.
 
-    A heartbeat renews the lease only if it was announced before it was sent. Then its ticket
-    already existed, so it expires within `ticket_ns` of the sending.
+    A heartbeat renews the lease only if it was announced before it was sent. Its ticket then
+    existed before the heartbeat was sent, and so expires at most `ticket_ns` after that.
     """
 
     def __init__(self) -> None:
@@ -81,7 +81,10 @@ class LeaseRetry(NamedTuple):
 
 
 class GateState:
-    """Tracks the gate's tickets and timeout. Without a gate, rounds are opened immediately."""
+    """Tracks the gate's tickets, and the time at which the gate will block VIP traffic.
+
+    On a node without a gate, a heartbeat needs no ticket and may be sent immediately.
+    """
 
     def __init__(self, policy: Policy) -> None:
         self.rounds = Rounds()
@@ -102,7 +105,7 @@ class GateState:
         return [self._open_until] if self._open_until else []
 
     def follow(self, policy: Policy) -> None:
-        """Switch to reloaded settings. A newly added gate blocks until `arm_again`."""
+        """Switch to reloaded settings. A new gate blocks traffic until the next lease renewal."""
         self._policy = policy
 
     # --- lease renewals
@@ -117,7 +120,11 @@ class GateState:
         return [act.SendToNode(RoundOpened(no, number))]
 
     def _opens(self, ahead: PreopenedTicket, now: Instant) -> bool:
-        """True if the ticket `ahead` is for this round, and neither too young nor too old."""
+        """True if the ticket that was added in advance can be used for the current renewal.
+
+        It must have been added for this renewal, and be at least `lead_ns` old, but not about to
+        expire.
+        """
         if ahead[:2] != self._last or ahead.since is None:
             return False
         lead_ns, ticket_ns = self._policy.lead_ns, self._policy.ticket_ns
@@ -173,7 +180,8 @@ class GateState:
     def arm_again(self, claim: Claim) -> list[act.Action]:
         """Retry unblocking VIP traffic for the rest of the lease, at most once per lease renewal.
 
-        As with a first attempt, nftables blocks it again within `ticket_ns` after the lease ends.
+        The retry needs a new ticket. As with a first attempt, nftables blocks the traffic again
+        within `ticket_ns` after the lease ends.
         """
         if self._again and self._again[:2] == (claim.no, claim.round):
             return []

@@ -79,9 +79,10 @@ class Policy:
     """True if services or fencing may start only under a lease, and the VIPs wait for them."""
     has_gate: bool = False
     ticket_ns: int = 0
-    """The lifetime of a ticket."""
+    """How long a ticket stays in nftables. This limits how late a renewal can still take effect."""
     lead_ns: int = 0
-    """How old a ticket that was added in advance must be before its use; 0 if none are added."""
+    """The minimum age at which a ticket that the previous renewal added in advance may be used. If
+    this is 0, no tickets are added in advance."""
     has_sentinel: bool = False
     watchdog_ns: int = 0
     """Timeout of the hardware watchdog; 0 if there is none."""

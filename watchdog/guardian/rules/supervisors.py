@@ -27,7 +27,8 @@ RESTART_MIN_NS: Final = 50 * MS
 RESTART_MAX_NS: Final = 5 * SECOND
 STEADY_NS: Final = 10 * SECOND
 VOTING_MAX_NS: Final = 3600 * SECOND
-"""How long a stopping node process can postpone its time limit by reporting that it still votes."""
+"""The longest time by which a node process can delay its shutdown, by reporting that the
+coordinator still needs its vote."""
 STOPPED: Final = act.ExitGuardian(0, "stopped as asked")
 EXIT_REFUSED: Final = 2
 """Exit code of a process that rejects its configuration, so a quick restart would not help."""
@@ -36,7 +37,10 @@ START_FAILED: Final = 127
 
 
 class RestartBackoff:
-    """The delay before a process is restarted. It doubles until a run lasts for STEADY_NS."""
+    """Computes the delay before a process is restarted.
+
+    The delay doubles with each exit, and is reset once the process has run for STEADY_NS.
+    """
 
     def __init__(self) -> None:
         self._failures = 0
@@ -143,7 +147,10 @@ class NodeSupervisor:
         self._exit_by = Due(now, 2 * self.stop_timeout_ns)
 
     def on_still_voting(self, now: Instant) -> None:
-        """Restart the time limits of the shutdown. A node process that hangs is still killed."""
+        """Give a stopping node process more time, because the coordinator still needs its vote.
+
+        The process must keep asking for this, so it is still killed if it hangs.
+        """
         if self._stop_by is None:
             return
         self._voting_until = self._voting_until or Due(now, VOTING_MAX_NS)

@@ -197,7 +197,7 @@ class Teardown:
         return [act.StartHook(act.HookKind.DE_ESCALATION, self.epoch, left, self.why)]
 
     def _kill_rest(self) -> list[act.Action]:
-        """Begin the last step: kill all hook processes, and remove the VIPs if they still wait."""
+        """Begin the last step: kill all hook processes, and remove the VIPs if not yet done."""
         self._is_hook_running = False
         actions = self._remove_vips()
         if not self._policy.has_hooks:

@@ -22,7 +22,7 @@ REFRESH_GAP_NS: Final = SECOND
 CHECK_GAP_NS: Final = SECOND
 CHECK_BY_NS: Final = CHECK_GAP_NS * 10 // 9
 """The deadline that is given to the timer for the next check. Timers fire after 90% of their time,
-so this one fires just when the check is due, and needs no second wake-up."""
+so this value makes the timer fire after exactly CHECK_GAP_NS, which avoids a second wake-up."""
 
 
 class VipReconciler:
@@ -39,7 +39,7 @@ class VipReconciler:
         self._route_error = ""
         self._extra_check: Due | None = None
         self._next_extra_check: Due | None = None
-        """The earliest time for another unscheduled check."""
+        """The earliest time at which a netlink notification may trigger another interface check."""
         self._next_correction: Due | None = None
         """The earliest time for another announcement caused by an interface change."""
 
