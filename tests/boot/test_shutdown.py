@@ -91,7 +91,7 @@ def test_a_power_off_of_all_machines_stops_everything_in_order(tmp_path, stage):
             assert file.read().splitlines()[-1].endswith("database system is shut down")
 
 
-def test_under_a_long_lease_the_restart_of_a_needed_voter_begins_no_stop(tmp_path, stage):
+def test_restarting_a_needed_voter_under_a_long_lease_stops_no_workload(tmp_path, stage):
     """systemd reports the restart with RestartKillSignal=."""
     with connected(tmp_path, stage) as machines:
         start(machines, CONFIGURATION.replace("[nodes]", 'timing = "wan"\n[nodes]') + SERVICES)

@@ -339,7 +339,9 @@ def test_a_drop_in_may_let_systemd_create_other_directories(tmp_path: Path, stag
         assert machine.has_vip()
 
 
-def test_a_start_gives_files_only_to_the_user_of_a_drop_in(tmp_path: Path, stage: Path) -> None:
+def test_a_start_chowns_the_files_only_if_a_drop_in_sets_the_user(
+    tmp_path: Path, stage: Path
+) -> None:
     """The guardian trusts the files of root, so those of the node's user must not pass to root."""
     with booted(tmp_path, stage) as machine:
         run, data = "/run/quorumdog-db", "/var/lib/quorumdog-db"

@@ -27,7 +27,7 @@ VERSIONS = sorted(int(path.name) for path in FROZEN.iterdir())
 
 
 @pytest.mark.parametrize("message", FULL, ids=lambda message: type(message).__name__)
-def test_frames_of_version_1_decode_for_ever(message: Message) -> None:
+def test_frames_of_version_1_still_decode(message: Message) -> None:
     """During a rolling upgrade, nodes of two versions exchange messages."""
     frame = (FROZEN / "1" / f"{type(message).__name__}.bin").read_bytes()
     (payload,) = FrameSplitter("alpha").feed(frame)
@@ -35,26 +35,26 @@ def test_frames_of_version_1_decode_for_ever(message: Message) -> None:
 
 
 @pytest.mark.parametrize("name", GROWN)
-def test_a_message_with_an_added_field_decodes_for_ever(name: str) -> None:
+def test_a_frozen_message_with_an_added_field_still_decodes(name: str) -> None:
     """If later versions add more fields, each gets its own frame here."""
     (payload,) = FrameSplitter("alpha").feed((FROZEN / "1" / f"{name}.bin").read_bytes())
     assert decode(payload, "alpha") == GROWN[name]
 
 
-def test_a_hello_from_before_fields_were_added_decodes_for_ever() -> None:
+def test_a_hello_from_before_fields_were_added_still_decodes() -> None:
     """A node before its upgrade does not send `unfit` and later fields."""
     (hello,) = [message for message in FULL if isinstance(message, Hello)]
     (payload,) = FrameSplitter("alpha").feed((EARLIER / "Hello.bin").read_bytes())
     assert decode(payload, "alpha") == replace(hello, unfit="", vetoed=False, unwatched=False)
 
 
-def test_will_of_version_1_opens_for_ever() -> None:
+def test_an_exit_release_of_version_1_still_decrypts() -> None:
     """The version before the upgrade may have sealed it."""
     datagram = (FROZEN / "1" / "will.bin").read_bytes()
     assert open_exit_release(AUTHKEY, CLUSTER_ID, datagram) == ("alpha", INC)
 
 
-def test_round_of_version_1_opens_for_ever() -> None:
+def test_a_heartbeat_datagram_of_version_1_still_decrypts() -> None:
     """It is sealed by a process that may run any version."""
     datagram = (FROZEN / "1" / "round.bin").read_bytes()
     hearer = DatagramSession(AUTHKEY, CLUSTER_ID, OTHER_INC, INC)
@@ -65,7 +65,7 @@ def test_round_of_version_1_opens_for_ever() -> None:
     assert decode_numbered(opened.payload, "alpha") == (5, BEACON)
 
 
-def test_state_file_of_version_1_is_read_for_ever() -> None:
+def test_a_state_file_of_version_1_is_still_readable() -> None:
     """An upgrade must not make a node forget its promises."""
     raw = (FROZEN / "1" / "state-file.bin").read_bytes()
     loaded = slot_format.choose(raw, CLUSTER_ID, "alpha")
@@ -74,7 +74,7 @@ def test_state_file_of_version_1_is_read_for_ever() -> None:
     assert unpack_record(loaded.payload) == RECORD
 
 
-def test_a_record_with_a_list_of_members_is_read_for_ever() -> None:
+def test_a_frozen_record_with_a_member_list_is_still_readable() -> None:
     """An upgrade must not take a change of the members back."""
     assert unpack_record((FROZEN / "1" / "record-with-list.bin").read_bytes()) == RECORD_WITH_LIST
 
@@ -113,7 +113,7 @@ def test_nothing_is_left_to_freeze(capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr() == ("", "")
 
 
-def test_a_difference_is_named_and_fails(
+def test_freezing_fails_and_names_a_fixture_that_differs(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The output names the file."""

@@ -54,12 +54,12 @@ def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
     assert count_entries(commit, READ_HELLO, payload, tmp_path / "release") == count
 
 
-def test_0_3_reads_its_file_after_a_downgrade(tmp_path):
+def test_release_0_3_reads_the_stored_commands_after_a_downgrade(tmp_path):
     payload = pack_commands(largest_store(), 0)
     count = len(unpack_commands(payload, 0))
     assert count_entries(V0_3_0, READ_COMMANDS, payload, tmp_path / "release") == count > WORK_MAX
 
 
-def test_0_2_reads_its_file_after_a_downgrade(tmp_path):
+def test_release_0_2_reads_the_stored_maintenance_after_a_downgrade(tmp_path):
     payload = pack_work(largest_store(), 0)
     assert count_entries(V0_2_0, READ_FILE, payload, tmp_path / "release") == WORK_MAX

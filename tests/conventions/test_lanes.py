@@ -19,7 +19,7 @@ def test_only_the_first_lane_may_run_every_file() -> None:
     assert files - set(files_of_lane(1, files)) == {FOLDER / name for name in FIRST_LANE}
 
 
-def test_every_folder_of_tests_is_run_by_a_command() -> None:
+def test_every_test_directory_is_run_by_a_make_target() -> None:
     """A test that no command runs proves nothing."""
     tests, makefile = REPOSITORY / "tests", (REPOSITORY / "Makefile").read_text(encoding="utf-8")
     folders = {file.relative_to(tests).parts[0] for file in tests.rglob("test_*.py")}

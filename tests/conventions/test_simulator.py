@@ -90,12 +90,12 @@ def test_the_simulator_defines_no_rule() -> None:
 
 
 @pytest.mark.parametrize("text", ["def may_promise(x): ...", "class A:\n    def quorum(self): ..."])
-def test_the_check_sees_a_rule(text: str) -> None:
+def test_a_rule_defined_in_the_simulator_is_detected(text: str) -> None:
     """The check finds a fault in a bad sample."""
     module = parse("tests/simulation/world.py", text)
     assert list(own_rule_faults(module, frozenset({"may_promise", "quorum"})))
 
 
-def test_the_rules_are_found() -> None:
+def test_rule_names_are_collected_from_the_product_code() -> None:
     """The names come from the code; the list must not become empty when code is moved."""
     assert len(rule_names()) > 20

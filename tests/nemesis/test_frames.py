@@ -26,7 +26,7 @@ def test_a_neighbour_advertisement_names_the_machine() -> None:
     assert frames.answered(answer) == (NODE, "fd77::100")
 
 
-def test_the_neighbour_question_has_a_right_checksum() -> None:
+def test_a_neighbour_solicitation_has_a_valid_checksum() -> None:
     """Otherwise the kernel drops it."""
     ask = frames.who_has6(MAC, "fd77::20", "fd77::100")
     source, target, body = ask[22:38], ask[38:54], ask[54:]
@@ -34,7 +34,7 @@ def test_the_neighbour_question_has_a_right_checksum() -> None:
     assert frames.checksum(pseudo + body) == 0
 
 
-def test_a_datagram_has_a_right_header() -> None:
+def test_a_datagram_has_a_valid_ip_header() -> None:
     """The sum of a header including its checksum is zero."""
     frame = frames.datagram(NODE, MAC, ("10.77.0.20", 1), ("10.77.0.100", 2), b"hello")
     assert frame[:12] == NODE + MAC
@@ -43,6 +43,6 @@ def test_a_datagram_has_a_right_header() -> None:
 
 
 @pytest.mark.parametrize("frame", [b"", b"\0" * 14, b"\0" * 12 + b"\x08\x06" + b"\0" * 10])
-def test_short_frames_are_no_answers(frame: bytes) -> None:
+def test_a_truncated_frame_is_not_an_answer(frame: bytes) -> None:
     """Any frame may arrive."""
     assert frames.answered(frame) is None

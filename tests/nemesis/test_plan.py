@@ -188,7 +188,7 @@ def test_a_fault_that_was_only_late_is_marked_and_fails_the_run() -> None:
         "not injected: there is no such process",
     ],
 )
-def test_nothing_but_lateness_is_excused(grave: str) -> None:
+def test_a_stall_excuses_only_missed_deadlines(grave: str) -> None:
     """However long the machine stalled."""
     assert not replace(LATE, failures=[grave], late=[]).is_only_late
     assert not replace(LATE, failures=[TOO_MANY, grave]).is_only_late

@@ -77,7 +77,7 @@ def test_two_servers_on_one_timeline_are_two_primaries():
 
 
 @pytest.mark.parametrize("outcome", [Outcome.ACKNOWLEDGED, Outcome.WARNED])
-def test_an_old_primary_that_takes_rows_after_the_new_one_is_found(outcome):
+def test_an_old_primary_that_accepts_writes_after_the_new_one_is_detected(outcome):
     """It does not matter whether the row survives."""
     writes = [write(1), write(2, BETA), write(3, ALPHA, outcome)]
     found = judged(writes, {1: ALPHA, 2: BETA, 3: ALPHA})

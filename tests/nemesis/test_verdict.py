@@ -89,7 +89,7 @@ def test_kernel_event_order_reveals_an_overlap_too_short_for_the_clock() -> None
     assert verdict.overlaps(record(*in_order), ALL) == []
 
 
-def test_a_gate_counts_where_it_was_seen_to_work() -> None:
+def test_a_gated_node_that_was_seen_to_be_silent_is_not_a_holder() -> None:
     """The old node keeps the address, but does not answer any more."""
     gated = (
         address(100, "alpha", True),
@@ -120,7 +120,7 @@ def test_a_gate_that_opens_again_while_another_answers_is_found() -> None:
     assert found.begin.t == 2000 * MS
 
 
-def test_both_frozen_and_answering_is_measured() -> None:
+def test_a_frozen_node_that_still_answers_counts_as_a_second_holder() -> None:
     """Without a gate the kernel of a frozen node keeps answering."""
     frozen = (
         address(100, "alpha", True),
@@ -169,7 +169,7 @@ def test_an_overlap_of_two_addresses_counts_once() -> None:
     assert two(made) == pytest.approx(12)
 
 
-def test_only_the_window_counts() -> None:
+def test_overlaps_outside_the_time_window_are_ignored() -> None:
     """Earlier events belong to the earlier fault."""
     made = record(address(0, "alpha", True), address(10, "beta", True), address(20, "alpha", False))
     late = Span(Edge(15 * MS), Edge(1000 * MS))

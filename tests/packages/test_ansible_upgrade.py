@@ -93,7 +93,7 @@ def test_every_host_stops_before_the_first_change(version, status, agent, tmp_pa
     ],
     ids=["no fence", "power fence", "custom program", "already upgraded"],
 )
-def test_other_upgrades_proceed(version, status, agent, tmp_path):
+def test_an_upgrade_without_a_known_obstacle_proceeds(version, status, agent, tmp_path):
     install(tmp_path / "old", version, status, agent)
     output = play(tmp_path)
     assert "Copy the package" in output, output

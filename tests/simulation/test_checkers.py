@@ -63,7 +63,7 @@ def _beacon(term: int) -> Beacon:
     return Beacon(term, Tenure("x", b"", 1), 1, NOW, 1200, b"", term)
 
 
-def test_a_term_led_by_two_is_seen() -> None:
+def test_two_leaders_in_one_term_are_detected() -> None:
     """The second leader is the violation. The first may go on."""
     context = _stage()
     checkers.OneWinnerPerTerm(context, checkers.DocumentedExceptions(context))
@@ -75,7 +75,7 @@ def test_a_term_led_by_two_is_seen() -> None:
         look(Fake(name="b"), "c", _beacon(5))
 
 
-def test_an_epoch_that_falls_is_seen() -> None:
+def test_a_decreasing_epoch_is_detected() -> None:
     """A fencing token must never be below an earlier one."""
     context = _stage()
     checkers.EpochsRise(context, checkers.DocumentedExceptions(context))
@@ -144,7 +144,7 @@ def test_a_term_won_twice_is_excused_if_a_wiped_node_came_back_below_it(
             look(Fake(name="b"), "c", _beacon(5))
 
 
-def test_a_term_that_falls_on_a_disk_is_seen() -> None:
+def test_a_decreasing_stored_term_is_detected() -> None:
     """Unless the disk was changed from outside."""
     context = _stage()
     checkers.TermNeverFalls(context)
@@ -155,7 +155,7 @@ def test_a_term_that_falls_on_a_disk_is_seen() -> None:
         context.watch.tell(context.watch.saved, _machine("a"), _record(3))
 
 
-def test_a_guardian_that_is_late_is_seen() -> None:
+def test_a_guardian_that_misses_the_hard_deadline_is_detected() -> None:
     """It must be off at `hard`, unless it was frozen."""
     context = _stage()
     checkers.OffByHard(context)

@@ -79,7 +79,7 @@ def _full() -> Total:
     return total
 
 
-def test_a_run_that_did_enough_is_above_every_floor() -> None:
+def test_a_full_run_meets_every_minimum_count() -> None:
     """For 100 cluster-hours, and proportionally for fewer."""
     assert report.below_floor(_full()) == []
     assert report.below_floor(_full(), hours=20.0) == []
@@ -108,7 +108,7 @@ def test_a_run_that_ended_before_its_hours_fails() -> None:
     assert "only 50 cluster-hours, must be at least 100" in report.below_floor(total, hours=100.0)
 
 
-def test_a_run_that_a_time_limit_ended_must_have_reached_a_share() -> None:
+def test_a_time_limited_run_must_simulate_a_minimum_share_of_its_hours() -> None:
     """A machine may be slow, but a run that reaches little proves nothing."""
     total = _full()
     for hours, owed in ((120.0, 100.0), (80.0, 80.0), (30.0, 40.0)):

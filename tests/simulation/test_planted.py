@@ -46,7 +46,7 @@ def test_a_planted_bug_is_removed_after_the_run() -> None:
         assert plant.owner.__dict__[plant.attribute] is right
 
 
-def test_clients_would_see_it_too() -> None:
+def test_an_early_release_is_detected_as_two_holders_without_internal_checkers() -> None:
     """`never two on` finds it without the checkers that look inside."""
     plant = next(plant for plant in PLANTS if plant.name == "RELEASE before off")
     with plant.planted():

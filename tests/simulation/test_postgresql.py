@@ -58,7 +58,9 @@ def test_random_faults_find_the_planted_bug(plant: Plant, kinds, first: int) -> 
     assert caught.value.checker == POSTGRES_PLANTS[plant]
 
 
-def test_a_run_by_hours_includes_postgresql(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_hours_option_also_simulates_postgresql_clusters(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     assert main(["--hours", "0.001"]) == 0
     out = capsys.readouterr().out
     assert "clusters (seeds each): PostgreSQL" in out

@@ -84,7 +84,7 @@ def test_the_observer_sees_two_nodes_that_answer_when_there_is_no_gate(tmp_path:
     assert said["faults"][0]["two_answered_s"] > 0.1
 
 
-def test_two_holders_that_a_bug_made_are_found() -> None:
+def test_the_observer_detects_two_holders_caused_by_a_planted_bug() -> None:
     """A voter forgets its promises, so two nodes have a lease and an open gate."""
     with opened(Topology(nodes="2w")) as testbed:
         cluster = testbed.cluster

@@ -133,7 +133,7 @@ TREES: Final = st.recursive(
 
 @pytest.mark.slow
 @given(TREES)
-def test_well_formed_msgpack_is_not_enough(value: object) -> None:
+def test_arbitrary_msgpack_values_raise_only_protocol_errors(value: object) -> None:
     """The value takes the place of the payload, of the body and of a field."""
     assert decoded(msgpack.packb(value)) is None
     decoded(msgpack.packb([value, 0, 0, {}]))
@@ -244,7 +244,7 @@ def test_bad_input_leaves_no_memory_behind() -> None:
         tracemalloc.stop()
 
 
-def test_a_stream_of_tiny_pieces_is_kept_once() -> None:
+def test_a_fragmented_stream_needs_bounded_memory() -> None:
     """A frame in small pieces needs its own size, and the rest of the stream nothing."""
     frame = pack_frame(b"x" * FRAME_SIZE_MAX)
     splitter = FrameSplitter("beta")

@@ -49,7 +49,7 @@ def kinds_used() -> Iterator[str]:
             yield from re.findall(r"\w+", kind.word.replace("array of", ""))
 
 
-def test_every_kind_has_its_bounds_on_the_page() -> None:
+def test_the_page_documents_the_bounds_of_every_field_type() -> None:
     """A peer must know the limits of every value."""
     table = PAGE.partition("### Kinds")[2].partition("## Messages")[0]
     assert set(kinds_used()) <= set(re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE))

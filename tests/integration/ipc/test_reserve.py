@@ -58,7 +58,7 @@ def crowd(family: socket.AddressFamily, stack: contextlib.ExitStack) -> list[soc
     return made
 
 
-def test_waiting_clients_are_closed_one_by_one_and_the_reserve_returns() -> None:
+def test_reserved_descriptors_are_used_to_reject_clients_and_then_restored() -> None:
     """Sixteen descriptors are reserved. One is enough for any number of clients."""
     with socket.create_server(("127.0.0.1", 0), backlog=64) as listener:
         listener.setblocking(False)

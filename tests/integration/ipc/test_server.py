@@ -309,7 +309,7 @@ def test_a_wrong_key_is_refused_with_pgpools_text(
 
 
 @pytest.mark.parametrize("field", ["IPCAuthKey", "ipcauthkey"])
-def test_right_key_is_served(tmp_path: Path, field: str) -> None:
+def test_a_request_with_the_correct_key_is_served(tmp_path: Path, field: str) -> None:
     """Also one with other characters than ASCII."""
     path = tmp_path / "s"
 
@@ -353,7 +353,7 @@ def test_a_reply_with_non_utf8_bytes_is_still_sent(tmp_path: Path) -> None:
     serving(path, story, handler=Answering(odd))
 
 
-def test_any_bytes_end_in_a_refusal_or_nothing(tmp_path: Path) -> None:
+def test_the_server_survives_randomly_damaged_requests(tmp_path: Path) -> None:
     """A thousand damaged requests, with and without a registration, then a good one."""
     path = tmp_path / "s"
     rng = random.Random(2808)

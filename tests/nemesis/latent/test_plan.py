@@ -16,7 +16,7 @@ def test_the_seed_determines_the_trials():
     assert trials(1, 40, []) == trials(1, 40, []) != trials(2, 40, [])
 
 
-def test_a_pair_strikes_different_nodes_of_one_cluster():
+def test_two_faults_of_one_trial_hit_different_nodes_of_one_cluster():
     pairs = [trial for trial in trials(1, 300, []) if len(trial.faults) == 2]
     assert len(pairs) > 20
     for trial in pairs:

@@ -111,7 +111,7 @@ def play(
     return (folder / "log").read_text()
 
 
-def test_a_real_death_is_reported_with_its_reason(tmp_path: Path) -> None:
+def test_a_killed_process_is_reported_with_its_reason(tmp_path: Path) -> None:
     """From SIGKILL to the report on the socket, with the real program."""
 
     async def scenario(

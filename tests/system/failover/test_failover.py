@@ -133,7 +133,9 @@ def test_a_standby_that_is_cut_off_and_comes_back_changes_nothing(three: SystemC
         assert run.changes() == []
 
 
-def test_a_pulled_cable_is_in_nw_trouble_and_comes_back_by_loading(three: SystemCluster) -> None:
+def test_a_node_with_a_pulled_cable_enters_network_trouble_and_rejoins_through_loading(
+    three: SystemCluster,
+) -> None:
     """The node notices the lost carrier, reports it, and later begins in LOADING."""
     with scenario(three) as run:
         since = now_ns()

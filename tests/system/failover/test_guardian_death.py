@@ -139,7 +139,7 @@ def test_a_restarted_guardian_waits_for_the_sentinel(three: SystemCluster) -> No
         run.stays_calm(following)
 
 
-def test_all_stopped_together_without_a_gate_leave_two_holders_for_a_while() -> None:
+def test_freezing_all_daemon_processes_without_a_gate_leaves_two_holders_for_a_while() -> None:
     """Only the kernel can close this gap: with a gate, or later by the lifetime of the address."""
     takeover = ALONE + 'on_conflict = "takeover"'
     with run_cluster(3, cluster=takeover) as cluster, scenario(cluster, most=2) as run:

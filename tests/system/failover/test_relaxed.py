@@ -40,7 +40,7 @@ def interruptions(cluster, leader):
     )
 
 
-def test_three_seconds_move_nothing_and_a_silent_failure_takes_five():
+def test_relaxed_timing_tolerates_a_3_s_interruption_and_fails_over_in_5_s():
     with run_cluster(3, timing="relaxed") as cluster:
         cluster.wait_healthy()
         with unmoved(cluster) as leader:

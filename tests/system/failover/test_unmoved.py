@@ -113,7 +113,7 @@ def minute(whole_minute: SuspectedCluster) -> Iterator[SuspectedCluster]:
         yield whole_minute
 
 
-def test_one_verdict_is_shown_and_moves_nothing(minute: SuspectedCluster) -> None:
+def test_a_single_dead_verdict_is_shown_and_causes_no_failover(minute: SuspectedCluster) -> None:
     """All nodes show which one gave the verdict, but it is not enough."""
     cluster, leader = minute.cluster, minute.leader
     for name in cluster.names:
@@ -144,7 +144,9 @@ def _loss(minute: SuspectedCluster, at: str, peer: str, way: str) -> int:
     return next(edge[f"loss_{way}_percent"] or 0 for edge in edges if edge["node"] == peer)
 
 
-def test_cut_between_two_others_is_shown_as_exactly_that_edge(minute: SuspectedCluster) -> None:
+def test_a_cut_between_two_standbys_marks_only_that_link_as_silent(
+    minute: SuspectedCluster,
+) -> None:
     """These two do not reach each other, but neither calls the other dead."""
     cluster, speaker, third = minute.cluster, minute.speaker, minute.third
     with filtered(cluster, from_to(speaker, third)):
@@ -246,7 +248,7 @@ def test_one_byte_and_then_silence_delays_no_other_client(minute: SuspectedClust
                     pass
 
 
-def test_empty_objects_of_every_type_are_answered(minute: SuspectedCluster) -> None:
+def test_a_request_of_any_type_with_an_empty_body_is_answered(minute: SuspectedCluster) -> None:
     """Some of them crash pgpool's watchdog."""
     cluster = minute.cluster
     with beaconing(minute) as leader:
@@ -268,7 +270,7 @@ def test_ten_thousand_connections_are_survived(minute: SuspectedCluster) -> None
         until(cluster, "served", lambda: wd_cli(cluster, leader, "-i", "-n", "0").code == 0)
 
 
-def test_two_gibibytes_are_refused_before_they_are_sent(minute: SuspectedCluster) -> None:
+def test_an_oversized_request_is_refused_from_its_header(minute: SuspectedCluster) -> None:
     """The same for negative sizes. pgpool allocates the announced size."""
     cluster = minute.cluster
     with beaconing(minute) as leader:

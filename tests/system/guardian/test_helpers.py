@@ -165,7 +165,7 @@ def test_a_helper_that_rejects_its_configuration_only_raises_an_alarm(bench: Ben
     assert len(pids_of(bench.folder / "web.pids")) == 1
 
 
-def test_a_program_that_is_not_there_moves_nothing(bench: Bench) -> None:
+def test_a_missing_helper_program_does_not_affect_the_vips(bench: Bench) -> None:
     """A node with a missing file still holds its VIP."""
     bench.helpers = {"web": ["/nonexistent/web"], "lifecheck": ["/nonexistent/lifecheck"]}
     node = start(bench, http={"port": 1})

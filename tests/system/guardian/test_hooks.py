@@ -217,7 +217,7 @@ def test_the_vip_is_removed_before_the_hook_or_after_it_on_request(bench: Bench)
         assert bench.stop() == 0
 
 
-def test_a_hook_that_prints_100_mb_is_cut_and_done(bench: Bench) -> None:
+def test_a_hook_that_prints_100_mb_succeeds_with_truncated_output(bench: Bench) -> None:
     """64 KiB or 500 lines are logged. The rest is discarded, and the hook continues."""
     text = f"yes {'x' * 99} | head -c 100000000\n"
     timing = {**TIMING, "escalation_timeout": 30_000}
@@ -235,7 +235,7 @@ def test_a_hook_that_prints_100_mb_is_cut_and_done(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("has_cgroup", [True, False])
-def test_a_daemon_that_left_its_parents_is_killed_with_the_rest(
+def test_a_daemon_forked_by_a_hook_is_killed_at_de_escalation(
     bench: Bench, has_cgroup: bool
 ) -> None:
     """It has forked twice, into a session of its own.

@@ -81,7 +81,7 @@ def test_a_new_hardware_address_is_announced_at_once(bench: Bench) -> None:
     bench.wait_logged("event=interface_changed")
 
 
-def test_a_probe_finds_another_holder_and_only_then(bench: Bench) -> None:
+def test_a_vip_probe_is_answered_only_if_another_machine_holds_the_vip(bench: Bench) -> None:
     """A new leader must know if another machine answers for the VIP."""
     bench.start()
     node = bench.node()

@@ -225,7 +225,7 @@ def test_a_standby_gets_its_first_vip_and_hook(bench: Bench, hides_cgroups: bool
     bench.process.wait()
 
 
-def test_the_new_hooks_learn_of_the_vips_and_end_the_tenure(bench: Bench) -> None:
+def test_reloaded_hooks_run_for_the_vip_change_and_the_de_escalation(bench: Bench) -> None:
     """The files of the old ones may be gone by then."""
     said = bench.folder / "said"
 

@@ -55,12 +55,16 @@ def answer(call: ProviderCall) -> str:
         ("no-such-command", "misconfigured exit code 127"),
     ],
 )
-def test_the_last_line_is_the_answer(folder: Path, script: str, expected: str) -> None:
+def test_the_last_output_line_of_a_provider_is_its_answer(
+    folder: Path, script: str, expected: str
+) -> None:
     assert answer(start(folder, script)).startswith(expected)
 
 
 @pytest.mark.parametrize("option", ["provider", "credentials", "user"])
-def test_something_missing_is_named_with_a_remedy(folder: Path, option: str) -> None:
+def test_a_missing_prerequisite_of_a_provider_is_reported_with_a_remedy(
+    folder: Path, option: str
+) -> None:
     value = ("/absent",) if option == "provider" else "/absent"
     problem, remedy = answer(start(folder, "echo here", **{option: value})).split("; ")
     assert problem.startswith("misconfigured")

@@ -175,7 +175,7 @@ def test_a_staged_interpreter_has_our_packages_and_nothing_of_the_tests(stage: P
     assert refused.returncode != 0
 
 
-def test_installing_takes_no_tools_of_developers() -> None:
+def test_make_install_needs_no_development_tools() -> None:
     """A production machine only gets what it needs, also in the clone."""
     commands = _make("--dry-run", "install", "VENV=/nowhere")
     assert "packaging/install.sh" in commands

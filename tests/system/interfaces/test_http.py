@@ -73,7 +73,7 @@ def test_each_path_reports_the_role_of_the_node(cluster: SystemCluster) -> None:
             assert (body["local"], body["coordinator"]) == (name, run.leader)
 
 
-def test_leader_follows_a_switchover(cluster: SystemCluster) -> None:
+def test_the_leader_path_follows_a_switchover(cluster: SystemCluster) -> None:
     """Two nodes may answer "yes" for as long as an answer can be old, and no longer."""
     with scenario(cluster) as run, watching(cluster, "/leader") as watch:
         run.wait("the leader says so", lambda: bool(watch.yes(run.leader)))

@@ -98,7 +98,7 @@ def test_the_process_exits_with_0_on_sigterm(tmp_path: Path) -> None:
         assert first.wait(5) == 0
 
 
-def test_the_next_process_has_the_port_at_once(tmp_path: Path) -> None:
+def test_a_restarted_process_can_bind_the_port_immediately(tmp_path: Path) -> None:
     """Connections of a killed process must not block the port."""
     given = plan(tmp_path)
     port = given["http"]["port"]

@@ -133,7 +133,9 @@ def test_info_of_a_node_that_is_not_there_fails(cli: WdCliFixture) -> None:
         (("-H", "10.0.0.2", "-P", "9001"), "beta", 1),
     ],
 )
-def test_inform_arrives(cli: WdCliFixture, choice: tuple[str, ...], name: str, number: int) -> None:
+def test_inform_delivers_dead_and_alive_verdicts_to_the_daemon(
+    cli: WdCliFixture, choice: tuple[str, ...], name: str, number: int
+) -> None:
     """DEAD, then ALIVE. A client that does not wait for our '7' is not disturbed by it."""
     dead = cli.wd_cli("--inform", "DEAD", *choice, "-m", "it does not answer")
     assert dead.code == 0

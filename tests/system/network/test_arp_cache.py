@@ -235,7 +235,7 @@ def test_a_cache_that_would_pass_for_the_coordinator_raises_an_alarm_in_advance(
         until("the end of the alarm", lambda: not is_alarmed())
 
 
-def test_takeover_excuses_a_proxy_but_not_a_cache_that_blocks_a_pair() -> None:
+def test_on_conflict_takeover_tolerates_an_arp_proxy_but_not_a_cache_in_a_pair() -> None:
     options = {"cluster": f'{FENCE_LINE}on_conflict = "takeover"', "tables": PING, "start": False}
     with run_pair("fence", **options) as pair, power_switch(pair):
         pair.cluster.start_all()
@@ -253,7 +253,7 @@ def test_takeover_excuses_a_proxy_but_not_a_cache_that_blocks_a_pair() -> None:
             assert pair.status(leader)["failover"]["state"] == "not_ready"
 
 
-def test_a_holder_tells_another_host_with_its_vips_by_ip_replies(hosts: Hosts) -> None:
+def test_a_holder_detects_another_host_with_its_vips_by_ip_replies(hosts: Hosts) -> None:
     _hold(hosts)
     add = f"addr add {{}} dev {INTERFACE}"
     _on(

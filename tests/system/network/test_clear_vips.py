@@ -66,7 +66,7 @@ def test_both_vips_are_removed_and_nothing_else(cluster: SystemCluster) -> None:
         assert nft(cluster, "list", "tables") == "table inet foreign\n"
 
 
-def test_other_addresses_stay(cluster: SystemCluster) -> None:
+def test_addresses_that_are_not_vips_are_never_removed(cluster: SystemCluster) -> None:
     """Neither the kernel nor an error in the file may disconnect the machine."""
     own = cluster.lab.places[NAME].address
     run_ip(cluster, f"address del {own}/24 dev {INTERFACE}")
@@ -113,7 +113,9 @@ def clear_with(
     return subprocess.run(words, capture_output=True, text=True, env=env, check=False)
 
 
-def test_the_gate_stays_while_a_vip_does(cluster: SystemCluster, tmp_path: Path) -> None:
+def test_the_gate_is_kept_if_a_vip_cannot_be_removed(
+    cluster: SystemCluster, tmp_path: Path
+) -> None:
     """The gate keeps the VIP silent."""
     shown = f"2: {INTERFACE}    inet {VIPS[0]} scope global {INTERFACE}"
     done = clear_with(cluster, tmp_path, f'[ "$2" = del ] || echo "{shown}"')

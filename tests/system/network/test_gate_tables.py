@@ -132,7 +132,7 @@ def test_changed_tables_are_created_again_closed(
     assert driver.others == [], "an ordinary look says nothing"
 
 
-def test_a_flush_is_seen_by_the_next_ticket_arm_or_closing(stage: GateTestbed) -> None:
+def test_a_ruleset_flush_is_noticed_by_the_next_gate_operation(stage: GateTestbed) -> None:
     """Not only by the check once a second."""
     driver = stage.gate()
     stage.nft("flush", "ruleset")
@@ -257,7 +257,7 @@ def test_the_next_guardian_deletes_the_tables_of_a_killed_one(stage: GateTestbed
     assert "expires" not in stage.nft("list", "ruleset")
 
 
-def test_a_trial_leaves_nothing_and_disturbs_no_other_gate(stage: GateTestbed) -> None:
+def test_the_gate_self_test_leaves_no_table_and_disturbs_no_other_gate(stage: GateTestbed) -> None:
     """Also beside a gate with the same name that is open."""
     driver = stage.gate()
     assert driver.renew(30_000).ok

@@ -34,7 +34,7 @@ def plug(cluster: SystemCluster, name: str, how: str) -> None:
 
 
 @pytest.mark.promise
-def test_the_vip_is_where_its_interface_works(two_lans: SystemCluster) -> None:
+def test_the_vip_moves_to_a_node_whose_interface_works(two_lans: SystemCluster) -> None:
     """Every reason is in the `status` of all nodes, and each exits with 1."""
     wait = two_lans.cluster.interrupt.wait
 

@@ -76,7 +76,7 @@ def test_hook_that_is_missing_is_named(tmp_path: Path) -> None:
     assert "the hook /nowhere/sh cannot be run: No such file" in done.stderr
 
 
-def test_script_without_its_first_line_runs_as_it_does_in_the_daemon(tmp_path: Path) -> None:
+def test_a_hook_without_a_shebang_runs_as_it_does_in_the_daemon(tmp_path: Path) -> None:
     """Through the shell that starts every hook."""
     script = tmp_path / "hook"
     script.write_text("echo up\n")
@@ -91,7 +91,7 @@ def test_script_without_its_first_line_runs_as_it_does_in_the_daemon(tmp_path: P
     assert "sed -i" in done.stderr
 
 
-def test_package_of_the_same_name_is_recognised(tmp_path: Path) -> None:
+def test_an_installation_overwritten_by_pypi_watchdog_is_reported(tmp_path: Path) -> None:
     """PyPI's `watchdog` replaces our `__init__.py`, and does not have our version."""
     shutil.copytree(REPOSITORY / "watchdog", tmp_path / "watchdog")
     (tmp_path / "watchdog/__init__.py").write_text("# somebody else's\n")

@@ -201,7 +201,7 @@ def test_an_interrupted_demo_leaves_nothing(moment: str, folder: Path) -> None:
     assert traces(demo.pid, folder) == NOTHING
 
 
-def test_stay_keeps_the_nodes_and_says_how_to_ask_them(folder: Path) -> None:
+def test_the_stay_option_keeps_the_nodes_running_and_prints_a_working_command(folder: Path) -> None:
     """The printed command is run unchanged."""
     demo = start(folder, "--stay")
     assert demo.stdout is not None

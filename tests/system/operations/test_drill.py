@@ -70,7 +70,7 @@ def test_a_broken_configuration_and_an_occupied_port_fail_the_drill_until_repair
         assert "root ran `quorumdog drill`" in quorumdog(cluster, first, "why").stdout
 
 
-def test_a_server_that_no_table_names_is_missed_and_a_killed_drill_returns() -> None:
+def test_a_drill_notices_a_missing_unmanaged_server_and_switches_back_if_killed() -> None:
     with run_cluster(3, serves=False) as cluster:
         nginx = Nginx(cluster).fleet
         try:

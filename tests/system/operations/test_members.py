@@ -118,7 +118,7 @@ class GrowingCluster:
         self.cluster.expect_one_holder()
 
 
-def test_two_nodes_grow_to_three_and_an_old_file_takes_nothing_back() -> None:
+def test_two_nodes_grow_to_three_and_an_outdated_file_does_not_undo_it() -> None:
     """The new machine is started after the command. The pair has a tie-breaker, as from `init`."""
     with run_cluster(
         3, start=False, cluster='tie_breaker = "alpha"', ask_every_ms=ASK_MS
@@ -224,7 +224,7 @@ def test_a_replaced_machine_is_refused_when_it_comes_back() -> None:
         assert cluster.wait_coordinator() == "delta"
 
 
-def test_accept_and_form_without_work_after_a_change_by_command() -> None:
+def test_accept_and_form_still_work_after_an_online_member_change() -> None:
     """And an acceptance does not take a later command back when a process starts again."""
     with run_cluster(3, start=False, ask_every_ms=ASK_MS) as cluster:
         site = GrowingCluster(cluster, 3)

@@ -185,7 +185,9 @@ def test_a_failing_check_stays_down_and_later_children_get_the_plan(three: Syste
         reload(three, name)
 
 
-def test_what_cannot_change_is_named_and_the_rest_is_applied(three: SystemCluster) -> None:
+def test_a_reload_lists_options_that_need_a_restart_and_applies_the_rest(
+    three: SystemCluster,
+) -> None:
     """The command finds the daemon although the file has another port, and --set still counts."""
     with undisturbed(three) as run:
         name = run.leader

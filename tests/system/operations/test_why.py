@@ -301,7 +301,7 @@ def test_why_explains_two_faults_at_once(cluster: SystemCluster) -> None:
         assert f"on {victim}, the node process was killed by SIGKILL" in found["besides"]
 
 
-def test_what_the_histories_cannot_explain(fresh: SystemCluster) -> None:
+def test_why_reports_what_is_unknown_after_a_history_is_lost(fresh: SystemCluster) -> None:
     """The history of the former coordinator is lost, and it is not there."""
     with scenario(fresh, most=None) as trial:
         power_off(fresh, trial.leader)

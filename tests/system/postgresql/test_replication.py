@@ -157,7 +157,7 @@ def test_commits_continue_with_standby_names_that_are_not_node_names(pair) -> No
         pair.servers.wait(pair.primary, senders, f"{expected}|sync")
 
 
-def test_a_running_server_gets_what_it_lacks(pair) -> None:
+def test_a_running_server_gets_missing_replication_settings(pair) -> None:
     """A larger value stays. The limit of version 0.2.0 would invalidate foreign slots."""
     pair.restart("b", cluster_name="15/main", wal_keep_size="4GB", max_slot_wal_keep_size="32MB")
     pair.set("a", wal_keep_size=f"{KEEP_MIB}MB", max_slot_wal_keep_size=f"{KEEP_MIB}MB")

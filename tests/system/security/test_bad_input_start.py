@@ -277,7 +277,7 @@ def test_with_a_file_that_only_adds_a_member_the_stored_list_is_obeyed(
         assert testbed.stop(SUBJECT) == 0
 
 
-def test_accepted_members_take_over_only_together() -> None:
+def test_an_accepted_member_list_takes_effect_only_when_enough_nodes_accept_it() -> None:
     """One node that has accepted alone changes nothing. Together they become a cluster of four."""
     with opened((*MEMBERS, NEWCOMER), NodeSettings(MEMBERS)) as testbed:
         testbed.form(MEMBERS)

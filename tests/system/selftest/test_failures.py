@@ -204,7 +204,7 @@ def samples(*read: tuple[float, int]) -> Sequence[Sample]:
     return [Sample(at_s, {b"cpu0": ms}) for at_s, ms in read]
 
 
-def test_the_loss_within_one_second_counts() -> None:
+def test_cpu_steal_is_measured_per_cpu_within_one_second() -> None:
     """By one CPU. After a long gap between two samples, only a part counts."""
     assert lost_ms([], Sample(5.0, {b"cpu0": 700})) == 0
     assert lost_ms(samples((0.2, 0), (1.1, 60)), Sample(1.2, {b"cpu0": 160})) == 160
@@ -214,7 +214,7 @@ def test_the_loss_within_one_second_counts() -> None:
     assert lost_ms([Sample(0, {})], Sample(1, {})) == 0, "a kernel that does not tell"
 
 
-def test_an_assertion_needs_both_a_stall_and_a_report_of_the_daemon() -> None:
+def test_a_failed_assertion_is_excused_only_by_a_stall_that_the_daemon_also_reported() -> None:
     """Other exceptions are final even then."""
     logged = "event=lease_lost"
     assert missed_deadline(AssertionError(), STALL_MS, logged)
@@ -229,7 +229,7 @@ def two() -> None:
     raise SafetyViolation("alpha and beta")
 
 
-def test_the_promise_is_checked_also_after_a_failure() -> None:
+def test_safety_is_checked_even_after_a_test_has_failed() -> None:
     """The first failure is the cause of the second.
 
     If the holders cannot be counted, that is a failure too.

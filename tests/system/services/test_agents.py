@@ -193,7 +193,7 @@ def test_nginx_moves_with_its_disk(disk: str) -> None:
         lab.cluster.expect_one_holder()
 
 
-def test_dummy_stateful_an_init_script_and_a_program_under_an_operator() -> None:
+def test_mixed_agent_types_recover_from_failures_and_obey_operator_commands() -> None:
     """A failure that only the monitor sees, the commands, and a move after too many kills."""
     with machines(MIXED) as lab:
 

@@ -65,7 +65,9 @@ def test_a_supervisor_ends_with_the_lease(bench: Bench, *, has_pid_file: bool) -
     wait(lambda: not service_groups.is_populated(bench.groups.root))
 
 
-def test_an_escape_ends_with_the_lease_while_the_start_has_not_returned(bench: Bench) -> None:
+def test_a_process_that_escapes_during_the_start_is_killed_when_the_lease_expires(
+    bench: Bench,
+) -> None:
     """The runner does nothing meanwhile. A process that shares the other cgroup is spared."""
     bench.agent(start=f"{supervisor(bench)}; sleep 600")
 
@@ -100,7 +102,7 @@ def test_a_process_that_escapes_after_the_start_ends_with_the_lease(bench: Bench
 
 
 @pytest.mark.parametrize("action", ["start", "promote", "notify", "monitor"])
-def test_what_any_action_leaves_ends_with_the_lease_of_a_promoted_service(
+def test_processes_left_by_any_action_of_a_promoted_service_are_killed_with_the_lease(
     bench: Bench, action: str
 ) -> None:
     leaves = f"if [ $1 = {action} ] && [ ! -e pids ]; then {supervisor(bench)}; fi"

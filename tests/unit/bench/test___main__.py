@@ -11,7 +11,7 @@ def _chosen(*only: str, profiles: tuple[str, ...] = ("default",)) -> argparse.Na
     )
 
 
-def test_all_is_measured_when_nothing_is_said() -> None:
+def test_all_benchmarks_run_by_default() -> None:
     """What takes longest comes last."""
     files = ["failover-default", "idle", "postgres-killed", "ipc", "operations", "procd-2008"]
     files += ["detection", "scale", "many-vips", "bgp", "peers", "pairs", "services", "postgres-ha"]
@@ -19,7 +19,7 @@ def test_all_is_measured_when_nothing_is_said() -> None:
     assert list(parts(_chosen())) == files
 
 
-def test_a_piece_of_a_part_does_not_replace_the_whole() -> None:
+def test_a_partial_benchmark_gets_its_own_result_file() -> None:
     """The raw file of all faults would lose the others."""
     assert list(parts(_chosen("service killed", "switchover", "status"))) == [
         "service-killed-switchover-default",
@@ -39,7 +39,7 @@ def test_a_release_is_measured_after_the_checkout() -> None:
     assert list(parts(chosen)) == ["switchover-default", "switchover-default-abc"]
 
 
-def test_what_has_a_goal_of_its_own_is_done_more_often() -> None:
+def test_a_fault_with_its_own_goal_gets_more_repetitions_by_default() -> None:
     """A worst case of ten says less than one of twenty; who says a number gets it."""
     chosen = _chosen()
     assert (reps(chosen, "service killed"), reps(chosen, "silent cut")) == (20, 10)

@@ -16,18 +16,18 @@ Private_Hugetlb:       0 kB
 """
 
 
-def test_memory_is_what_only_this_process_has() -> None:
+def test_uss_and_pss_are_read_from_smaps_rollup() -> None:
     """Shared pages are there anyway; Pss_Dirty is a part of Pss and not counted twice."""
     assert memory(ROLLUP) == {"uss_mib": 10.0, "pss_mib": 11.0}
 
 
-def test_a_number_of_the_status_is_found_by_its_whole_name() -> None:
+def test_a_proc_status_field_is_matched_by_its_whole_name() -> None:
     """`voluntary_ctxt_switches` is the end of another line's name."""
     text = "nonvoluntary_ctxt_switches:\t7\nvoluntary_ctxt_switches:\t42\n"
     assert field(text, "voluntary_ctxt_switches") == 42
 
 
-def test_a_node_costs_what_its_processes_cost() -> None:
+def test_the_cost_of_a_node_is_the_sum_of_its_processes() -> None:
     """The goal is for a node, whichever process does the work."""
     idle = {
         "coordinator guardian": {"cpu_s_per_minute": 0.1, "pss_mib": 2.5},

@@ -24,7 +24,7 @@ def _seen(
     return sorted(seen, key=lambda one: int(one["t"]))
 
 
-def test_an_outage_reaches_from_answer_to_answer() -> None:
+def test_an_outage_lasts_from_the_last_reply_to_the_next() -> None:
     """30 to 41 had no answer: the service was away for at most 29 to 42."""
     assert outages(_seen((28, "cut"), lost=range(30, 42))) == [Outage("cut", 13 * MS)]
 
@@ -34,13 +34,13 @@ def test_a_pause_of_the_client_is_no_outage() -> None:
     assert outages(_seen((28, "cut"), paused=range(30, 42))) == [Outage("cut", 0)]
 
 
-def test_a_question_that_waited_for_the_service_shortens_no_outage() -> None:
+def test_a_delayed_probe_does_not_shorten_the_outage() -> None:
     """A kernel that looks for the address keeps the last questions and sends them late."""
     seen = _seen((28, "cut"), lost=range(30, 36), late=range(36, 42))
     assert outages(seen) == [Outage("cut", 13 * MS)]
 
 
-def test_the_answer_before_the_fault_is_where_the_outage_begins() -> None:
+def test_an_outage_begins_at_the_last_reply_before_the_fault() -> None:
     """The very first question after the fault may be lost already."""
     assert outages(_seen((28, "cut"), lost=range(29, 35))) == [Outage("cut", 7 * MS)]
 
@@ -51,12 +51,12 @@ def test_each_fault_is_charged_with_its_own_outage() -> None:
     assert outages(seen) == [Outage("kill", 0), Outage("cut", 11 * MS)]
 
 
-def test_a_service_that_never_answered_again_has_no_figure() -> None:
+def test_an_unfinished_outage_has_no_duration() -> None:
     """No figure is not a good figure, even if an answer was on its way when the fault came."""
     assert outages(_seen((28, "cut"), lost=range(29, 100))) == [Outage("cut", None)]
 
 
-def test_a_question_lost_to_the_next_fault_is_charged_to_that() -> None:
+def test_a_probe_lost_to_the_next_fault_counts_for_that_fault() -> None:
     """It was asked a moment before, and its answer would have come a moment later."""
     seen = _seen((10, "kill"), (50, "cut"), lost=range(50, 60))
     assert outages(seen) == [Outage("kill", 0), Outage("cut", 11 * MS)]

@@ -22,7 +22,7 @@ def test_the_move_counts_from_the_kill_to_the_next_node() -> None:
     assert (row["moved_ms"], row["answered_ms"], row["to"], row["asked"]) == (18, 35, "beta", 17)
 
 
-def test_a_move_that_was_not_seen_is_no_figure() -> None:
+def test_an_unobserved_move_has_no_duration() -> None:
     """The answer is there all the same."""
     assert kill("alpha", FOUND, [])["moved_ms"] is None
 

@@ -39,7 +39,7 @@ def test_the_number_of_holders_is_always_shown() -> None:
     assert _line(outages(RUN), "largest number of holders").split()[7] == "1"
 
 
-def test_a_node_is_judged_as_a_whole_and_its_guardian_alone() -> None:
+def test_the_cpu_goal_applies_to_the_node_and_the_memory_goal_to_the_guardian() -> None:
     """Two goals of the product: CPU time of a node, memory of the process that must survive."""
     parts = ("guardian", "node", "lifecheck")
     roles = tuple(f"{role} {part}" for role in ("coordinator", "standby") for part in parts)
@@ -54,7 +54,7 @@ def test_a_node_is_judged_as_a_whole_and_its_guardian_alone() -> None:
     assert "0.50 of the CPU time of 0.3.0 (goal 0.6: ok)" in text
 
 
-def test_a_goal_that_is_met_exactly_is_met() -> None:
+def test_a_figure_equal_to_its_goal_passes() -> None:
     """Goals are written as at most."""
     assert (verdict(50.0, 50.0), verdict(50.1, 50.0)) == ("ok", "NO")
 
@@ -71,7 +71,7 @@ KILLS: list[dict[str, Any]] = [
 ]
 
 
-def test_postgresql_is_shown_with_what_had_to_be_torn_down() -> None:
+def test_the_postgresql_report_includes_the_memory_size() -> None:
     """80 ms for each GiB: a figure without the size says nothing."""
     sizes = {"postmaster_rss_mib": 35.4, "all_pss_mib": 25.4, "shared_buffers_mib": 128}
     text = postgres({"kills": KILLS, "holders_most": 1, **sizes})
@@ -81,14 +81,14 @@ def test_postgresql_is_shown_with_what_had_to_be_torn_down() -> None:
     assert _line(text, "first query").split()[-3:] == ["3", "500.0", "900.0"]
 
 
-def test_no_move_seen_is_shown_as_none() -> None:
+def test_a_run_without_an_observed_move_shows_a_count_of_zero() -> None:
     """A median of nothing is an error, not a zero."""
     sizes = {"postmaster_rss_mib": 35.4, "all_pss_mib": 25.4, "shared_buffers_mib": 128}
     text = postgres({"kills": KILLS[2:], "holders_most": 1, **sizes})
     assert _line(text, "VIP on the next").split()[-1] == "0"
 
 
-def test_the_experiment_stands_beside_the_figures_of_then() -> None:
+def test_the_repeated_experiment_is_shown_beside_the_original_figures() -> None:
     """That is what it is repeated for; ours has none."""
     kills = {"30 s monitor": KILLS, "process check": KILLS[:1]}
     then = {"30 s monitor": 26.0}
@@ -119,7 +119,7 @@ def test_detection_is_judged_by_its_median() -> None:
     assert "1024 MiB killed, plain: foreseen after 80.0 ms, ended after 80.0 ms" in text
 
 
-def test_the_control_socket_is_shown_by_its_clients() -> None:
+def test_control_socket_rates_are_shown_by_number_of_clients() -> None:
     """And whether the cluster noticed."""
     figures = {"requests_per_s": 1500, "median_ms": 0.5, "p99_ms": 5.0, "worst_ms": 9.0}
     text = ipc({"rates": {"1 client": figures}, "coordinator_kept": False})

@@ -16,7 +16,7 @@ def fill(admission: Admission, uid: int, count: int, *, idle: bool = False) -> l
     return visits
 
 
-def test_a_user_has_eight_slots() -> None:
+def test_a_user_is_limited_to_eight_connections() -> None:
     """The ninth is refused if none of them is idle."""
     admission = Admission(Quota(), OWN)
     fill(admission, 1000, 8)

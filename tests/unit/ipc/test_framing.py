@@ -102,7 +102,7 @@ def test_body_may_end_in_a_nul_and_hold_raw_control_characters() -> None:
     assert parse_body(b'{"a":"x\ny"}\0') == {"a": "x\ny"}
 
 
-def test_key_that_is_given_twice_counts_once_and_first() -> None:
+def test_the_first_value_of_a_duplicate_key_wins() -> None:
     """As in pgpool: two readers of a request must not see different values."""
     assert parse_body(b'{"a":1,"a":2,"b":{"c":3,"c":4}}') == {"a": 1, "b": {"c": 3}}
 

@@ -102,7 +102,7 @@ REPORT = {
         ({"verb": "takeover", "accept_loss": True}, TakeOver(accept_loss=True)),
     ],
 )
-def test_verb_is_read_with_its_fields(body: dict[str, object], verb: Verb) -> None:
+def test_a_command_is_parsed_with_its_fields(body: dict[str, object], verb: Verb) -> None:
     """The case of field names is ignored, as in pgpool; booleans may be 0 and 1."""
     assert parse_verb(body) == verb
 
@@ -172,7 +172,7 @@ def test_error_for_an_invalid_verb_names_the_mistake(body: dict[str, object], wh
         ("q", {"verb": "ping"}, Native(Ping())),
     ],
 )
-def test_each_type_is_its_own_request(
+def test_each_frame_type_is_parsed_into_its_own_request_class(
     kind: str, body: dict[str, object], request_: Request
 ) -> None:
     """With one dataclass for each type, a handler's match can be complete."""

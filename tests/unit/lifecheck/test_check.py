@@ -353,7 +353,7 @@ def test_a_failed_action_records_its_error() -> None:
     assert (restarts.note, restarts.count) == ("", 0)
 
 
-def test_no_restarts_allowed_means_given_up() -> None:
+def test_a_restart_limit_of_zero_gives_up_immediately() -> None:
     """`restarts = 0` is the same as on_fail = "release"."""
     assert CheckRestarts(0, 1000).has_given_up
 

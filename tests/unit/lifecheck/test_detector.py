@@ -172,7 +172,7 @@ def test_changing_the_thresholds_keeps_the_verdict() -> None:
     assert feed(detector, "--") == ["up", "down"]
 
 
-def test_it_is_settled_if_the_verdict_agrees_with_the_last_outcome() -> None:
+def test_a_detector_is_settled_if_its_verdict_agrees_with_the_last_outcome() -> None:
     """Otherwise another look is needed: a process probe has no interval of its own."""
     detector = Detector(thresholds(fails=2, rises=2), 0)
     assert not detector.is_settled

@@ -6,13 +6,13 @@ from lifecheck.settings import SettingError, apply, read
 from tests.unit.lifecheck.checks import probe
 
 
-def test_a_setting_is_for_every_probe() -> None:
+def test_a_setting_without_a_probe_number_applies_to_every_probe() -> None:
     """Without a number in front, the setting changes all probes of the check."""
     changed = apply([probe(), probe("http")], {"every": "10s", "timeout": "1.5s", "fails": "2"})
     assert {(p.every_ms, p.timeout_ms, p.fails) for p in changed} == {(10_000, 1500, 2)}
 
 
-def test_a_setting_may_be_for_one_probe() -> None:
+def test_a_setting_with_a_probe_number_applies_only_to_that_probe() -> None:
     """Slow and fast probes of one check need different times."""
     changed = apply([probe(), probe("http")], {"2.every": "1m", "1.rises": "1", "2.window": "5m"})
     assert [p.every_ms for p in changed] == [5000, 60_000]

@@ -29,7 +29,7 @@ def was_accepted(content: bytes) -> bool:
 @example(f"\ufeff{PHRASE}\r\n".encode())
 @example("passwort passwort grün 1234567890\n".encode())
 @example(secrets.token_bytes(4096))
-def test_a_file_that_was_a_key_stays_the_same_key_byte_by_byte(content: bytes) -> None:
+def test_a_key_file_of_an_earlier_version_yields_the_same_key(content: bytes) -> None:
     """A node that reads another key after an update could not join its cluster."""
     if was_accepted(content):
         assert authkey.read(content).key == authkey.of(content) == content

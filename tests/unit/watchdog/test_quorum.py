@@ -66,7 +66,7 @@ def test_two_quorums_always_share_a_voter(cluster: str) -> None:
         ("", "bc", VoteResult.LOST),
     ],
 )
-def test_a_count_is_lost_once_the_rest_cannot_be_a_quorum(
+def test_a_vote_is_lost_once_the_remaining_voters_cannot_form_a_quorum(
     granted: str, refused: str, result: VoteResult
 ) -> None:
     """A pre-vote that cannot be won any more ends at once."""

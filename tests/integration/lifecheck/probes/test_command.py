@@ -19,7 +19,7 @@ def _sh(text: str, **options: Any) -> Probe:
     return _command("/bin/sh", "-c", text, **options)
 
 
-def test_the_conventions_are_applied() -> None:
+def test_exit_codes_are_interpreted_by_the_configured_style() -> None:
     """One example each. The unit tests have all exit codes."""
     assert once(_command("true")) == (True, "exit code 0")
     assert once(_command("false")) == (False, "exit code 1")
@@ -37,7 +37,7 @@ def test_an_ocf_agent_finds_its_shell_functions() -> None:
     assert once(_sh("echo $OCF_ROOT")) == (True, "exit code 0")
 
 
-def test_the_output_must_match_as_well() -> None:
+def test_a_command_must_both_succeed_and_match_the_output_pattern() -> None:
     assert once(_sh("echo x; echo ready", output="^ready$")).ok
     expected = "no '^ready$' in its output: exit code 0: not ready"
     assert once(_sh("echo not ready", output="^ready$")) == (False, expected)

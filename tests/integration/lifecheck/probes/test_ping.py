@@ -35,7 +35,7 @@ def test_loopback_answers_a_ping(ping_sockets: PingSockets, address: str) -> Non
     assert outcome.detail.startswith(f"{address} answered in ")
 
 
-def test_one_answer_is_enough(ping_sockets: PingSockets) -> None:
+def test_a_ping_probe_passes_if_any_target_answers(ping_sockets: PingSockets) -> None:
     """The other targets may be silent, or unreachable."""
     addresses = ["127.0.0.1", "::1", "fe80::1%nothing", "255.255.255.255"]
     assert once(probe("ping", ping_sockets, addresses=addresses)).ok

@@ -110,7 +110,7 @@ def test_after_a_queue_overflow_all_processes_are_checked() -> None:
     asyncio.run(story())
 
 
-def test_other_messages_are_skipped() -> None:
+def test_short_packets_and_unrequested_events_are_skipped() -> None:
     """Short packets, and events that were not requested."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
     connector = Connector(ours.detach())

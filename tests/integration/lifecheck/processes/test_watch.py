@@ -275,7 +275,7 @@ def test_a_daemon_that_hands_over_to_its_child_is_never_missed(
 
 
 @ACCELERATED
-def test_a_title_that_is_written_after_the_fork_counts(names: Names) -> None:
+def test_a_child_that_changes_its_title_after_the_fork_is_found(names: Names) -> None:
     """The child first has the command line of its parent, as in PostgreSQL."""
 
     async def story() -> None:

@@ -31,12 +31,12 @@ def run(wanted: str) -> list[str]:
     return done.stdout.splitlines() or done.stderr.splitlines()
 
 
-def test_the_normal_class_changes_nothing() -> None:
+def test_normal_scheduling_leaves_policy_and_niceness_unchanged() -> None:
     nice = os.getpriority(os.PRIO_PROCESS, 0)
     assert run("normal") == [f"0 {nice}", "given", f"0 {nice}", f"{nice}"]
 
 
-def test_the_classes_are_given_to_us_and_the_node_and_not_to_hooks() -> None:
+def test_the_scheduling_class_applies_to_guardian_and_node_but_not_to_hooks() -> None:
     """With reset-on-fork, children start with the normal class."""
     if os.geteuid() != 0:
         pytest.skip("needs root: real-time scheduling")

@@ -207,7 +207,7 @@ def test_the_sentinel_does_not_disturb_a_new_tenure(well: SentinelRig) -> None:
     assert well.vips == len(VIPS)
 
 
-def test_the_sentinel_does_nothing_while_the_page_says_off(well: SentinelRig) -> None:
+def test_the_sentinel_removes_no_vip_while_it_watches_no_lease(well: SentinelRig) -> None:
     """While the page says off, old times in it do not matter."""
     well.order("watch", 0, HARD_MS)
     well.order("unwatch")

@@ -67,14 +67,16 @@ def test_nothing_is_sent_without_a_notify_socket(tmp_path: Path) -> None:
         ({"WATCHDOG_USEC": "soon"}, False),
     ],
 )
-def test_pings_are_sent_only_when_they_are_meant_for_us(
+def test_pings_are_sent_only_if_systemd_expects_them_from_this_process(
     tmp_path: Path, variables: dict[str, str], wants: bool
 ) -> None:
     """Otherwise a child would send pings for a parent that hangs."""
     assert SystemdNotifier(environment(tmp_path, **variables)).wants_pings == wants
 
 
-def test_each_ping_takes_a_turn_of_the_loop(tmp_path: Path, manager: socket.socket) -> None:
+def test_pings_are_sent_only_while_the_event_loop_runs(
+    tmp_path: Path, manager: socket.socket
+) -> None:
     """If the loop hangs, the pings stop. No thread or child sends them."""
     loop = EventLoop()
     SystemdNotifier(environment(tmp_path, WATCHDOG_USEC="20000")).arm(loop)

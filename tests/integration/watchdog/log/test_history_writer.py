@@ -93,7 +93,7 @@ def test_a_file_of_a_newer_version_is_continued(tmp_path: Path) -> None:
     assert ([entry.text("text") for entry in found.entries], found.newer) == (["a"], 10)
 
 
-def test_the_size_is_limited(tmp_path: Path) -> None:
+def test_the_oldest_entries_are_dropped_at_the_size_limit(tmp_path: Path) -> None:
     """The oldest entries go, the newest stay in order."""
     file = HistoryFile(tmp_path, 40_000)
     for number in range(2000):
@@ -275,7 +275,7 @@ def test_a_process_that_outlives_its_daemon_does_not_keep_the_writer_alive(tmp_p
     rig.end()
 
 
-def test_bigger_pages_are_for_readers_on_this_machine(tmp_path: Path) -> None:
+def test_a_local_reader_can_request_a_larger_page(tmp_path: Path) -> None:
     """They travel in one packet."""
     with started(HistoryFile(tmp_path)) as rig:
         for number in range(150):

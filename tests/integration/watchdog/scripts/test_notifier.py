@@ -48,7 +48,7 @@ class Rig:
         assert self.done() == [*states]
 
 
-def test_an_overdue_script_is_not_killed_and_does_not_have_the_last_word(tmp_path):
+def test_an_overdue_script_may_finish_and_the_current_state_is_then_repeated(tmp_path):
     async def scenario():
         rig = Rig(tmp_path)
         (tmp_path / "block.BACKUP").touch()
@@ -94,7 +94,9 @@ def test_a_script_that_others_can_change_is_refused_even_behind_an_interpreter(t
 
 
 @pytest.mark.parametrize("is_elected_later", [False, True])
-def test_master_overtakes_a_slow_script_and_has_the_last_word(tmp_path, is_elected_later):
+def test_the_master_script_overtakes_a_slow_script_and_runs_again_after_it(
+    tmp_path, is_elected_later
+):
     async def scenario():
         rig = Rig(tmp_path)
         (tmp_path / "block.BACKUP").touch()

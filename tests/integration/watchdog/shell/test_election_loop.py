@@ -144,11 +144,11 @@ def test_an_exception_in_a_step_ends_the_loop(error: Exception) -> None:
     assert len(node.events) == 1
 
 
-def test_the_first_outcome_ends_the_loop() -> None:
+def test_the_first_stop_call_determines_the_result_of_the_loop() -> None:
     assert run(FakeNode(), lambda loop: (loop.stop(1), loop.stop(RuntimeError()))) == 1
 
 
-def test_an_idle_step_is_not_observed() -> None:
+def test_an_idle_step_does_not_call_the_observer() -> None:
     node, observed = FakeNode(), []
     node.was_idle = True
     exit_after(node, 1)

@@ -474,7 +474,7 @@ def test_a_hung_disk_keeps_only_the_newest_commands_queued(tmp_path: Path) -> No
         pass
 
 
-def test_the_file_of_0_2_alone_has_the_maintenance(tmp_path):
+def test_the_file_for_release_0_2_keeps_drains_but_not_service_stops(tmp_path):
     stop = MaintenanceEntry("stop", "app", 5, "", 2**62, 0, "root", "")
     at(tmp_path).write((stop, DRAIN))
     assert stop in at(tmp_path).load()

@@ -67,7 +67,7 @@ def test_a_program_that_runs_has_no_flaw(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", FATAL)
-def test_a_fatal_flaw_is_one_for_the_kernel_too(name: str, tmp_path: Path) -> None:
+def test_a_program_with_a_fatal_flaw_really_fails_to_run(name: str, tmp_path: Path) -> None:
     """The daemon refuses such a file before a failover."""
     content, sentence = FATAL[name]
     path = write_program(tmp_path, content)

@@ -28,7 +28,7 @@ async def ask(fixture: WebFixture, sent: bytes = b"") -> bytes:
 
 
 @pytest.mark.parametrize("sent", [b"", b"alpha\n", b"x" * 3000])
-def test_the_coordinator_is_up(sent: bytes) -> None:
+def test_the_agent_check_reports_the_coordinator_as_up(sent: bytes) -> None:
     """HAProxy sends a text first if it is configured so (agent-send)."""
 
     async def scenario(fixture: WebFixture) -> None:
@@ -37,7 +37,7 @@ def test_the_coordinator_is_up(sent: bytes) -> None:
     run_scenario(scenario, free_port())
 
 
-def test_any_other_node_is_down_with_the_reason() -> None:
+def test_the_agent_check_reports_other_nodes_as_down_with_the_reason() -> None:
     """HAProxy shows what follows the sign # on its page."""
 
     async def scenario(fixture: WebFixture) -> None:

@@ -9,7 +9,7 @@ def rows(*seconds: tuple[float, float, str]) -> list[Commit]:
     return [Commit(int(a * NS_PER_S), int(b * NS_PER_S), folder) for a, b, folder in seconds]
 
 
-def test_a_loss_ends_with_the_first_row_that_was_begun_later() -> None:
+def test_an_outage_ends_with_the_first_write_that_began_after_the_failure() -> None:
     """The old primary may have confirmed one just before its end."""
     found = after_loss(rows((0.9, 1.1, "old"), (1.2, 2.5, "new"), (1.3, 2.0, "new")), NS_PER_S)
     assert found == (1.0, "new")

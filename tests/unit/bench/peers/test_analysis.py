@@ -48,7 +48,7 @@ def test_an_overlap_is_counted_to_its_end() -> None:
     assert (verdict.two_holders_s, verdict.last_overlap_s) == (2.5, 3.5)
 
 
-def test_an_address_that_answers_nobody_is_no_holder() -> None:
+def test_a_node_with_a_silent_address_is_not_a_holder() -> None:
     """A closed gate; the address is counted beside it."""
     verdict = _judge([*BOTH, _wire(4.5, "a", answers=False)])
     assert (verdict.two_holders_s, verdict.two_addresses_s) == (0, 2.5)
@@ -60,24 +60,24 @@ def test_an_address_that_answers_again_is_a_holder_again() -> None:
     assert _judge([*BOTH, *wires]).two_holders_s == 0.5
 
 
-def test_who_was_silent_without_the_address_is_not_with_it() -> None:
+def test_silence_before_a_node_gets_the_address_is_ignored() -> None:
     """Until it was asked again: what is not known counts as held."""
     assert _judge([*BOTH, _wire(2, "b", answers=False)]).two_holders_s == 2.5
 
 
-def test_a_silence_that_began_between_two_questions_is_counted_both_ways() -> None:
+def test_silence_that_begins_between_two_probes_gives_a_lower_and_an_upper_bound() -> None:
     """The gate closed after the last answer and before the first question without one."""
     verdict = _judge([*BOTH, _wire(5.01, "a", answers=False, last_s=4.99)])
     assert (verdict.two_holders_s, verdict.two_holders_most_s) == (0, 0.01)
 
 
-def test_who_falls_silent_without_the_address_held_it_before() -> None:
+def test_silence_after_the_address_is_removed_does_not_shorten_the_overlap() -> None:
     """The silence is that of a node that has given the address up."""
     verdict = _judge([*BOTH, _wire(7.51, "a", answers=False)])
     assert verdict.two_holders_s == 2.5
 
 
-def test_a_gate_that_never_opened_held_at_no_time() -> None:
+def test_a_node_whose_gate_never_opened_is_not_a_holder() -> None:
     """At most until the first question that it did not answer."""
     verdict = _judge([*BOTH, _wire(5.01, "b", answers=False)])
     assert (verdict.two_holders_s, verdict.two_holders_most_s) == (0, 0.01)
@@ -89,7 +89,7 @@ def test_an_overlap_before_the_fault_is_not_charged_to_it() -> None:
     assert _judge(BOTH, 8, 9).two_holders_s == 0
 
 
-def test_the_window_is_covered_without_a_hole() -> None:
+def test_the_spans_cover_the_time_window_without_a_gap() -> None:
     """Or an overlap could hide in it."""
     pieces = list(spans(BOTH, VIP, 4 * NS_PER_S, 10 * NS_PER_S))
     assert [piece.begin for piece in pieces[1:]] == [piece.end for piece in pieces[:-1]]
@@ -114,7 +114,7 @@ def test_an_outage_of_another_fault_does_not_count() -> None:
     assert outage_ms(seen, 4 * NS_PER_S, 10 * NS_PER_S) == 0
 
 
-def test_a_service_that_is_still_away_at_the_end_has_no_outage() -> None:
+def test_an_unfinished_outage_has_no_duration() -> None:
     """Nobody knows how long it would have been."""
     seen = [_gap(4, 5), _alive(9, ago_s=2)]
     assert outage_ms(seen, 4 * NS_PER_S, 10 * NS_PER_S) is None

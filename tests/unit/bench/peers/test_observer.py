@@ -62,7 +62,7 @@ def observed_rows(
     return [json.loads(line) for line in path.read_text(encoding="utf-8").splitlines()]
 
 
-def test_a_node_that_falls_silent_and_speaks_again_is_written_twice(
+def test_both_the_start_and_the_end_of_a_silence_are_recorded(
     port: FakePort, tmp_path: Path
 ) -> None:
     """With the last question that it answered: the silence began then at the earliest."""
@@ -74,7 +74,7 @@ def test_a_node_that_falls_silent_and_speaks_again_is_written_twice(
     assert 0 < rows[0]["last"] < rows[0]["t"] < rows[1]["t"]
 
 
-def test_what_others_say_is_no_answer(port: FakePort, tmp_path: Path) -> None:
+def test_arp_replies_for_other_addresses_are_ignored(port: FakePort, tmp_path: Path) -> None:
     """Frames about other addresses come on the same wire all the time."""
     path = tmp_path / "journal"
     wire = ArpProber("alpha", "p-alpha", VIP, Journal(path))
@@ -82,7 +82,7 @@ def test_what_others_say_is_no_answer(port: FakePort, tmp_path: Path) -> None:
     assert [row["answers"] for row in rows] == [False]
 
 
-def test_what_the_bridge_sends_to_the_node_is_no_answer_of_it(
+def test_frames_that_the_bridge_sends_to_the_node_are_ignored(
     port: FakePort, tmp_path: Path
 ) -> None:
     """The announcements of a new holder go to every port, that of a dead one too."""
@@ -94,7 +94,7 @@ def test_what_the_bridge_sends_to_the_node_is_no_answer_of_it(
     assert [row["answers"] for row in rows] == [False]
 
 
-def test_two_missing_answers_are_no_silence(port: FakePort, tmp_path: Path) -> None:
+def test_two_missed_replies_do_not_count_as_silence(port: FakePort, tmp_path: Path) -> None:
     """A busy machine answers late."""
     path = tmp_path / "journal"
     wire = ArpProber("alpha", "p-alpha", VIP, Journal(path))

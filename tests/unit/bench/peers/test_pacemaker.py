@@ -16,12 +16,12 @@ def _monitor(online: str = "true", failed: str = "false", role: str = "Started")
     return f"<pacemaker-result>{inner}</pacemaker-result>"
 
 
-def test_pacemaker_is_well_when_all_is_there() -> None:
+def test_pacemaker_is_healthy_with_all_nodes_and_resources() -> None:
     """Three nodes, three answering processes and one VIP."""
     assert pacemaker.is_well(_monitor())
 
 
-def test_pacemaker_is_not_well_when_anything_is_missing() -> None:
+def test_pacemaker_is_unhealthy_if_a_node_or_resource_is_down() -> None:
     """A fault done too early would be charged with what came before."""
     assert not pacemaker.is_well(_monitor(online="false"))
     assert not pacemaker.is_well(_monitor(failed="true"))
@@ -36,6 +36,6 @@ def test_the_corosync_configuration_sets_the_token_timeout() -> None:
     assert "name: gamma\n    nodeid: 3\n" in conf
 
 
-def test_fencing_is_off_and_said() -> None:
+def test_the_cluster_options_disable_fencing() -> None:
     """Three namespaces have no power switch."""
     assert pacemaker.OPTIONS == {"stonith-enabled": "false", "no-quorum-policy": "stop"}

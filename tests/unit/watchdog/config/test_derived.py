@@ -42,7 +42,7 @@ def test_members_digest_differs_with_name_weight_and_cluster() -> None:
     assert len(digests) == 5
 
 
-def test_tie_breaker_doubles_all_and_adds_one_to_its_node(tmp_path: Path) -> None:
+def test_a_tie_breaker_doubles_all_weights_and_adds_one_to_its_own(tmp_path: Path) -> None:
     """Half of the nodes is a quorum only with the tie-breaker, so two quorums still overlap."""
     config = loaded(tmp_path, GOOD.replace("[nodes]", 'tie_breaker = "beta"\n[nodes]')).config
     assert final_weights(config.cluster, config.nodes) == {"alpha": 2, "beta": 3, "gamma": 2}
@@ -83,7 +83,7 @@ def test_the_timing_allows_for_the_gate_unless_it_is_disabled(tmp_path: Path) ->
         assert counts_gate(config.cluster) == (gate != "none")
 
 
-def test_watchdog_counts_when_there_is_a_device(tmp_path: Path) -> None:
+def test_the_watchdog_timeout_applies_only_if_a_device_is_configured(tmp_path: Path) -> None:
     """The timeout has a default, so it does not show whether there is a device."""
     timed = GOOD.replace("[nodes]", 'timing = "watchdog"\nwatchdog_timeout = "5s"\n[nodes]')
     config = loaded(tmp_path, timed).config

@@ -3,7 +3,7 @@
 from watchdog.config.errors import ConfigDiagnostic, ConfigError, dotted
 
 
-def test_error_says_where_what_why_and_what_to_do() -> None:
+def test_a_diagnostic_shows_location_problem_reason_and_remedy() -> None:
     """The first line can stand alone; the others appear only if they have content."""
     fault = ConfigDiagnostic("f.conf:3", "is wrong", "it breaks", "mend it")
     assert str(fault) == "f.conf:3: is wrong\n    why: it breaks\n    do:  mend it"

@@ -100,12 +100,12 @@ def test_timing_options_are_the_numbers_of_the_table() -> None:
         ),
     ],
 )
-def test_hint_for_an_unknown_key(path: tuple[str, ...], hint: str) -> None:
+def test_an_unknown_key_gets_the_most_specific_hint(path: tuple[str, ...], hint: str) -> None:
     """The most similar key, the name of the option here, the right table, or the whole list."""
     assert hint_for_unknown(path).startswith(hint)
 
 
-def test_nothing_close_gives_no_suggestion() -> None:
+def test_a_key_without_a_similar_option_gets_no_suggestion() -> None:
     """A wrong suggestion is worse than none."""
     assert did_you_mean("zzzz", ["name", "port"]) == ""
     assert "priority" in siblings(("nodes", "whatever", "x"))

@@ -139,7 +139,7 @@ def test_what_would_prevent_a_rejoin_is_a_warning(
     assert all(sentence in what for sentence, what in zip(sentences, messages, strict=True))
 
 
-def test_debians_start_at_the_boot_is_reported(
+def test_automatic_start_in_debians_start_conf_is_a_warning(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """quorumdog never changes `start.conf` silently."""

@@ -211,7 +211,7 @@ def test_a_hint_that_is_followed_gives_a_value_that_the_option_takes(path, value
 
 
 @pytest.mark.parametrize("name", BETWEEN, ids=lambda name: name[:60])
-def test_a_hint_between_options_that_is_followed_leaves_no_error(name) -> None:
+def test_following_the_hint_for_conflicting_options_fixes_the_error(name) -> None:
     """The same for rules between several options."""
     data = tomllib.loads(BETWEEN[name])
     (problem, *_) = problems(data)

@@ -87,7 +87,9 @@ def test_the_computed_outage_matches_the_documented_one(row: tuple[str, bool, st
         ("wan", "normal", 1500),
     ],
 )
-def test_gate_raises_the_ticket_without_rt(profile: str, scheduling: str, ticket: int) -> None:
+def test_the_gate_ticket_lasts_longer_without_real_time_scheduling(
+    profile: str, scheduling: str, ticket: int
+) -> None:
     """I6: a ticket must cover a round trip and two scheduling delays; I2 then raises `hard`."""
     found = timing.timing_for(profile, hook=False, scheduling=scheduling, gate=True)
     ms = timing.in_ms(found)
@@ -102,7 +104,7 @@ def test_the_hook_timeout_changes_the_derived_deadlines() -> None:
     assert (ms["ticket"], ms["hard"], ms["promise"]) == (400, 1400, 1450)
 
 
-def test_given_hard_and_promise_are_kept() -> None:
+def test_configured_hard_and_promise_times_are_not_adjusted() -> None:
     """Numbers in the file are never changed; wrong ones are refused."""
     found = timing.timing_for("default", hook=False, overrides_ms={"hard": 3000, "promise": 3100})
     ms = timing.in_ms(found)
@@ -187,7 +189,7 @@ def test_profile_watchdog_follows_the_timeout_of_the_device(
 
 
 @pytest.mark.parametrize("profile", [name for name in timing.PROFILES if name != "watchdog"])
-def test_timeout_of_a_device_moves_no_other_profile(profile: str) -> None:
+def test_the_watchdog_timeout_affects_only_the_watchdog_profile(profile: str) -> None:
     """The option has a default, but only one profile is made for devices."""
     plain = timing.timing_for(profile, hook=False)
     assert timing.timing_for(profile, hook=False, watchdog_ms=60_000) == plain

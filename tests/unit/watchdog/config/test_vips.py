@@ -37,7 +37,7 @@ def test_the_timing_limits_the_vips(tmp_path: Path, timing: str, most: int, word
     assert words in error
 
 
-def test_a_longer_drop_allows_more_and_16_are_allowed_with_any(tmp_path: Path) -> None:
+def test_a_longer_drop_time_allows_more_vips_and_16_are_always_allowed(tmp_path: Path) -> None:
     assert errors(tmp_path, with_vips(256, "fast") + '[timing]\ndrop = "86ms"') == []
     assert errors(tmp_path, with_vips(16) + '[timing]\ndrop = "1ms"') == []
 
@@ -48,7 +48,7 @@ def test_vips_may_be_on_64_interfaces(tmp_path: Path) -> None:
     assert "on 65 interfaces" in error
 
 
-def test_a_reload_cannot_rely_on_a_drop_that_needs_a_restart(tmp_path: Path) -> None:
+def test_a_reload_limits_the_vips_by_the_running_timing(tmp_path: Path) -> None:
     running = started(tmp_path, with_vips(1, "fast"))
     assert not list(obstacles(running, started(tmp_path, with_vips(150, "fast"))))
     (problem,) = obstacles(running, started(tmp_path, with_vips(151, "default")))

@@ -172,7 +172,7 @@ def test_the_coordinator_is_this_node_or_the_one_that_it_follows() -> None:
     assert rig.parts.coordinator() == "b"
 
 
-def test_the_process_ends_once() -> None:
+def test_only_the_first_exit_request_takes_effect() -> None:
     """The first reason counts."""
     parts = fit_parts()
     parts.exit(1, "one")

@@ -66,7 +66,7 @@ def test_a_command_about_a_removed_member_is_forgotten() -> None:
     ]
 
 
-def test_a_command_ends_by_itself() -> None:
+def test_a_command_expires_after_its_duration() -> None:
     """The change says that its time was over."""
     maintenance = knowing(order())
     maintenance.take_changes()
@@ -80,7 +80,7 @@ def test_a_command_ends_by_itself() -> None:
     assert maintenance.take_changes() == []
 
 
-def test_a_command_without_an_end_stays() -> None:
+def test_an_indefinite_command_lasts_until_it_is_cancelled() -> None:
     """Only an operator ends it."""
     maintenance = knowing(order(for_ms=FOREVER_MS))
     maintenance.expire(after(3_000_000_000))
@@ -118,7 +118,7 @@ def test_an_ended_command_never_comes_back() -> None:
     assert back.drain is None
 
 
-def test_the_age_counts_and_not_the_clock_of_the_sender() -> None:
+def test_a_command_expires_by_its_greatest_reported_age() -> None:
     """The oldest age that is known is right: messages take time."""
     maintenance = Maintenance("a")
     maintenance.learn(order(age_ms=20_000), START)
@@ -292,7 +292,7 @@ def test_a_service_stop_wins_over_a_start_with_the_same_stamp_as_in_0_2():
         assert knowing(*arrived).services == (stop,)
 
 
-def test_the_second_file_does_not_confirm_the_age_in_the_first():
+def test_a_command_loaded_from_both_files_is_still_not_announced():
     maintenance = Maintenance("a")
     for _ in range(2):
         maintenance.learn(order(), START, is_from_disk=True)

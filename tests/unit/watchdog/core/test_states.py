@@ -20,7 +20,7 @@ def settle(state: State, facts: StateInputs) -> tuple[State, int]:
     raise AssertionError(f"{state} {facts} does not settle")
 
 
-def test_every_pair_of_state_and_facts_settles_within_five_rows() -> None:
+def test_the_state_machine_settles_within_five_transitions_for_any_input() -> None:
     """A step that never settles would hang the node."""
     assert len(PAIRS) == 80
     assert max(settle(*pair)[1] for pair in PAIRS) <= ROWS_MAX

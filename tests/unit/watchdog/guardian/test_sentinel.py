@@ -94,7 +94,7 @@ def test_an_oversized_payload_is_an_assertion_error() -> None:
         _record()[1].write(b"x" * (SIZE + 1))
 
 
-def test_a_new_page_says_off_and_has_no_node_process() -> None:
+def test_new_shared_memory_has_no_lease_and_no_node_process() -> None:
     """The sentinel reads it before the first write of the guardian."""
     page = SharedPage()
     assert page.read_watched() == NEVER

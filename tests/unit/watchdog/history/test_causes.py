@@ -15,7 +15,7 @@ def why(cluster: Cluster, **faults: str) -> Explanation:
     return explain(find(histories)[-1], histories)
 
 
-def test_a_service_that_died() -> None:
+def test_why_explains_a_service_that_died() -> None:
     """The check names it."""
     cluster = Cluster()
     reason = "no process: postgres; pid 4711 ended"
@@ -34,7 +34,7 @@ def test_a_service_that_died() -> None:
     assert (found.besides, found.unknown) == ((), ())
 
 
-def test_a_service_that_was_killed_with_the_signal() -> None:
+def test_why_explains_a_service_that_was_killed_with_the_signal() -> None:
     """A recent kernel says it: the memory was short, or somebody typed `kill`."""
     cluster = Cluster()
     reason = "no process: postgres; pid 4711 ended"
@@ -47,7 +47,7 @@ def test_a_service_that_was_killed_with_the_signal() -> None:
     assert why(cluster).cause == cause
 
 
-def test_a_database_server_that_exited() -> None:
+def test_why_explains_a_database_server_that_exited() -> None:
     """The keeper of the next coordinator promoted its standby before the VIPs went up."""
     cluster = Cluster()
     reason = "not here: PostgreSQL: it does not run"
@@ -88,7 +88,7 @@ def test_a_move_caused_by_maintenance_is_explained(reason: str, cause: str) -> N
     assert found.besides == () or kind == "switchover"
 
 
-def test_a_coordinator_that_was_removed() -> None:
+def test_why_explains_a_coordinator_that_was_removed() -> None:
     """The command hands over by a switchover, and the history of that node is not asked."""
     cluster, reason = Cluster(), "a leaves the cluster"
     cluster.c.say("command_received", command="switchover", to="b", uid=0, reason=reason)
@@ -101,7 +101,7 @@ def test_a_coordinator_that_was_removed() -> None:
     assert found.unknown == ("what happened on a: it is no longer a member",)
 
 
-def test_a_probe_that_timed_out() -> None:
+def test_why_explains_a_probe_that_timed_out() -> None:
     cluster = Cluster()
     reason = "http: timed out after 500 ms: waiting for an answer"
     cluster.a.say("check_down", part="lifecheck", check="web", reason=reason, fail_count=3)
@@ -110,7 +110,7 @@ def test_a_probe_that_timed_out() -> None:
     assert why(cluster).cause == f"on a, the check web went down: {reason}"
 
 
-def test_a_node_process_that_was_killed() -> None:
+def test_why_explains_a_node_process_that_was_killed() -> None:
     """Its guardian has seen the signal."""
     cluster = Cluster()
     cluster.a.say("history_opened")
@@ -121,7 +121,7 @@ def test_a_node_process_that_was_killed() -> None:
     assert why(cluster).cause == "on a, the node process was killed by SIGKILL"
 
 
-def test_a_guardian_that_was_killed() -> None:
+def test_why_explains_a_guardian_that_was_killed() -> None:
     """The machine goes on, and the service manager starts the daemon again."""
     cluster = Cluster()
     cluster.elect("b", 6, "a", "its node process died")
@@ -134,7 +134,7 @@ def test_a_guardian_that_was_killed() -> None:
 
 
 @pytest.mark.parametrize(("off_ms", "up_ms"), [(600_000, 20_000), (90_000, 86_410_000)])
-def test_a_machine_without_power(off_ms: int, up_ms: int) -> None:
+def test_why_explains_a_machine_without_power(off_ms: int, up_ms: int) -> None:
     """Its clock has begun again when it is back, after a short or a long time."""
     cluster = Cluster()
     cluster.clock.wait(1300)
@@ -148,7 +148,7 @@ def test_a_machine_without_power(off_ms: int, up_ms: int) -> None:
     assert found.allowed_ms == 1400
 
 
-def test_a_guardian_that_was_killed_while_its_sentinel_could_still_write() -> None:
+def test_why_explains_a_guardian_that_was_killed_while_its_sentinel_could_still_write() -> None:
     """Then the end of the outage is known to a millisecond."""
     cluster = Cluster()
     cluster.a.say("sentinel_acted", part="guardian", why="the guardian is dead")
@@ -175,7 +175,7 @@ def test_the_outage_after_a_silent_death_begins_with_the_last_message() -> None:
     assert 1190 <= found.away_ms < 1200
 
 
-def test_a_machine_that_is_still_without_power() -> None:
+def test_why_explains_a_machine_that_is_still_without_power() -> None:
     """The others cannot know whether it was power, network or a hang; so this is not claimed."""
     cluster = Cluster()
     cluster.elect("b", 6, "a", "fell silent")
@@ -186,7 +186,7 @@ def test_a_machine_that_is_still_without_power() -> None:
     assert found.unknown == ("what happened on a: timed out: no answer from 10.0.0.11:9000",)
 
 
-def test_a_cable_that_was_pulled() -> None:
+def test_why_explains_a_cable_that_was_pulled() -> None:
     """The node noticed that its interface had no carrier."""
     cluster = Cluster()
     cluster.a.say("network_lost", reason="eth0 is down or has no carrier", term=5)
@@ -197,7 +197,7 @@ def test_a_cable_that_was_pulled() -> None:
     assert found.hint == "`ip link`, cable and switch port of a"
 
 
-def test_a_coordinator_partitioned_from_its_peers() -> None:
+def test_why_explains_a_coordinator_partitioned_from_its_peers() -> None:
     """Its own interface worked, so the fault is between the nodes."""
     cluster = Cluster()
     cluster.a.say("lease_lost", why="last round 50 ms ago; b: silent; c: silent")
@@ -222,7 +222,7 @@ def test_earlier_events_on_a_standby_are_not_the_cause() -> None:
     assert why(cluster).cause == "a could not save its state"
 
 
-def test_an_escalation_hook_that_failed() -> None:
+def test_why_explains_an_escalation_hook_that_failed() -> None:
     """With its exit code and the last line of its output."""
     cluster = Cluster()
     cluster.a.say("hook_output", hook="escalation", text="mounting")
@@ -241,7 +241,7 @@ def test_an_escalation_hook_that_failed() -> None:
 
 
 @pytest.mark.parametrize("reason", ["operator", "new disk"])
-def test_a_switchover_by_an_operator(reason: str) -> None:
+def test_why_explains_a_switchover_by_an_operator(reason: str) -> None:
     """Typed on a node that was not involved. The user is named."""
     cluster = Cluster()
     fields = {"command": "switchover", "to": "b", "reason": reason, "uid": 1000}
@@ -254,7 +254,7 @@ def test_a_switchover_by_an_operator(reason: str) -> None:
     assert found.besides == ()
 
 
-def test_a_clean_shutdown() -> None:
+def test_why_explains_a_clean_shutdown() -> None:
     """An upgrade or a shutdown."""
     cluster = Cluster()
     cluster.a.say("stop_requested")
@@ -265,7 +265,7 @@ def test_a_clean_shutdown() -> None:
     assert why(cluster, a="connection refused").cause == "the daemon of a was stopped"
 
 
-def test_another_machine_that_answers_for_the_vip() -> None:
+def test_why_explains_another_machine_that_answers_for_the_vip() -> None:
     cluster = Cluster()
     text = "another machine answers for the VIP: 10.0.0.100 is at 52:54:00:12:34:56"
     cluster.a.say("alarm", name="VIP_CONFLICT", text=text)
@@ -275,7 +275,7 @@ def test_another_machine_that_answers_for_the_vip() -> None:
     assert found.cause == f"on a, the alarm VIP_CONFLICT was raised: {text}"
 
 
-def test_a_machine_that_was_starved_of_cpu() -> None:
+def test_why_explains_a_machine_that_was_starved_of_cpu() -> None:
     """The hypervisor is to blame, not the node or the network."""
     cluster = Cluster()
     cluster.a.say("guardian_stalled", part="guardian", late_ms=950, stolen_ms=900)
@@ -373,7 +373,7 @@ def test_a_history_that_begins_after_the_move() -> None:
     assert found.unknown == ("what happened on a: its history begins after the move",)
 
 
-def test_what_the_histories_cannot_explain() -> None:
+def test_gaps_in_the_histories_are_listed_as_unknown() -> None:
     """Then nothing is invented: it says what is known and what is not."""
     cluster = Cluster()
     cluster.elect("b", 6, "a", "")
@@ -419,12 +419,12 @@ def test_the_outage_is_corrected_for_clock_offsets() -> None:
         assert len(said) == (1 if ahead_ms else 0)
 
 
-def test_the_first_election_of_a_cluster() -> None:
+def test_why_explains_the_first_election_of_a_cluster() -> None:
     """There was no coordinator before."""
     assert why(Cluster()).cause == "there was no previous coordinator, as when a cluster starts"
 
 
-def test_nodes_that_were_called_dead_by_others() -> None:
+def test_why_explains_nodes_that_were_called_dead_by_others() -> None:
     """The verdict was typed on other nodes."""
     cluster = Cluster()
     fields = {"subject": "a", "verdict": "dead", "reason": "no answer", "uid": 0}
@@ -437,7 +437,7 @@ def test_nodes_that_were_called_dead_by_others() -> None:
     assert found.besides == ("on c, user 0 called a dead: no answer",)
 
 
-def test_a_service_that_failed_too_often() -> None:
+def test_why_explains_a_service_that_failed_too_often() -> None:
     """A later restart on the next node is no part of the move."""
     cluster = Cluster()
     reason = "not here: service app failed 4 times"

@@ -92,7 +92,7 @@ def test_a_node_that_starts_sees_no_move() -> None:
     assert len(find(cluster.histories())) == 3
 
 
-def test_a_tenure_reaches_from_an_election_to_the_next_one_of_the_node() -> None:
+def test_the_entries_of_a_tenure_extend_to_the_nodes_next_election() -> None:
     """What ended it may be written later, when the machine runs again."""
     cluster = moved()
     cluster.resign("c", 8, "stop", "a")

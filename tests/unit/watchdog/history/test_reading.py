@@ -80,7 +80,7 @@ def test_a_malformed_reply_has_no_histories() -> None:
     assert histories_in({"nodes": [1]}) == []
 
 
-def test_programs_get_everything_as_json() -> None:
+def test_explanations_and_events_have_stable_json_keys() -> None:
     """The keys are a promise."""
     histories = cluster().histories()
     move = find(histories)[-1]

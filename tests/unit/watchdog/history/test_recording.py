@@ -45,7 +45,7 @@ def test_value_survives_writing_and_reading(value: object) -> None:
     assert decode(json.loads(text)) == value
 
 
-def test_start_survives_with_all_settings() -> None:
+def test_the_start_record_survives_a_round_trip() -> None:
     """Settings, timing and members: all that decisions depend on."""
     assert decode(json.loads(json.dumps(encode(start())))) == start()
 
@@ -83,7 +83,7 @@ def test_a_file_that_is_not_a_recording_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"\xff\xfe\n", b"[]\n", b"text\n", b'{"schema":1'])
-def test_any_other_file_is_refused(data: bytes, tmp_path: Path) -> None:
+def test_a_file_with_arbitrary_content_is_refused(data: bytes, tmp_path: Path) -> None:
     """An operator may name the wrong one."""
     path = tmp_path / "r"
     path.write_bytes(data)

@@ -9,7 +9,7 @@ SERVICE = ServicePlan("a", "/a", "program", "/a", {"pw": "hunter2"}, ("pw",), af
 FENCE = FencePlan(("/fence", "-p", "hunter2"), 5, {"alpha": {"password": "hunter2"}})
 
 
-def test_the_document_gives_the_same_plan_back() -> None:
+def test_service_and_fence_plans_survive_a_json_round_trip() -> None:
     """JSON has no tuples."""
     assert decode(ServicePlan, json.loads(json.dumps(encode(SERVICE))), {}) == SERVICE
     assert decode(FencePlan, json.loads(json.dumps(encode(FENCE))), {}) == FENCE

@@ -61,7 +61,7 @@ def test_the_listener_is_called_once_for_the_events_of_one_iteration() -> None:
     asyncio.run(story())
 
 
-def test_fill_passes_the_events_on_before_it_returns_and_only_then() -> None:
+def test_fill_calls_the_listener_synchronously_and_only_for_new_events() -> None:
     async def story() -> None:
         inbox, calls = Inbox(), []
         inbox.listen(lambda: calls.append(inbox.take()))

@@ -18,6 +18,6 @@ from watchdog.shell.state_file import kind_of
         (stat.S_IFBLK, "a device"),
     ],
 )
-def test_every_kind_of_file_has_a_name(mode: int, words: str) -> None:
+def test_each_file_type_has_a_description_for_error_messages(mode: int, words: str) -> None:
     """The operator must know what to move away."""
     assert kind_of(mode | 0o600) == words

@@ -72,7 +72,7 @@ def test_the_higher_number_wins_in_either_slot() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, SECTOR_SIZE, SLOT_SIZE, FILE_SIZE, FILE_SIZE + 7])
-def test_zeros_are_blank(size: int) -> None:
+def test_a_file_of_zeros_counts_as_never_written(size: int) -> None:
     """The file was created, perhaps preallocated, but never written."""
     loaded = choose(bytes(size))
     assert (loaded.payload, loaded.seq, loaded.next_slot) == (None, 0, 0)

@@ -69,7 +69,7 @@ def test_earlier_restarts_count_against_a_changed_limit():
 START = at(1000)
 
 
-def test_holder_counts_the_faster_clock_and_voter_the_slower() -> None:
+def test_elapsed_time_uses_the_faster_clock_for_holders_and_the_slower_for_voters() -> None:
     """Both are safe, whichever of the two clocks was slewed or stopped."""
     for now in (at(1500, 1450), at(1450, 1500)):
         assert elapsed_hi(now, START) == 500 * MS

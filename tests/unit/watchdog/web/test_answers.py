@@ -38,7 +38,7 @@ def passed(reply, age_s=0.01, **query):
     return {path for path, check in ROUTES.items() if check(reply, age_s, query).is_yes}
 
 
-def test_each_role_passes_its_own_paths():
+def test_each_postgresql_role_passes_only_its_health_check_paths():
     reads = {"/replica"} | READ | ALIVE
     assert passed(primary()) == WRITE | READ | READ_SYNC | ALIVE
     assert passed(standby()) == reads | {"/async", "/asynchronous"}

@@ -64,7 +64,7 @@ def test_a_busy_connection_is_never_closed() -> None:
     assert crowd.ended == [visits[1]]
 
 
-def test_when_all_are_being_answered_the_next_is_refused() -> None:
+def test_a_new_connection_is_refused_while_all_others_are_busy() -> None:
     """The client gets an answer immediately and may try again."""
     crowd = Crowd()
     for _ in range(PER_SOURCE_MAX):

@@ -80,7 +80,7 @@ def test_payloads_survive_any_fragmentation(cut: int) -> None:
     assert splitter.pending == 0
 
 
-def test_nothing_in_gives_nothing_out() -> None:
+def test_an_empty_read_yields_no_frame() -> None:
     """An empty read does not end a frame."""
     assert FrameSplitter("beta").feed(b"") == []
 

@@ -71,7 +71,7 @@ def test_float32_is_measured() -> None:
     check_limits(b"\xdc\x03\xff" + single + b"\xc0" * (ELEMENTS_MAX - 2))
 
 
-def test_a_declared_count_beyond_the_bytes_costs_nothing() -> None:
+def test_the_limit_check_stops_at_the_end_of_the_data_despite_a_huge_count() -> None:
     """A count of four billion in five bytes ends where the bytes end."""
     for head in (b"\xdd\xff\xff\xff\xff", b"\xdf\xff\xff\xff\xff", b"\xc6\xff\xff\xff\xff"):
         check_limits(head)
@@ -163,7 +163,7 @@ def test_an_array_is_bounded_and_its_items_are_read() -> None:
             kind.read(bad)
 
 
-def test_a_pair_has_two_parts_of_their_kinds() -> None:
+def test_a_pair_field_validates_both_elements() -> None:
     """For example (part, digest) of the configuration."""
     kind = fields.pair(fields.NAME, fields.MARK)
     assert (kind.read(("a", b"x")), kind.word) == (("a", b"x"), "[name, mark]")

@@ -41,7 +41,7 @@ from watchdog.wire.record import (
 NOW_MS = 1_770_000_000_000
 
 
-def test_orders_grow_older_while_no_process_runs() -> None:
+def test_stored_commands_age_while_the_daemon_is_stopped() -> None:
     """By the wall clock, because no other clock goes on while the machine is off."""
     packed = pack_work((DRAIN, DRAIN._replace(for_ms=0, age_ms=0)), NOW_MS)
     assert unpack_work(packed, NOW_MS)[0] == DRAIN
@@ -50,12 +50,12 @@ def test_orders_grow_older_while_no_process_runs() -> None:
     assert ended.age_ms == 0
 
 
-def test_a_clock_that_was_set_back_makes_no_order_younger() -> None:
+def test_a_clock_that_was_set_back_does_not_reduce_the_age_of_a_command() -> None:
     """Otherwise a machine without a battery for its clock would never end one."""
     assert unpack_work(pack_work((DRAIN,), NOW_MS), 0) == (DRAIN,)
 
 
-def test_the_largest_orders_fit_into_a_slot() -> None:
+def test_the_largest_commands_fit_into_a_slot() -> None:
     """Their texts are cut."""
     wide = DRAIN._replace(by="\N{ROCKET}" * 64, reason="\N{ROCKET}" * 200, node="n" * 63)
     packed = pack_work((wide,) * WORK_MAX, NOW_MS)
@@ -86,7 +86,7 @@ def test_texts_that_are_too_long_for_hello_are_refused() -> None:
         msgpack.packb([1, NOW_MS, [[1, 2, 3, 4, 5, 6, 7, 8]]]),
     ],
 )
-def test_anything_else_is_refused(packed: bytes) -> None:
+def test_a_malformed_maintenance_record_is_refused(packed: bytes) -> None:
     """With one kind of error."""
     with pytest.raises(MaintenanceRecordError):
         unpack_work(packed, NOW_MS)

@@ -300,19 +300,19 @@ def by_the_book(numbers: tuple[int, ...], size: int) -> list[int]:
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 4])
-def test_every_order_of_a_few_numbers_gives_the_expected_result(size: int) -> None:
+def test_the_replay_window_matches_a_reference_model_for_all_short_sequences(size: int) -> None:
     """All sequences of six numbers from 0 to 6: every jump, repetition and late number."""
     for numbers in itertools.product(range(7), repeat=6):
         assert taken(numbers, size) == by_the_book(numbers, size), numbers
 
 
-def test_zero_is_never_new() -> None:
+def test_the_replay_window_rejects_number_zero() -> None:
     """The first number of a sender is 1."""
     assert not ReplayWindow().is_new(0)
     assert ReplayWindow().newest == 0
 
 
-def test_is_new_changes_nothing() -> None:
+def test_checking_a_number_does_not_advance_the_replay_window() -> None:
     """A forged header must not use up a number."""
     window = ReplayWindow()
     assert all(window.is_new(9) for _ in range(3))
@@ -329,7 +329,7 @@ def test_late_numbers_pass_within_the_window_only() -> None:
     assert not window.is_new(1000 - WINDOW_SIZE)
 
 
-def test_a_jump_to_the_end_costs_no_memory() -> None:
+def test_the_replay_window_handles_a_jump_to_the_largest_number() -> None:
     """Numbers have 64 bits, and no machine could shift by that many."""
     window = ReplayWindow()
     window.add(1)

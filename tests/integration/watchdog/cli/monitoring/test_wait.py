@@ -66,7 +66,7 @@ def test_a_notification_completes_the_wait(
     assert found.exit_code == 0, found.output
 
 
-def test_a_candidate_is_a_standby(tmp_path: Path) -> None:
+def test_waiting_for_the_standby_state_accepts_a_candidate(tmp_path: Path) -> None:
     """pgpool has a number of its own for it. Our state is STANDBY all the time."""
     core = core_status() | {"phase": "candidate"}
     core["nodes"][0] |= {"state": "STANDBY"}

@@ -31,7 +31,7 @@ class Cluster:
         return ok({"coordinator": leader, "nodes": NODES})
 
 
-def test_a_coordinator_is_waited_for(tmp_path: Path) -> None:
+def test_draining_the_coordinator_waits_for_its_successor(tmp_path: Path) -> None:
     """After that the machine may be switched off. A moment without a coordinator is not enough."""
     with ScriptedDaemon(tmp_path / "s", Cluster(4)) as daemon:
         found = run(tmp_path / "s", "a", "--for", "2h", "--reason", "new disk")

@@ -30,7 +30,7 @@ def test_unset_service_options_come_from_the_agents_meta_data(tmp_path) -> None:
     assert app.monitors == ((0, 5000, 30_000), (10, 60_000, 40_000))
 
 
-def test_the_file_overrides_the_meta_data(tmp_path) -> None:
+def test_configured_options_override_the_agents_meta_data(tmp_path) -> None:
     lines = 'where="coordinator"\nstop_timeout="3s"\nevery="1s"\nlevels=[0,{level=20,timeout="2s"}]'
     (app,) = planned(with_agent(tmp_path, lines)).services
     assert (app.where, app.stop_timeout_ms) == ("coordinator", 3000)

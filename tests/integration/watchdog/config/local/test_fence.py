@@ -67,7 +67,7 @@ def needs(name, *nodes):
         ("fence_mpath", "key = 1", SAME),
     ],
 )
-def test_a_mistake_is_a_warning_and_the_file_still_starts(command, params, expected, tmp_path):
+def test_a_wrong_fence_parameter_is_a_warning_and_not_an_error(command, params, expected, tmp_path):
     config = with_fence(tmp_path, command, params).config
     assert [one.what for one in fence_warnings(config, "alpha", is_quick=True)] == expected
     assert not list(service_problems(config, "alpha"))

@@ -51,7 +51,7 @@ def listed() -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
-def test_a_ticket_and_a_lease_are_answered(made: Gate) -> None:
+def test_the_gate_acknowledges_ticket_and_lease_requests(made: Gate) -> None:
     made.open_ticket(1, 1, 5000 * MS)
     assert answers(made, 1) == [act.TicketOpened(1, 1, True, "")]
     made.arm(1, 1, 59_900 * MS + 999_999)

@@ -241,7 +241,7 @@ def test_a_renamed_interface_counts_as_missing(wired: gate.GateTables) -> None:
     assert nft(f"list table netdev {NAME}").count('device "v1"') == 2
 
 
-def test_a_change_after_closing_a_closed_gate_is_noticed(made: gate.GateTables) -> None:
+def test_a_foreign_rule_change_is_noticed_after_a_redundant_close(made: gate.GateTables) -> None:
     """A transaction without a change does not raise the generation.
 
     If it were counted, it would hide a change by another program.
@@ -254,7 +254,9 @@ def test_a_change_after_closing_a_closed_gate_is_noticed(made: gate.GateTables) 
     assert made.check() == gate.GateResult("")
 
 
-def test_a_change_after_something_was_refused_is_seen(made: gate.GateTables) -> None:
+def test_a_foreign_rule_change_is_noticed_after_a_refused_transaction(
+    made: gate.GateTables,
+) -> None:
     """Refused transactions do not raise the generation either."""
     for _ in range(2):
         made.open(1, 1, TICKET_MS)

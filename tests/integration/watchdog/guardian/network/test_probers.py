@@ -84,7 +84,7 @@ def test_a_holder_reports_and_answers_a_rival_but_not_its_own_frame(cable: Cable
         assert cable.take_frames(gateway_frames.ETH_HOLDER) == [own]
 
 
-def test_a_holders_frame_is_reported_after_an_earlier_sign_of_it(cable: Cable) -> None:
+def test_a_repeated_frame_of_another_holder_is_reported_again(cable: Cable) -> None:
     answer = act.ProbeAnswered(VipAnswered(f"10.77.1.1 at {PEER.hex(':')}", has_vips=False))
     with gateway_prober(cable, epoch=0):
         for _ in range(2):
@@ -92,7 +92,7 @@ def test_a_holders_frame_is_reported_after_an_earlier_sign_of_it(cable: Cable) -
             assert cable.take_fed(1) == [answer]
 
 
-def test_a_holder_asks_for_a_few_vips_in_turn_and_for_those_in_conflict(cable: Cable) -> None:
+def test_a_holder_probes_its_vips_in_rotation_and_always_those_in_conflict(cable: Cable) -> None:
     def asked(held_epoch: int) -> list[bytes]:
         prober.start(1, 2, held_epoch=held_epoch)
         cable.take_fed(1)
@@ -108,7 +108,9 @@ def test_a_holder_asks_for_a_few_vips_in_turn_and_for_those_in_conflict(cable: C
         assert set(asked(0)) == set(PACKED)
 
 
-def test_an_outsider_is_ignored_for_one_probe_but_never_for_the_probed_vip(cable: Cable) -> None:
+def test_an_ignored_claim_is_skipped_for_one_probe_unless_it_is_for_the_probed_vip(
+    cable: Cable,
+) -> None:
     first, second, third = (arp.VipClaim(PEER, packed) for packed in PACKED[:3])
 
     def reported() -> list[str]:

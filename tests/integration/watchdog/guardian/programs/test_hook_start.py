@@ -30,7 +30,7 @@ def test_lines_are_logged_as_written_including_an_unterminated_last_one() -> Non
     assert lines[2] == "three \ufffd"
 
 
-def test_more_than_the_limit_is_read_and_dropped() -> None:
+def test_hook_output_beyond_the_limit_is_read_and_discarded() -> None:
     """The hook can go on writing, and the log does not grow."""
     loop = EventLoop()
     lines: list[str] = []

@@ -78,7 +78,7 @@ class Rig:
             self.hooks.poll()
 
 
-def test_a_guest_that_has_not_joined_its_group_yet_is_killed_and_waited_for(
+def test_a_child_that_has_not_joined_its_cgroup_yet_is_killed_and_waited_for(
     tmp_path: Path,
 ) -> None:
     """The cgroup is empty until the child's first instruction."""

@@ -33,7 +33,7 @@ def test_another_user_can_read_what_the_modes_allow(tmp_path: Path) -> None:
     assert users.unreadable(STRANGER, ["/usr/bin"]) == ""
 
 
-def test_owner_and_group_count_before_others(tmp_path: Path) -> None:
+def test_owner_and_group_permissions_take_precedence_over_those_of_others(tmp_path: Path) -> None:
     """As in the kernel: the first class that matches decides."""
     file = tmp_path / "file"
     file.write_text("")

@@ -332,7 +332,7 @@ def opened(descriptor: int) -> KeeperStateFile:
     return KeeperStateFile(descriptor, CLUSTER, "a")
 
 
-def test_a_new_file_is_empty(descriptor: int) -> None:
+def test_a_new_state_file_loads_as_an_empty_record(descriptor: int) -> None:
     """An empty file is not an error."""
     assert opened(descriptor).load() == (KeeperRecord(), "")
 

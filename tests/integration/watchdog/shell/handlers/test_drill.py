@@ -193,7 +193,7 @@ def test_a_drill_waits_for_the_replica_before_it_returns_the_service(cluster) ->
     assert "waiting up to 120 s for a: not_following" in cluster.report["progress"]
 
 
-def test_a_refused_way_back_is_reported_and_never_forced(cluster) -> None:
+def test_a_refused_switch_back_is_reported_and_never_forced(cluster) -> None:
     cluster.after["b"], cluster.refuses = (1, cluster.crash_service), "ac"
     assert cluster.outcome() == ("failed", "ab", "b")
     assert cluster.report["serving"] is False
@@ -224,7 +224,7 @@ def test_status_keeps_the_remedy_of_a_failed_drill_without_advising_another_move
     assert problem.remedy == "check the cable; then run `quorumdog drill b`"
 
 
-def test_a_way_back_that_the_cluster_has_already_taken_is_not_an_error(cluster) -> None:
+def test_a_failover_to_the_original_node_replaces_the_switch_back(cluster) -> None:
     def fail() -> None:
         cluster.crash_service()
         asyncio.get_running_loop().call_later(3, cluster.elect, "a", "service_failed")

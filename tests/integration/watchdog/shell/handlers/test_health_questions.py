@@ -11,7 +11,7 @@ from watchdog.plan.services import ServicePlan
 from watchdog.shell.handlers import health as lifecheck_desk
 
 
-def test_details_are_asked_for_and_kept() -> None:
+def test_check_details_are_requested_once_and_cached() -> None:
     """One question at a time. Without a new answer the last one is used."""
 
     async def story(rig: HealthRig) -> None:

@@ -167,7 +167,7 @@ def test_what_a_hook_may_have_set_up_is_not_required_of_a_standby() -> None:
         (set(), {ROUTER}, "(network_unverified)"),
     ],
 )
-def test_silence_is_blamed_on_the_standby_only_with_evidence(
+def test_unanswered_arp_is_attributed_to_the_standby_only_with_evidence(
     a_hears, b_hears, expected, monkeypatch
 ) -> None:
     for interval in ("PERIOD_S", "RETRY_S", "REQUEST_GAP_S"):

@@ -209,7 +209,7 @@ def others() -> Iterator[tuple[str, DatagramSession]]:
 @pytest.mark.parametrize(
     "session", [session for _, session in others()], ids=[why for why, _ in others()]
 )
-def test_rounds_of_and_for_others_are_refused(session: DatagramSession) -> None:
+def test_datagrams_of_another_session_are_refused(session: DatagramSession) -> None:
     """Their tag is unknown here, so no cryptography is needed."""
     alpha = Alpha()
     assert alpha.take(session.seal(1, 0, codec.encode(BEACON))) == {"unknown_round": 1}
@@ -310,7 +310,9 @@ def test_a_flood_of_garbage_pauses_reading_and_valid_datagrams_pass_afterwards(
     assert alpha.reports == [RefusalKind.UNKNOWN_ROUND]
 
 
-def test_a_forged_exit_release_costs_more_than_noise(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_forged_exit_release_is_charged_to_the_flood_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """It costs more, because its key must be derived first."""
     monkeypatch.setattr(module, "GARBAGE_NS", 60 * 10**9)
     noise, exit_releases = Alpha(), Alpha()

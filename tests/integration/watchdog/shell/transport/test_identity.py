@@ -143,7 +143,7 @@ def test_a_certificate_of_another_ca_or_out_of_date_is_refused(tmp_path: Path) -
     assert dialler.fault.text == "certificate: certificate has expired"
 
 
-def test_our_own_bad_files_are_refused_at_the_start(tmp_path: Path) -> None:
+def test_invalid_local_certificate_files_are_refused_at_startup(tmp_path: Path) -> None:
     """Otherwise every peer would refuse this node, with a worse message."""
     ca = authority(tmp_path)
 

@@ -439,7 +439,7 @@ def test_a_peer_is_removed_and_added_again_while_both_run() -> None:
     asyncio.run(story())
 
 
-def test_a_peer_with_another_key_answers_and_a_stopped_one_does_not() -> None:
+def test_a_peer_with_another_key_counts_as_running_and_a_stopped_one_does_not() -> None:
     async def story() -> None:
         trio = nodes("alpha", "beta", "gamma")
         alpha, beta = trio["alpha"], TestNode(trio["beta"].plan, authkey=OTHER_AUTHKEY)
@@ -454,7 +454,7 @@ def test_a_peer_with_another_key_answers_and_a_stopped_one_does_not() -> None:
     asyncio.run(story())
 
 
-def test_a_peer_that_only_dials_with_another_key_answers() -> None:
+def test_a_peer_that_only_dials_in_with_another_key_counts_as_running() -> None:
     """A firewall may block one direction."""
 
     async def story() -> None:
@@ -468,7 +468,7 @@ def test_a_peer_that_only_dials_with_another_key_answers() -> None:
     asyncio.run(story())
 
 
-def test_a_frozen_peer_answers() -> None:
+def test_a_frozen_peer_counts_as_running() -> None:
     """Its kernel accepts the connection."""
 
     async def story() -> None:

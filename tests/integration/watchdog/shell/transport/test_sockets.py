@@ -79,7 +79,7 @@ def test_garbage_is_counted_and_gets_no_answer_but_an_alert() -> None:
     ],
     ids=lambda value: value.value if isinstance(value, RefusalKind) else "",
 )
-def test_a_stranger_with_tls_is_counted_under_its_kind(
+def test_a_refused_tls_client_is_counted_by_refusal_kind(
     context: ssl.SSLContext, kind: RefusalKind
 ) -> None:
     """`status` distinguishes these three errors."""

@@ -135,7 +135,9 @@ def command(vip: tuple[str, ...], name: str) -> None:
     ],
     ids=str,
 )
-def test_each_word_belongs_to_the_option_before_it(words: list[str], printed: str) -> None:
+def test_a_multi_value_option_takes_the_arguments_that_follow_it(
+    words: list[str], printed: str
+) -> None:
     """This applies only to options that accept several words."""
     assert printed in CliRunner().invoke(command, words).output
 

@@ -39,7 +39,7 @@ def test_errors_go_to_stderr_and_exit(
     assert printed.err.endswith("1 error; nothing was done\n")
 
 
-def test_good_file_is_returned(tmp_path: Path) -> None:
+def test_a_valid_file_is_loaded_with_its_flag_overrides(tmp_path: Path) -> None:
     """Options given as flags replace those in the file."""
     assert loaded_or_exit(configured(tmp_path), ["cluster.port=5"]).config.cluster.port == 5
 

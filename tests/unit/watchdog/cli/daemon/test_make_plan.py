@@ -28,7 +28,7 @@ def test_good_file_gives_the_plan(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("node", "sentence"), [(None, "--node a"), ("bb", "did you mean `b`?")], ids=["none", "wrong"]
 )
-def test_node_must_be_known(
+def test_a_start_is_refused_if_the_local_node_is_unknown(
     node: str | None, sentence: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """`check` works without a known node, but a start does not."""

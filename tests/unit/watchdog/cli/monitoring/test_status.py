@@ -636,7 +636,7 @@ def test_synchronous_replication_loses_no_committed_row() -> None:
     assert last == "PostgreSQL: a failover now would lose no commits"
 
 
-def test_a_primary_without_standbys_and_a_standby() -> None:
+def test_a_lone_primary_and_a_standby_each_describe_their_replication() -> None:
     """Each says what it knows."""
     assert postgresql_text() == ["PostgreSQL: the primary; asynchronous; no standby is connected"]
     assert postgresql_text(role="standby", behind_bytes=2048) == [

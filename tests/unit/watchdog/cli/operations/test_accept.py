@@ -43,7 +43,7 @@ def test_a_later_edit_must_be_accepted_again(tmp_path: Path) -> None:
     assert not accepts(file)
 
 
-def test_members_in_use_need_no_accept(tmp_path: Path) -> None:
+def test_accept_writes_nothing_if_the_members_are_unchanged(tmp_path: Path) -> None:
     """A node that has stored nothing needs no `accept` either."""
     file = configured(tmp_path)
     assert "no member list is stored yet" in run("accept", "--config", file, "--node", "a").output

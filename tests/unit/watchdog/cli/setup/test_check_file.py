@@ -118,7 +118,7 @@ def test_unreadable_file_has_an_exit_code_of_its_own(tmp_path: Path) -> None:
     assert "cannot be read: No such file" in output
 
 
-def test_warnings_count_only_when_asked(tmp_path: Path) -> None:
+def test_warnings_change_the_exit_code_only_with_strict(tmp_path: Path) -> None:
     """With `--strict` a warning changes the exit code."""
     file = configured(tmp_path, 'de_escalation_timeout = "1s"\n')
     code, output = check(file)
@@ -305,7 +305,7 @@ def test_advice_for_postgresql_is_printed_once(
     assert " ".join(check(configured(tmp_path))[1].split()).count("raise max_connections") == 1
 
 
-def test_after_postgresql_is_explained(tmp_path: Path) -> None:
+def test_ordering_a_service_after_postgresql_is_refused_with_an_explanation(tmp_path: Path) -> None:
     service = '[service.pool]\nagent = "systemd:pgbouncer.service"\nafter = ["postgresql"]\n'
     code, output = check(configured(tmp_path, service))
     assert code == 2

@@ -111,7 +111,7 @@ def test_an_unwritable_sysrq_trigger_is_a_problem(tmp_path: Path) -> None:
     assert list(reset_problems(loaded(tmp_path).config, str(tmp_path / "x"))) == []
 
 
-def test_arguments_are_preserved() -> None:
+def test_the_command_suggested_for_root_quotes_its_arguments() -> None:
     """Spaces are quoted, and `sudo` is suggested only if it is installed."""
     start = "sudo " if shutil.which("sudo") else "as root: "
     assert as_root(["/bin/sh", "-c", "a b"]) == f"{start}sh -c 'a b'"

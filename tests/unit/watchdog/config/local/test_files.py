@@ -227,7 +227,7 @@ def test_private_key_that_others_can_read_is_refused(tmp_path: Path) -> None:
     assert [problem.path[-1] for problem in pki_problems(config)] == ["cert", "key"]
 
 
-def test_without_pki_there_is_nothing_to_find(tmp_path: Path) -> None:
+def test_a_configuration_without_pki_has_no_certificate_problems(tmp_path: Path) -> None:
     assert list(pki_problems(loaded(tmp_path).config)) == []
 
 
@@ -327,7 +327,7 @@ def test_program_of_a_check_that_will_not_run_is_a_warning(tmp_path: Path) -> No
     assert programs(tmp_path) == []
 
 
-def test_restart_that_others_could_replace_is_a_warning(tmp_path: Path) -> None:
+def test_a_world_writable_restart_program_is_a_warning(tmp_path: Path) -> None:
     """The guardian runs restart actions as root; programs of probes run as the daemon's user."""
     for name in ("look", "again"):
         (tmp_path / name).write_text("#!/bin/sh\n")

@@ -89,7 +89,7 @@ def test_file_that_drops_or_moves_a_member_is_refused(
     assert "run --accept-membership" in str(caught.value)
 
 
-def test_accepting_takes_the_file_as_it_is(tmp_path: Path) -> None:
+def test_accepting_uses_the_configured_members_unchanged(tmp_path: Path) -> None:
     """The operator has accepted it on this node; the core switches when that is safe."""
     made = plan(tmp_path, GOOD.replace("10.0.0.12", "10.0.0.22"), accept=True)
     assert reconcile(made, STORED, ADDRESSES) == (made, None)
@@ -128,13 +128,13 @@ def test_node_without_a_vote_runs_with_the_stored_membership(tmp_path: Path) -> 
     assert "`quorumdog accept`" in alarm
 
 
-def test_move_goes_unnoticed_only_when_no_address_is_remembered(tmp_path: Path) -> None:
+def test_an_address_change_is_allowed_if_no_address_is_stored(tmp_path: Path) -> None:
     """Addresses do not affect votes; they only help to notice mistakes."""
     made = plan(tmp_path, GOOD.replace("10.0.0.12", "10.0.0.22"))
     assert reconcile(made, STORED, {}) == (made, None)
 
 
-def test_difference_lists_everything(tmp_path: Path) -> None:
+def test_the_difference_lists_every_added_removed_and_changed_member(tmp_path: Path) -> None:
     made = plan(tmp_path, GOOD.replace(GAMMA, GAMMA + DELTA).replace("10.0.0.11", "10.0.0.21"))
     stored = (("alpha", 2), ("omega", 1))
     difference = compare(made["node_process"]["members"], stored, ADDRESSES)

@@ -409,7 +409,7 @@ def test_unix_time_is_read_once_and_advanced_by_boottime() -> None:
 # --- accepting another list
 
 
-def test_an_accepting_node_answers_as_amnesiac_and_promises_nothing() -> None:
+def test_a_node_that_is_accepting_a_member_list_answers_as_if_it_had_no_state() -> None:
     """Until enough members of the old list have changed over."""
     parts = accepting()
     assert parts.voter.is_amnesiac

@@ -75,7 +75,7 @@ def test_a_failure_to_deescalate_of_an_older_escalation_is_ignored() -> None:
     assert guardian.off_failed == ""
 
 
-def test_an_escalation_that_could_not_be_withdrawn_is_not_on() -> None:
+def test_a_late_escalated_after_a_failed_teardown_is_ignored() -> None:
     """Its ESCALATED may be late: the tenure has ended, and no node is on without one."""
     guardian = clean()
     command = guardian.escalate(1, 8, AT, READY)
@@ -98,7 +98,7 @@ def test_escalated_counts_for_the_latest_escalation_only() -> None:
     assert not guardian.is_latest_escalation(first.n)
 
 
-def test_numbers_rise_by_one() -> None:
+def test_guardian_commands_are_numbered_consecutively() -> None:
     """OFF carries the number of the last command that the guardian has obeyed."""
     guardian = clean()
     numbers = [

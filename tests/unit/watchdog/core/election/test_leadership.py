@@ -97,7 +97,7 @@ def start_of(lease: Lease) -> Instant | None:
     return lease.start.s if lease.start else None
 
 
-def test_a_round_counts_from_the_instant_before_it_is_sent() -> None:
+def test_the_lease_starts_just_before_its_heartbeat_is_sent() -> None:
     """So delays, reordering and duplicates can only shorten the lease."""
     _, lease = lease_of()
     number = sent_at(lease, 10)
@@ -433,7 +433,7 @@ def test_a_node_that_is_a_quorum_alone_needs_no_pre_vote() -> None:
     assert sent(parts.out.drain(), PreVote) == []
 
 
-def test_asking_again_waits_for_a_random_retry() -> None:
+def test_a_pre_vote_is_retried_after_a_random_delay() -> None:
     """The wait is between retry_min and retry_max."""
     parts = free(fit_parts())
     parts.candidacy.ask_pre_votes(ready(40))
@@ -562,7 +562,7 @@ def test_a_pre_vote_needs_everything_that_a_vote_needs(change: dict[str, Any]) -
     assert refusal(third(), **change) == "refused"
 
 
-def test_a_candidate_refuses_others() -> None:
+def test_a_candidate_refuses_the_pre_votes_of_others() -> None:
     """It has promised itself."""
     parts = third()
     parts.candidacy.stand(READY)
@@ -740,7 +740,7 @@ def test_every_candidacy_has_a_tenure_of_its_own() -> None:
 # --- time
 
 
-def test_the_next_step_is_due_at_the_start_the_round_or_the_end() -> None:
+def test_a_candidacy_wakes_at_its_start_its_next_round_or_its_timeout() -> None:
     """Whichever comes first."""
     parts = free(fit_parts())
     assert parts.candidacy.next_ns(READY) == parts.candidacy.start_ns(READY)
@@ -960,7 +960,7 @@ def test_a_slow_guardian_delays_rounds_and_never_doubles_them() -> None:
     assert len(sent(rig.log[start:], Beacon)) == 2
 
 
-def test_each_move_of_the_lease_extends_the_deadline() -> None:
+def test_each_lease_renewal_extends_the_guardians_deadline() -> None:
     """The guardian gets the round from which the lease counts."""
     rig = leader()
     start = len(rig.log)
@@ -1005,7 +1005,7 @@ def test_an_expired_lease_is_released_only_after_the_vips_are_removed() -> None:
     assert state(rig) == "WAITING_FOR_QUORUM"
 
 
-def test_a_resigning_leader_counts_nothing_any_more() -> None:
+def test_a_resigning_leader_ignores_late_grants() -> None:
     """A late grant must not keep it on."""
     rig = leader()
     beacon = sent(rig.log, Beacon)[-1][1]
@@ -1082,7 +1082,7 @@ def test_an_escalation_has_more_time_while_another_machine_has_the_vip() -> None
 # --- answers that come too late
 
 
-def test_answers_that_come_in_another_phase_change_nothing() -> None:
+def test_guardian_replies_for_another_phase_are_ignored() -> None:
     """Each answer is for one phase."""
     rig = leader()
     leadership = rig.parts.leadership
@@ -1105,7 +1105,7 @@ def test_a_resigning_leader_acts_on_no_lease() -> None:
     assert rig.parts.out.drain() == ()
 
 
-def test_a_leader_without_a_lease_yet_has_a_next_step() -> None:
+def test_a_leader_without_a_lease_still_sets_a_timer() -> None:
     """Its escalation has a time limit in any case."""
     rig = Rig()
     rig.unanswered.add(Beacon)

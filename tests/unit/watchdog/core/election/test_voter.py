@@ -529,7 +529,7 @@ def test_no_vote_with_a_bad_disk() -> None:
     assert not parts.voter.may_vote(vote("b"), READY)
 
 
-def test_no_vote_for_a_holder_that_outlasts_the_promise() -> None:
+def test_a_vote_is_refused_if_no_promise_can_cover_the_candidates_hard_deadline() -> None:
     """The longest promise of this voter does not cover its hard bound."""
     voter = voter_of()
     assert voter.may_vote(vote("b", hard_ms=SLOWEST_MS), READY)
@@ -581,7 +581,7 @@ def test_a_beacon_of_a_lower_term_is_refused_unless_voted_for_and_promised() -> 
     assert parts.voter.refusal_of(beacon("b", 8), READY) == "term"
 
 
-def test_a_beacon_under_another_list_is_refused_as_members() -> None:
+def test_a_beacon_with_another_member_list_is_refused_for_that_reason() -> None:
     """The leader must not take this for a higher term."""
     assert voter_of().refusal_of(beacon("b", digest=OTHER_DIGEST), READY) == "members"
 
@@ -595,7 +595,7 @@ def test_a_beacon_of_a_holder_that_outlasts_the_promise_is_refused() -> None:
 # --- a holder with another timing
 
 
-def test_a_promise_lasts_as_long_as_its_holder_may_be_on() -> None:
+def test_a_promise_covers_the_hard_deadline_of_its_holder() -> None:
     """While a slower timing is rolled out, the files of the nodes differ."""
     voter = voter_of()
     voter.give(tenure("b"), 1, READY, hard_ms=2000)
@@ -649,7 +649,7 @@ def test_a_hello_shows_how_long_a_promise_the_peer_needs() -> None:
     assert parts.voter.needed_ms == LENT_MAX_MS
 
 
-def test_a_bad_disk_renews_but_follows_no_new_term() -> None:
+def test_a_voter_with_a_failed_disk_grants_renewals_but_no_new_term() -> None:
     """Renewals need no disk, but a new term must be durable."""
     parts = fit_parts()
     parts.store.failed_at = READY
@@ -657,7 +657,7 @@ def test_a_bad_disk_renews_but_follows_no_new_term() -> None:
     assert parts.voter.refusal_of(beacon("b", 8), READY) == "storage"
 
 
-def test_a_beacon_against_the_promise_is_refused() -> None:
+def test_a_beacon_is_refused_during_a_promise_to_another_node() -> None:
     """Safety rests on this rule."""
     assert granted(voter_of()).refusal_of(beacon("c", 99), READY) == "promised"
 

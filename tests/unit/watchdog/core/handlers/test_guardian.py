@@ -180,7 +180,7 @@ def test_a_repeated_hook_that_failed_is_forgotten_when_the_node_is_off() -> None
     assert alarms(rig) == {}
 
 
-def test_an_off_of_a_leader_that_was_never_on_changes_nothing() -> None:
+def test_a_leader_that_has_not_escalated_ignores_an_off_packet() -> None:
     """It was off before."""
     rig = Rig()
     rig.unanswered.add(Beacon)

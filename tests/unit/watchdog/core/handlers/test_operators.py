@@ -71,7 +71,7 @@ def following() -> Rig:
 # --- switchover
 
 
-def test_without_a_target_the_best_takes_over() -> None:
+def test_a_switchover_without_a_target_chooses_the_best_node() -> None:
     rig = leader()
     command(rig, ev.Command.SWITCHOVER)
     assert [peer for peer, _ in sent(rig.log, Transfer)] == ["b"]
@@ -180,7 +180,7 @@ def test_a_node_that_does_not_lead_refuses_to_hand_over() -> None:
 # --- verdicts
 
 
-def test_a_leader_resigns_when_a_quorum_withholds() -> None:
+def test_a_leader_resigns_when_a_quorum_requests_it() -> None:
     """RESIGN_REQ has come from voters of quorum weight."""
     rig = leader()
     leadership = rig.parts.leadership
@@ -312,7 +312,7 @@ def test_a_leader_that_is_resigning_deescalates_only_once() -> None:
     assert state(rig) == "COORDINATOR"
 
 
-def test_a_node_whose_guardian_is_not_off_exits_with_one() -> None:
+def test_a_stop_without_confirmed_teardown_exits_with_1_and_sends_no_release() -> None:
     """It must not say that it is off."""
     rig = Rig(settings(), off_clean=False)
     rig.advance(100)

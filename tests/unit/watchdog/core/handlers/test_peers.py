@@ -572,7 +572,7 @@ def test_an_impossible_wall_clock_sets_no_term() -> None:
     assert rig.parts.store.term < PLAUSIBLE_MAX
 
 
-def test_the_last_seq_is_not_remembered() -> None:
+def test_an_implausibly_high_sequence_number_is_not_adopted() -> None:
     """The next record would need a number that cannot be written."""
     rig = Rig()
     rig.unanswered.add(StateRequest)
@@ -591,7 +591,7 @@ def test_a_transfer_from_an_unknown_node_is_not_remembered() -> None:
     assert set(rig.parts.voter._released) == before
 
 
-def test_a_long_reason_of_the_lifecheck_fits_ready() -> None:
+def test_a_long_lifecheck_reason_is_truncated_to_fit_the_ready_message() -> None:
     """READY has room for 256 characters. The lifecheck may send more."""
     rig = standby()
     rig.step(ev.LifecheckReported("a", ev.Verdict.DEAD, "x" * 1000))

@@ -64,7 +64,7 @@ def test_a_lost_uplink_counts_after_the_peer_timeout() -> None:
     assert uplink.next_ns() is None
 
 
-def test_a_loss_shorter_than_reach_is_ignored() -> None:
+def test_an_uplink_loss_shorter_than_the_peer_timeout_is_ignored() -> None:
     """A cable that flaps once has no effect."""
     uplink = lost()
     uplink.changed(up=True, why="carrier back", now=after(REACH_MS - 1))
@@ -82,7 +82,7 @@ def test_a_repeated_report_does_not_start_the_wait_again() -> None:
     assert uplink.why == "address lost"
 
 
-def test_a_link_that_is_back_must_stay_for_a_promise() -> None:
+def test_a_restored_uplink_must_stay_up_for_the_length_of_a_promise() -> None:
     """So a flapping link does not make the state flap."""
     uplink = lost()
     uplink.tick(after(REACH_MS))
@@ -237,7 +237,7 @@ def test_a_node_without_uplink_or_that_stops_does_not_lead(
     assert eligibility.ineligibility_reason(READY).code is reason
 
 
-def test_a_bad_disk_does_not_lead() -> None:
+def test_a_node_with_a_failed_disk_is_ineligible() -> None:
     """Its votes and terms would not be durable."""
     parts = fit_parts()
     parts.store.failed_at = READY

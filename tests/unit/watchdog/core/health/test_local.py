@@ -177,7 +177,7 @@ def test_a_lost_source_takes_its_verdicts_with_it() -> None:
     assert rig.parts.verdicts.dead == set()
 
 
-def test_more_dead_members_than_a_hello_can_name_leave_the_coordinator_in() -> None:
+def test_a_truncated_list_of_dead_verdicts_keeps_the_coordinator() -> None:
     """A HELLO has a limit, and the verdict about the coordinator matters most."""
     names = "abcdefghijklmnopqrstuvwxyz"
     rig = Rig(settings(members=members(names)))
@@ -286,7 +286,7 @@ def test_a_priority_never_falls_below_zero() -> None:
     assert rig.parts.eligibility.priority == 0
 
 
-def test_a_lowered_priority_is_offered_once_a_second() -> None:
+def test_a_leader_with_a_lowered_priority_offers_a_handover_once_a_second() -> None:
     """A node that has refused is asked again later."""
     rig = handicapped()
     rig.unanswered.add(Transfer)
@@ -455,7 +455,7 @@ def test_a_dead_vip_interface_weighs_more_than_silent_targets() -> None:
     assert rig.parts.leadership is None
 
 
-def test_fewer_dead_interfaces_are_better() -> None:
+def test_a_leader_yields_to_a_node_with_fewer_dead_vip_interfaces() -> None:
     """One working VIP of two is worth a move."""
     rig = leader()
     rig.said_by = {name: {"vetoed": True, "vips_down": 1} for name in "bc"}

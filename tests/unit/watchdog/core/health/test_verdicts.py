@@ -105,7 +105,7 @@ def test_the_greatest_handicap_and_any_veto_count() -> None:
     assert (sources.handicap, sources.veto) == (5, "no gateway")
 
 
-def test_there_is_a_bound_on_sources() -> None:
+def test_the_number_of_health_sources_is_limited() -> None:
     """The control socket accepts fewer clients than that."""
     sources = HealthSources("a")
     for number in range(SOURCES_MAX):

@@ -190,7 +190,7 @@ def test_a_new_process_probes_before_its_first_escalation() -> None:
     assert len(probes(parts)) == 1
 
 
-def test_an_answered_vip_is_probed_twice_more_for_a_second_and_then_lost() -> None:
+def test_a_vip_that_answers_three_probes_is_a_conflict() -> None:
     """With on_conflict = wait: two probes of 1 s, then the node resigns."""
     parts = parts_with_vip()
     parts.probe.holder_fell_silent(READY)
@@ -207,7 +207,7 @@ def test_an_answered_vip_is_probed_twice_more_for_a_second_and_then_lost() -> No
     assert CONFLICT in parts.out.alarms
 
 
-def test_an_answer_that_stops_clears_the_conflict() -> None:
+def test_a_conflict_is_cleared_when_the_other_host_stops_answering() -> None:
     """The old holder has gone off late."""
     parts = parts_with_vip()
     parts.probe.holder_fell_silent(READY)

@@ -115,14 +115,14 @@ def test_a_change_of_members_is_finished_or_undone_first() -> None:
     assert "put the old file back" in made(rig, CommandReply)[0].text
 
 
-def test_a_working_cluster_refuses_the_command() -> None:
+def test_a_working_cluster_refuses_to_remove_votes() -> None:
     """There is a quorum, or a coordinator."""
     rig = standby()
     leave_out(rig, "b", "c")
     assert "the cluster needs no help" in made(rig, CommandReply)[0].text
 
 
-def test_a_node_without_a_network_refuses_the_command() -> None:
+def test_a_node_without_a_network_refuses_to_remove_votes() -> None:
     """Its own cable is out, and the others work."""
     rig = standby()
     rig.step(ev.UplinkChanged(up=False, why="eth0 has no carrier"))
@@ -199,7 +199,7 @@ def test_the_end_of_a_tenure_is_awaited_without_a_timer() -> None:
     assert removal.next_ns() == rig.now.boot_ns - 1
 
 
-def test_a_node_that_follows_a_coordinator_refuses_the_command() -> None:
+def test_a_node_that_follows_a_coordinator_refuses_to_remove_votes() -> None:
     rig = standby()
     rig.hear("b", beacon("b"))
     leave_out(rig, "c")
@@ -395,7 +395,7 @@ def test_a_peer_that_reports_its_own_removal_gets_one_last_status_message() -> N
         ("crash a; crash b; tick 2s; members c c", NO_LEADER),
     ],
 )
-def test_a_refused_change_leaves_the_list_of_the_files(commands, words) -> None:
+def test_a_refused_change_stores_no_member_list(commands, words) -> None:
     """So the nodes can still go back to an earlier release."""
     cluster = Cluster()
     assert words in cluster.do(f"{commands}; tick 1s")
@@ -479,7 +479,7 @@ def test_a_machine_that_never_starts_does_not_raise_the_quorum() -> None:
     assert len(cluster.node("c").membership.entries) == 3
 
 
-def test_a_single_node_gets_two_more() -> None:
+def test_a_single_node_cluster_grows_to_three_voters() -> None:
     """It is a quorum by itself until they vote."""
     cluster = Cluster("spare b c d e; start a")
     cluster.do("members a a b c; start b c; tick 4s; expect-voters c a b c; expect-epoch a same")

@@ -40,7 +40,7 @@ def test_a_member_without_any_hello_counts_as_never_seen() -> None:
     assert not roster.is_candidate("b", START)
 
 
-def test_a_member_is_reachable_for_reach_after_any_message() -> None:
+def test_any_message_keeps_a_member_reachable_until_the_peer_timeout() -> None:
     roster = roster_of(b=hello("b"))
     assert roster.is_reachable("b", after(REACH_MS - 1))
     assert not roster.is_reachable("b", after(REACH_MS))
@@ -232,6 +232,6 @@ def test_the_seq_of_earlier_processes_is_kept_separately() -> None:
     assert (peer.remembered_seq, peer.earlier_seq) == (12, 9)
 
 
-def test_the_cluster_of_the_settings_is_ours() -> None:
+def test_the_test_settings_use_the_expected_cluster_id() -> None:
     """Otherwise the tests above would prove nothing."""
     assert settings().cluster_id == CLUSTER

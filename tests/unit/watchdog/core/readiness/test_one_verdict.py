@@ -113,7 +113,7 @@ def test_a_vip_that_only_a_standby_has_is_a_warning_about_the_coordinator():
     assert (listed(body), health.exit_code(body)) == ([("a", "vips_missing", "warning")], 0)
 
 
-def test_an_older_peer_is_a_note():
+def test_an_older_peer_is_noted_as_unverified_and_stays_ready():
     cluster = configured(THREE)
     cluster.post("b", events.FactReported(role.ROLE, b""))
     body = agreed(cluster)
@@ -265,7 +265,7 @@ FATAL = {
 
 
 @pytest.mark.parametrize("shape", [THREE, WITNESSED, FIVE])
-def test_ready_never_stands_beside_a_problem_that_contradicts_it(shape):
+def test_a_ready_verdict_never_contradicts_a_listed_problem(shape):
     healthy, dice, states = configured(shape).status("a"), random.Random(1), set()
     facts = {"check": checks({}), "role": role_fact(changed(PLAN, vips=()))}
     for _ in range(120):

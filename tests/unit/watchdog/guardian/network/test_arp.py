@@ -148,7 +148,7 @@ def test_only_a_router_sets_the_router_flag(is_router: bool, flags: int) -> None
 
 
 @pytest.mark.parametrize("packed", [V4, V6])
-def test_a_probe_claims_nothing(packed: bytes) -> None:
+def test_a_probe_does_not_announce_the_vip(packed: bytes) -> None:
     """A question must not change the caches of other machines."""
     frame = arp.probe(MAC, packed)
     claim = arp.parse_claim(frame)

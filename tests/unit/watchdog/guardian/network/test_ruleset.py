@@ -37,7 +37,7 @@ def test_elements_are_as_nft_sends_them() -> None:
     assert without_number(captured_rules.TICKET) == opening[1]
 
 
-def test_a_renewal_adds_deletes_adds_in_every_table_and_spends_the_ticket_last() -> None:
+def test_a_renewal_recreates_the_lease_in_every_table_before_it_deletes_the_ticket() -> None:
     """Only the last add starts a new timeout. The ticket must still be valid after it."""
     kinds = [(m.kind & 255, m.body[0]) for m in filled(ruleset.arming("x", FAMILIES), 1, 2, 900)]
     put, gone = nft_codec.NEWSETELEM, nft_codec.DELSETELEM

@@ -79,7 +79,7 @@ def test_escalation_saves_then_adds_then_announces_then_runs_the_hook() -> None:
     assert sent(got) == [Escalated(1), HookEnded(1, True, "exit code 0")]
 
 
-def test_without_a_hook_hook_ended_is_sent_at_once() -> None:
+def test_hook_success_is_reported_immediately_if_no_hook_is_configured() -> None:
     """The node waits for HookEnded whether or not there is a hook."""
     rig = Rig(policy(**VIP_ONLY)).start()
     rig.open()
@@ -456,7 +456,7 @@ def test_with_a_dirty_ledger_the_hook_runs_before_the_node_starts() -> None:
     assert only(act.SaveLedger, got)[0].ledger == act.LedgerRecord(8, dirty=False)
 
 
-def test_off_failed_is_the_answer_to_a_new_command() -> None:
+def test_a_new_command_after_a_failed_teardown_is_answered_with_off_failed() -> None:
     """Every command needs an answer."""
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.vip_fault = "device busy"
@@ -465,7 +465,7 @@ def test_off_failed_is_the_answer_to_a_new_command() -> None:
     assert sent(rig.deescalate()) == [OffFailed(3, "vip: device busy")]
 
 
-def test_a_claim_in_the_future_by_one_clock_is_refused() -> None:
+def test_a_claim_with_a_future_timestamp_on_either_clock_is_refused() -> None:
     """Both clocks must be past `s`."""
     rig = Rig().start()
     rig.open()

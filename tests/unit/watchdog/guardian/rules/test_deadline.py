@@ -221,7 +221,7 @@ def test_the_welcome_has_the_last_epoch_and_whether_teardown_is_confirmed() -> N
     assert sent(rig.say(NodeUp(INC))) == [Welcome(7, True)]
 
 
-def test_the_first_packet_and_only_the_first_is_node_up() -> None:
+def test_a_node_process_is_killed_unless_it_sends_node_up_first_and_only_once() -> None:
     """A process that breaks this rule has a bug, and is killed."""
     rig = Rig()
     rig.feed(act.GuardianStarted())

@@ -283,7 +283,7 @@ def test_a_gate_that_times_out_causes_teardown() -> None:
     assert "CloseGate" in names(ended)
 
 
-def test_refusals_are_logged_only_when_the_gate_runs_low() -> None:
+def test_refused_renewals_are_logged_only_when_the_gate_is_about_to_expire() -> None:
     """Under load a single ticket may expire. An operator need not know."""
     rig = gated().on()
     rig.gate_fault = "the ticket has expired"
@@ -374,7 +374,7 @@ def test_a_round_is_not_opened_by_the_ticket_of_another() -> None:
     assert asked_for(rig.say(OpenRound(1, 3))) == [act.OpenTicket]
 
 
-def test_a_ticket_ahead_that_the_kernel_has_not_acknowledged_opens_nothing() -> None:
+def test_an_unacknowledged_advance_ticket_opens_no_round() -> None:
     """Its arming may still fail, or be replaced by a newer one."""
     rig = renewed()
     rig.wait(200)
@@ -475,7 +475,7 @@ def test_a_round_opened_again_counts_from_the_later_opening() -> None:
     assert rounds.problem(1, 1, at(150))
 
 
-def test_forgotten_rounds_are_closed() -> None:
+def test_a_round_is_invalid_after_the_rounds_are_cleared() -> None:
     """After teardown, a grant for an earlier round must not count."""
     rounds = Rounds()
     rounds.open(1, 1, at(100))

@@ -48,7 +48,7 @@ def claim(hard_ms: int) -> Claim:
     return Claim(1, 1, 1, 1, at(100), 900 * MS, hard_ms * MS)
 
 
-def test_a_claim_expires_soft_after_its_round_was_sent() -> None:
+def test_the_soft_deadline_counts_from_when_the_round_was_sent() -> None:
     """Not after its arrival: delays may only shorten a lease."""
     assert not claim(1200).soft.is_past(at(999))
     assert claim(1200).soft.is_past(at(1000))

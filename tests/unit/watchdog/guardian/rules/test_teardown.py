@@ -61,7 +61,7 @@ def test_a_lost_sentinel_causes_teardown_and_the_guardian_exits() -> None:
     assert only(act.ExitGuardian, ended)[0] == act.ExitGuardian(1, "the sentinel is gone")
 
 
-def test_the_hardware_is_petted_only_while_its_reset_would_come_by_hard() -> None:
+def test_the_watchdog_is_petted_only_if_its_reset_would_precede_the_hard_deadline() -> None:
     """A later reset would be too late (I5)."""
     rig = Rig(policy(**VIP_ONLY, watchdog_ns=T_HW_MS * MS)).start().on()
     rig.open()
@@ -86,7 +86,7 @@ def test_a_failing_hardware_watchdog_causes_teardown_and_the_guardian_exits() ->
     assert only(act.TerminateNode, failed)
 
 
-def test_a_claim_too_old_for_the_hardware_is_refused() -> None:
+def test_a_claim_too_old_for_the_hardware_watchdog_is_refused() -> None:
     """It would begin without the configured protection."""
     rig = Rig(policy(**VIP_ONLY, watchdog_ns=(HARD_MS - 100) * MS)).start()
     rig.open()
@@ -145,7 +145,7 @@ def test_the_machine_is_not_reset_unless_self_fence_is_configured() -> None:
     assert only(act.Fence, rig.deescalate() + rig.wait(2 * HARD_MS)) == []
 
 
-def test_leftovers_at_the_start_fence_nothing() -> None:
+def test_a_failed_cleanup_at_startup_does_not_reset_the_machine() -> None:
     """Otherwise a machine that cannot clean up would be reset at every boot."""
     rig = Rig(policy(**VIP_ONLY, self_fence="sysrq"))  # type: ignore[arg-type]
     rig.vip_fault = "still there"

@@ -37,7 +37,7 @@ class SubscribersRig:
         self.subscribers.notify()
 
 
-def test_without_clients_nothing_is_compared() -> None:
+def test_changes_are_not_computed_without_subscribers() -> None:
     """The comparison would otherwise run after every step of the core."""
     rig = SubscribersRig()
     rig.change(coordinator="alpha")
@@ -76,7 +76,7 @@ def test_a_subscriber_gets_the_node_list_at_once_and_then_after_each_change() ->
         ({"states": (None, None), "has_quorum": False}, ["quorum", "membership", "state"]),
     ],
 )
-def test_each_thing_that_changed_is_named(fields: dict[str, Any], events: list[str]) -> None:
+def test_each_kind_of_change_has_its_own_event(fields: dict[str, Any], events: list[str]) -> None:
     """A client may wait for only one kind of change."""
     assert list(changes(CALM, CALM._replace(**fields))) == events
 

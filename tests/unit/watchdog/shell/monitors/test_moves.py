@@ -50,7 +50,7 @@ def test_the_end_of_the_old_tenure_gives_the_reason_once() -> None:
     assert back == LastMove("beta", "alpha", "3", Reason(ReasonCode.OTHER, "beta handed over"))
 
 
-def test_lost_coordinator_is_the_reason_as_far_as_it_was_seen() -> None:
+def test_a_move_from_a_lost_coordinator_has_the_connection_error_as_its_reason() -> None:
     """Another node only knows why it lost the connection to it."""
     moves = MoveTracker()
     moves.update(led_by("beta"), lambda: "1")

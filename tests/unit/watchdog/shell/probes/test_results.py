@@ -25,7 +25,7 @@ def test_a_failure_needs_both_attempts_and_time(step_s, outcomes, shown) -> None
         assert history.results == {KEY: SIGNS[wanted]}
 
 
-def test_every_round_has_each_interface_and_the_suspects_and_no_vip_starves() -> None:
+def test_each_round_probes_every_interface_and_suspect_and_rotates_the_other_vips() -> None:
     history = ProbeHistory(dict.fromkeys(range(255), "eth0") | {255: "eth1"})
     rounds = [history.select({77}) for _ in range(128)]
     assert all(len(vips) == IN_TURN and {77, 255} < set(vips) for vips in rounds)

@@ -55,7 +55,7 @@ def test_the_queue_refuses_frames_beyond_its_limit_and_keeps_the_others() -> Non
     assert len(outbox.take()) == OUTBOX_SIZE_MAX // 1024
 
 
-def test_a_million_beacons_take_the_room_of_one() -> None:
+def test_only_the_newest_beacon_takes_space_in_the_queue() -> None:
     """Only the newest one is stored."""
     outbox = SendQueue(size_max=100)
     for size in (60, 80, 20):
@@ -63,7 +63,7 @@ def test_a_million_beacons_take_the_room_of_one() -> None:
         assert outbox.size == size
 
 
-def test_taking_empties_the_queue() -> None:
+def test_taken_frames_leave_the_send_queue() -> None:
     """Sent frames are not sent again, and do not replace later ones."""
     outbox = SendQueue()
     outbox.put(b"b1", CoalescedFrame.BEACON)

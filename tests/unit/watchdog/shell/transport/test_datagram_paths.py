@@ -134,7 +134,7 @@ def test_a_hello_opens_the_session_with_its_process() -> None:
     assert ours.to("beta").choose(BEACON, NOW_NS) == (True, True)
 
 
-def test_one_process_of_a_peer_at_a_time() -> None:
+def test_a_new_process_of_a_peer_replaces_its_old_session() -> None:
     """The earlier process's tag is deleted, and our own numbering continues."""
     mine = paths()
     mine.start_session("beta", FIRST)

@@ -80,7 +80,7 @@ def test_two_nodes_with_one_authkey_authenticate_each_other() -> None:
     assert dialler.channel.tls.version() == "TLSv1.3"
 
 
-def test_another_authkey_is_another_cluster() -> None:
+def test_a_handshake_with_another_authkey_fails_on_both_sides() -> None:
     """Only the key separates clusters on the network."""
     listener, dialler = shake(
         node("alpha").server_context, node("beta", OTHER_AUTHKEY).client_context
@@ -177,7 +177,7 @@ def test_a_certificate_must_name_exactly_one_member() -> None:
         naming(identity, "alpha", "beta")
 
 
-def test_every_start_mints_another_leaf() -> None:
+def test_every_start_creates_a_new_leaf_certificate() -> None:
     """A stolen key is useless after the next start."""
     ders = []
     for _ in range(2):

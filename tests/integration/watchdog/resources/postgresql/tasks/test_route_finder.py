@@ -36,7 +36,7 @@ def test_the_password_is_in_the_environment(
     assert output.count("se cret") == 1
 
 
-def test_the_password_of_the_key_is_in_a_private_temporary_file(
+def test_the_tls_key_password_is_passed_in_a_private_temporary_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     script = 'echo "$*"; stat -c "%a %n" $PGSERVICEFILE; cat $PGSERVICEFILE'

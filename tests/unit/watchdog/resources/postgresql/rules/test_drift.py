@@ -84,7 +84,7 @@ def test_a_standby_without_tls_has_one_fault():
     assert not codes(server(rule, "off"), server())
 
 
-def test_what_only_a_standby_offered_does_not_prevent_the_switch_back():
+def test_a_feature_that_only_the_new_primary_has_does_not_prevent_the_switch_back():
     old, new = server(ssl="off"), server(APP)
     assert codes(new, old) == f"{FAULT} ssl_off"
     surplus = drift.surplus(Survey(new, clients=CLIENTS), old)

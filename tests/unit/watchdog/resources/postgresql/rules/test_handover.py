@@ -123,7 +123,7 @@ def test_the_last_daemon_stops_its_server_without_a_successor() -> None:
     assert cluster.nodes["a"].server.is_shut_down
 
 
-def test_the_last_daemon_that_gets_failover_off_lets_its_server_run() -> None:
+def test_the_last_daemon_to_restart_with_failover_off_leaves_its_primary_running() -> None:
     """No other node would promote a standby, so the server could only be missed."""
     cluster = settled()
     for name in "bca":

@@ -263,7 +263,9 @@ def test_an_isolated_node_is_not_told_to_take_over(node: str, lag_max: int | Non
 
 
 @pytest.mark.parametrize("source", ["operator", "peer_exit", "grant"])
-def test_a_former_primary_needs_an_echo_from_after_its_vote(source: str) -> None:
+def test_a_former_primary_needs_its_peers_confirmation_from_after_it_got_the_vote(
+    source: str,
+) -> None:
     report = PairReport(echo=Token("B", 5000))
     assert obstacle(report, node="a", vote_source=source, vote_since_ms=5000) == ""
     why = obstacle(report, node="a", vote_source=source, vote_since_ms=5001)

@@ -146,7 +146,7 @@ def test_wal_level_is_raised_before_the_senders_that_need_it():
     assert steps.restart_for == ["wal_level", "max_wal_senders"]
 
 
-def test_a_postponed_restart_is_all_that_remains():
+def test_settings_that_are_already_configured_need_only_a_restart():
     steps = plan(REQUEST, server(wal_log_hints="off")._replace(configured=SETTINGS))
     assert (steps.settings, steps.restart_for) == ({}, ["wal_log_hints"])
 

@@ -382,7 +382,7 @@ def behind(lag_max: int | None = None) -> Cluster:
     return cluster
 
 
-def test_a_failover_knows_what_it_loses() -> None:
+def test_a_promotion_reports_the_number_of_lost_bytes() -> None:
     """The lag is measured against the position that the primary reports once a second."""
     cluster = behind()
     promotions: list[Promote] = []

@@ -28,7 +28,7 @@ from watchdog.resources.services.rules.state import (
         ({"0-abc": 100}, {"0-def": 500}, 1),
     ],
 )
-def test_no_other_domain_server_or_history_makes_up_for_a_missing_write(wanted, present, count):
+def test_missing_writes_are_counted_per_domain_server_and_history(wanted, present, count):
     assert missing(wanted, present) == count
 
 

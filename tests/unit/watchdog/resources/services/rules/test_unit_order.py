@@ -47,7 +47,7 @@ def test_a_required_unit_starts_first(names):
 
 
 @pytest.mark.parametrize(("one", "other"), list(itertools.permutations("xy")))
-def test_partners_wait_for_what_either_needs(one, other):
+def test_bound_units_share_their_dependencies(one, other):
     plans = [service(one), service("user", after=(one,)), service("disk")]
     order = UnitOrder([*plans, service(other, after=(one, "disk"))], BOUND)
     assert listed(order) == [("disk",), (one, "disk"), (other, "disk"), ("user", one, other)]
