@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.watchdog.resources.test_guardian_client import FakeGuardian, play
+from tests.integration.watchdog.resources.test_process import FakeGuardian, play
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration, has_own_cgroup
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
