@@ -57,11 +57,14 @@ class NodeComponents:
         self.facts: tuple[tuple[str, bytes], ...] = ()
         """Data for the peers' `status` output, as sorted (topic, value) pairs."""
         self.inherited = 0
-        """The epoch of the last leader that handed over to this node after a clean stop, or 0."""
+        """The epoch of the last leader that stopped cleanly and handed over to this node, or 0.
+
+        An epoch is the election term in which a node became leader.
+        """
         self.last_end: tuple[str, Reason] | None = None
         """The last leader that is known to have lost leadership, and the reason."""
         self._promotion_until_ns: int | None = None
-        """The BOOTTIME until which a leader that must step down may finish its promotion."""
+        """The BOOTTIME until which stepping down waits for a PostgreSQL promotion to finish."""
         self._settings = settings
         self._loaded = loaded
         self._rng = rng
@@ -146,9 +149,9 @@ class NodeComponents:
             self.resign(reason, now, successor)
 
     def leave_for_stop(self, reason: Reason, now: Instant) -> None:
-        """Step down because this daemon, or one that the quorum needs, is stopping.
+        """Step down because this daemon is stopping, or that of a voter that the quorum needs.
 
-        A promotion in progress may finish first: resigning now would kill that server.
+        If PostgreSQL is being promoted here, wait for a limited time: resigning would kill it.
         """
         leadership = self.active
         if leadership is None:

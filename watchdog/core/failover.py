@@ -40,7 +40,7 @@ RULES: Final[tuple[Rule, ...]] = (
     network.problems,
     drill.problems,
 )
-"""The functions that find problems. Among equally grave ones, the first is the main cause."""
+"""The functions that find problems. Their order decides between equally severe main causes."""
 PROBLEMS_MAX: Final = 64
 
 
@@ -250,7 +250,11 @@ def _candidates(
 def _awaited(
     reached: Collection[str], obstacles: Sequence[Problem], confirming: ConfirmingMembers
 ) -> list[str]:
-    """Return the unavailable synchronous standbys if a commit may exist only on them; else []."""
+    """Return the synchronous standbys for which a PostgreSQL failover would have to wait.
+
+    These are the unavailable standbys, if they are so many that they alone may have confirmed a
+    commit. Otherwise the list is empty.
+    """
     silent = {one.node for one in obstacles if one.code in NO_WAL_POSITION}
     absent = [name for name in confirming.nodes if name in silent or name not in reached]
     return absent if 0 < confirming.number <= len(absent) else []

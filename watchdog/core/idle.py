@@ -1,4 +1,6 @@
-"""Recognizes the steps in which a settled cluster only renews its lease.
+"""Recognizes the steps in which a stable cluster only renews its lease, to save CPU time.
+
+A *step* is the processing of one event by the election state machine.
 
 Nearly all steps of a node are of this kind, and checking every component in each of them is
 expensive. An *idle* step still processes expired leases and promises, applies the voter's rule and

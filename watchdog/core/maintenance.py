@@ -67,7 +67,10 @@ class _Known:
     since_ns: int
     """BOOTTIME at which the command was given. Negative if the machine has rebooted since."""
     doubt_ns: int = 0
-    """Until this BOOTTIME the age is unconfirmed: the entry neither expires nor is sent."""
+    """For an entry loaded from disk: the BOOTTIME until which a peer may correct its age.
+
+    Until then the entry neither expires nor is sent to the peers. The value is 0 afterwards.
+    """
     needed_ns: int = 0
     """For a tombstone: when a peer last sent the cancelled entry.
 
@@ -126,7 +129,11 @@ class Maintenance:
         self._refresh(now)
 
     def _compare(self, known: _Known, sent: _Known, now: Instant) -> None:
-        """Handle a received command that is not newer than ours; if equal, correct our age."""
+        """Handle a peer's entry `sent` that is not newer than this node's entry `known`.
+
+        If both are the same command, the peer's copy may correct its age. If the peer has missed an
+        update, that update is moved forward in the list, where version 0.2.0 can read it.
+        """
         if not supersedes(known.work, sent.work):
             if known.doubt_ns:
                 known.since_ns, known.doubt_ns = sent.since_ns, 0

@@ -14,7 +14,10 @@ from watchdog.timing.instant import Instant
 PROTOCOL: Final = 1
 INC_SIZE: Final = 16
 GONE_NO: Final = 2**64 - 1
-"""The candidacy number with which an exited process gives up all its claims to leadership."""
+"""The `Tenure.no` in the `Release` message that announces the exit of a node's process.
+
+It is the highest possible number, so the message gives up every lease of that process.
+"""
 
 
 class Tenure(NamedTuple):
@@ -67,7 +70,7 @@ class Hello:
     term: int
     """The sender's term. Receivers do not adopt it from this message."""
     healthy: bool
-    """The verdict of the sender's health sources on the sender itself."""
+    """False if a health check or an operator on the sending node reports that node as dead."""
     verdicts: tuple[str, ...] = ()
     """The members that a health source on the sender reports dead."""
     alarms: tuple[str, ...] = ()
@@ -77,13 +80,16 @@ class Hello:
     vetoed: bool = False
     """Another node should lead if one can, for example because the ping targets are silent."""
     unwatched: bool = False
-    """Tells older versions not to expect heartbeats from the sender. Always true."""
+    """Always true. It tells older versions that the sender's health checker sends no heartbeats."""
     vips_down: int = 0
     """Number of VIPs whose interface on this node is missing, down or without carrier."""
     claimants: tuple[bytes, ...] = ()
     """Other hosts that answer for a VIP of the sender: MAC address (6 bytes) and VIP (16)."""
     foreign: tuple[bytes, ...] = ()
-    """Those of the coordinator's `claimants` whose MAC address does not belong to the sender."""
+    """The entries of the coordinator's `claimants` field whose MAC address is not the sender's.
+
+    If all members confirm this, the host that answers for the VIP is outside the cluster.
+    """
     hook_runs: bool = False
     """The sender leads, but its escalation hook or its services are not ready yet."""
     left_out: tuple[str, ...] = ()
@@ -95,9 +101,12 @@ class Hello:
     work: tuple[MaintenanceEntry, ...] | None = None
     """The sender's maintenance entries; None if its version does not support them."""
     successor: str | None = None
-    """The sender leads, and asks the voters to store a vote for this node in the next term."""
+    """The node to which the sending leader will hand over, so voters can store a vote early."""
     stored_for: str | None = None
-    """The node for which the sender has stored a next-term vote, or ""; None before 0.3.0."""
+    """The successor for which the sender has stored a vote in advance of a handover.
+
+    It is "" if there is none, and None if the sender is older than version 0.3.0.
+    """
     can_succeed: bool = False
     """The sender will be eligible once the coordinator has stopped its workloads."""
     rotates: bool = False
@@ -115,7 +124,7 @@ class Hello:
     superseded: bool = False
     """The sender refuses the receiver's process, because it has seen a newer one of that node."""
     successor_gone: bool = False
-    """With `superseded`: the newer process is disconnected, and has been silent for 10 s."""
+    """The process that superseded the receiver is disconnected, and has been silent for 10 s."""
     commands: tuple[MaintenanceEntry, ...] | None = None
     """The operator commands that do not fit into `work`; None before version 0.3.0."""
     unfit_code: str = ""
@@ -132,7 +141,7 @@ class Hello:
     stopping: bool = False
     """The sender's daemon is stopping, and keeps voting until its coordinator lets it exit."""
     restarting: bool = False
-    """With `stopping`: the daemon will be started again immediately."""
+    """The sender's daemon is stopping only for a restart, and will be back shortly."""
     may_exit: tuple[str, ...] = ()
     """The stopping voters that the sender, as coordinator, does not need."""
     two_node: str = ""
@@ -142,9 +151,15 @@ class Hello:
     deciding: bool = False
     """The sender is the node of a pair that may lead without the other. For display only."""
     standby_gap_ms: int = 0
-    """The longer interval of this message between standbys; used only if both send the same."""
+    """The longer interval at which the sender offers to exchange this message between standbys.
+
+    Two standbys use it only if both offer the same value. 0 means no offer.
+    """
     facts: tuple[tuple[str, bytes], ...] = ()
-    """Topics and values for `watchdog.status.facts`. Add display data here, not as a new field."""
+    """Data for the peers' `status` output, as (topic, encoded value); see `status.facts`.
+
+    Add new display data here, because released versions limit the number of fields in a message.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,7 +251,7 @@ class Release:
     reason: str = ""
     """Why the sender stopped leading. `status` shows this text as the reason for the failover."""
     prepared: int = 0
-    """The sender's epoch if its workloads stopped cleanly for `successor`; otherwise 0."""
+    """If the sender stopped its workloads cleanly, the term in which it became leader; else 0."""
     reason_code: str = ""
     """The `ReasonCode` of `reason`. Versions before 0.3.0 send none."""
 
@@ -307,11 +322,11 @@ class HistoryRequest:
 
     rid: int
     before: int
-    """Only entries with a lower number; 0: all."""
+    """Requests only the entries whose number is below this value. 0 means no limit."""
     until_ms: int
-    """Only entries up to this time of the peer's wall clock, ms since 1970; 0: all."""
+    """Requests only the entries up to this Unix time on the receiver's clock. 0 means no limit."""
     moves: bool = False
-    """Only entries that show a move of the VIPs (`log.history_format.MOVES`)."""
+    """Requests only the entries that show a move of the VIPs (`log.history_format.MOVES`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -322,7 +337,7 @@ class HistoryReply:
     wall_ms: int
     """The sender's current wall-clock time, so that clock differences can be shown."""
     before: int
-    """`HistoryRequest.before` for the next older page; 0: there is none."""
+    """The value of `HistoryRequest.before` that fetches the next older page; 0 if there is none."""
     data: tuple[bytes, ...]
     """The compressed page, in pieces."""
     fault: str = ""
@@ -384,7 +399,7 @@ class CheckRequest:
     check: str
     settings: tuple[tuple[str, str], ...]
     uid: int
-    """The operator on the sending node, for the log."""
+    """The user ID of the operator on the sending node. It is only logged."""
 
 
 @dataclass(frozen=True, slots=True)

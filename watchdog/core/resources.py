@@ -3,6 +3,8 @@
 After an election the service manager process (runner) fences the former coordinator, the PostgreSQL
 manager (keeper) promotes its server, and the runner starts the services. Each manager learns only
 whether it must wait for the other. They stop in the reverse order. Nothing here changes a lease.
+
+An *epoch* identifies one period as coordinator: it is the election term in which the period began.
 """
 
 from typing import Final

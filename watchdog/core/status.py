@@ -67,9 +67,9 @@ class CoreNodeStatus(TypedDict):
     alarms: list[str]
     config_differs: list[str]
     findings: Findings | None
-    """The code and text of each failover problem that it reports; None if it reports none yet."""
+    """The code and text of each problem that this member reports about itself; None if unknown."""
     unreachable: tuple[str, ...] | None
-    """The members that it does not hear; None if that is not known."""
+    """The nodes from which this member receives no messages; None if that is not known."""
     facts: Facts
     rank: Order
     digests: dict[str, bytes]
@@ -86,7 +86,7 @@ class CoreStatus(ElectionStatus):
     """Why this node of a pair has not yet replaced its silent peer; "" if it need not."""
     membership: MembershipStatus
     votes: list[dict[str, int]]
-    """The weights of the voters by name; during a change, followed by those of the next voters."""
+    """The weight of each voter, by name. A second map has the new voters during a change."""
     planned_work: list[MaintenanceEntry]
     alarms: list[list[str]]
     past_alarms: list[tuple[AlarmStatus, int, int]]

@@ -33,7 +33,10 @@ from watchdog.system import libc
 NAME: Final = "watchdog.shell"
 NEEDED: Final = ("guard-fd", "plan-fd", "key-fd")
 OPTIONAL: Final = ("questions-fd", "history-fd", "reload-fd")
-"""An older guardian that survived a package upgrade does not pass these."""
+"""The file descriptor options that may be missing from the command line.
+
+After a package upgrade, the parent process (the guardian) may still run an older version.
+"""
 KEY_SIZE_MAX: Final = 4096
 TRACEBACK_SIZE_MAX: Final = 1900
 EXIT_FAILED: Final = 1

@@ -11,6 +11,9 @@ machine dies. The successor then sends tickle ACKs for the last list that it rec
 stale entry is harmless: its client answers with a reset. Listing sockets is expensive, so the
 holder does it only after the kernel has accepted a connection, and the less often the longer it
 takes.
+
+A *tickle ACK* is a TCP ACK with a wrong sequence number. The client answers it with a correct ACK,
+which the new holder's kernel rejects with a reset that the client accepts.
 """
 
 import asyncio
@@ -34,11 +37,17 @@ from watchdog.timing import clock
 BATCHES_MAX: Final = 150
 POLL_S: Final = 0.5
 UNCHANGED_GAP_MAX_S: Final = 8.0
-"""The longest pause between scans that find the same connections, as when only checks connect."""
+"""The longest pause between socket scans while they keep finding the same connections.
+
+This happens if the only new connections are short ones, such as those of health checks.
+"""
 COST_FACTOR: Final = 100
-"""The pause after a scan is at least this many times its duration."""
+"""After listing the sockets, wait this many times as long as that took, to limit the CPU load."""
 REFRESH_S: Final = 60.0
-"""The longest pause. A list with connections is then sent again, without the closed ones."""
+"""The interval at which a non-empty list of connections is refreshed and sent again.
+
+Closing a connection triggers no scan, so the standbys would otherwise keep closed connections.
+"""
 SEND_GAP_S: Final = 0.02
 
 
@@ -80,7 +89,7 @@ class ConnectionMirror:
         return list(batches)
 
     async def publish(self) -> None:
-        """Keep the standbys' copies up to date. Return when this node no longer holds the VIPs."""
+        """Send this node's TCP connections to the standbys until it no longer holds the VIPs."""
         seen: tuple[int | None, list[str]] | None = None
         sent: tuple[list[bytes], list[str]] = [], []
         gap_s, earliest_s, refresh_s = POLL_S, 0.0, 0.0
@@ -120,7 +129,10 @@ REPEAT_S: Final = 1.0
 SCAN_DELAY_S: Final = 0.02
 """Delay before listing sockets, so that the election after a release gets the CPU first."""
 STORED_DELAY_S: Final = 0.1
-"""Delay before tickling a stored list, so that a former holder's current list goes first."""
+"""How long a new VIP holder waits before it resets the connections in its mirrored list.
+
+If the former holder is alive, it sends a more recent list, which should be handled first.
+"""
 PAUSE_S: Final = 0.001
 GUARDIAN_TRIES: Final = 100
 SHUTDOWN_S: Final = 1.0

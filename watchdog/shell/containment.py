@@ -23,7 +23,7 @@ class Containment:
         self._log = log
         self._errors = 0
         self.failed_tasks = 0
-        """The number of tasks that await their restart. What they have published may be stale."""
+        """The number of crashed tasks that await a restart, and whose results may be stale."""
 
     def log_error(self) -> None:
         """Log the current exception if it is the 1st, 2nd, 4th, 8th and so on."""

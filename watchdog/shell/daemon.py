@@ -578,7 +578,11 @@ class NodeDaemon:
         self._inbox.put_local(CommandReceived(STOP_RID, Command.STOP, None, "SIGTERM"))
 
     def _restart_superseded(self) -> None:
-        """Restart this process, which peers reject in favour of a clone, unless it has the VIPs."""
+        """Exit so that the guardian starts a new node process, unless this node holds the VIPs.
+
+        The peers have seen a clone of this node, and never accept this process again. The clone is
+        gone now, so they will accept a new process.
+        """
         if not self._summary().is_on:
             self._log.warning("superseded", why="the other instance of this node is gone")
             self._election.stop(EXIT_RESTART)

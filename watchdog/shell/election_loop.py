@@ -253,9 +253,9 @@ class EffectExecutor:
 BURST: Final = 64
 """Maximum number of events handled before the sockets are read again."""
 SLEEP_MIN_NS: Final = MS // 2
-"""A timer that is always due must not monopolize the CPU at real-time priority."""
+"""The shortest timer delay, so that an overdue deadline cannot cause a real-time busy loop."""
 SLEEP_MAX_NS: Final = SECOND
-"""The deadline is checked again at least this often."""
+"""The longest timer delay. The election's next deadline is checked at least this often."""
 
 
 class LoopLagMonitor:
@@ -302,7 +302,7 @@ class ElectionLoop:
         self._summary: StatusSummary | None = None
 
     def summary(self) -> StatusSummary:
-        """Return the node's summary, which is computed at most once per step."""
+        """Return a summary of the election state. It is cached until the next event is handled."""
         if self._summary is None:
             self._summary = self.node.summary()
         return self._summary

@@ -66,10 +66,10 @@ class ProtocolError(Exception):
 
 LENGTH_SIZE: Final = 4
 FRAME_SIZE_MAX: Final = 65536
-"""Maximum payload size in bytes.
+"""The maximum size of an encoded message, in bytes.
 
-Only a HELLO comes close. With every list full and 16 KiB from each resource manager, it has about
-60 KiB.
+Only a node's status message (HELLO) comes close. It has about 60 KiB if every list in it is full,
+and the PostgreSQL manager and the service manager each add 16 KiB of their state.
 """
 
 
@@ -121,7 +121,7 @@ class FrameSplitter:
 
 
 REQUIRED: Final = object()
-"""Stands in for the default of a field that has none."""
+"""Marks a mandatory field in `MessageLayout`, where an optional field has its default value."""
 RENAMED_KEYS: Final = {
     "can_succeed": "heir",
     "entries": "seats",
@@ -129,7 +129,7 @@ RENAMED_KEYS: Final = {
     "payload_rest": "note_rest",
     "runner_payload": "runner_note",
 }
-"""The key on the wire of each attribute that was renamed after its release."""
+"""Maps each attribute that was renamed after a release to the old name, which is still sent."""
 _ATTRIBUTES: Final = {key: attribute for attribute, key in RENAMED_KEYS.items()}
 
 
@@ -331,13 +331,16 @@ LAYOUTS: Final = (
 
 
 GROUP: Final = 0
-"""A reserved field of every message. Released versions refuse any other value."""
+"""The second element of every encoded message. It is reserved, and must always be 0."""
 KEYS_MAX: Final = 64
 STRING_SIZE_MAX: Final = 1024
 """Maximum string size in bytes: 256 characters of up to four bytes each."""
 
 HELLOS_MAX: Final = 128
-"""Number of peers whose last status message is cached; it stays the same for hours."""
+"""The number of peers whose last decoded status message (HELLO) is cached.
+
+A peer repeats the same message for hours, so the cache saves most of the decoding.
+"""
 
 ENVELOPE_SIZE: Final = 4
 _BY_NUMBER: Final = {layout.number: layout for layout in LAYOUTS}
@@ -345,7 +348,7 @@ _BY_CLASS: Final = {layout.make: layout for layout in LAYOUTS}
 _ARRAY: Final = bytes([0x90 + ENVELOPE_SIZE])
 _pack: Final[Callable[[object], bytes]] = msgpack.Packer().pack
 _HEADS: Final = {number: _ARRAY + _pack(number) + _pack(GROUP) for number in _BY_NUMBER}
-"""Maps a message number to the encoded bytes that precede `seq`."""
+"""Maps the number of a message type to the encoded bytes that precede the sequence number."""
 _HELLO_HEAD: Final = _HEADS[_BY_CLASS[Hello].number]
 _FIXINT_MAX: Final = 0x7F
 _INTEGER_SIZES: Final = {0xCC: 2, 0xCD: 3, 0xCE: 5, 0xCF: 9}
@@ -379,12 +382,18 @@ _memory: Final = _CodecCache()
 
 
 def encode(message: Message, seq: int = 0) -> bytes:
-    """Return the frame payload for `message`. Its TCP and UDP copies use the same `seq`."""
+    """Encode `message` with the sequence number `seq`, but without the length prefix.
+
+    If a message is sent over both TCP and UDP, use the same `seq`, so that one copy is dropped.
+    """
     return pack(message).numbered(seq)
 
 
 def pack(message: Message) -> Packed:
-    """Encode the receiver-independent part of `message`. The result is cached per object."""
+    """Encode `message` without its sequence number.
+
+    The last result for each message type is cached, as the same message often goes to all peers.
+    """
     kind = type(message)
     known = _memory.packed.get(kind)
     if known is None or known[0] is not message:
@@ -435,7 +444,10 @@ def _decode_hello(payload: bytes, peer: str) -> tuple[int, Message]:
 
 
 def _split_seq(payload: bytes, at: int) -> tuple[int, bytes]:
-    """Return (sequence number at offset `at`, remaining bytes); the bytes are empty on an error."""
+    """Read the sequence number at offset `at`, and return it with the bytes that follow it.
+
+    If there is no valid unsigned integer at that offset, the returned bytes are empty.
+    """
     first = payload[at] if at < len(payload) else 0
     if first <= _FIXINT_MAX:
         return first, payload[at + 1 :]
@@ -449,6 +461,7 @@ def _decode(payload: bytes, peer: str) -> tuple[int, Message]:
     try:
         return seq, layout.make(*[read(get(key, default)) for key, read, default in layout.readers])
     except ValueError:
+        # The fast path above does not know which field was invalid, so read them again.
         _raise_field_error(layout, body, peer)
 
 

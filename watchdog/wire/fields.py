@@ -52,9 +52,9 @@ class FieldKind(NamedTuple):
     word: str
     read: Callable[[object], object]
     is_added: bool = False
-    """The field is omitted from the encoding while it has its default value."""
+    """True for a field that is newer than release 0.1.0. Its default value is not sent."""
     write: Callable[[Any], object] | None = None
-    """Converts the value for msgpack, if `read` does more than check it."""
+    """Converts a value to its wire form before encoding; None if it is sent as it is."""
 
 
 def read_u64(value: object) -> int:
@@ -115,7 +115,7 @@ def read_piece(value: object) -> bytes:
 
 
 def read_connections(value: object) -> bytes:
-    """Validate a chunk that consists of whole TCP connection records, or is empty."""
+    """Validate a batch of TCP connections: zero or more records of CONNECTION_SIZE bytes."""
     records = b"" if value == b"" else read_piece(value)
     if len(records) % CONNECTION_SIZE:
         raise ValueError(f"a multiple of {CONNECTION_SIZE} bytes")
@@ -167,7 +167,10 @@ def _is_address(value: object) -> bool:
 
 
 def read_members(value: object) -> MemberEntries:
-    """Validate a member list: unique names, and short enough that the state file can hold two."""
+    """Validate a list of cluster members, whose names must be unique.
+
+    Its length is limited because the state file must hold the old and the new list during a change.
+    """
     if isinstance(value, tuple) and len(value) <= ONLINE_MEMBERS_MAX:
         entries = tuple([_read_member(item) for item in value])
         if len({entry.name for entry in entries}) == len(entries):
@@ -176,7 +179,10 @@ def read_members(value: object) -> MemberEntries:
 
 
 def read_membership(value: object) -> Membership:
-    """Validate a versioned member list, whose counters must be too low to overflow."""
+    """Validate a member list with its version, which consists of three counters.
+
+    The counters must be far below 2^64, so that later increments cannot overflow.
+    """
     if isinstance(value, tuple) and len(value) == len(Membership._fields):
         era, term, number = (read_u64(part) for part in value[:3])
         read = Membership(era, term, number, read_members(value[3]), read_members(value[4]))
@@ -186,7 +192,10 @@ def read_membership(value: object) -> Membership:
 
 
 def read_instant(value: object) -> Instant:
-    """Validate a (boot, raw) timestamp in ns, which is meaningful only to its sender."""
+    """Validate a reading of CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW, both in nanoseconds.
+
+    The values are meaningful only on the machine whose clocks were read.
+    """
     if isinstance(value, tuple) and len(value) == PAIR_SIZE:
         boot, raw = value
         if type(boot) is int is type(raw) and 0 <= boot <= CLOCK_MAX and 0 <= raw <= CLOCK_MAX:
@@ -255,7 +264,7 @@ def describe(value: object) -> str:
 
 
 SHORT_SIZE: Final = 1024
-"""Payloads up to this size, which includes all ordinary messages, need no check of limits."""
+"""Messages of up to this many bytes skip `check_limits`, as they cannot use much memory."""
 ELEMENTS_MAX: Final = 1024
 DEPTH_MAX: Final = 8
 
@@ -265,7 +274,10 @@ _SCALARS: Final = (
     | {0xCA: 4, 0xCB: 8, 0xCC: 1, 0xCD: 2, 0xCE: 4, 0xCF: 8, 0xD0: 1, 0xD1: 2, 0xD2: 4, 0xD3: 8}
     | {0xD4: 2, 0xD5: 3, 0xD6: 5, 0xD7: 9, 0xD8: 17}
 )
-"""Maps a token's first byte to the size of its data. An empty map or array counts as a scalar."""
+"""Maps the first byte of a fixed-size msgpack value to the number of bytes that follow it.
+
+Empty maps and arrays are included, because they have no items to descend into.
+"""
 _FIXED: Final = {0x80 + pairs: 2 * pairs for pairs in range(1, 16)} | {
     0x90 + items: items for items in range(1, 16)
 }
@@ -275,9 +287,16 @@ _BLOBS: Final = (
     | {0xC7: (1, 1), 0xC8: (2, 1), 0xC9: (4, 1)}
     | {0xD9: (1, 0), 0xDA: (2, 0), 0xDB: (4, 0)}
 )
-"""Maps the first byte of a bin, ext or str token to (size of length field, size of type field)."""
+"""Maps the first byte of a msgpack bin, ext or str value to the sizes of two header fields.
+
+These are the length field and the type field, in bytes. Only ext has a type field.
+"""
 _CONTAINERS: Final = {0xDC: (2, 1), 0xDD: (4, 1), 0xDE: (2, 2), 0xDF: (4, 2)}
-"""Maps the first byte of an array or map token to (size of count field, items per element)."""
+"""Maps the first byte of a long msgpack array or map to two numbers.
+
+The first is the size of its count field in bytes. The second is the number of values in each
+element: 1 in an array, and 2 (key and value) in a map.
+"""
 
 
 def check_limits(payload: bytes) -> None:
@@ -310,9 +329,10 @@ def check_limits(payload: bytes) -> None:
 
 
 def _read_token(payload: bytes, at: int) -> tuple[int, int] | None:
-    """Read the msgpack header at offset `at`; return None unless it starts a blob or a container.
+    """Read the header of a msgpack string, binary, extension, array or map at offset `at`.
 
-    The result is (offset of the next token, number of child items). A map has two items per entry.
+    Return the offset of the next value and the number of child items, of which a map has two per
+    entry. Return None for any other type.
     """
     first = payload[at]
     at += 1

@@ -27,7 +27,11 @@ _MAGIC: Final = b"QDKEYS\x01"
 _HEAD: Final = struct.Struct(f">{len(_MAGIC)}s{NONCE_SIZE}sB")
 """File header: magic with version, nonce, number of entries."""
 _ENTRY: Final = struct.Struct(f">{MARK_SIZE}s{KEY_SIZE + TAG_SIZE}s")
-"""An authkey's ID, and the content key encrypted with that authkey (zeros for an earlier key)."""
+"""One entry of the file header: the ID of a cluster key, and the file's own encryption key.
+
+The file's key is encrypted with that cluster key. It is replaced by zeros if the cluster key is too
+old to be allowed to open the file.
+"""
 _SUM_SIZE: Final = 32
 
 
@@ -44,7 +48,10 @@ def key_of(secret: bytes, cluster_id: bytes) -> Key:
 
 
 def proof(key: Key, cluster_id: bytes, public_key: bytes) -> bytes:
-    """Return a proof of knowing the cluster key `key`, valid only for the TLS key `public_key`."""
+    """Return a value that proves to a peer that its sender knows the cluster key `key`.
+
+    The value depends on the sender's TLS key `public_key`, so another node cannot replay it.
+    """
     return derive(key.secret, "proof", cluster_id, context=hashlib.sha256(public_key).digest())
 
 

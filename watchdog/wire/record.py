@@ -137,7 +137,10 @@ def _refuse(what: str) -> NoReturn:
 COMMANDS_VERSION: Final = 1
 UNCOMPRESSED_SIZE_MAX: Final = 32 * 1024
 TEXT_SIZES: Final = (256, 64, 16, 0)
-"""Texts are truncated to each of these lengths in turn until the entries fit."""
+"""The lengths to which the user names and reasons of operator commands may be truncated.
+
+Each length is tried in turn, until the encoded commands fit into one stored record.
+"""
 _COMMANDS_ARRAY_SIZE: Final = 3
 
 
@@ -158,12 +161,16 @@ def unpack_commands(packed: bytes, wall_ms: int) -> Entries:
 
 
 def pack_work(entries: Entries, wall_ms: int) -> bytes:
-    """Encode the entries that version 0.2.0 can read, in its format."""
+    """Encode operator commands in the format of version 0.2.0, omitting what it cannot read."""
     return _fit(split_for_0_2(entries)[0], wall_ms, bytes)
 
 
 def unpack_work(packed: bytes, wall_ms: int) -> Entries:
-    """Decode uncompressed operator commands, aged to `wall_ms`. Raises MaintenanceRecordError."""
+    """Decode uncompressed operator commands. Raises MaintenanceRecordError.
+
+    `wall_ms` is the current Unix time. The time since encoding is added to the age of each active
+    drain, pause and scheduled switchover.
+    """
     try:
         check_limits(packed)
         array = msgpack.unpackb(
@@ -224,4 +231,8 @@ def _read_pieces(value: object) -> Entries:
 
 
 COMMANDS: Final = FieldKind("commands", _read_pieces, write=_write_pieces)
-"""The field type of operator commands, compressed to stay within older decoders' limits."""
+"""The type of the message field that carries operator commands to the peers.
+
+The commands are compressed and split into chunks, because older versions reject a message with long
+arrays or strings even in a field that they do not know.
+"""

@@ -40,7 +40,10 @@ EXIT_RELEASE_REASON: Final = "its node process died"
 """The reason text in a dead process's lease release. Receivers require this exact wording."""
 
 _EXIT_RELEASE_HEAD: Final = struct.Struct(f">BB{INC_SIZE}s")
-"""Header of a dead process's lease release: version, key ID, process run ID."""
+"""The cleartext header of the message that gives up the lease of a dead node process.
+
+It has the format version, the key ID, and the random ID (incarnation) of that process.
+"""
 UNKNOWN: Final = "unknown sender"
 """The peer name used in errors about a datagram that could not be authenticated."""
 
@@ -68,9 +71,10 @@ def derive(
 def seal_exit_release(
     authkey: bytes, cluster_id: bytes, node: str, inc: bytes, nonce: bytes, key_id: int = 0
 ) -> bytes:
-    """Encrypt the message that gives up the leases of the node process with the run ID `inc`.
+    """Encrypt the message that gives up the leases of the node process with the random ID `inc`.
 
-    `nonce` must be NONCE_SIZE fresh random bytes. The result has at most WILL_SIZE_MAX bytes.
+    `nonce` must be NONCE_SIZE fresh random bytes. The result has at most EXIT_RELEASE_SIZE_MAX
+    bytes.
     """
     assert len(nonce) == NONCE_SIZE
     header = _EXIT_RELEASE_HEAD.pack(EXIT_RELEASE_VERSION, key_id, read_inc(inc))
@@ -81,7 +85,10 @@ def seal_exit_release(
 
 
 def open_exit_release(authkey: bytes, cluster_id: bytes, datagram: bytes) -> tuple[str, bytes]:
-    """Decrypt a dead process's lease release into (node, run ID), or raise ProtocolError."""
+    """Decrypt a message from `seal_exit_release`. Raises ProtocolError if it is invalid.
+
+    Return the name of the node, and the random ID of its process that has exited.
+    """
     if not _EXIT_RELEASE_HEAD.size + NONCE_SIZE + TAG_SIZE < len(datagram) <= EXIT_RELEASE_SIZE_MAX:
         raise ProtocolError(UNKNOWN, f"invalid size for an exit release: {len(datagram)} bytes")
     version, key_id, inc = _EXIT_RELEASE_HEAD.unpack_from(datagram)
@@ -104,7 +111,7 @@ def open_exit_release(authkey: bytes, cluster_id: bytes, datagram: bytes) -> tup
 
 
 def exit_release(node: str, inc: bytes) -> Release:
-    """Return the message that announces that process run `inc` has exited and holds no VIPs."""
+    """Return the message that `node` holds no VIPs and its process with the ID `inc` has exited."""
     gone = Tenure(node, inc, GONE_NO)
     return Release(gone, term=0, successor=None, gone=True, was_on=True, reason=EXIT_RELEASE_REASON)
 
@@ -114,9 +121,15 @@ def _exit_release_key(authkey: bytes, cluster_id: bytes, inc: bytes, key_id: int
 
 
 DATAGRAM_VERSION: Final = 0x81
-"""First byte of an election datagram. An exit release starts below 0x80."""
+"""The first byte of a datagram with an election message.
+
+It distinguishes these datagrams from the other kinds that arrive at the same UDP port.
+"""
 PROBE_VERSION: Final = 0x82
-"""First byte of a link probe, which has the keys of the session but its own numbers."""
+"""The first byte of a datagram that tests a network link (`LinkProbe`).
+
+Probes are encrypted with the same keys as election datagrams, but are numbered separately.
+"""
 KEY_ID: Final = 0
 SESSION_TAG_SIZE: Final = 8
 NUMBER_MAX: Final = 2**64 - 1
@@ -153,7 +166,8 @@ class OpenedDatagram(NamedTuple):
 class LinkProbe(NamedTuple):
     """A datagram that tests one of the two network links to a peer.
 
-    `received` acknowledges the peer's own probes: the newest round seen on each link, or 0.
+    Probes are sent periodically over both links, and `round` numbers these repetitions. `link` is 0
+    or 1. `received` has the highest `round` that has arrived from the peer on each link, or 0.
     """
 
     round: int
@@ -172,7 +186,7 @@ class DatagramSession:
         out = _material(authkey, cluster_id, ours + theirs, key_id)
         into = _material(authkey, cluster_id, theirs + ours, key_id)
         self.tag = into[KEY_SIZE:]
-        """The session tag carried by datagrams from the peer."""
+        """The value in a datagram's header that identifies it as coming from this peer process."""
         self._key_id = key_id
         self._sending_tag = out[KEY_SIZE:]
         self._sealing = ChaCha20Poly1305(out[:KEY_SIZE])
@@ -206,7 +220,7 @@ class DatagramSession:
         return head + self._sealing.encrypt(nonce, _RECEIVED.pack(*probe.received), head)
 
     def open_probe(self, datagram: bytes) -> LinkProbe:
-        """Decrypt a datagram that `probe_tag` accepts. Raises ProtocolError."""
+        """Decrypt a link probe, whose size `probe_tag` has checked. Raises ProtocolError."""
         head, sealed = datagram[: _HEAD.size], datagram[_HEAD.size :]
         number = _HEAD.unpack(head)[-1]
         try:

@@ -35,7 +35,10 @@ DECISIONS: Final = frozenset({PreVote, PreVoteReply, Vote, Release, Transfer, Re
 TWO_WAYS: Final = ROUNDS | DECISIONS
 
 SEEN_MAX: Final = 64
-"""Number of messages remembered to drop duplicates. Delivering an older duplicate is harmless."""
+"""How many recent sequence numbers are remembered to detect duplicate messages.
+
+A duplicate that arrives even later is delivered again, which the election tolerates.
+"""
 TRIED_NS: Final = 5 * SECOND
 """If no datagram has been sent for this long, the state of UDP is unknown."""
 BLOCKED_NS: Final = 10 * SECOND
@@ -110,7 +113,11 @@ class TransportSelector:
     )
 
     def __init__(self, reach_ns: int, sent: int = 0) -> None:
-        """Start tracking a peer process. `sent` is the last datagram number already used."""
+        """Start tracking a peer process.
+
+        UDP counts as working for `reach_ns` after an acknowledgement. Datagram numbers continue
+        after `sent`, because they are encryption nonces and must not repeat.
+        """
         self._reach_ns = reach_ns
         self._window = ReplayWindow()
         self._seq = 0

@@ -84,7 +84,10 @@ class Bootstrap:
 
     @property
     def matches_config_file(self) -> bool:
-        """True if the configuration file lists the current members; revoked votes may differ."""
+        """True if the configuration file lists the current members.
+
+        The weight of a member whose vote was revoked is not compared.
+        """
         entries = self._ctx.roster.membership.entries
         left_out = {entry.name for entry in entries if not entry.weight}
         file = tuple(s._replace(weight=0) if s.name in left_out else s for s in self._file_entries)

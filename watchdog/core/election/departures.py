@@ -20,11 +20,14 @@ SPARE_NS: Final = PROMOTION_WAIT_NS + 2 * SECOND
 """How much longer a stopping voter waits than the coordinator says it needs to stop."""
 WAIT_MAX_NS: Final = 3600 * SECOND
 REPORT_GAP_NS: Final = 2 * SECOND
-"""The interval at which a waiting voter asks its guardian for more time."""
+"""How often a voter that delays its exit asks its parent process (the guardian) for more time."""
 STORE_NS: Final = 5 * SECOND
 """How long a stopping voter waits for the coordinator's clean stop to be recorded on disk."""
 RESTART_NS: Final = 3 * SECOND
-"""The assumed duration of a daemon's restart. A lease that outlasts it needs no handover."""
+"""How long a restart of a voter's daemon is assumed to take.
+
+If the coordinator's lease lasts longer, it keeps running while a voter that it needs restarts.
+"""
 
 
 def stop_limit_ms(ctx: NodeContext) -> int:
@@ -38,9 +41,9 @@ class OwnDeparture:
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
         self.awaited: Tenure | None = None
-        """The leadership for which this stopping node keeps voting."""
+        """The coordinator whose lease this node keeps renewing while it waits to exit, or None."""
         self.is_restart = False
-        """The service manager will start this daemon again as soon as it has exited."""
+        """True if the init system will start this daemon again as soon as it has exited."""
         self._until_ns = self._report_ns = 0
 
     def start_waiting(self, now: Instant) -> None:

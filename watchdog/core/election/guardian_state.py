@@ -62,7 +62,11 @@ class GuardianState:
         self._unanswered_since = None
 
     def escalate(self, no: int, epoch: int, at: LeaseRound, now: Instant) -> Escalate:
-        """Return the command to add the VIPs for candidacy `no`; from now on they may be up."""
+        """Return the command to add the VIPs, and assume from now on that they may be up.
+
+        `no` numbers this process's candidacies, `epoch` is the term in which it won, and `at` is
+        the renewal from which its lease counts.
+        """
         assert self.is_off, "escalation of a node that is not off"
         self.asked(now)
         self._escalate_n = n = self._next_n()
@@ -91,7 +95,10 @@ class GuardianState:
         return n == self._escalate_n
 
     def went_off(self, n: int) -> bool:
-        """Record that the VIPs are removed. Return False if command `n` predates the last add."""
+        """Record that the guardian held no VIPs after it had read the command with the number `n`.
+
+        Return False, and ignore the report, if a later command has asked it to add them.
+        """
         if n < self._escalate_n:
             return False
         self.is_off, self.is_on = True, False
@@ -99,7 +106,10 @@ class GuardianState:
         return True
 
     def failed_to_go_off(self, n: int, why: str) -> bool:
-        """Record that removing the VIPs failed. Return False if command `n` predates their add."""
+        """Record that the guardian could not remove the VIPs after the command number `n`.
+
+        Return False, and ignore the report, if a later command has asked it to add them.
+        """
         if n < self._escalate_n:
             return False
         self.is_on = False

@@ -18,6 +18,9 @@ node steps down when everything has stopped and the successor is eligible. If st
 times out, the node remains coordinator and raises an alarm, unless its daemon is shutting down. If
 the lease expires meanwhile, the handover is cancelled and the VIPs are removed on time
 (docs/internals/election.md, "Preparation").
+
+The *guardian* is the privileged process that adds and removes the VIPs. An *epoch* is the term in
+which a node became leader. The *resource managers* run PostgreSQL and the services.
 """
 
 from collections import Counter
@@ -138,7 +141,7 @@ class PendingResignation:
     is_done: bool = False
     """The workloads have stopped, and the successor has all of this node's data."""
     stage: int = 0
-    """The position in the stop order of the last resource manager that was asked to stop."""
+    """The index in STOP_ORDER of the resource manager that was most recently asked to stop."""
 
 
 class HandoverPreparation:
@@ -162,7 +165,10 @@ class HandoverPreparation:
 
     @property
     def is_needed(self) -> bool:
-        """True if PostgreSQL, or else the managed services, must be stopped before a handover."""
+        """True if the main workload must be stopped before a handover.
+
+        The main workload is PostgreSQL, or the services on a node that does not manage PostgreSQL.
+        """
         return self._reports[KEEPER].is_needed
 
     @property
@@ -346,7 +352,7 @@ class TransferOffer:
     is_pausable: bool = False
     """Health checks or priorities caused the transfer, so pausing the cluster cancels it."""
     is_urgent: bool = False
-    """This node cannot serve, so it does not keep the VIPs until the voters' disks are ready."""
+    """True if this node cannot serve clients, and so resigns before the votes are on disk."""
     is_accepted: bool = False
     """The successor is ready, and the voters are storing their votes for it."""
 
@@ -383,7 +389,7 @@ class Handover:
         self._checks: dict[int, tuple[str, Tenure]] = {}
         self._check_rid = 0
         self._offered: int | None = None
-        """The `Tenure.no` for which `ask_best` has made its single offer."""
+        """The number of the period as leader in which `ask_best` last ran; it offers only once."""
         self._eligible_since_ns: dict[str, int] = {}
         self._failback_risks: dict[str, str] = {}
         self._failback_delay_ns = ctx.timing.failback_delay_ns
@@ -470,9 +476,10 @@ class Handover:
         return None
 
     def _is_steady(self, leadership: Leadership, successor: str) -> bool:
-        """Return True if this node holds the VIPs and `successor` can store votes early.
+        """Return True if the votes for `successor` can be stored before this leader resigns.
 
-        During a re-election they can be stored as soon as it has ended.
+        This node must hold the VIPs, and the successor's version must support it. If this leader is
+        being re-elected, the votes are stored after that election.
         """
         is_on = leadership.phase is LeadershipPhase.ESCALATED
         is_current = self._ctx.store.term in (leadership.term, leadership.pending_term())
@@ -664,7 +671,10 @@ class Handover:
         return None
 
     def _without_risky_targets(self, names: list[str]) -> list[str]:
-        """Leave out the nodes that an external address might not follow, and log that once."""
+        """Return `names` without the nodes to which moving an external (cloud) address may fail.
+
+        The reason for omitting a node is logged when it changes.
+        """
         roster = self._ctx.roster
         risks = {n: external.risk_of_move(roster.own_facts, roster.facts_of(n)) for n in names}
         for name, risk in risks.items():

@@ -31,7 +31,7 @@ SELF_TEST_FAILED: Final = "SELF_TEST_FAILED"
 WITHOUT_FINDING: Final = frozenset(
     {SELF_TEST_FAILED, "POSTGRESQL_RESTORED", "PROVIDER_FAILED", "EXTERNAL_CONTESTED"}
 )
-"""The alarms that are not sent as findings, because another report has the same cause."""
+"""The alarms that `own_findings` omits, because the peers learn of their causes in another way."""
 FINDINGS_MAX: Final = 8
 TEXT_BYTES_MAX: Final = 256
 
@@ -79,7 +79,7 @@ def own_findings(parts: NodeComponents, now: Instant) -> Findings | None:
 
 
 def _shortened(text: str) -> str:
-    """Return as many whole clauses of `text` as fit into a finding, or else whole words."""
+    """Shorten `text` to TEXT_BYTES_MAX, at a semicolon if possible, and otherwise at a space."""
     if len(text.encode(errors="replace")) <= TEXT_BYTES_MAX:
         return truncated(text, TEXT_BYTES_MAX)
     start = truncated(text, TEXT_BYTES_MAX - len(" ..."))
@@ -116,7 +116,7 @@ class Snapshot(NamedTuple):
     """The state whose change is sent to the peers at once. It is compared after each event."""
 
     fields: dict[str, Any]
-    """Fields of `Hello`, by name. The values below are converted only when a message is built."""
+    """The values that are copied unchanged into the `Hello` message, by field name."""
     payloads: tuple[str, str]
     work: tuple[MaintenanceEntry, ...]
     membership: Membership | None

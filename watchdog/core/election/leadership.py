@@ -57,7 +57,7 @@ class Lease:
         self._sent: OrderedDict[int, Instant] = OrderedDict()
         self.newest: LeaseRound | None = None
         self._confirmed: LeaseRound | None = None
-        """In two-node `gateway` mode: the newest heartbeat that a router's answer confirms."""
+        """The newest heartbeat after which a router answered; only in two-node `gateway` mode."""
         self._grants: dict[str, LeaseRound] = {}
         self._stored: dict[str, bytes | None] = {}
         """The digest of the member list on each voter's disk, from its latest acknowledgement."""
@@ -72,7 +72,11 @@ class Lease:
         return OpenRound(self.tenure.no, self._last_round)
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
-        """Record that renewal `round_no` of candidacy `no` is sent now; False if it is stale."""
+        """Record `now` as the send time of the heartbeat or vote request number `round_no`.
+
+        Return False if that is not the awaited number, or if `no` is the number of another
+        candidacy of this process.
+        """
         if no != self.tenure.no or round_no != self._opening:
             return False
         self._opening = None
@@ -85,7 +89,11 @@ class Lease:
         return True
 
     def counts(self, voter: str, grant: Grant, now: Instant) -> bool:
-        """Return False if `grant` is too late, for another candidacy, or from before a restart."""
+        """Return whether the acknowledgement `grant` may count toward the lease.
+
+        It must answer a recent request of this candidacy, and come from the voter's current
+        process.
+        """
         if grant.tenure != self.tenure or grant.voter_inc != self._ctx.roster.current_inc(voter):
             return False
         sent = self._sent.get(grant.round)
@@ -463,7 +471,10 @@ class Candidacy:
         self._ctx.out.put(ask)
 
     def round_opened(self, no: int, round_no: int, now: Instant) -> bool:
-        """Send vote request `round_no` of candidacy `no`. Return True if the election is won."""
+        """Send the vote request, now that the guardian has registered it as number `round_no`.
+
+        `no` identifies the candidacy. Return True if the election is already won.
+        """
         ballot = self.ballot
         if ballot is None or not ballot.lease.round_opened(no, round_no, now):
             return False
@@ -616,12 +627,18 @@ class Leadership:
         self._escalation_from_ns = now.boot_ns
         self._asked_ns = now.boot_ns
         self._waited_ns = 0
-        """The total time that the privileged process took for requests that it then refused."""
+        """The time spent waiting for requests to add the VIPs that the guardian then refused.
+
+        It extends the deadline for adding them, because the cause may be a slow disk.
+        """
         self._beacon_voters: set[str] = set()
         self._beacon_ns = now.boot_ns
         self._extended_to: LeaseRound | None = None
         self._asked_with: LeaseRound | None = None
-        """The lease renewal of the last request to add the VIPs. A retry needs a later one."""
+        """The lease renewal on which the last request to add the VIPs was based.
+
+        If that request is refused, it is repeated only after a newer renewal.
+        """
         self._reelection: Reelection | None = None
         self._reelected: Instant | None = None
         self.lease.recount()  # the votes already count toward the lease

@@ -32,7 +32,10 @@ WRITE_TIMEOUT_NS: Final = 10 * SECOND
 SLOW_WRITE_NS: Final = 250 * MS
 """A write counts as slow from this duration on, and then extends PostgreSQL's timeouts."""
 MANAGER_SYNCS: Final = 100
-"""The number of syncs for which a promotion or a clean shutdown of PostgreSQL is given time."""
+"""How many disk syncs a promotion or clean shutdown of PostgreSQL is assumed to need.
+
+On a slow disk, their timeouts are raised to this many times the duration of one sync.
+"""
 SLOW_WRITE_MAX_NS: Final = 3 * SECOND
 """The cap on a write's duration when timeouts are extended for a slow disk."""
 SLOW_WRITE_COUNTS_NS: Final = MANAGER_SYNCS * SLOW_WRITE_MAX_NS
@@ -47,7 +50,7 @@ class StableStore:
     def __init__(self, settings: Settings, loaded: HardState | None, now: Instant) -> None:
         self._settings = settings
         self._longest_at = now
-        """The latest time at which this node may have supported a lease of `max_promise_ms`."""
+        """When this node last made a promise that lasts as long as `max_promise_ms`."""
         self.seq = loaded.seq if loaded else 0
         self.term = loaded.term if loaded else 0
         self.voted_for = loaded.voted_for if loaded else None
@@ -62,7 +65,10 @@ class StableStore:
         self.durable = loaded
         """The newest record known to be on disk; None if nothing there can be trusted."""
         self._started = loaded
-        """The newest record submitted to the disk. A power failure leaves it or the one before."""
+        """The newest record whose write has begun.
+
+        After a power failure, the disk has either this record or `durable`.
+        """
         self.has_written = False
         """Whether this process has made a record durable."""
         self.is_held = False
@@ -436,7 +442,10 @@ class Voter:
         return self.promise is not None and self.promise.tenure == tenure
 
     def may_promise(self, tenure: Tenure, round_no: int, digest: bytes) -> bool:
-        """Return True if this voter may support `tenure`. This check prevents two VIP holders."""
+        """Return True if this voter may support the candidate or leader that `tenure` identifies.
+
+        This check is what prevents two nodes from holding the VIPs at the same time.
+        """
         mine = tenure.node == self._me
         if self.is_amnesiac or not self._agrees_on_members(tenure, digest):
             return False
@@ -451,7 +460,11 @@ class Voter:
         return self.promise is None or self.promise.tenure.node == tenure.node
 
     def _agrees_on_members(self, tenure: Tenure, digest: bytes) -> bool:
-        """Return True if `digest` matches our member list, or we already support `tenure`."""
+        """Return True if the requester's member list, whose hash is `digest`, is acceptable.
+
+        It must equal this node's list, unless this voter already supports the requester. That
+        exception lets a leader keep its lease while it changes the members.
+        """
         return self._is_own_list(digest) or self.is_promised_to(tenure)
 
     def _is_own_list(self, digest: bytes) -> bool:

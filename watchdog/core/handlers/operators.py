@@ -46,8 +46,10 @@ TRY_GAP_NS: Final = 1 * SECOND
 LATE_MAX_NS: Final = 60 * SECOND
 """How long a scheduled switchover is retried after it becomes due."""
 JUST_MOVED_NS: Final = 10 * SECOND
-"""A coordinator that acquired the VIPs less than this long ago skips a scheduled switchover without
-a target: that very switchover may have made it the coordinator."""
+"""For this long after it took over, a coordinator skips a scheduled switchover without a target.
+
+Every node stores the schedule, so that same switchover may just have made it the coordinator.
+"""
 REPLICATION_WAIT_NS: Final = 1 * SECOND
 """How long the reply waits for all reachable nodes to confirm a command."""
 UNPLANNED: Final = "SWITCHOVER_FAILED"
@@ -94,7 +96,10 @@ class OperatorHandler:
         """The BOOTTIME at which a pending handover needs the next step, if any."""
         self._saved: tuple[MaintenanceEntry, ...] = ()
         self.unfit_successors: dict[str, str] = {}
-        """A scheduled switchover never goes to these nodes, and a drain only as a last resort."""
+        """Maps each standby that is predicted to fail as coordinator to the cause.
+
+        A scheduled switchover never goes to these nodes, and a drain only as a last resort.
+        """
 
     def receive(self, command: CommandReceived, now: Instant) -> None:
         match command.command:

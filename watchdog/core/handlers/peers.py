@@ -74,8 +74,10 @@ class PeerHandler:
         self._operator_handler = operators
         self._ctx = parts.ctx
         self._waiting: dict[bool, tuple[str, Grant]] = {}
-        """The replies to a vote request (True) and to a heartbeat (False) that wait for a disk
-        write. A re-election requests both at the same time."""
+        """The acknowledgements that wait for a disk write, each with its receiver.
+
+        The key is True for a vote and False for a heartbeat. During a re-election both can wait.
+        """
 
     def receive(self, peer: str, inc: bytes, message: Message, now: Instant) -> None:
         """Process a message, unless it is from an earlier run of the peer's process."""

@@ -13,6 +13,9 @@ does not make the node state flap.
 `VipLinks` debounces the state of the VIPs' network interfaces on this host. A loss counts
 immediately, but only ranks this node behind the others. A restored interface must stay up for a
 second before it counts, so that a flapping link attracts no VIP.
+
+An *epoch* is the election term in which a node became leader. The *resource managers* are the
+processes that run the *workloads*: PostgreSQL and the services.
 """
 
 from typing import Final
@@ -147,7 +150,7 @@ class Eligibility:
         self.guardian_error = ""
         """Why this standby would probably fail to add the VIPs; "" if no problem is known."""
         self.gateway_error = ""
-        """In `gateway` mode: set while a gateway answers the peer, but not this node."""
+        """An error text if the router answers only the peer (two-node `gateway` mode), or ""."""
         self.elsewhere: Reason | None = None
         """Why the VIP belongs on another node, although this one is healthy."""
         self.is_waiting = False

@@ -60,7 +60,10 @@ class LocalHealth:
         """The earliest BOOTTIME for the next offer of leadership."""
         self._offer_gap_ns = OFFER_GAP_NS
         self._penalised: int | None = None
-        """The `Tenure.no` in which a service last died here, so that it is penalized only once."""
+        """The number of the period as leader in which a service last died on this node.
+
+        It keeps a failure that is seen repeatedly from doubling the back-off more than once.
+        """
 
     # --- reports of the sources
 
@@ -185,11 +188,11 @@ class LocalHealth:
             self._offer_gap_ns = OFFER_GAP_NS
 
     def stranded(self, now: Instant) -> None:
-        """In a two-node cluster, resign at once because this node is about to cut itself off.
+        """In a two-node cluster, resign at once because this node is about to close its last link.
 
-        The workloads are not stopped cleanly. The peer gets the deciding vote, a quorum by itself.
-
-        With the vote, this node would outlast the partition: its peer would have to fence it.
+        The workloads are not stopped cleanly. Resigning passes the right to lead alone to the peer.
+        Otherwise this node would keep leading without the link, and the peer would have to fence
+        it.
         """
         parts = self._parts
         if parts.active and parts.deciding_vote.mode:

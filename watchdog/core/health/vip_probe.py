@@ -22,14 +22,14 @@ from watchdog.core.messages import Hello
 from watchdog.timing.instant import MS, SECOND, Instant
 
 MAC_SIZE: Final = 6
-"""A claim consists of the MAC address of the answering host, followed by the VIP."""
+"""The length of the MAC address in a *claim*: the MAC of a host, then the VIP it answers for."""
 CLAIMS_MAX: Final = 16
 KEPT_NS: Final = 600 * SECOND
 """How long a coordinator's list of conflicting hosts stays valid after it was last sent."""
 
 
 class VipConflicts:
-    """Tells hosts outside the cluster that answer for a VIP from a former coordinator."""
+    """Decides whether a host that answers for a VIP is foreign, or may be a former coordinator."""
 
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx

@@ -25,7 +25,7 @@ class MemberRole(Enum):
     MEMBER = "member"
     JOINING = "joining"
     LEAVING = "leaving"
-    """The node is only in the old half of a joint list, and still votes in that half."""
+    """The node is being removed. Until that is complete, it votes as part of the old list."""
     REMOVED = "removed"
 
 

@@ -109,7 +109,7 @@ class Roster:
         self._is_connected = self._is_covered = False
         self.own_facts: Facts = {}
         self.counts_successors = False
-        """Peers that wait only for this leader to stop its workloads count as candidates."""
+        """Whether a peer counts as a candidate if it can lead once this leader's workloads stop."""
         self.priorities = {member.name: member.priority for member in settings.members}
         """The configured priority of each member. Members not configured here report their own."""
         self.me = next(m for m in settings.members if m.name == settings.name)

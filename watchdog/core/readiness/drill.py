@@ -37,9 +37,9 @@ SCHEDULE_MARGIN_S: Final = 600
 TEXT_BYTES_MAX: Final = 300
 REMEDY_SIZE_MAX: Final = 150
 VIPS_MAX: Final = 8
-"""At how many VIPs the ports of the original coordinator are probed."""
+"""The maximum number of VIPs at which a drill probes the ports that it has discovered."""
 ROUTER: Final = "router"
-"""The target with which the coordinator tests that its router delivers to a VIP."""
+"""The name of the probe by which the coordinator tests that its router delivers to a VIP."""
 NETWORK_TARGETS: Final = frozenset((ADDRESS, ROUTER))
 WEB_PORTS: Final = {80: "http", 443: "https", 8000: "http", 8080: "http"}
 UNTESTED: Final = "logins, the content of the servers' replies, and UDP services (see --test)"
@@ -101,7 +101,10 @@ def shortened(text: str) -> str:
 
 
 def lasting_remedy(remedy: str) -> str:
-    """Return `remedy` for display in `status`; "" if it is too long or would be circular there."""
+    """Return the advice to show in `status` after a failed drill.
+
+    Return "" if `remedy` is too long, or refers to `quorumdog status` or `quorumdog drill`.
+    """
     is_circular = "quorumdog status" in remedy or "quorumdog drill" in remedy
     return "" if is_circular or len(remedy) > REMEDY_SIZE_MAX else shortened(remedy)
 
@@ -325,7 +328,7 @@ def describe_loss(name: str, endpoint: Endpoint, error: str, port: int | None) -
 
 
 def evidence(body: StatusReply, answers: Answers, own: SelfReport | None) -> list[str]:
-    """Describe what shows that the coordinator serves, in a line for each set of observers."""
+    """Return the lines of the drill's report that list what was verified, and from which nodes."""
     lines = {f"on {body['coordinator']}": [own["parts"] if own and own["parts"] else "takeover"]}
     if routed := [one["address"] for one in body["external"] if one["state"] == "here"]:
         lines["by the provider"] = routed

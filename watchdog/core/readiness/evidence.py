@@ -29,7 +29,7 @@ class Workloads(NamedTuple):
     """Each node's rank by the state of its data, which counts before its election priority."""
     postgresql_warnings: Sequence[NodeProblem] = ()
     externals: Mapping[str, str] = {}
-    """The external addresses by their keys."""
+    """Maps the key under which nodes report an external (cloud) address to that address."""
 
 
 class Evidence(NamedTuple):

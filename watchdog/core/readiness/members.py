@@ -1,4 +1,7 @@
-"""Finds the problems in the state, the eligibility and the findings of each member.
+"""Finds the problems that would keep a member from voting or from taking over.
+
+The inputs are each member's state, its eligibility and its *findings*: the problems that it has
+detected itself and sent to its peers, each as a code and a text.
 
 `requirement_problems` verifies that each standby has what the coordinator has, and that every
 node's checks pass. Only the meaning of the configurations is compared. Interface names, priorities,
@@ -264,7 +267,11 @@ def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
 
 
 def _ineligibility(row: CoreNodeStatus) -> Reason:
-    """Return why a member cannot lead, preferring a reason that would outlast the coordinator."""
+    """Return why a member cannot lead.
+
+    A PostgreSQL standby is always ineligible while the primary runs. So if the member also reports
+    a reason that would still apply after the primary has failed, return that reason.
+    """
     for code, text in row["findings"] or ():
         if code in HIDDEN_REASONS:
             return Reason(HIDDEN_REASONS[code], text)
@@ -311,7 +318,7 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
 
 
 def _addresses_in(detail: str) -> dict[str, str]:
-    """Return the VIP and the machine that a finding names. Every version sends only a text."""
+    """Extract the VIP and the MAC address of the conflicting machine from an alarm's text."""
     words = (word.strip("(),;") for word in detail.split())
     addresses = (word for word in words if word.count(".") == 3 or word.count(":") > 1)
     vip, mac = next(addresses, "a VIP"), next(addresses, "")
@@ -329,7 +336,7 @@ def _of_alarm(row: CoreNodeStatus, code: str, message: str) -> Problem:
 
 LISTED_MAX: Final = 3
 COMPARED: Final = ("vip", "hooks", "hook", "service", "postgresql")
-"""The configuration tables that are compared by meaning, so that their digests may differ."""
+"""The configuration tables whose digests may differ, as their contents are compared instead."""
 LOCAL: Final = ("nodes", "ipc")
 """The tables that may differ between nodes. Different members have an alarm of their own."""
 

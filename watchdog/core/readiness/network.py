@@ -17,14 +17,17 @@ TOPICS: Final = ("network", "network.2", "network.3")
 ETHERNET_MTU: Final = 1500
 DIRECT: Final = "direct"
 ELSEWHERE: Final = "elsewhere"
-"""DIRECT and ELSEWHERE replace a next hop: no router is needed, or another interface is used."""
+"""The placeholder for the next hop of a route that does not use the VIP's interface.
+
+DIRECT is the placeholder for a route on that interface that needs no router.
+"""
 
 
 class LinkFact(TypedDict):
-    """One address family on the interface of a VIP. Empty fields are not sent."""
+    """What a node publishes about a VIP's interface, for IPv4 or IPv6. Empty fields are omitted."""
 
     vip: str
-    """The lowest VIP, which identifies the link on all nodes."""
+    """The VIP on this interface that sorts first. It identifies the interface on all nodes."""
     interface: str
     address: str
     mtu: int
@@ -35,18 +38,21 @@ class LinkFact(TypedDict):
     forwards: bool
     is_router: bool
     routes: dict[str, str]
-    """The next hop for each destination that another node needs in order to replace this one."""
+    """Maps each network in which clients may be to its next hop. A successor needs these routes."""
     discards: list[str]
     unrouted: list[str]
-    """The coordinator's destinations to which this node has no route."""
+    """The networks to which the coordinator has a route, but this node has none."""
     detours: dict[str, str]
-    """The coordinator's destinations that this node routes over another interface, and which."""
+    """Maps a network to the interface that this node would use for it instead of the VIP's."""
     uncovered: list[str]
-    """The coordinator's destinations for which this node has only a wider route elsewhere."""
+    """The coordinator's networks for which this node has only a wider route via another router."""
     routers: list[str]
     answering: list[str]
     silent: list[str]
-    """The routers and members that do not answer ARP or NDP. One in doubt is in neither list."""
+    """The addresses of the routers and members that do not answer ARP or NDP.
+
+    An address that has missed only a few requests is neither here nor in `answering`.
+    """
 
 
 class NetworkFact(TypedDict):

@@ -36,7 +36,7 @@ class ProbeOutcome(StrEnum):
 
     SILENT = "silent"
     UNDELIVERED = "undelivered"
-    """Silence at a routed VIP."""
+    """No answer came from a VIP that is reached by a host route, as with BGP, instead of by ARP."""
     OTHER_INTERFACE = "other_interface"
     OTHER_MACHINE = "other_machine"
     REFUSED = "refused"
@@ -77,12 +77,12 @@ UNVERIFIED: Final[Mapping[str, str]] = {
 
 
 class Offer(TypedDict):
-    """What the observers can expect of the coordinator."""
+    """What the coordinator publishes so that the other nodes know which answers to expect."""
 
     macs: dict[str, str]
-    """Its MAC addresses, each with the VIPs for which it should answer."""
+    """Maps each MAC address of the coordinator to the bit mask of the VIPs that it answers for."""
     on_link: str
-    """The VIPs in whose subnet it has an address of its own."""
+    """The bit mask of the VIPs in whose subnet the coordinator also has a permanent address."""
     postgresql_port: int
     logs_connections: bool
     has_reached_postgresql: bool
@@ -101,14 +101,18 @@ class Outage(TypedDict):
 
 class ProbeFact(TypedDict):
     id: str
-    """The offer that this is about, as `EPOCH DIGEST`; only the VIPs' digest before any result."""
+    """Identifies the coordinator and the VIPs that were probed, as `EPOCH DIGEST`.
+
+    EPOCH is the term in which the coordinator was elected, and DIGEST is a hash of the VIPs. A node
+    that has no results yet sends only DIGEST.
+    """
     offer: Offer | None
     results: dict[str, str]
     """Maps a result such as `refused 80` to the bit mask of the VIPs that had it."""
     interfaces: dict[str, str]
-    """This node's interfaces for the VIPs that some node does not reach."""
+    """Maps a local interface name to the bit mask of its VIPs that some node cannot reach."""
     request: int
-    """The ID with which this node asks all nodes to measure the next move; otherwise 0."""
+    """A random ID if this node asks all nodes to measure the outage of the next move; else 0."""
     outage: Outage | None
 
 
@@ -177,7 +181,10 @@ def unpack(packed: Mapping[str, str], count: int) -> Results:
 
 
 def _published(core: CoreStatus, addresses: Sequence[str]) -> dict[str, ProbeFact]:
-    """Return the facts of the nodes that probe `addresses`, while a coordinator is ready."""
+    """Return the probe data of each node whose VIPs are `addresses`, by node name.
+
+    The result is empty unless the coordinator is ready and is one of these nodes.
+    """
     digest = vips_digest(addresses)
     found = {
         row["name"]: fact
@@ -256,7 +263,7 @@ class Fault(Enum):
 
 
 class Finding(NamedTuple):
-    """Whose fault a failed probe of one VIP is. Equal findings become a single problem."""
+    """A failed probe, and which node is at fault. VIPs with equal findings share one report."""
 
     fault: Fault
     target: str
@@ -310,7 +317,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
 def _routers(
     cluster: Evidence, published: Mapping[str, ProbeFact], vip: int
 ) -> Iterator[tuple[str, bool]]:
-    """Yield each node that asks a router on the interface of `vip`, and whether one answers."""
+    """Yield (node, whether a router answers it) for the nodes that probe routers near `vip`."""
     pair = cluster.core["two_node"]
     for row in cluster.rows:
         if row["name"] in published and (name := _interface(published[row["name"]], vip)):

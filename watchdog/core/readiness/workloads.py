@@ -30,7 +30,7 @@ POSTGRESQL_IMPACTS: Final = {
 """The impact of PostgreSQL problems by code. Any other problem keeps its node from leading."""
 
 RESTORES: Final = (POSTGRESQL_PREFIX + RESTORED, POSTGRESQL_PREFIX + RESTORE_UNFINISHED)
-"""No standby replaces a coordinator that has one of these problems."""
+"""The problems of a server restored from a backup. On the coordinator, they prevent a failover."""
 NO_WAL_POSITION: Final = (
     *RESTORES,
     FailoverCode.UNREACHABLE,

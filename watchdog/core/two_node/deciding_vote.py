@@ -19,7 +19,10 @@ ABSENCE_MAX_NS: Final = 5 * SECOND
 DRAIN_NS: Final = 1 * SECOND
 """How long a node must run after a freeze or an outage until all queued messages are read."""
 TERM_STEP: Final = 1_000
-"""The fewest terms that a takeover skips, because the peer may have held elections alone."""
+"""The minimum by which a takeover raises the election term.
+
+The new term must exceed any term that the peer has used in elections that it held alone.
+"""
 
 
 class VoteSource(Enum):
@@ -49,11 +52,11 @@ class DecidingVote:
         self.since_ns = 0
         """BOOTTIME at which this node got the vote; 0 if it does not have it."""
         self.inherited = 0
-        """The peer's epoch if it passed on the vote after a clean stop; otherwise 0."""
+        """The term in which the peer was elected, if it handed over after a clean stop; else 0."""
         self.returned_ns: int | None = None
         """When this node last returned from a freeze or network outage of ABSENCE_MAX_NS."""
         self.was_away = False
-        """True after such a freeze or outage, until a fresh message of the peer arrives."""
+        """True from a long freeze or network outage of this node until it hears its peer again."""
         self._present_at = now
         self._drained_ns = 0
         self._distrust_until_ns = 0

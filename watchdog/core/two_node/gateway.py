@@ -60,14 +60,14 @@ from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 ATTEMPTS: Final = 5
 """How often a silent gateway is asked before the lease expires."""
 VIP_GAP_NS: Final = 200 * MS
-"""The interval between the requests for a VIP while their result decides who may add it."""
+"""The interval between ARP or NDP requests for a VIP during a takeover."""
 
 
 class SentProbe(NamedTuple):
     at: Instant
     is_contending: bool
     lease_round: LeaseRound | None
-    """The heartbeat that an answer to this probe confirms; None if there is none."""
+    """The heartbeat from which the lease is renewed if the gateway answers this probe, or None."""
 
 
 class GatewayProbes:
@@ -148,10 +148,10 @@ class GatewayProbes:
 
 READINESS_INTERVAL_NS: Final = 3 * SECOND
 VETO_AFTER_NS: Final = 1 * SECOND
-"""How long only this node must miss the gateway before it counts as the worse coordinator.
+"""How long the gateway must answer only the peer before the peer is preferred as coordinator.
 
-The nodes notice an outage of the gateway itself up to one probe interval apart. Together with the
-delay of a handover this is longer, so such an outage moves nothing.
+If the gateway itself fails, the nodes notice that up to one probe interval apart. This time plus
+the delay of a handover is longer than that interval, so such a failure does not move the VIPs.
 """
 MISSES_MAX: Final = 3
 """How many requests for a VIP in a row may be lost without raising an alarm."""
@@ -234,7 +234,7 @@ class GatewayReadiness:
 
 
 HAS_PASSED: Final = 1 << 31
-"""The highest bit of a rank: the sender has passed the test, and is about to add the VIPs."""
+"""The bit in a broadcast rank which says that the sender has passed the takeover test."""
 HAS_FIRST_NAME: Final = 1
 """The lowest bit of a rank: the sender's name sorts before that of its peer."""
 _PRIORITY_MAX: Final = 1 << 28
@@ -255,12 +255,18 @@ class GatewayTakeover:
         self._sign = ""
         self._since: Instant | None = None
         self._latest: Instant | None = None
-        """When the first and the latest answered probe of the silence were sent."""
+        """When the latest probe that a gateway answered was sent; `_since` is for the first.
+
+        Both are reset by any sign of the peer, so they span the time for which it has been silent.
+        """
         self._yields_until_ns = 0
 
     @property
     def rank(self) -> int:
-        """This node's rank as a contender. It is never 0, and never equal to that of the peer."""
+        """The number that decides which node proceeds if both try to take over; the higher wins.
+
+        It is derived from the priority and the name, is never 0, and never equals the peer's rank.
+        """
         roster = self._parts.roster
         priority = min(max(roster.me.priority, 0), _PRIORITY_MAX)
         is_first = roster.me.name < (roster.pair_peer or "")
@@ -566,9 +572,10 @@ class GatewayMode:
 
     @property
     def _is_contending(self) -> bool:
-        """Whether this node must keep broadcasting its claim, as its VIPs may not be up yet.
+        """Whether this node must keep broadcasting that it is taking over.
 
-        Services can delay the VIPs after the escalation.
+        The broadcasts hold the peer back until the VIPs answer. With managed services, the VIPs may
+        come up later than the guardian reports the takeover, so the broadcasts continue.
         """
         return not self._parts.guardian.is_on or self._parts.ctx.settings.has_services
 

@@ -38,11 +38,14 @@ GAP_NS: Final = 1 * SECOND
 """After a stall of this length, messages may be unread, so the wait for the peer restarts."""
 POLL_NS: Final = GAP_NS // 4
 PROBE_AGE_MAX_NS: Final = 3 * LONG_PROBE_NS
-"""The greatest age of a probe that found no VIP, if it is to justify fencing the peer."""
+"""The peer is fenced only if an ARP or NDP probe at most this old got no answer for the VIPs."""
 STUCK_NS: Final = 10 * SECOND
 """The least wait before fencing a peer that reports a failed stop, which may only be slow."""
 PORT_BLOCKED_NS: Final = 60 * SECOND
-"""Spanning tree may block a switch port for 50 s after its carrier has returned."""
+"""How long a node refrains from fencing a silent peer after its own link has changed state.
+
+Spanning tree may block a switch port for 50 s after its carrier has returned.
+"""
 PAUSE_MIN_NS: Final = 1 * SECOND
 PAUSE_MAX_NS: Final = 30 * SECOND
 CONFIRMED_OFF: Final = (VoteSource.FENCE, VoteSource.OPERATOR)
@@ -69,7 +72,7 @@ class FenceTakeover:
         self._retry_ns = 0
         self._pause_ns = PAUSE_MIN_NS
         self._is_unanswered = False
-        """The runner has not reported the end of the latest request for a power-off."""
+        """True until the process that runs the fence agent answers the last power-off request."""
         self._busy_until_ns = 0
         self._settled_no = -1
         """Fence requests up to this number are ignored, as the peer was confirmed to be off."""

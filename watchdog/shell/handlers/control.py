@@ -91,7 +91,10 @@ class Subscribers:
         listing: Callable[[], dict[str, object]],
         cluster_view: Callable[[str], ClusterView],
     ) -> None:
-        """`listing` builds the full node list; `summary` is a cheap extract to detect changes.
+        """Store the callbacks that supply the data for the clients.
+
+        `listing` builds the full node list. `summary` is much cheaper, and is used to detect
+        whether that list has changed.
 
         `cluster_view` returns the view for the resource manager with the given name.
         """

@@ -136,27 +136,30 @@ class DrillRun:
         self._hand_over = hand_over
         self._request = request
         self._body = self._before = body
-        """The latest status, and the one from before the latest move."""
+        """`_body` is the latest `status` reply; `_before` is the reply before the last move."""
         self._origin = body["coordinator"] or ""
         self._working = [self._origin]
         """The nodes on which the service has worked."""
         self._failed: set[str] = set()
         self._baseline: Answers = {}
         self._ports: dict[str, int] = {}
-        """The probe targets for the ports of the original coordinator."""
+        """Maps each port or URL that the original coordinator serves to its TCP port number."""
         self._routers = {rules.ROUTER}
-        """The probe target that tests the routers; empty if none answered before the first move."""
+        """The name of the router test, as a set. It is empty if that test is skipped.
+
+        The test is skipped if no router answered even the original coordinator.
+        """
         self._lost: dict[rules.Endpoint, str] = {}
         self._gaps: list[str] = []
         self._round = 0
         self._moved_s = self._move_timeout_s = 0.0
         self._failed_s: float | None = None
-        """When the move to the first node that failed began."""
+        """The start time of the first failed move, from which the total outage is measured."""
         self.targets, skipped = rules.standbys(body, request.nodes)
         self.polled_s = _now_s()
         self.is_cancelled = False
         self.tested = 0, ""
-        """The number of the operator's last completed test, and its error."""
+        """The number of the last finished run of the `--test` command, and its error or ""."""
         self.report: DrillReport = {
             "id": 1 + secrets.randbits(48),
             "result": DrillResult.RUNNING,
@@ -192,7 +195,7 @@ class DrillRun:
             report["result"], report["coordinator"] = result, self._body["coordinator"]
 
     async def _begin(self) -> None:
-        """Exclude other drills, and find out what the original coordinator serves."""
+        """Check that no other drill runs, and record what the original coordinator serves."""
         own = (await self._exchange()).get(self._origin)
         drills = rules.running(self._cluster.core()["nodes"])
         rivals = [name for name, fact in drills.items() if fact["id"] != self.report["id"]]
@@ -369,7 +372,11 @@ class DrillRun:
         return None
 
     async def _run_test(self, name: str) -> DrillFailure | None:
-        """Have the command run the operator's test, which the daemon must not run itself."""
+        """Have the CLI run the operator's `--test` command, and return its failure, if any.
+
+        The daemon must not run a program that a client names. It only raises a counter in the
+        report, and waits until the polling CLI sends the result.
+        """
         self.report["test"] += self._request.has_test
         while self.tested[0] != self.report["test"]:
             await self._poll()
@@ -395,7 +402,7 @@ class DrillRun:
         return None
 
     async def _hold(self, move: DrillMove, own: SelfReport | None) -> None:
-        """Stay long enough to notice a service that dies soon after its start."""
+        """Watch the new coordinator for a while, to notice a service that dies after its start."""
         name, began_s = move["to"], _now_s()
         needed_s = own["hold_s"] + 2 * RETRY_S if own and own["hold_s"] else 0
         hold_s = self._request.hold_ms / 1000 or min(max(HOLD_MIN_S, needed_s), HOLD_MAX_S)
@@ -522,9 +529,10 @@ class DrillRun:
     async def _exchange(
         self, node: str = "", found: NodeFailure | None = None, *, probes: bool = False
     ) -> dict[str, SelfReport]:
-        """Send a request to all nodes, and wait for the replies of those that support drills.
+        """Send a request to all nodes, and wait for the replies of the nodes that support drills.
 
-        It asks for `probes`, or announces that `node` has passed or, with `found`, has failed.
+        With `probes`, the nodes probe the service. With `node`, the request announces that node's
+        result: `found` is its failure, or None if it has passed.
         """
         self._round += 1
         fact: DrillFact = {

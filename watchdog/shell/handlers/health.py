@@ -11,6 +11,9 @@ quorumdog. A check that watches a service notices its restart before the service
 would move the VIPs. So when the checks get worse, the runner is asked first. Their previous result
 stays in effect for as long as it reports a restart. A runner that does not answer delays it by a
 second.
+
+The *lifecheck* is the built-in health-check process. The two *resource managers* are the *keeper*,
+which runs PostgreSQL, and the *service runner*, which runs the other services.
 """
 
 import asyncio
@@ -73,16 +76,20 @@ MACHINE_PROBES: Final = frozenset({"ping", "disk", "load", "memory"})
 
 
 def recovery_ms(node: NodePlan) -> int:
-    """Return how long the checks may need to notice that a service is back; 0 if none watch one."""
+    """Return how long the health checks may need to notice that a restarted service works again.
+
+    Return 0 if this node manages no service, or if its checks only test the machine.
+    """
     probes = [x for check in node.lifecheck.checks for x in check.probes] if node.services else []
     times = (x.rises * (x.every_ms + x.timeout_ms) for x in probes if x.kind not in MACHINE_PROBES)
     return max(times, default=0)
 
 
 class CheckGrace:
-    """Filters the results of the health checks.
+    """Delays the failure of health checks while a service is being restarted.
 
-    `ask` asks the service runner whether a service is being restarted; None if there is no runner.
+    `ask` asks the service runner whether a restart is in progress. It returns a future for the
+    answer, or None if no service runner is available.
     """
 
     def __init__(self, ask: Callable[[], asyncio.Future[Answer] | None]) -> None:
@@ -159,7 +166,7 @@ FRESH_S: Final = 0.1
 """How long check results are cached, so that polling `status` does not load the checker."""
 CHANGE_S: Final = 3.0
 RUNNER_WAIT_S: Final = 1.5
-"""How long a service command waits for a runner that is still starting."""
+"""How long a `quorumdog service` command waits for the service manager process to start."""
 START_S: Final = 10.0
 """Grace period after start-up during which a missing health-check process causes no warning."""
 MANAGER_SILENT_S: Final = 8.0
@@ -185,7 +192,7 @@ class HealthClient:
     reason: str = ""
     """The reason that this client gave for the health that it reported for the local node."""
     last: Report | None = None
-    """This client's last full health report; None once it has sent a single-node `inform`."""
+    """This client's last report on all nodes; None if an `inform` request has amended it since."""
     non_members: frozenset[str] = frozenset()
     """The names in this client's last report that are not cluster members."""
     is_current: bool = False
@@ -242,7 +249,7 @@ class HealthRegistry:
         self._publish_checks()
 
     def _publish_checks(self) -> None:
-        """Tell the peers the verdict of each check, if one has changed."""
+        """Send the results of the health checks to the peers, if any result has changed."""
         is_silent = self._has_builtin_reported and not (self._builtin and self._builtin.is_current)
         fact = checks_fact(self._plan.node.lifecheck, self.details, is_silent=is_silent)
         if fact != self._checks_fact:
@@ -417,7 +424,10 @@ class HealthRegistry:
         source.timer = loop.call_later(valid_ms / 1000, self._withdraw, source, why)
 
     def inform(self, client: Client, inform: Inform) -> Reply:
-        """Record a node as dead or alive; if the client is registered, until it disconnects."""
+        """Record a client's report that a node is dead or alive.
+
+        The report of a registered client is withdrawn when that client disconnects.
+        """
         if error := unknown_node_error(inform.node, self._names):
             return bad(error)
         if self._inbox.is_crowded:

@@ -31,7 +31,7 @@ from watchdog.status.two_node import ISOLATED_HINT
 from watchdog.timing import clock
 
 PAGE_TIMEOUT_S: Final = 0.45
-"""Timeout for reading one page of history; a little shorter than the requesting node's."""
+"""The timeout for reading a page of history. It is below ANSWER_S, so the error arrives in time."""
 BUSY: Final = "its history process did not answer in time (busy CPU or slow disk): try again"
 NOT_THERE: Final = "its process is not running: restart the daemon"
 

@@ -141,7 +141,10 @@ class KeyHandler:
         core: Callable[[], CoreStatus],
         log: LogWriter,
     ) -> None:
-        """`rekey` installs new keys for UDP messages; `core` returns the election state."""
+        """Store the collaborators.
+
+        `rekey` installs new keys for UDP messages, and `core` returns the election state.
+        """
         self._store = store
         self._peers = peers
         self._send = send
@@ -153,7 +156,7 @@ class KeyHandler:
         self._saved = store.configured.number
         """Identifies the key that is in `authkey_file`."""
         self.on_saved: Callable[[int], None] = lambda _: None
-        """Called with the key's number after `quorumdog key save` has written the file."""
+        """Called with the key's 64-bit ID after `quorumdog key save` has written the key file."""
         self._seen_in_use: bytes | None = None
         self._awaited: list[str] = []
         self._wake = asyncio.Event()

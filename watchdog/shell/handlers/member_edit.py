@@ -51,11 +51,15 @@ class MemberTable:
             return 0
         if self.tie_breaker is None:
             return row.weight
+        # With all weights doubled, the extra 1 decides a tie and changes no other majority.
         return 2 * row.weight + (row.name == self.tie_breaker)
 
 
 def table_of(entries: MemberEntries, plan: Plan) -> MemberTable:
-    """Convert a stored member list to its [nodes] form, restoring the weight of revoked votes."""
+    """Convert a stored member list to the form that it has in the [nodes] table.
+
+    A member whose vote was revoked is stored with weight 0, and gets its configured weight back.
+    """
     configured = {member.name: member.weight for member in in_file(plan)}
     least = min(entry.weight for entry in entries if entry.weight)
     weights = {entry.name: entry.weight or configured.get(entry.name, least) for entry in entries}

@@ -108,7 +108,7 @@ class ReloadHandler:
         self.last: dict[str, Any] | None = None
         """The outcome of the last reload, or None if there has been none."""
         self.has_gate = False
-        """Whether the nftables VIP filter was in use after the last reload; it needs a VIP."""
+        """Whether the last reload reported nftables rules that block the VIPs without a lease."""
         if feed is not None:
             feed.on_outcome = self._on_outcome
 

@@ -49,7 +49,10 @@ class ResourceRegistry:
         self._inbox = inbox
         self.keeper = KEEPER if node.postgresql else None
         self.runner = (RUNNER if self.keeper else KEEPER) if node.has_runner else None
-        """The client names of the PostgreSQL and service managers; None for an absent manager."""
+        """The names under which the PostgreSQL manager and the service manager register.
+
+        A name is None if this node has no such manager. A node's only manager is always KEEPER.
+        """
         self.server: dict[str, object] = {}
         """The PostgreSQL server's state as its manager last reported it, for `status`."""
         self.services: object = None

@@ -1,8 +1,12 @@
-"""Turns the guardian's reports on external addresses into facts, alarms and log events.
+"""Publishes the state of the external addresses to the peers, as alarms and in the log.
+
+An external address, such as a cloud's floating IP, is moved by calling a provider's API. The
+privileged (guardian) process makes those calls and reports the results here. An address has
+*arrived* when it is routed to the coordinator. An *epoch* is one period as coordinator.
 
 All nodes also pass on where each address was last seen. If that node is elected again while the
 provider's API is down, as after a restart of its daemon, the address counts as arrived. This
-affects only what is reported: the guardian keeps claiming until the provider confirms it.
+affects only what is reported: the guardian repeats its request until the provider confirms it.
 """
 
 from collections.abc import Callable, Iterable
@@ -27,10 +31,16 @@ class ExternalMonitor:
         self._addresses: dict[str, str] = {}
         self._rows: dict[str, AddressRow] = {}
         self._early: dict[str, ExternalState] = {}
-        """Reports on addresses of a reloaded configuration that has not reached this process."""
+        """Reports on unknown addresses, kept until the next configuration arrives.
+
+        After a reload, the guardian may report on a new address before this process knows it.
+        """
         self._added: set[str] = set()
-        """The addresses that a reload has added, until they arrive or the next epoch begins. They
-        belong to no move, and a mistake in them must not take a serving node out of service."""
+        """The addresses that a reload added while this node served, and that have not arrived yet.
+
+        Until the next election, the node counts as ready without them. Otherwise a mistake in a new
+        address would take a working node out of service.
+        """
         self._epoch = 0
         self._has_served = False
         self._was_complete = False
@@ -40,7 +50,7 @@ class ExternalMonitor:
 
     @property
     def is_interrupted(self) -> bool:
-        """True if all addresses have arrived in this epoch, and one is missing again."""
+        """True if this coordinator once had all its external addresses, but now lacks some."""
         return self._has_served and not self._was_complete
 
     def apply_plan(self, plan: Plan, *, is_serving: bool) -> None:

@@ -17,7 +17,7 @@ from watchdog.system import executables
 
 POLL_S: Final = 30.0
 HOOK: Final = "hook."
-"""Prefix of a hook's name among the digests of the configuration."""
+"""The name prefix that distinguishes a hook's digest from the digests of configuration tables."""
 
 
 def hooks_of(plan: Plan) -> dict[str, tuple[str, ...]]:

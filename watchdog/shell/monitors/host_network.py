@@ -45,18 +45,26 @@ ENTRIES_MAX: Final = 1000
 GET_ROUTE: Final = 26
 GET_RULE: Final = 34
 _HEADER: Final = struct.Struct("=xBBxBBxBI")
-"""rtmsg or fib_rule_hdr: destination and source length, table, protocol, type or action, flags."""
+"""The header of a netlink route (struct rtmsg) or policy rule (struct fib_rule_hdr).
+
+The fields are the prefix lengths of destination and source, the table, the protocol, the route's
+type or the rule's action, and the flags.
+"""
 _DESTINATION, _SOURCE, _INTERFACE, _GATEWAY, _METRIC, _TABLE = 1, 2, 4, 5, 6, 15
 _SUPPRESS_PREFIX: Final = 14
 _SELECTORS: Final = frozenset({1, 3, 10, 12, 17, 19, 20, 22, 23, 24})
-"""The rule attributes for destination, interfaces, mark, tunnel, VRF, user, protocol and ports."""
+"""The FRA_* attributes by which a policy rule matches on more than the source address.
+
+They select by destination, interface, mark, tunnel, VRF, user, protocol or port. Rules with any of
+them are ignored.
+"""
 _UNICAST: Final = 1
 _TO_TABLE: Final = 1
 _DISCARDING: Final = (6, 7, 8)
-"""The route types and rule actions blackhole, unreachable and prohibit."""
+"""The route types and rule actions that drop a packet: blackhole, unreachable and prohibit."""
 _THROW: Final = 9
 _CONFIGURED: Final = (2, 3, 4, 9, 16)
-"""The protocols kernel, boot, static, ra and dhcp, as opposed to those of routing daemons."""
+"""The RTPROT_* origins of routes that no routing daemon made: kernel, boot, static, ra and dhcp."""
 _CLONED: Final = 0x200
 _INVERTED: Final = 0x2
 _SOL_NETLINK: Final = 270
@@ -66,7 +74,7 @@ _STRICT_CHECK: Final = 12
 class Route(NamedTuple):
     destination: Network
     interface: int = 0
-    """0 if the route has several next hops, or none."""
+    """The index of the outgoing interface; 0 if the route has several next hops, or none."""
     gateway: str = ""
     metric: int = 0
     table: int = MAIN
@@ -81,7 +89,7 @@ class Route(NamedTuple):
 class Rule(NamedTuple):
     source: Network
     table: int
-    """0 if the rule discards the packet."""
+    """The routing table that the rule selects; 0 if the rule discards the packet."""
     prefix_min: int = 0
 
 
@@ -149,7 +157,7 @@ def _network(family: int, packed: bytes | None, length: int) -> Network:
 
 
 class VipRouting:
-    """The routing of packets from `vip`, as it is once that address is on `interface`."""
+    """Predicts how this host would route packets from `vip` if it had that VIP on `interface`."""
 
     def __init__(
         self, routes: Iterable[Route], rules: list[Rule], vip: str, prefix: int, interface: int
@@ -162,7 +170,7 @@ class VipRouting:
         self._rules = [rule for rule in rules if self.vip in rule.source] or [Rule(subnet, MAIN)]
 
     def lookup(self, destination: Network) -> Route | None:
-        """Return the route for `destination` as a whole; None if packets would be discarded."""
+        """Return the route that covers the whole network `destination`; None if unroutable."""
         covering = [
             route
             for route in self.routes
@@ -182,12 +190,17 @@ class VipRouting:
 PERIOD_S: Final = 10.0
 RETRY_S: Final = 1.0
 START_S: Final = 0.02
-"""The delay of the first inspection; short, so that it precedes any takeover and its hooks."""
+"""The delay before the routes are first read.
+
+It is short, so that they are seen before this node takes over and its hooks change them.
+"""
 DOUBT_MISSES: Final = 2
 SILENT_MISSES: Final = 6
-"""Unanswered requests after which a neighbour counts as silent.
+"""The number of unanswered ARP or NDP requests after which a neighbour is reported as silent.
 
-The peers start to ask at DOUBT_MISSES, so by then none still lists a failed router as answering.
+After DOUBT_MISSES, the neighbour is no longer reported as answering, which makes the peers probe
+too. The remaining requests give them time to notice a failed router, so that it is not blamed on
+this node.
 """
 RETRIES_MAX: Final = 60
 LINKS_MAX: Final = 16
@@ -195,13 +208,17 @@ ROUTES_MAX: Final = 6
 ROUTERS_MAX: Final = 2
 MEMBERS_MAX: Final = 8
 REQUEST_GAP_S: Final = 0.5
-"""Switches that inspect ARP limit its rate, so each further group of requests waits this long."""
+"""The pause after every GROUP requests, because switches that inspect ARP limit its rate."""
 GROUP: Final = 2
 GUEST_INTERFACES: Final = (
     *("docker", "br-", "podman", "cni", "cali", "cilium", "flannel", "kube"),
     *("virbr", "lxc", "lxd", "incus", "tailscale"),
 )
-"""The programs that create interfaces with these prefixes turn forwarding on for themselves."""
+"""The name prefixes of interfaces for containers, virtual machines and VPNs.
+
+Such software turns on IP forwarding for itself, so forwarding does not show that the host is a
+router for the clients of the VIPs.
+"""
 _ARP_IGNORE_SUBNET: Final = 2
 _ARP_IGNORE_ALL: Final = 8
 
@@ -277,9 +294,11 @@ class HostNetworkMonitor:
                         await self._changed.wait()
 
     def _is_covered(self, probe: ProbeNeighbour) -> bool:
-        """Return whether `probe` can be skipped: it is for the coordinator, which last answered.
+        """Return whether `probe` is for the coordinator, and was answered the last time.
 
-        It keeps asking for this node, and this node for its VIPs. A doubt of either wakes `run`.
+        Such a probe need not be repeated periodically, because the path is tested anyway: the
+        coordinator probes this node, and this node probes the VIPs. If either test fails, `run`
+        wakes up and sends all probes.
         """
         links = self._peers.get(self._summary().coordinator or "", {}).values()
         has_answered = probe in self._answered and not self._misses[probe]
@@ -305,7 +324,7 @@ class HostNetworkMonitor:
         self._dumps = dumps
 
     def sample(self) -> None:
-        """Inspect the host, select the neighbours to ask, and publish what has changed."""
+        """Read the interface settings, choose the neighbours to probe, and publish any change."""
         plan, interfaces, summary = self._plan(), self._interfaces(), self._summary()
         if not interfaces.is_complete:
             return
@@ -343,7 +362,7 @@ class HostNetworkMonitor:
     def _describe(
         self, link: LinkFact, routing: VipRouting | None, index: int, summary: StatusSummary
     ) -> list[ProbeNeighbour]:
-        """Complete `link` with its routes and neighbours, and return the requests for those."""
+        """Add routes and neighbours to `link`. Return the ARP or NDP probes for the neighbours."""
         plan, vip, interfaces = self._plan(), link["vip"], self._interfaces()
         leader, states = (
             summary.coordinator or "",
@@ -394,7 +413,7 @@ class HostNetworkMonitor:
 
 @lru_cache(maxsize=1)
 def _first_vips(vips: tuple[VipPlan, ...]) -> list[VipPlan]:
-    """Return the lowest VIP of each interface and family."""
+    """Return one VIP to represent each interface and address family: the one that sorts first."""
     ordered = sorted(vips, key=lambda vip: vip.address, reverse=True)
     return [*{(vip.interface, vip.family): vip for vip in ordered}.values()][::-1]
 
@@ -403,7 +422,7 @@ def _first_vips(vips: tuple[VipPlan, ...]) -> list[VipPlan]:
 
 
 def _inspect(vip: VipPlan, index: int, interfaces: Interfaces, plan: Plan) -> LinkFact:
-    """Return the settings of a link. Its MTU is 0 if the address family is turned off there."""
+    """Return the settings of the interface of `vip`. The MTU is 0 if an IPv6 VIP lacks IPv6."""
     name, vips = interfaces.names[index], {one.address for one in plan.vips}
     own = [
         address
@@ -444,7 +463,10 @@ def _setting(family: int, scope: str, name: str) -> int:
 
 
 def _is_router(family: int, interfaces: Interfaces, plan: Plan) -> bool:
-    """Return whether a host with forwarding turned on needs it for the clients of its VIPs."""
+    """Return whether this host seems to route traffic for the clients of its VIPs.
+
+    The signs are VIPs on several interfaces, or packets that it has forwarded.
+    """
     served = {vip.interface for vip in plan.vips if vip.family == family}
     if any(name.startswith(GUEST_INTERFACES) for name in {*interfaces.names.values()} - served):
         return False
@@ -505,7 +527,7 @@ def _add_routes(link: LinkFact, routing: VipRouting, index: int, members: Collec
 def _client_routes(
     routing: VipRouting, index: int, members: Collection[str]
 ) -> Iterator[tuple[str, str]]:
-    """Yield the destinations in which clients may be, the widest first, with their next hops."""
+    """Yield (network, next hop) for the routes that may lead to clients, shortest prefix first."""
     wanted = {
         route.destination
         for route in routing.routes

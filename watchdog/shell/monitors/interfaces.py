@@ -95,7 +95,10 @@ class Interfaces:
         """Maps each address to whether it failed duplicate address detection."""
         self.done = 0
         self.revision = 0
-        """Counts the messages, except those that only renew a known address."""
+        """A counter by which callers detect changes.
+
+        Every netlink message increments it, unless it only renews the lifetime of a known address.
+        """
         self.has_failed = False
         """Whether a dump failed or was interrupted, which leaves the state incomplete."""
 
@@ -174,7 +177,10 @@ class Interfaces:
         return self._names
 
     def check_any_address(self, version: int) -> tuple[bool, str]:
-        """Return (usable, reason) for any IPv4 or IPv6 address except loopback and link-local."""
+        """Return whether this host has a usable address of IP version `version`, and the reason.
+
+        Loopback and link-local addresses do not count.
+        """
         parsed = (ipaddress.ip_address(entry.address) for entry in self._addresses if entry.address)
         results = (
             self.check_address(str(address))

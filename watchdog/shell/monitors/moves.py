@@ -2,6 +2,8 @@
 
 The former coordinator sends the reason when it gives up its lease. If no such message arrived, this
 node only knows that the former coordinator became unreachable.
+
+An *epoch* identifies one period as coordinator: it is the election term in which the period began.
 """
 
 from collections.abc import Callable
@@ -25,13 +27,13 @@ class LastMove:
 
 @dataclass(frozen=True, slots=True)
 class TenureEnd:
-    """This node has stopped following `coordinator`, which was elected in `epoch`."""
+    """The end of the period in which `coordinator` led the cluster, as this node saw it."""
 
     coordinator: str
     epoch: int
     reason: Reason
     had_vips: bool | None
-    """Whether it ever held the VIPs; None if it has not reported that."""
+    """Whether the coordinator held the VIPs in that period; None if it has not reported that."""
 
 
 class MoveTracker:
@@ -47,7 +49,10 @@ class MoveTracker:
         self._beacons: dict[str, Beacon] = {}
         self._release: Release | None = None
         self._old_end: object = None
-        """The last resignation before the current coordinator, whose reason must not be reused."""
+        """The election's record of why the previous coordinator stepped down.
+
+        It is kept so that this old reason is not mistaken for the reason of the next change.
+        """
 
     def observe(self, peer: str, message: Message) -> None:
         """Remember each peer's last heartbeat, and the coordinator's message of resignation.
@@ -71,9 +76,10 @@ class MoveTracker:
         return last is not None and last.tenure.inc == tenure.inc and last.tenure.no > tenure.no
 
     def confirmed(self, followed: str | None, local: str) -> str | None:
-        """Return `followed` if it is known to have won its election; otherwise None.
+        """Return `followed`, the node that this node supports, if it has won; otherwise None.
 
-        A voter also follows a mere candidate, so a peer counts only once it has sent a heartbeat.
+        A node supports a candidate as soon as it has voted for it. So a peer counts as the winner
+        only once it has sent a heartbeat. `local` is the name of this node.
         """
         return followed if followed == local or followed in self._beacons else None
 
@@ -85,7 +91,10 @@ class MoveTracker:
         return coordinator != self.coordinator or (beacon is not None and beacon.epoch > self.epoch)
 
     def ended(self, core: CoreStatus) -> TenureEnd | None:
-        """Return the leadership that `core` shows to have ended, if any. Call before `update`."""
+        """Describe how the last known coordinator lost its role; return None if it has not.
+
+        `core` is the current election state. Call this before `update`, which forgets the details.
+        """
         former = self.coordinator
         if former is None or not self._is_following or not self.is_outdated(core["coordinator"]):
             return None

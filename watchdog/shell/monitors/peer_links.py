@@ -1,19 +1,21 @@
 """Watches the links to the peers for faults that the election itself cannot see.
 
-`CloneMonitor` raises an alarm while a node and its clone both run; restarts this one if the clone
-is gone.
+`CloneMonitor` raises an alarm while two instances of a node run, such as a cloned virtual machine
+and its original. If the peers refuse this process because of a clone that is now gone, it restarts
+the process.
 
 `RttMonitor` warns if round-trip times to the peers are too long for the configured timing. The
 kernel tracks each connection's recent minimum RTT. It must exceed the limit in two consecutive
 polls, because the first packets of a connection are slow on a busy host.
 
-`StrandedMonitor` gives up the second link of a coordinator that can neither serve nor hand over.
-The second link renews the lease of a coordinator that has lost the clients' network. A handover is
-then impossible if the only successor has no second link, or if replication used the lost network,
-so that no standby has all data. In that case the node stops using the second link until the first
-is back. To the cluster this is an ordinary partition, and the rules for a failover apply.
+`StrandedMonitor` handles a coordinator that has lost the clients' network, but still renews its
+lease over a second network link. Normally it hands over. That is impossible if the only successor
+has no second link, or if replication used the lost network, so that no standby has all data. The
+coordinator is then *stranded*, and stops using the second link until the first is back. To the
+cluster this is an ordinary partition, and the rules for a failover apply.
 
-The coordinator of a pair is a quorum alone, so it first resigns and passes on the deciding vote.
+In a two-node cluster, the coordinator would keep its quorum in that partition. So it first resigns,
+which passes the right to lead alone to its peer.
 """
 
 import asyncio
@@ -48,7 +50,10 @@ class CloneMonitor:
         now_ns: Callable[[], int],
         restart: Callable[[], None],
     ) -> None:
-        """`restart` is called repeatedly while this process should be replaced by a new one."""
+        """Watch the connections of the local node `node`.
+
+        `restart` is called repeatedly while this process should be replaced by a new process.
+        """
         self._node = node
         self._peers = peers
         self._inbox = inbox
@@ -118,7 +123,10 @@ def _least(now_ms: float | None, last_ms: float | None) -> float | None:
 POLL_S: Final = 0.5
 RESIGN_POLL_S: Final = 0.05
 PATIENCE_NS: Final = 5 * SECOND
-"""How long, beyond one lease, a planned handover may take to begin."""
+"""How long a coordinator that cannot serve waits for a handover before it forces a failover.
+
+The duration of one lease is added to this time.
+"""
 
 
 def has_replication(plan: Plan) -> bool:
@@ -130,9 +138,11 @@ def has_replication(plan: Plan) -> bool:
 def is_stranded(
     core: CoreStatus, node: str, cut_off: Collection[str], *, is_replicated: bool
 ) -> bool:
-    """Return whether `node` leads but cannot serve, and a handover to a better node may not work.
+    """Return whether `node` is a coordinator that cannot serve, and may be unable to hand over.
 
-    `cut_off` are the peers that it reaches over the second link alone.
+    `cut_off` has the peers that it reaches only over the second link. A handover is in doubt if
+    such a peer could serve but needs replicated data, or if it hears a possible successor that
+    `node` cannot reach.
     """
     rows = {row["name"]: row for row in core["nodes"]}
     is_paused = any(entry.kind == PAUSE for entry in core["planned_work"])
@@ -164,7 +174,10 @@ def _can_serve(row: CoreNodeStatus) -> bool:
 
 
 class StrandedMonitor:
-    """Suspends and resumes the second links. It polls only while a link is faulty."""
+    """Forces a failover by closing the second links if this coordinator cannot hand over.
+
+    It reopens them when the first link is back, and polls only while a link is faulty.
+    """
 
     def __init__(
         self,
@@ -208,7 +221,11 @@ class StrandedMonitor:
         return is_stranded(self._core(), plan.node.name, cut_off, is_replicated=is_replicated)
 
     async def _pass_vote(self) -> bool:
-        """Resign if this is a pair. Return whether this node can now be cut off from its peers."""
+        """In a two-node cluster, resign so that the peer may lead alone.
+
+        Return False if this node is still the coordinator after that attempt. In a larger cluster,
+        do nothing and return True.
+        """
         if not _is_pair(self._core()):
             return True
         self._inbox.put_local(Stranded())

@@ -24,12 +24,12 @@ from watchdog.timing.instant import MS
 
 PERIOD_S: Final = 5.0
 RETRY_S: Final = 1.0
-"""The interval while a result needs confirmation, or while a failure lasts."""
+"""The shorter interval between tests that applies while a problem is suspected or present."""
 HUNG_RETRIES: Final = 6
 """The disk counts as hung if a test is still running after this many retry intervals."""
 SLOW_MS: Final = 100
 SLOW_SAMPLES: Final = 3
-"""How many consecutive flushes must be slow. A single one is normal on a busy machine."""
+"""How many flushes in a row must be slow for a warning. One slow flush is normal under load."""
 MANAGER_TEXTS: Final = {
     FailoverCode.KEEPER_DOWN: "the keeper process is not running or hangs",
     FailoverCode.RUNNER_DOWN: "the service runner is not running or hangs",
@@ -37,7 +37,10 @@ MANAGER_TEXTS: Final = {
 BLOCK_SIZE: Final = 512
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 BAD_PATH: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.EISDIR)
-"""Errors that affect only a new process, because this one keeps the state file open."""
+"""The errors which mean that the state file cannot be opened by its path.
+
+The running process keeps the file open, so they matter only after a restart.
+"""
 DISK_ERRORS: Final = (errno.EIO, errno.EROFS, errno.EPERM, errno.ESTALE, errno.EUCLEAN)
 
 
@@ -56,7 +59,7 @@ class DiskProbe:
         self._directory = directory
         self._disk = disk
         self._fd: int | None = None
-        """A nameless file, which needs no space once it is written and leaves nothing behind."""
+        """The descriptor of the unlinked test file. It stays open, so tests need no new space."""
 
     def sample(self, *, writes: bool) -> DiskSample:
         found = self._inspect()
@@ -106,7 +109,7 @@ class DiskProbe:
 
 
 def _open_nameless(directory: Path) -> int:
-    """Create a file without a name. `tempfile` would load `shutil` and three compressors."""
+    """Create an unlinked file. The `tempfile` module is avoided, as its imports cost memory."""
     try:
         return os.open(directory, os.O_RDWR | os.O_TMPFILE, 0o600)
     except OSError as error:
@@ -124,7 +127,7 @@ def _failure(code: FailoverCode, path: Path, error: OSError) -> DiskSample:
 
 
 class SelfTestHistory:
-    """Turns consecutive test results into findings, and ignores short disturbances. No I/O."""
+    """Derives the problems to report from successive tests, ignoring brief ones. No I/O."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -149,9 +152,10 @@ class SelfTestHistory:
         self.sampled(DiskSample(FailoverCode.DISK_HUNG, text))
 
     def managers_seen(self, overdue: list[FailoverCode]) -> None:
-        """Record which resource managers are late with their report.
+        """Record which resource managers are late with their periodic report.
 
-        One counts as missing only the second time in a row, because this process may have stalled.
+        A manager counts as missing only if it is late in two calls in a row. The first time, this
+        process may have stalled and not yet have read the report.
         """
         self._missing = [code for code in overdue if code in self._overdue]
         self._overdue = overdue

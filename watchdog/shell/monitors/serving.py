@@ -1,10 +1,14 @@
-"""Records when each node last served successfully, and whether this one has failed a drill.
+"""Records when each node last served clients, and takes this node's part in a drill.
 
-A coordinator serves once it has been ready for `PROVEN_S` without an outage; during a drill, once
-it has passed. All nodes keep the times of all nodes and merge them, and only standbys store them:
-a process cannot exit while a thread waits for a disk, and a late exit delays a failover.
+A *drill* (`quorumdog drill`) moves the service to each standby in turn to test it. Every node
+answers the drill's requests for probes, and remembers whether it has failed the drill itself.
 
-Every node answers a running drill, and the coordinator tells its core which successors would fail.
+A coordinator counts as serving once it has been ready for `PROVEN_S` without an outage, or has
+passed a drill. The nodes exchange these times. Only standbys write them to disk periodically: a
+process cannot exit while a thread waits for a disk, and a coordinator's late exit delays a
+failover.
+
+On the coordinator, this module also tells the election which standbys would fail as successors.
 """
 
 import asyncio
@@ -45,9 +49,12 @@ STANDBY_IDLE_S: Final = 60.0
 GAP_S: Final = 0.5
 DRILL_GAP_S: Final = 0.05
 SAVE_S: Final = 600
-"""How often the time of a node that keeps serving is stored."""
+"""The interval at which a standby writes to disk that the coordinator is still serving."""
 AHEAD_MAX_S: Final = 60
-"""How far in the future a peer's timestamp may be. A wrong one would outrank all later ones."""
+"""A timestamp that is further in the future than this is ignored.
+
+The latest timestamp of a node wins, so a value from a wrong clock would hide all correct values.
+"""
 HOST_PORTS: Final = (22, 111, 5355, 9100)
 """Ports that a drill ignores unless bound to a VIP: SSH, rpcbind, LLMNR, the node exporter."""
 DYNAMIC_PORTS: Final = 32768
@@ -81,9 +88,12 @@ class ServingMonitor:
         self._writer: threading.Thread | None = None
         self._server: str | None = None
         self._ready_s: float | None = None
-        """Since when this node has led with everything started and no outage; otherwise None."""
+        """The time since which this node has been a ready coordinator with no outage, or None."""
         self._has_failed_here = False
-        """This node failed a drill and still leads. Merely staying does not clear the failure."""
+        """True if this node has failed a drill and has been the coordinator ever since.
+
+        The failure is then not cleared after PROVEN_S, because nothing shows that it was repaired.
+        """
         self._drill_id = 0
         self._answered: DrillFact | None = None
         self._results: dict[str, str] = {}
@@ -238,7 +248,10 @@ async def _probe_routers(plan: Plan, drill: DrillFact, core: CoreStatus) -> dict
 
 
 def _describe(plan: Plan, before: StatusReply, body: StatusReply) -> dict[str, object]:
-    """Return the coordinator's fields of a `SelfReport`."""
+    """Return what the coordinator tells a drill about itself: ports, timeouts and failures.
+
+    `before` is the `status` reply from before it took over, and `body` is the current reply.
+    """
     checks, managed = plan.node.lifecheck.checks, plan.node.services
     periods_ms = [one.start_delay_ms + one.every_ms for check in checks for one in check.probes]
     periods_ms += [min(m.every_ms for m in one.monitors) for one in managed if one.monitors]
@@ -273,7 +286,7 @@ def _now_s() -> int:
 
 
 def _encoded(fact: ServedFact) -> bytes:
-    """Encode the fact, without the oldest times if a large cluster has too many."""
+    """Encode when each node last served. The oldest times are dropped if the result is too long."""
     times = sorted(fact["times"].items(), key=lambda pair: pair[1])
     attempts = (facts.encode({**fact, "times": dict(times[at:])}) for at in range(len(times) + 1))
     return next(filter(None, attempts), b"")

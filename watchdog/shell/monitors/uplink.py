@@ -34,7 +34,10 @@ _GROUPS: Final = 0x1 | 0x10 | 0x100
 _READ_SIZE: Final = 65_536
 _READ_BURST: Final = 16
 _BUFFER_SIZE: Final = 1 << 20
-"""The size of the receive buffer; large, as each renewal causes a notification for every VIP."""
+"""The size of the netlink receive buffer.
+
+It is large because each lease renewal refreshes every VIP, and each refresh causes a notification.
+"""
 _ANSWER_S: Final = 2.0
 """Timeout for the link and address dumps, which normally take milliseconds."""
 _PAUSE_S: Final = 0.1
@@ -86,10 +89,13 @@ class InterfaceWatch:
         self._second_address = ""
         self._is_pair = False
         self._cluster_links: dict[str, set[int]] = {}
-        """The last known interfaces of each cluster address, which may vanish with the carrier."""
+        """Maps each of this node's cluster addresses to the interfaces that last had it.
+
+        They are remembered because an address may be removed when its interface loses the carrier.
+        """
         self._usable: tuple[bool, ...] = (True,)
         self.on_link_restored: Callable[[], None] = lambda: None
-        """Called when one of two links becomes usable again."""
+        """Called when a node with several networks regains one, so that it can redial its peers."""
         self.is_up = True
         self.why = "not checked yet"
 
@@ -122,7 +128,7 @@ class InterfaceWatch:
             self._evaluate_uplink()
 
     def use_second_address(self, address: str) -> None:
-        """Set the address of the second link, or "". One working link of the two is enough."""
+        """Also watch `address`, this node's address on a second cluster network; "" for none."""
         if address != self._second_address:
             self._second_address = address
             if self._interfaces.is_complete:

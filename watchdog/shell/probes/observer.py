@@ -1,10 +1,11 @@
-"""Probes VIPs once, and decides whether a missing answer means anything on this node.
+"""Probes the coordinator's VIPs from this node, and decides whether silence is a failure.
 
-It does if the same probe has succeeded before, or if the addresses show that this node should be on
-the VIP's network or have a route to it. Otherwise this node may be elsewhere by design, and the
-outcome is one of `UNVERIFIED`.
+Silence is a failure if the same probe has succeeded before, or if this node's addresses show that
+it should be on the VIP's network or have a route to it. Otherwise this node may be on another
+network by design, and the result is reported as unverified.
 
-An address is probed by ARP or NDP, which the guardian sends for `ResolverClient`.
+An address is probed by ARP or NDP. That needs privileges, so `ResolverClient` has the guardian
+process send the requests.
 
 `probe_service` connects to a service at a VIP as a client would, and leaves as few traces as
 possible. A port is probed without completing the TCP handshake: the last ACK is held back, and a
@@ -124,7 +125,11 @@ def offered_macs(attached: Sequence[Attachment], links: Sequence[Link]) -> dict[
 
 
 class ResolverClient:
-    """Has the guardian send ARP and NDP requests. `send` must give way to lease packets."""
+    """Asks the privileged (guardian) process to send ARP and NDP requests.
+
+    `send` passes a request on. It returns False while the guardian is busy, so that probes never
+    delay a lease renewal.
+    """
 
     def __init__(self, send: Callable[[ResolveAddress], bool]) -> None:
         self._send = send
@@ -168,7 +173,10 @@ DENIED: Final = (401, 403, 429)
 """HTTP errors with which a working server turns away only this client."""
 LOCAL_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL)
 _VALIDITY: Final = re.compile(rb"\x30\x1e\x17\x0d\d{12}Z\x17\x0d(\d{12})Z")
-"""The two dates of a certificate that ends before 2050, in DER (RFC 5280, 4.1.2.5)."""
+"""Matches the validity period in a DER certificate, and captures the expiry date.
+
+It matches only dates before 2050, which are encoded as UTCTime (RFC 5280, 4.1.2.5).
+"""
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 
 
@@ -230,10 +238,11 @@ async def probe_service(
 
 
 async def probe_router(vip: VipPlan, router: str, own_address: str) -> str:
-    """On the holder of `vip`, find out whether `router` sends the packets for it to this host.
+    """Test whether `router` delivers packets for `vip` to this host, which must hold that VIP.
 
-    Silence means nothing if `own_address` gets no answer either. That goes first, so that no ARP
-    request from the VIP corrects the router's entry.
+    The test connects to the router from `own_address`, and then from the VIP. If the first attempt
+    gets no answer, the result is inconclusive. It also resolves the router's MAC address; an ARP
+    request sent from the VIP would repair the stale entry that the test is looking for.
     """
     for source in filter(None, (own_address, vip.address)):
         outcome = await probe_service(vip._replace(address=router), ROUTER_PORT, source=source)
@@ -304,7 +313,10 @@ WAITS_MS: Final = (150, 500)
 
 
 class Survey(NamedTuple):
-    """What there is to probe under one coordinator. VIPs are identified by their position."""
+    """The VIPs to probe on the current coordinator, and the answers to expect (`offer`).
+
+    The methods identify a VIP by its index in `vips`.
+    """
 
     id: str
     coordinator: str
@@ -362,7 +374,10 @@ class Observer:
         self._served: set[tuple[VipPlan, str]] = set()
         """The (VIP, port or URL) pairs that have ever worked from this node."""
         self._is_routed: dict[tuple[str, int], bool] = {}
-        """By interface and family: the `is_routed` of the last request that was answered."""
+        """Which form of ARP or NDP request was last answered, by interface and address family.
+
+        The value is the request's `is_routed` flag. That form is tried first the next time.
+        """
 
     @property
     def has_reached_postgresql(self) -> bool:
@@ -399,7 +414,7 @@ class Observer:
         return await self._service(survey, vip, target)
 
     async def resolve(self, vip: VipPlan, wait_ms: int) -> set[str] | None:
-        """Send a single request for `vip`, in the form that was last answered."""
+        """Send one ARP or NDP request for `vip`. Return the MACs that answer; None if unsent."""
         is_routed = self._is_routed.get((vip.interface, vip.family), False)
         return await self._resolver.ask(vip.interface, vip.address, wait_ms, is_routed=is_routed)
 

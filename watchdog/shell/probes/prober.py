@@ -1,11 +1,13 @@
-"""Runs the periodic probes of the VIPs, and publishes the results or the coordinator's offer.
+"""Probes the VIPs periodically, and exchanges the results with the other nodes.
 
-A change of coordinator or of the VIPs abandons the running round and all results. When one node
-suspects a VIP, the others probe it at once, so that their results can be compared.
+The coordinator publishes an *offer*, which says what should answer at its VIPs. The other nodes
+probe a few VIPs in each *round*, and publish their results. A change of coordinator or of the VIPs
+discards all results. When a probe fails on one node, the others probe that VIP at once, so that
+their results can be compared.
 
 `OutageMeter` measures the outage of a planned move as the other nodes see it, for `quorumdog
-drill`. One node publishes a request as a fact. Every node then probes one target continuously until
-it answers under the next coordinator, and publishes the longest time between two answers.
+drill`. At the request of any node, every node probes one target continuously until it answers under
+the next coordinator, and publishes the longest time between two answers.
 """
 
 import asyncio
@@ -46,7 +48,7 @@ from watchdog.timing import clock
 PERIOD_S: Final = 7.0
 MANY_VIPS_PERIOD_S: Final = 2.0
 RETRY_S: Final = 1.0
-"""The pause between rounds while a VIP is suspected, and the shortest one."""
+"""The minimum pause between two rounds of probes. It applies while a probe is failing."""
 NEWS_DELAY_S: Final = 0.02
 """The delay before reacting to a change, so that probing does not slow down an election."""
 INTERFACES_MAX: Final = 3
@@ -90,7 +92,10 @@ class Prober:
         self._network: tuple[object, _LocalNetwork] | None = None
         self._history = ProbeHistory({})
         self._subject: object = None
-        """The offer, VIPs and probe settings of `_history`, which is reset when they change."""
+        """What the results in `_history` are about: the coordinator, VIPs and probe settings.
+
+        When this value changes, the results are discarded.
+        """
         self._suspected: set[ProbeKey] = set()
         """The probes that are failing on any node."""
         self._published = b""
@@ -102,7 +107,10 @@ class Prober:
         self.has_request = asyncio.Event()
         """Set when any node asks to measure the next move."""
         self._seen: dict[str, object] = {}
-        """The facts of each peer, and under "" the summary of this node, as last observed."""
+        """The data that each peer last published, by name, for detecting changes.
+
+        The key "" has the summary of this node's own election state.
+        """
         self.has_news = asyncio.Event()
         self._has_suspect = asyncio.Event()
 
@@ -119,7 +127,7 @@ class Prober:
                 rounds.cancel()
 
     def observe(self, event: Event, summary: StatusSummary) -> None:
-        """Wake up if a step of the core has changed the coordinator or any node's facts."""
+        """Wake `run` if `event` has changed the election state or any node's published data."""
         seen = self._seen | {"": summary}
         if isinstance(event, MessageReceived) and isinstance(event.message, Hello):
             seen[event.peer] = event.message.facts
@@ -290,7 +298,10 @@ class OutageMeter:
                     self._prober.report_outage(outage)
 
     async def _longest_gap(self, first: Survey) -> Outage | None:
-        """Sample the first target that works now. Return None if this node takes over."""
+        """Probe one working port or address throughout a move, and return its longest outage.
+
+        Return None if nothing answers beforehand, the VIPs change, or this node takes over.
+        """
         vip = min(first.probed, key=lambda vip: not first.configured(vip), default=None)
         if vip is None:
             return None

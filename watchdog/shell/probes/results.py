@@ -14,11 +14,18 @@ from watchdog.core.readiness.probes import (
 
 FAILURES_MIN: Final = 3
 FAILING_MIN_S: Final = 4.0
-"""A failure counts after this many attempts in a row, which span at least this time."""
+"""A probe counts as failed only after FAILURES_MIN failures in a row over at least this time."""
 RECOVERING_S: Final = 2.0
-"""After a recovery, the other observers get this long to see it, or they would seem at fault."""
+"""How long a probe that works again is still reported as changing.
+
+The other nodes need this time to see the recovery too. Otherwise their networks would be blamed.
+"""
 IN_TURN: Final = 4
-"""VIPs per round. Dynamic ARP inspection shuts a port down at 15 frames per second by default."""
+"""How many VIPs are probed at a time.
+
+The number is low because dynamic ARP inspection by default shuts a switch port down at 15 frames
+per second.
+"""
 
 
 class _Change(NamedTuple):
@@ -28,14 +35,17 @@ class _Change(NamedTuple):
 
 
 class ProbeHistory:
-    """The results under one coordinator. `interfaces` has the interface of each VIP to probe."""
+    """This node's probe results since the coordinator last changed.
+
+    `interfaces` maps the index of each VIP to probe to the name of its interface.
+    """
 
     def __init__(self, interfaces: Mapping[int, str]) -> None:
         self.results: Results = {}
         self.has_run = False
         self._interfaces = interfaces
         self._queue = list(interfaces)
-        """The VIP that was probed longest ago comes first."""
+        """The indexes of all VIPs to probe, beginning with the least recently probed."""
         self._changes: dict[ProbeKey, _Change] = {}
 
     @property
@@ -59,7 +69,7 @@ class ProbeHistory:
         return chosen
 
     def record(self, outcomes: Results, now_s: float) -> None:
-        """Store the outcomes of one round, which has all targets of its VIPs."""
+        """Store new probe results. They replace all earlier results for the same VIPs."""
         self.has_run = True
         probed = {key.vip for key in outcomes}
         repaired = {

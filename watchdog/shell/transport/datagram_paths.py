@@ -27,7 +27,10 @@ from watchdog.wire.transports import TWO_WAYS, Transport, TransportChoice, Trans
 FIRST_LINK: Final = 0
 SECOND_LINK: Final = 1
 LAG_MAX: Final = 1
-"""By how many rounds a working link may lag, as a round's two probes do not arrive together."""
+"""How many probes a link may be behind the other link and still count as working.
+
+The probes are sent over both links at the same time, but do not arrive at the same time.
+"""
 NOTHING_ARRIVES: Final = "nothing arrives from it"
 NOT_RECEIVED: Final = "it receives nothing from this node"
 
@@ -40,13 +43,13 @@ class LinkHealth:
     def __init__(self, reach_ns: int) -> None:
         self._reach_ns = reach_ns
         self.received = [0, 0]
-        """The peer's newest round on each link."""
+        """The highest probe number that has arrived from the peer on each of the two links."""
         self._acknowledged = [0, 0]
         self._answered_ns: int | None = None
 
     @property
     def is_supported(self) -> bool:
-        """Whether the peer has sent a probe. Earlier versions log one as an invalid datagram."""
+        """Whether the peer has sent a link probe, which shows that its version supports them."""
         return any(self.received)
 
     def arrived(self, probe: LinkProbe, now_ns: int) -> None:
@@ -109,7 +112,11 @@ class PacketLoss:
     )
 
     def __init__(self, round_trip_ns: int, reach_ns: int) -> None:
-        """`round_trip_ns` is the longest RTT; a datagram unacknowledged for `reach_ns` is lost."""
+        """Start without any measurements.
+
+        `round_trip_ns` is the longest expected round-trip time. A datagram counts as lost if it is
+        not acknowledged within `reach_ns`.
+        """
         self._round_trip_ns = round_trip_ns
         self._reach_ns = reach_ns
         self._newest = 0
@@ -268,7 +275,7 @@ class DatagramPaths:
         self._forget(path)
 
     def use_second_addresses(self, addresses: Mapping[str, str]) -> None:
-        """Send datagrams also to `addresses`, and over one link to the peers that have none."""
+        """Set each peer's address on the second link. Peers that are not listed have one link."""
         for name, path in self._paths.items():
             endpoint = (addresses[name], path.endpoint[1]) if name in addresses else None
             if endpoint != path.second_endpoint:

@@ -37,7 +37,10 @@ from watchdog.wire.transports import TWO_WAYS, Transport
 READ_BATCH: Final = 16
 """Maximum number of datagrams read before yielding to the event loop."""
 GARBAGE_MAX: Final = 256
-"""Budget for the CPU cost of invalid datagrams per 10 ms. Reading pauses when it is exceeded."""
+"""How much work invalid datagrams may cause within GARBAGE_NS before reading pauses.
+
+Each invalid datagram counts as CHEAP, SEALED or SEALED_EXIT_RELEASE, by the CPU time it takes.
+"""
 GARBAGE_NS: Final = 10 * MS
 PAUSE_S: Final = 0.01
 CHEAP: Final = 1
@@ -67,7 +70,7 @@ class Datagrams:
         self._socket: socket.socket | None = None
         self._second_socket: socket.socket | None = None
         self.is_second_covered = False
-        """Whether the first socket also serves the second address, as a wildcard does."""
+        """Whether the main socket also receives at the second address, as a wildcard bind does."""
         self.on_probe: Callable[[str], None] = lambda _: None
         """Called with the name of a peer after one of its link probes was recorded."""
         self._garbage = 0
@@ -95,7 +98,7 @@ class Datagrams:
 
     @contextlib.contextmanager
     def second_port(self, address: str) -> Iterator[None]:
-        """Also use the port at this node's second address. Raises ListenError."""
+        """Keep a UDP socket bound to this node's second address. Raises ListenError."""
         loop = asyncio.get_running_loop()
         with bound_socket(address, self._plan.node.port, socket.SOCK_DGRAM) as sock:
             self._second_socket = sock

@@ -49,9 +49,15 @@ from watchdog.shell.transport.connection import CloseReason, Connection
 from watchdog.timing.instant import MS, SECOND
 
 GONE_MS: Final = 10_000
-"""How long the newer instance must be silent to count as gone; twice the longest redial delay."""
+"""How long the newer of two instances of a node must be silent to count as switched off.
+
+This is twice the longest redial delay, so a running instance would have connected.
+"""
 EVIDENCE_NS: Final = 12 * SECOND
-"""How long a refused connection counts. A running process redials at least twice in this time."""
+"""How long a refused connection counts as evidence that two instances of a node are running.
+
+A running process redials at least twice in this time.
+"""
 PERSISTS_NS: Final = 2 * SECOND
 """A replaced process that keeps connecting for this long is alive, and not merely exiting."""
 SUPERSEDED: Final = "it refuses this node, because it has seen a newer instance of it"
@@ -68,11 +74,11 @@ class PeerOpinion(Enum):
 
 @dataclass(slots=True)
 class DuplicateEvidence:
-    """What the link to one peer has shown about second instances. Times are BOOTTIME."""
+    """Evidence from one peer's connections that it or this node has a clone. Times are BOOTTIME."""
 
     _opinion: tuple[int, PeerOpinion] | None = None
     _calls_ns: tuple[int, int] | None = None
-    """The first and the latest of a series of connections from a replaced process of the peer."""
+    """When a process of the peer that was replaced by a newer one first and last connected."""
 
     def refused_us(self, now_ns: int, *, is_other_gone: bool) -> None:
         opinion = PeerOpinion.OTHER_IS_GONE if is_other_gone else PeerOpinion.USES_OTHER
@@ -103,7 +109,10 @@ class DuplicateEvidence:
 
 
 def may_restart(opinions: Mapping[str, PeerOpinion]) -> bool:
-    """Return whether a peer rejects us for a clone that is gone, and no peer may be using one."""
+    """Return whether this process should restart to rejoin after a clone of this node has gone.
+
+    At least one peer must report that the clone is gone, and all others must accept this process.
+    """
     found = set(opinions.values())
     return found - {PeerOpinion.ACCEPTS} == {PeerOpinion.OTHER_IS_GONE}
 
@@ -255,7 +264,7 @@ class SignOfLife:
 
     error: str
     is_frozen: bool
-    """Its kernel accepts connections, but its daemon has sent nothing in either direction."""
+    """True if the peer's kernel accepts connections, but its daemon neither answers nor dials."""
 
 
 class LinkStats(TypedDict):
@@ -286,7 +295,7 @@ class PeerLink:
         """Set while the first link accepts connections, but no handshake succeeds there."""
         self.port = port
         self.resend: ResendBuffer | None = None
-        """Recent messages to repeat after a change of link; None if there was only ever one."""
+        """The messages to repeat after a change of link; None if there never was a second link."""
         self.moved: Connection | None = None
         """The new connection after a change of link, until lost messages are repeated on it."""
         self.us = us
@@ -330,9 +339,10 @@ class PeerLink:
             self.idle.clear()
 
     def dial_ended(self, *, was_answered: bool, was_heard: bool = False) -> None:
-        """Count a finished connection attempt.
+        """Record that an outgoing connection, or an attempt to open one, has ended.
 
-        `was_answered` if the peer accepted it at first, and `was_heard` if it also sent data.
+        `was_answered` means that the peer's port was open, but the connection did not last.
+        `was_heard` means that the peer sent some data.
         """
         self.dials += 1
         self._was_answered, self._was_heard = was_answered, was_heard

@@ -124,7 +124,10 @@ class Peers:
         self._is_outside = False
         self._hello: Callable[[], Hello] | None = None
         self._dismissed: dict[Connection, bool] = {}
-        """The rejected connections that are about to close, and if each holds a handshake slot."""
+        """The connections that are about to be closed.
+
+        The value is True if the connection still counts toward the limit on concurrent handshakes.
+        """
         self._logged: deque[tuple[str, str]] = deque(maxlen=LOGGED_MAX)
         self._admission = HandshakeLimiter([link.address for link in self._links.values()])
         self._unauthenticated: set[Connection] = set()
@@ -464,7 +467,11 @@ class Peers:
 
     @staticmethod
     def _check_machine(link: PeerLink, connection: Connection, hello: Hello) -> None:
-        """Refuse a replaced machine that still has the second address of its successor."""
+        """Raise ProtocolError if a connection over the second link is from the wrong machine.
+
+        After `quorumdog node replace`, the old machine may still have the member's name and second
+        address. The first address, which it reports in `hello`, tells the two machines apart.
+        """
         own = hello.address.partition(" ")[0]
         if connection.address != link.address and own not in ("", link.address):
             what = f"it has the address {own}, but the member of this name is at {link.address}"

@@ -97,7 +97,7 @@ class RedundantLinks:
         self.local_problem: Callable[[str], str] = lambda _: ""
         """Returns why an address of this machine is unusable, such as a lost carrier, or ""."""
         self.has_fault = asyncio.Event()
-        """Set while the alarm is raised."""
+        """Set while the alarm PEER_LINK_DOWN is raised."""
         self.is_suspended = False
         """While this is set, `apply_plan` acts as if there were no second addresses."""
         self._links: dict[PeerLink, str] = {}
@@ -105,7 +105,7 @@ class RedundantLinks:
         self._workers: list[asyncio.Task[None]] = []
         self._must_move: dict[str, asyncio.Event] = {}
         self._round = 0
-        """Counts the rounds of probes. It is part of their nonce, so it must never be reset."""
+        """The number of the latest link probes. It is part of their nonce, so it is never reset."""
         self._listen_error = ""
         self._tcp_errors: dict[str, dict[int, str]] = {}
         self._alarm = LinkAlarm(max(ALARM_DELAY_MIN_NS, 2 * plan.timing.reach_ns))
@@ -150,7 +150,7 @@ class RedundantLinks:
         return [name for name, (one, two) in self.status().items() if two["up"] and not one["up"]]
 
     def lacks_all(self, peers: Collection[str]) -> bool:
-        """Return True if none of `peers` is connected, unless all have left the cluster."""
+        """Return True if some of `peers` are still members, and none of them is connected."""
         links = [link for link in self._peers.links() if link.name in peers]
         return bool(links) and not any(link.current for link in links)
 
@@ -183,7 +183,7 @@ class RedundantLinks:
             self._inbox.put_local(AlarmReported(PEER_LINK_DOWN, text))
 
     async def _listen(self) -> None:
-        """Serve the second address. A port that is in use costs only this link, not the node."""
+        """Listen at this node's second address. If binding fails, report that and keep trying."""
         self._datagrams.is_second_covered = covers(self._plan.node.listen, self.address)
         while not self._datagrams.is_second_covered:
             listener = self._peers.listener_on(self.address)

@@ -1,12 +1,11 @@
-"""Builds a `status` reply from the election state and the node process's own data, without I/O.
+"""Builds the reply to a `status` request, without I/O.
 
-It also describes the state of a key rotation, and prepares the inputs of the failover prediction
-(`core/failover`) from the configuration and the resource managers' reports.
+The reply combines the election state, the node process's own statistics, the state of a key
+rotation, and the reports of the health-check process and of the PostgreSQL and service managers.
+The same data is prepared as input for the failover prediction (`core/failover`).
 
-Builds the health-check section (`lifecheck`) of a status reply, without I/O.
-
-The details come from the health-check process, with times in CLOCK_BOOTTIME seconds. Malformed
-fields are dropped, because no reply from another process may crash the node process.
+The health-check process reports times in CLOCK_BOOTTIME seconds. Malformed fields in its reports
+are dropped, because no reply from another process may crash the node process.
 """
 
 import hashlib
@@ -70,7 +69,10 @@ NO_KEEPER: Final = "PostgreSQL is not monitored, because its manager (keeper) is
 NO_LIFECHECK: Final = f"{NOT_RUNNING}: its checks are not evaluated (see the guardian's log)"
 LIFECHECK_LATE: Final = "the built-in lifecheck has not reported for too long: see its log"
 SILENT_PROCESSES: Final = (NO_RUNNER, NO_KEEPER, NO_LIFECHECK, LIFECHECK_LATE)
-"""The warnings for which the list of problems has an entry of its own."""
+"""The warnings about missing helper processes.
+
+They are not copied into the list of problems, because other rules already report the same causes.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +127,7 @@ def validated(reported: Sequence[Mapping[str, object]]) -> list[CheckStatus]:
 
 
 def checks_fact(plan: LifecheckPlan, details: Mapping[str, object], *, is_silent: bool) -> bytes:
-    """Return the fact about the configured checks; those without a result are `unknown`."""
+    """Encode the health checks' results for the peers. A check without a result is `unknown`."""
     known = {} if is_silent else {str(row.get("name")): row for row in rows(details, "checks")}
     found = [
         known.get(one.name)
@@ -269,7 +271,10 @@ def view(
 def view_after_error(
     plan: Plan, core: CoreStatus, process: ProcessState, move: LastMove | None
 ) -> StatusReply:
-    """Build a reply without any fact or readiness rule, because one of them has caused an error."""
+    """Build a reduced `status` reply after a bug has raised an exception.
+
+    It omits the likely causes: the failover prediction, and the data that nodes publish for it.
+    """
     rows: list[CoreNodeStatus] = [row | {"facts": {}} for row in core["nodes"]]
     body, name = _unassessed(plan, core | {"nodes": rows}, process, move), plan.node.name
     text = f"{name} cannot assess the cluster because of a bug in quorumdog"
