@@ -1,9 +1,9 @@
-"""Runs a resource manager as a process: start-up, logging and the connection to the election.
+"""Runs a resource manager, which controls PostgreSQL or the services, as a process of the daemon.
 
-Sends the requests of a resource manager to the privileged (guardian) process.
-
-Each request gets one reply. The client never reconnects, because a resource manager is killed when
-the guardian exits.
+This module provides its start-up, its log and its two connections. `ManagerLink` exchanges reports
+and commands with the election process. `GuardianClient` sends requests to the privileged parent
+process (the guardian). That client never reconnects, because a resource manager is killed when the
+guardian exits.
 """
 
 import argparse

@@ -43,7 +43,8 @@ ABSENT_CODES: Final = (2, 5)
 coordinator mounts, so a probe treats these codes as "stopped", as Pacemaker does.
 """
 FRESH_MS: Final = 5
-"""For how long after a monitor `processes` reuses its result instead of asking systemd again."""
+"""For this long after a monitor, `Agent.processes` reuses the monitor's result instead of running
+systemctl again."""
 DEPTH_MAX: Final = 16
 """How many levels of a unit's dependencies one query discovers."""
 JOB_POLL_S: Final = 0.1
@@ -72,7 +73,7 @@ class Agent:
         self._text: StatusText | None = None
         self.unit = unit_of(service)
         self.unit_status = UnitStatus()
-        """The status of the unit when it was last shown."""
+        """The status of the service's unit according to the last `systemctl show`."""
         self.family = UnitFamily(self.unit)
         """The unit and its related units when systemd last answered."""
         self._monitored_ms: int | None = None
@@ -86,11 +87,15 @@ class Agent:
         self.service = service
 
     def leave_to_others(self, units: Collection[str]) -> None:
-        """Treat `units` as neither parts nor dependencies, because other services manage them."""
+        """Exclude the systemd `units` from this service, because other services manage them."""
         self.family = replace(self.family, foreign=units)
 
     def monitor_also(self, units: Collection[str]) -> None:
-        """Monitor those of `units` that the unit's start commands, or their scripts, mention."""
+        """Also monitor the systemd `units` that this service appears to have started itself.
+
+        A unit qualifies only if the service's start commands, or the scripts that they run, contain
+        its name.
+        """
         words = self.family.main.start_words if units else []
         files = (agent_files.text_of(x) for x in words if x.startswith("/") and Path(x).is_file())
         text = " ".join([*words, *(file for file in files if file.startswith("#!"))])
@@ -186,7 +191,10 @@ class Agent:
         return shown._replace(output=shown.output.partition("\n\n")[0])
 
     async def _await_parts(self, result: AgentResult, timeout_ms: int) -> AgentResult:
-        """Wait for the jobs of the unit's parts: `systemctl` waits only for that of the unit."""
+        """Wait for the units that start or stop along with the main unit.
+
+        `systemctl` returns as soon as the job of the main unit has finished.
+        """
         began_ms = clock.now_ms() - result.took_ms
         while result.ok and self.family.parts:
             await self._show()

@@ -8,8 +8,8 @@ The *manual start file* in /run lets a service's unit start without quorumdog.
 An administrator creates it empty. `quorumdog service test` writes its pid into it, which also
 suspends the regular probes that would stop the service under test.
 
-The service runner and the stand-ins for Pacemaker's tools communicate through files in one
-root-owned directory below /run, which are replaced atomically:
+The process that manages services (the runner) and the stand-ins for Pacemaker's tools communicate
+through files in one root-owned directory below /run, which are replaced atomically:
 
 - `tools/` has links to `pacemaker_tools.sh`, named like the tools.
 - `attributes/KEY` has the value of each attribute that this node can see.
@@ -147,7 +147,7 @@ class ToolFiles:
         """The text of each file, by its relative path; None before the directory has been read."""
 
     def last_sent(self) -> str:
-        """Return the `sent` text of an earlier runner since the last boot; "" if there is none."""
+        """Return the attributes, as JSON, that this node last sent to its peers; "" if unknown."""
         try:
             return (self._directory / "sent").read_text(encoding="ascii", errors="replace")
         except OSError:
@@ -165,7 +165,7 @@ class ToolFiles:
         return found
 
     def show(self, attributes: Mapping[str, str], cluster: str, sent: str) -> None:
-        """Update the files that have changed, and remove those of other attributes."""
+        """Write the attributes and the cluster state for the agents; delete outdated files."""
         written = self._files()
         wanted = {f"attributes/{key}": f"{value}\n" for key, value in attributes.items()}
         wanted |= {"cluster": cluster, "sent": sent}

@@ -12,10 +12,9 @@ without those words is therefore ambiguous. `StatusText` takes it as "stopped" o
 known to print the words, and has never reported "stopped" through its exit code. In case of doubt,
 the service counts as running.
 
-The meta attributes that tell an OCF agent about the other instances of its service. No I/O.
-
-Pacemaker calls a service that runs on several nodes a *clone*. The names and their meaning are
-those of "Pacemaker Administration", section "Clone Notifications".
+Pacemaker calls a service that runs on several nodes a *clone*. The agent of such a service learns
+about the other instances from *meta attributes* in its environment, which follow "Pacemaker
+Administration", section "Clone Notifications".
 """
 
 import re
@@ -46,20 +45,21 @@ ROLES: Final = {
     "promoted": "Promoted",
     "demoting": "Promoted",
 }
-"""The role of an instance in each state in which it is active."""
+"""Maps quorumdog's states of a running instance to Pacemaker's names for its role."""
 
 
 class CloneEvent(NamedTuple):
     """The subject of a notification: `operation` is about to run, or has run, on `node`."""
 
     phase: str
-    """`pre` or `post`; "" for the operation itself."""
+    """`pre` before the operation and `post` after it; "" in the call that performs the
+    operation."""
     operation: str
     node: str
 
 
 def clone_attributes(service: ServicePlan, node: str, nodes: Collection[str]) -> dict[str, object]:
-    """Return the meta attributes of the instance on `node`, under their old and new names.
+    """Return Pacemaker's clone meta attributes for `node`, including the older `master_*` names.
 
     A service that runs everywhere gets them only if its agent has `notify`. Other agents, such as
     IPaddr2, would change their behaviour.

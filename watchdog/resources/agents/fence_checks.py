@@ -57,7 +57,10 @@ def uses_library(content: bytes) -> bool:
 
 
 def with_node_name(meta: FenceMetadata, content: bytes) -> FenceMetadata:
-    """Add `nodename` for an executable that selects its target by name, but does not declare it."""
+    """Add the parameter `nodename` to `meta` if the agent uses it without declaring it.
+
+    `content` is the agent's executable, which is searched for signs of such use.
+    """
     reads_input = b"nodename" in content and not uses_library(content)
     has_plug = meta.parameters.keys() & {"plug", "port"}
     if b"QUORUMDOG_FENCE_" in content or (reads_input and not has_plug):
@@ -166,7 +169,11 @@ def agent_flaw(argv: Sequence[str], meta: FenceMetadata | None) -> FenceFlaw | N
 
 
 def action_of(argv: Sequence[str], params: Mapping[str, str], meta: FenceMetadata) -> str:
-    """Return the action of a fence. An agent with arguments does not read our `action=off`."""
+    """Return the action, such as `off` or `reboot`, that the agent performs to fence a node.
+
+    An agent with command-line arguments ignores `action=off` on its standard input, and uses its
+    own default.
+    """
     has_own_default = argv[1:] and "action" in meta.parameters
     default = meta.parameters["action"].default if has_own_default else "off"
     return _value(params, "action", default)
@@ -238,7 +245,7 @@ _is_connection_setting: Final = re.compile(
 
 class FenceTarget(NamedTuple):
     params: Mapping[str, str]
-    """What the agent reads for this node, apart from `nodename`."""
+    """The parameters that the fence agent gets in order to fence this node, except `nodename`."""
     error: str = ""
     """Why the agent must not be run to fence this node."""
     has_default_plug: bool = False
@@ -251,7 +258,10 @@ def arguments_for(plan: FencePlan, node: str, address: str) -> tuple[str, ...]:
 def resolve_targets(
     plan: FencePlan, meta: FenceMetadata, addresses: Mapping[str, str]
 ) -> dict[str, FenceTarget]:
-    """Return the target of each node in `addresses`; {} if the agent's arguments are unknown."""
+    """Return the validated fence parameters for each node in `addresses`.
+
+    Return {} if the agent has command-line arguments that its metadata does not describe.
+    """
     common = plan.params.get("", {})
     # A witness is never fenced, but its table shows which device belongs to it.
     witnesses = [name for name, own in plan.params.items() if own != common]
@@ -277,7 +287,10 @@ def _plug_name(meta: FenceMetadata) -> str:
 def _default_plug(
     node: str, nodes: Mapping[str, Mapping[str, str]], meta: FenceMetadata
 ) -> dict[str, str]:
-    """Return the node's name as its plug, as in Pacemaker, if nothing else selects the node."""
+    """Return the `plug` parameter (outlet or VM name) to add for `node`; {} if none is needed.
+
+    As in Pacemaker, it defaults to the node's name if no other parameter selects the machine.
+    """
     plug, params = _plug_name(meta), meta.canonical(nodes[node])
     # With `port_as_ip`, a plug is only another way to write the address of the device.
     if not plug or "port_as_ip" in meta.parameters or params.keys() & {plug, "key", "uuid"}:

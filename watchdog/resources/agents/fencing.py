@@ -1,4 +1,4 @@
-"""Runs the fence agent, which cuts another node off from shared storage.
+"""Runs the fence agent, which powers another node off or cuts it off from shared storage.
 
 A fence needs exit code 0, and `fence_checks` decides whether that is enough.
 
@@ -55,7 +55,11 @@ class FenceAgent:
 
     @property
     def actions(self) -> frozenset[str]:
-        """The actions that the agent declares; empty if it might fence whatever action it gets."""
+        """The actions that the fence agent declares in its metadata.
+
+        The set is empty if the agent or its arguments are not understood. Such a program might
+        fence a node whatever action it is given.
+        """
         return self.meta.actions if self.meta and self.targets else frozenset()
 
     @property
@@ -72,14 +76,18 @@ class FenceAgent:
 
     @property
     def power_error(self) -> str:
-        """The error if this agent only blocks disks, so that its target keeps the VIPs; or ""."""
+        """An error message if the agent only blocks disk access; otherwise "".
+
+        A node that is fenced in that way keeps its VIPs, so its peer in a two-node cluster must not
+        take over.
+        """
         name = fence_checks.agent_name(self.plan.argv)
         if self.needs_unfencing or name in STORAGE_AGENTS:
             return f'{name} does not power a node off, which two_node = "fence" requires'
         return ""
 
     async def describe(self) -> str:
-        """Read the metadata, if this is a standard agent. Return why it did not answer, or ""."""
+        """Load the metadata of a standard fence agent. Return an error message, or ""."""
         plan, file = self.plan, self.plan.argv[0]
         # Every release has asked an agent with this path and with parameters for its metadata.
         is_packaged = file.startswith(FENCE_AGENTS) and any(plan.params.values())

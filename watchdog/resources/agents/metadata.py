@@ -86,7 +86,8 @@ TIMEOUT_PROPERTIES: Final = ",".join(
 )
 MARGIN_MS: Final = 10_000
 LIMIT_MIN_MS: Final = 100_000
-"""The lowest limit. A job may wait for other units, however short its own timeout is."""
+"""The minimum time that quorumdog allows for starting or stopping a unit. A systemd job may have to
+wait for other units, however short its own timeout is."""
 HOUR_MS: Final = 3_600_000
 UNLIMITED_MS: Final = 24 * HOUR_MS
 SYSTEMD_UNITS_MS: Final = {"us": 0, "ms": 1, "s": 1_000, "min": 60_000, "h": HOUR_MS}

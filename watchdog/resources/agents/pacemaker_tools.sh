@@ -1,6 +1,6 @@
 #!/bin/sh
 # Stands in for the tools of Pacemaker that OCF agents call; the name of the link says for which.
-# It exchanges files with the service runner; tool_files.py describes them. The limits for names
+# It exchanges files with the service runner; agent_files.py describes them. The limits for names
 # and values are those of services/rules/ocf_exchange.py.
 set -euf
 export LC_ALL=C

@@ -37,7 +37,8 @@ from watchdog.timing.duration import format_ms
 # --- the subreaper
 
 WAIT: Final = "import posix  # quorumdog: reaps a service\ntry: posix.wait()\nexcept OSError: pass"
-"""The subreaper's program once the agent has exited. It frees the copy of the caller's memory."""
+"""The small Python program that the subreaper executes to wait for the agent's daemons. The exec
+frees the memory that the subreaper has inherited from this process."""
 PROXY_DIED: Final = signal.SIGUSR1
 LOST: Final = 255
 """The proxy's exit code if the subreaper was killed, so that the agent's status is unknown."""

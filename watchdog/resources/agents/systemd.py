@@ -68,7 +68,7 @@ class UnitStatus(NamedTuple):
     """How the unit failed, such as "was killed by SIGSEGV"; "" if it has not."""
     unit: str = ""
     left_us: int = 0
-    """When it left the active state; 0 if it has not done so since its last start."""
+    """When the unit left the active state; 0 if it has not done so since its last start."""
 
     @classmethod
     def parse(cls, output: str) -> "UnitStatus":
@@ -218,7 +218,7 @@ class UnitLinks(NamedTuple):
 
     unit: str
     owned: frozenset[str]
-    """The unit and its parts."""
+    """The service's unit and the units that systemd starts and stops with it."""
     required: frozenset[str] = frozenset()
     """The units without which systemd does not start `unit`."""
 
@@ -325,12 +325,12 @@ class UnitFamily:
 
     @property
     def is_busy(self) -> bool:
-        """True while systemd starts or stops a part. It need not do that before the unit."""
+        """True while systemd starts or stops a part, which may finish later than the main unit."""
         return any(one.status.has_job and not one.is_task for one in self.parts)
 
     @property
     def leftover(self) -> ShownUnit | None:
-        """A part that has not stopped."""
+        """A unit that should stop with the main unit but has not stopped; None if all have."""
         return next((one for one in self.parts if not one.is_down), None)
 
     @property
@@ -353,7 +353,7 @@ class UnitFamily:
 
     @cached_property
     def status(self) -> UnitStatus:
-        """The status of the service as a whole, which is that of the culprit if there is one."""
+        """The status of the whole service: that of a failed related unit, or of the main unit."""
         cause, units = self.culprit or self.main, [self.main, *self.members]
         status = cause.status._replace(auto_restarts=sum(x.status.auto_restarts for x in units))
         if cause.is_up or status.is_stop_requested:
@@ -365,7 +365,7 @@ class UnitFamily:
         return status._replace(pid=self.pid, started_us=max([status.started_us, *starts]))
 
     def revived_since(self, earlier: "UnitFamily") -> str:
-        """Return a member that its own Restart= setting has restarted since `earlier`, or ""."""
+        """Return a related unit that systemd has restarted (Restart=) since `earlier`; or ""."""
         counts = {one.name: one.status.auto_restarts for one in earlier.members}
         known = (one for one in self.members if one.name in counts)
         return next((x.name for x in known if x.status.auto_restarts > counts[x.name]), "")
@@ -384,7 +384,10 @@ class UnitFamily:
         return has_exited or (is_attempted and is_essential)
 
     def _absent_daemon(self) -> ShownUnit | None:
-        """Return one of the daemons behind a unit without a main process, if none of them runs."""
+        """Return a unit to blame if the main unit only groups daemons, and all of them are down.
+
+        systemd still shows such a main unit as active, because it has no process of its own.
+        """
         if self.main.is_wrapper and self.main.starts.isdisjoint(self.foreign):
             units = self.parts or self.members
         else:

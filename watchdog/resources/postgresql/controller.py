@@ -4,9 +4,9 @@ A clean shutdown interrupts clients as briefly as possible. The checkpoint and t
 write transactions come first, while clients keep working. Only then is a fast shutdown requested,
 which completes when the standbys have received all WAL.
 
-Controls recovery on the running local standby: its WAL receiver, its replay, its promotion.
-
-PostgreSQL reports none of these changes as an event, so each is polled. The caller limits the wait.
+On a standby, the actions stop the WAL receiver, wait for WAL, or promote the server. PostgreSQL
+reports none of these changes as an event, so each is polled. The time limits grow if the disk is
+slow, and are then measured in *syncs*: the time that one fsync has recently taken.
 
 Recovery also reads the WAL archive, which may have died with the primary. `ArchiveProbe` regularly
 times `restore_command`, suspends it in a failover, and enables it again if it responds. The server
@@ -137,10 +137,10 @@ async def restore_calls(session: PgSession) -> set[int]:
 
 
 async def wait_for_reload(session: PgSession, data: Path) -> None:
-    """Wait until the startup process cannot end recovery with the suspended `restore_command`.
+    """Wait until the startup process is sure to use the re-enabled `restore_command`.
 
-    It reloads its settings after each wait and each record, and asks the archive once more before
-    it obeys a promotion.
+    A promotion could otherwise skip WAL that only the archive has. The startup process reloads its
+    settings after each wait and each WAL record, and asks the archive once more before it promotes.
     """
     first = server = await query_state(session, data)
     while server.replay is ReplayState.RUNNING and not await restore_calls(session):
@@ -202,8 +202,8 @@ RELOADS_SINCE: Final = 14
 """The first PostgreSQL version in which a reload changes `restore_command`."""
 URGENT_POLL_S: Final = 0.02
 CALLS_PER_SYNC: Final = 0.25
-"""Converts the archive's response time into the time of a disk sync, by which the time limits of a
-failover are scaled."""
+"""The fraction of the WAL archive's response time that is added to the measured fsync time. A slow
+archive thereby extends the time limits of a failover, as a slow disk does."""
 
 
 class ArchiveProbe:
@@ -215,17 +215,17 @@ class ArchiveProbe:
         self._state = replication.state
         self._failures = 0
         self._usual_s: dict[str | None, float] = {}
-        """The command that has last responded, and how long it took."""
+        """Maps the `restore_command` that last responded to its response time in seconds."""
         self._command: str | None = None
-        """The command that was last probed or suspended."""
+        """The `restore_command` that was last probed or suspended."""
         self._suspended_at: float | None = None
-        """When a failover suspended the command; None once the archive has responded."""
+        """When a failover suspended `restore_command`; None once the archive has responded."""
         self.was_suspended = False
         """A failover has suspended the command, so a promotion must call `await_response` first."""
         self._is_due = asyncio.Event()
 
     async def run(self) -> None:
-        """Probe at intervals, in a failover, and for each new server or command."""
+        """Test the WAL archive regularly, in a failover, and after a restart or a new command."""
         loop, state = asyncio.get_running_loop(), self._state
         probed, due = None, 0.0
         while True:
@@ -284,9 +284,11 @@ class ArchiveProbe:
         self._is_due.set()
 
     async def await_response(self, session: PgSession, *, is_promoting: bool) -> bool:
-        """Wait until the archive responds or times out. Return True if replay hangs in it.
+        """Wait until the WAL archive answers the probe, or the wait times out.
 
-        If the archive responds, a promotion that follows replays all WAL that it has.
+        Return True if replay is stuck in a call of `restore_command`. If the archive responds and
+        `is_promoting` is set, the command is re-enabled, so that the promotion replays all archived
+        WAL.
         """
         calls = await restore_calls(session)
         if not (calls or is_promoting):
@@ -341,7 +343,7 @@ SELECT count(*), coalesce(max(extract(epoch FROM clock_timestamp() - xact_start)
 FROM pg_stat_activity
 WHERE backend_xid IS NOT NULL AND backend_type = 'client backend' AND pid <> pg_backend_pid()
 """
-"""How many transactions have written, and the age of the oldest one in ms."""
+"""SQL: the number of open write transactions, and the age of the oldest in milliseconds."""
 LOGICAL_SENDERS: Final = """
 SELECT string_agg(pid::text, ' ')
 FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid WHERE slot_type = 'logical'
@@ -349,7 +351,8 @@ FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid WHERE slo
 LOGICAL_S: Final = 1.0
 """How long logical replication may hold up the shutdown checkpoint, which waits for its clients."""
 SHORT_S: Final = 0.1
-"""A busy server always has open transactions. After this time only long ones are waited for."""
+"""How long a shutdown waits for a moment without any write transaction. A busy server never has
+such a moment, so after this time only transactions that were open at the beginning are awaited."""
 POLL_S: Final = 0.01
 LATE_CHECKPOINT_S: Final = 5.0
 """If open transactions delay the shutdown for longer than this, a second checkpoint is run."""
@@ -501,7 +504,7 @@ for each ALTER SYSTEM, and more for each replication slot and for the new timeli
 
 
 class ServerController:
-    """Executes the keeper's actions: by SQL, by signals, or through the admin program."""
+    """Executes actions on the local server by SQL, by signals, or through a root helper program."""
 
     def __init__(
         self,
@@ -594,14 +597,20 @@ class ServerController:
         self._progress = text
 
     async def _await_lease(self, epoch: int) -> None:
-        """Poll until the guardian allows the promotion; back off, or it kills us for flooding."""
+        """Wait until the privileged guardian process allows the promotion.
+
+        The polling interval grows, because the guardian kills a child that floods it with requests.
+        """
         pause_s = RECOVERY_POLL_S
         while not await self._registration.may_promote(epoch):
             await asyncio.sleep(pause_s)
             pause_s = min(1.25 * pause_s, LEASE_POLL_MAX_S)
 
     async def _by_sql(self, action: Action, limit_s: float, syncs: int = 0) -> DetachResult | None:
-        """Perform `action` within `limit_s`, or `syncs` syncs if the disk is or becomes slow."""
+        """Perform `action` in a new SQL session, within `limit_s` seconds.
+
+        If the disk is or becomes slow, the limit grows to the time that `syncs` fsync calls take.
+        """
         loop = asyncio.get_running_loop()
         start, limit_s = loop.time(), max(limit_s, syncs * self.sync_s)
         timer: asyncio.TimerHandle

@@ -1,7 +1,8 @@
-"""The PostgreSQL manager's main loop: polls the server, runs actions and reports to the election.
+"""The main loop of the *keeper*, the process that manages the local PostgreSQL server.
 
-`PrimaryValidator` makes the decisions; this module does the I/O and the waiting. The record of
-which node is the primary is always on disk before it is announced to the peers.
+The loop polls the server, runs actions and reports to the election. `PrimaryValidator` makes the
+decisions; this module does the I/O and the waiting. The record of which node is the primary is
+always on disk before it is announced to the peers.
 """
 
 import asyncio
@@ -74,7 +75,7 @@ def _decode_state(payload: bytes | None) -> KeeperRecord:
 POLL_INTERVAL_S: Final = 1.0
 """The interval between polls. A server exit is noticed immediately."""
 URGENT_INTERVAL_S: Final = 0.05
-"""The interval between polls while other nodes wait for the result."""
+"""The interval between polls of the server while a switchover or failover waits for its state."""
 RETRY_S: Final = 0.2
 """The delay before an action is repeated. It doubles with each failure."""
 RETRY_MAX_S: Final = 30.0
@@ -85,8 +86,8 @@ LOG_REMEDY: Final = "it is retried; see the logs of quorumdog and PostgreSQL"
 ANSWER_S: Final = 2.0
 """How long a failover waits for a reachable node to report its WAL position."""
 ANSWER_SYNCS: Final = 25
-"""On a slow disk, ANSWER_S is raised to the duration of this many syncs, because the slow standby
-may have the most WAL."""
+"""On a slow disk, a failover waits for a node's WAL position for as long as this many fsync calls
+take, if that exceeds ANSWER_S. The slow standby may be the one with the most WAL."""
 
 
 class Monitor(Protocol):

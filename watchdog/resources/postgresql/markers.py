@@ -67,8 +67,8 @@ def create_standby_signal(directory: int) -> bool:
 def confirm_standby_signal(data: Path, directory: int) -> bool:
     """Flush a new `standby.signal`; remove it and return False if a primary started meanwhile.
 
-    `pg_control` tells only once the server is up: after a crash it still says "in production".
-    Raises OSError, ValueError.
+    If a server is starting, wait until it is up. Before that, `pg_control` does not show its role,
+    because it still reads "in production" after a crash. Raises OSError, ValueError.
     """
     end = time.monotonic() + START_S
     readable = os.open(".", os.O_RDONLY, dir_fd=directory)
@@ -135,7 +135,11 @@ def prepared_mark(data: Path, node: str) -> str:
 
 
 def read_prepared_mark(data: Path, made_on: str | None) -> str:
-    """Return the mark if it is from the node `made_on` (None: any), else "". Raises OSError."""
+    """Return the contents of `quorumdog.prepared`; "" if the file is missing. Raises OSError.
+
+    A file that was created on a node other than `made_on` counts as missing, unless `made_on` is
+    None.
+    """
     try:
         text = (data / PREPARED_FILE).read_text(encoding="latin-1")
     except FileNotFoundError:
@@ -171,7 +175,11 @@ primary, write labels with other methods."""
 
 
 def origin_of(data: Path, server: ServerState) -> DataOrigin:
-    """Return the traces of a restore in `data`, given the poll `server`; none if unreadable."""
+    """Look for signs that `data` was restored from a backup, such as labels and signal files.
+
+    `server` is the result of the latest poll. If the directory is unreadable, no signs are
+    reported.
+    """
     with suppress(OSError):
         wal, was_primary = WalExtent(), False
         if server.role is ServerRole.ABSENT:
@@ -197,9 +205,10 @@ def origin_of(data: Path, server: ServerState) -> DataOrigin:
 
 
 def is_being_restored(data: Path) -> bool:
-    """Return True if `standby.signal` would change the outcome of a restore. Raises OSError.
+    """Return True while a restore into `data` is unfinished. Raises OSError.
 
-    Backup tools write `pg_control` last.
+    `standby.signal` must not be created then, because the server would never leave recovery. A
+    missing `pg_control` counts as unfinished, because backup tools write that file last.
     """
     is_complete = (data / CONTROL_FILE).exists()
     return not is_complete or origin_of(data, ServerState(ServerRole.STARTING)).is_restoring
@@ -219,7 +228,7 @@ def remove_unused_signal(data: Path) -> None:
 
 
 def _stopped(data: Path) -> tuple[WalExtent, bool]:
-    """Return the WAL of a server that is down, and whether it was last a primary."""
+    """Read a stopped server's WAL position from `pg_control`, and whether it was a primary."""
     try:
         found = files.control_of(data)
     except (OSError, ValueError):

@@ -42,7 +42,8 @@ NOT_YET: Final = ("57P01", "57P02", "57P03")
 IS_CONFLICT: Final = (
     "(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin'))"
 )
-"""SQL: the startup process in this row of pg_stat_activity waits for a query."""
+"""An SQL condition on the startup process's row in pg_stat_activity. It is true while a conflicting
+query blocks WAL replay."""
 QUERY: Final = f"""
 SELECT json_build_object(
   'system', (SELECT system_identifier FROM pg_control_system()),
@@ -104,9 +105,11 @@ class ServerMonitor:
         registration: PostmasterRegistration | None = None,
         setup_of: Callable[[Path], SetupState] | None = None,
     ) -> None:
-        """`registration` has the guardian kill the server at lease expiry; None disables that.
+        """Monitor the server of the data directory `data`, logging in as `user`.
 
-        `setup_of` inspects the data directory, if only a prepared database may be managed.
+        If `registration` is given, each postmaster is reported to quorumdog's privileged process,
+        which kills a primary when the lease expires. If `setup_of` is given, a database that it
+        reports as unprepared is left alone.
         """
         self._setup_of = setup_of
         self._registration = registration

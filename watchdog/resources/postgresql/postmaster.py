@@ -29,7 +29,8 @@ ABSTRACT: Final = "@"
 LOOPBACK: Final = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 not bound
 TCP_LISTEN: Final = "0A"
 SHARED: Final = "/dev/zero"
-"""The name that /proc gives to shared memory of small pages. Huge pages are freed at once."""
+"""The name of anonymous shared memory in /proc/PID/maps. Huge pages have another name, and are not
+counted, because freeing them hardly delays the exit of a killed server."""
 
 
 class Postmaster(NamedTuple):

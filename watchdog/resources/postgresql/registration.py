@@ -1,10 +1,10 @@
-"""The keeper's requests to the privileged guardian process: admin jobs, and binding a primary.
+"""The requests that the PostgreSQL manager (keeper) sends to the privileged guardian process.
 
 To start, rewind or re-clone the server, the guardian runs `watchdog.resources.postgresql.admin`,
 which reports its progress in a file.
 
-A primary is bound to the lease: the guardian kills it when the lease expires, and the start lock
-(`markers`) keeps it down.
+A primary is bound to the lease: the guardian kills it when the lease expires, and the *start lock*
+(a read-only `postmaster.opts`) keeps it from being started again.
 
 A primary must be registered before the VIPs may be added. So every poll that finds a primary also
 registers it, and the poll fails if the guardian does not reply.
@@ -99,7 +99,7 @@ REMEDY: Final = "check the file's owner, the server's group, and the SELinux or 
 
 
 class PostmasterRegistration:
-    """Reports the postmaster's pid and role to the guardian process, and locks a primary."""
+    """Registers the postmaster with the guardian process, and blocks restarts of a primary."""
 
     def __init__(
         self,
@@ -157,9 +157,10 @@ class PostmasterRegistration:
             await self._lock_starts()
 
     async def on_stopping(self) -> None:
-        """Decide the next role of a server that is stopping or down. Raises OSError.
+        """Decide whether a server that is stopping or down may restart as a primary.
 
-        If a pause has ended while the server was unlocked, wait for `standby.signal`.
+        It may only while the cluster is paused and this node has the lease. If the pause has ended
+        before the restart, this call waits until `standby.signal` is written. Raises OSError.
         """
         if epoch := self._state.restart_epoch:
             if self._is_unlocked_for_restart:
@@ -243,8 +244,8 @@ class StartLock:
         self._directory: int | None = None
         """A descriptor of the locked data directory. Only `_thread` uses it."""
         self._locked_pid: int | None = None
-        """The postmaster for which the lock was set; 0 once it is removed. None at first, because
-        an earlier keeper may have left a lock."""
+        """The pid of the postmaster for which the start lock was set; 0 once the lock is removed.
+        It is None at first, because a lock may be left from before this process started."""
         self._locking: Future[None] | None = None
 
     async def acquire(self, pid: int) -> None:
@@ -273,7 +274,11 @@ class StartLock:
             self._state.set_problems(SOURCE, ())
 
     def remove(self, *, as_standby: bool) -> None:
-        """Unlock in the background. After a failure the admin program does it, or logs why not."""
+        """Remove the start lock in a thread; with `as_standby`, write `standby.signal` first.
+
+        Errors are ignored here, because the admin program removes the lock later, or logs why it
+        cannot.
+        """
         self._state.set_problems(SOURCE, ())
         if self._locked_pid != 0:
             self._locked_pid = 0

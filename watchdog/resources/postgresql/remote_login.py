@@ -26,7 +26,10 @@ MAY_REWIND: Final = "SELECT " + " AND ".join(
 
 
 def session_options(major: int = 0) -> str:
-    """Return PGOPTIONS that override the defaults of a server of version `major`; 0 suits any."""
+    """Return the PGOPTIONS for quorumdog's sessions, such as disabled timeouts.
+
+    `major` is the server's version. With 0, only options that every version accepts are included.
+    """
     values = settings.for_session(major, is_superuser=False)
     return " ".join(f"-c {name}=" + value.replace(" ", "\\ ") for name, value in values.items())
 

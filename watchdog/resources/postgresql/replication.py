@@ -53,7 +53,8 @@ class Replication:
         """The start time of the postmaster that was disconnected or prepared for a promotion.
         Background tasks must not reconnect it."""
         self._interrupted_pid = 0
-        """A backend whose statement may still be running after a timeout."""
+        """The pid of a backend whose statement timed out and may still be running; 0 if none. It is
+        terminated before the next change, so that it cannot overwrite that change."""
         self._followed = ""
 
     async def follow(self, session: PgSession, server: Postmaster, node: str) -> bool:

@@ -1,10 +1,10 @@
-"""A connection to the local PostgreSQL server, and changes of its settings through that.
+"""A minimal SQL client for the local PostgreSQL server, and functions that change its settings.
 
-The loss of a connection is noticed immediately. It uses plain non-blocking sockets because, unlike
-asyncio transports, they close synchronously.
+The loss of a connection is noticed immediately. The client uses plain non-blocking sockets because,
+unlike asyncio transports, they close synchronously.
 
 Settings are changed without letting a secret appear in the server's log. Under systemd the data
-directory is read-only for the keeper, so the server itself writes all files.
+directory is read-only for this process, so the server itself writes all files.
 """
 
 import asyncio
@@ -180,7 +180,8 @@ async def _connected(server: Postmaster) -> socket.socket:
 RELOAD_S: Final = 5.0
 POLL_S: Final = 0.002
 VERBATIM: Final = ("primary_conninfo", "primary_slot_name", "synchronous_standby_names")
-"""Settings that the server shows as they were written."""
+"""The settings that the server reports exactly as they were written, so that a reload can be
+verified by comparing their values."""
 LOG_LEVEL: Final = "log_min_messages"
 SAVED_LOG_LEVEL: Final = "quorumdog.log_min_messages"
 PRIVATE: Final = f"""

@@ -1,6 +1,8 @@
-"""Runs this node's calls of the fence agent: validation, polls, unfencing and fencing.
+"""Runs this node's calls of the fence agent, the program that powers off or isolates a node.
 
-There is one call at a time, and a fence cancels any other.
+A call validates the agent's parameters, polls the device, fences another node, or *unfences* this
+node, which gives it access to shared storage. Only one call runs at a time, and a call that fences
+a node cancels any other.
 """
 
 import asyncio
@@ -25,7 +27,8 @@ class FenceJob:
     verb: Literal["validate", "poll", "unfence", "fence", "take_over"]
     node: str = ""
     epoch: int = 0
-    """For `take_over`: the number of the election's request."""
+    """The epoch (coordinator term) that a `fence` or `unfence` job concerns. In a `take_over` job,
+    this is instead the serial number of the election's request to power off the peer."""
 
 
 class FenceDevice:
@@ -56,7 +59,8 @@ class FenceDevice:
         self._polls = FencePolls()
         self._job: FenceJob | None = None
         self._errors: dict[str, str] = {}
-        """What validation has found, by node; the key "" is for the agent itself."""
+        """The validation error for each node's fence parameters. The key "" holds an error of the
+        agent itself."""
         self._validate_ms: int | None = 0
         self._unfence_failure = ""
         self._has_unfenced = False
@@ -140,6 +144,8 @@ class FenceDevice:
         errors |= {name: await agent.validate(name) for name in agent.targets}
         if self._job is job:
             self._errors = {name: error for name, error in errors.items() if error}
+            # An error in the configuration lasts until a reload. Only a failed call of the agent is
+            # worth repeating.
             may_change = any(not agent.error_of(name) for name in self._errors)
             self._validate_ms = clock.now_ms() + self._node.fence_poll_ms if may_change else None
 
@@ -205,7 +211,10 @@ class FenceDevice:
             self.peer.ended(failure, is_off=is_off)
 
     async def _query(self, node: str, agent: FenceAgent) -> tuple[str, bool]:
-        """Return why the device cannot prove that `node` is off, or ""; and whether it is off."""
+        """Ask the fence device whether `node` is powered off, and return (error, is_off).
+
+        The error is "" only if the device has answered and its answer can be trusted.
+        """
         if failure := await agent.describe() or agent.power_error or agent.error_of(node):
             return failure, False
         if "status" not in agent.actions or node not in agent.targets:

@@ -1,13 +1,15 @@
 """Periodically checks that this node could start its services, and run the fence agent.
 
-A standby does neither until it takes over, so a missing program or disk would go unnoticed.
+A standby starts these services only when it takes over, so a missing program or disk would go
+unnoticed.
 
 A service's *needs*, such as programs, files and users, are derived from its unit or from its
 agent's parameters.
 
 A standby legitimately lacks what an earlier step of a takeover provides, such as the files on a
-shared disk. So a need is dropped if it lies below a directory that an earlier service mounts. After
-a step with unknown effects, such as a hook, only the needs that no such step meets are kept.
+shared disk. So a need is not checked if it lies below a directory that an earlier service mounts.
+After a step with unknown effects, such as a hook, missing files and devices are not reported,
+because that step may create them.
 """
 
 import asyncio
@@ -52,7 +54,8 @@ PARAMETERS: Final[dict[Kind, tuple[str, ...]]] = {
     "user": ("user", "pgdba", "tomcat_user"),
     "group": ("group",),
 }
-"""The parameters of the standard agents that name something on this machine."""
+"""The parameters of the standard OCF agents whose values must exist on this machine, grouped by
+what the value names."""
 PROVIDERS: Final = ("heartbeat", "linbit")
 OTHER_MEANINGS: Final = ("dhcpd", "VirtualDomain")
 """Agents whose parameters are not checked: they use a chroot, or tolerate a missing file."""
@@ -66,7 +69,8 @@ PROGRAMS: Final = {
     "exportfs": ("exportfs",),
     "ZFS": ("zpool",),
 }
-"""For each agent, the programs of which it needs one. Its parameter `httpd` may name another."""
+"""The programs that each OCF agent can run; at least one of them must be installed. The parameter
+`httpd`, if set, adds another candidate."""
 PATH_PROVIDERS: Final = {"Filesystem": "directory", "symlink": "link"}
 DEVICE_PROVIDERS: Final = ("LVM", "LVM-activate", "drbd", "crypt", "iscsi", "mdraid", "Raid1")
 PROVIDE_NOTHING: Final = (
@@ -84,7 +88,10 @@ _tag: Final = re.compile(r"(?:-([UL])\s*|--(u|l)(?:uid|abel)[= ]|(U)UID=|(L)ABEL
 
 
 class Provided(NamedTuple):
-    """What the earlier steps of a takeover may create."""
+    """The paths and devices that may be missing now, because a takeover creates them first.
+
+    `anything` is True after a step whose effects are unknown, such as a hook.
+    """
 
     paths: tuple[str, ...] = ()
     devices: bool = False
@@ -102,7 +109,10 @@ class Need(NamedTuple):
 
 
 def needs_of_agent(service: ServicePlan, provided: Provided) -> tuple[list[Need], Provided]:
-    """Return the needs of a service that is not a unit, and what is provided once it runs."""
+    """List the programs, files and users that a service with an OCF agent or a script requires.
+
+    Also return `provided`, extended by what this service creates for the services after it.
+    """
     path, params = Path(service.target), service.params
     if service.kind != "ocf" or path.parent.name not in PROVIDERS:
         return [], provided._replace(anything=True)
@@ -125,9 +135,10 @@ def needs_of_agent(service: ServicePlan, provided: Provided) -> tuple[list[Need]
 
 
 def needs_of_unit(shown: str, provided: Provided) -> tuple[list[Need], Provided]:
-    """Return the needs of a unit, and what is provided once it runs.
+    """List the programs, files, users and other units that a systemd unit requires.
 
-    `shown` is the output of `systemctl show` for UNIT_PROPERTIES.
+    Also return `provided`, extended by what this unit creates for the services after it. `shown` is
+    the output of `systemctl show` for UNIT_PROPERTIES.
     """
     unit = unit_properties(shown)
     required = [name for key in REQUIRED for name in unit_names(unit.get(key, ""))]
@@ -168,7 +179,10 @@ def _mount_point(unit: str) -> str:
 
 
 def _device(value: str) -> str:
-    """Return a path, or a tag for findfs(8); "" for a network file system or anything else."""
+    """Convert the source of a mount to a device path, or to a UUID= or LABEL= tag for findfs(8).
+
+    Return "" for a source that cannot be checked, such as a network file system.
+    """
     if found := _tag.fullmatch(value):
         letter, name = filter(None, found.groups())
         return f"{'UUID' if letter in 'Uu' else 'LABEL'}={name}"
@@ -176,7 +190,10 @@ def _device(value: str) -> str:
 
 
 def defect_of(need: Need) -> str:
-    """Return what is wrong, such as "does not exist"; "" if nothing is known to be. May block."""
+    """Check a required file, program or user, and return the problem, such as "does not exist".
+
+    Return "" if no problem is found. This call blocks if the path is on a hung mount.
+    """
     if need.kind in ("user", "group"):
         with suppress(KeyError):
             if need.name.isdigit() or (pwd.getpwnam if need.kind == "user" else grp.getgrnam)(
@@ -285,7 +302,10 @@ class InstallationCheck:
     def _needs(
         self, services: Sequence[ServicePlan], shown: dict[str, str]
     ) -> list[tuple[str, Need, str]]:
-        """Return each need with its service and its defect. This blocks on a hung mount."""
+        """Check what `services` require, and return (service name, requirement, problem) for each.
+
+        This call blocks on a hung mount, so it runs in a thread.
+        """
         provided, found = Provided(), []
         for service in services:
             if self.plan.hooks.escalation and not service.before_vip:
@@ -298,7 +318,7 @@ class InstallationCheck:
         return found
 
     async def _ask_about(self, need: Need) -> str:
-        """Return the defect of a need that only another program can look up."""
+        """Check a required unit with systemctl, or a disk with findfs; return any problem."""
         if need.kind == "unit":
             state = _load_failure(await self._show(need.name))
             return state and f"systemd cannot load ({state})"
@@ -320,9 +340,10 @@ class InstallationCheck:
 
 
 async def local_only(service: ServicePlan, address: str) -> str:
-    """Return why a running replica of Redis or MariaDB would admit no other host, or "".
+    """Return why the local Redis or MariaDB replica rejects remote clients; "" if it does not.
 
-    It replicates all the same, because it opens that connection itself.
+    The fault would otherwise appear only after a promotion: replication works regardless, because
+    the replica opens that connection itself.
     """
     is_redis = service.target.endswith("/redis")
     option, default = ("port", "6379") if is_redis else ("replication_port", "3306")

@@ -32,14 +32,16 @@ from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.timing import clock
 
 PAYLOAD_SIZE_MAX: Final = NOTE_MAX - 256
-"""The size limit of the state that is sent to peers, less the prefix that fencing adds."""
+"""The size limit of the service state that this node sends to its peers in heartbeats. It leaves
+room for the digest of the fencing records, which is sent in front of that state."""
 SHORT_WHY: Final = 40
 
 
 class OcfEnvironment:
-    """Runs the jobs of the `workers` with their notifications, and shares the agents' attributes.
+    """Runs agent actions with their OCF notifications, and shares attributes between the nodes.
 
-    `stored` are the attributes from the state file. `wake` makes the runner call `step` soon.
+    `stored` has the attributes that were read from the state file. Calling `wake` makes the main
+    loop of this process call `step` soon.
     """
 
     def __init__(
@@ -67,7 +69,7 @@ class OcfEnvironment:
         self._problems: dict[str, str] = {}
 
     def step(self) -> None:
-        """Apply the planner's current election state, and start the notifications that are due."""
+        """Update the agents' view of the cluster, and start the notifications that are due."""
         services = self._planner.services
         inputs = (
             self._planner.election,
@@ -83,6 +85,8 @@ class OcfEnvironment:
         for name, notifier in self.view.notifiers.items():
             choice = self._planner.promotion.choices.get(name)
             is_forced = choice is not None and choice.tracker.rank.is_forced
+            # An operator has accepted the loss of data, so the promotion does not wait for the
+            # notification that applies the relay log.
             if is_forced and notifier.queue and notifier.ends_replication(notifier.queue[0].event):
                 notifier.finish("", self._planner.now)
                 if name in self._notifying:
@@ -122,9 +126,11 @@ class OcfEnvironment:
         self._show()
 
     def added_to(self, own: ServicesPayload) -> ServicesPayload:
-        """Return this node's payload with its notifications and attributes, if they fit.
+        """Add the OCF notifications and attributes to `own`, the state that is sent to the peers.
 
-        The node process refuses a payload that is too large. The reasons of failures yield first.
+        If the result exceeds the size limit, the failure messages are shortened. If that is not
+        enough, the replication positions, the attributes and the notifications are dropped, in that
+        order.
         """
         own = self.view.added_to(own)
         if len(own.text) > PAYLOAD_SIZE_MAX:
@@ -141,7 +147,7 @@ class OcfEnvironment:
         return own
 
     def added_to_stored(self, stored: ServicesPayload) -> ServicesPayload:
-        """Return the contents of the state file with the permanent attributes, if they fit."""
+        """Add the permanent OCF attributes to `stored`, unless the state file would overflow."""
         wanted = stored._replace(attributes=self.view.store.permanent)
         if wanted.attributes and not fits_state_file(wanted.text):
             self._report({"forever": "the state file is full, so a reboot of all nodes loses them"})
@@ -251,7 +257,7 @@ class OcfEnvironment:
         self._wake()
 
     def _exchange(self) -> None:
-        """Collect the agents' writes, and show them the current attributes and instances."""
+        """Read the attributes that agents have set, and update the files that the agents read."""
         has_agents = any(x.plan.kind == "ocf" for x in self._planner.services.values())
         if not has_agents and not self.view.store.visible:  # a removed service leaves attributes
             return
@@ -269,7 +275,7 @@ class OcfEnvironment:
             self._report({"all": f"cannot write {error.filename}: {error.strerror}"})
 
     def _report(self, problems: Mapping[str, str]) -> None:
-        """Log why attributes are not shared, unless the same was logged last."""
+        """Log why attributes cannot be shared, unless these `problems` were the last logged."""
         if problems and problems != self._problems:
             self._problems = dict(problems)
             for key, why in problems.items():

@@ -1,12 +1,13 @@
 """Measures the replication of Redis and MariaDB, and protects their writes in a role change.
 
-Their OCF agents do neither. `MariadbServer` reads GTIDs, blocks writes for a handover, and has the
-relay log applied. `RedisServer` reads the replication offset and blocks writes. Both reach the
-local server with the socket and the account that its agent uses.
+The OCF agents of these servers neither report lag nor wait for a replica to catch up.
+`MariadbServer` reads GTIDs, blocks writes for a handover, and has the relay log applied.
+`RedisServer` reads the replication offset and blocks writes. Both reach the local server with the
+socket and the account that its agent uses.
 
-`ReplicationWatch` samples the server regularly, and at the end of every agent job. So a node that
-has answered the coordinator's probe, or has finished a demotion, has also published the position
-that it had afterwards.
+`ReplicationWatch` samples the server regularly, and at the end of every agent job. So whenever a
+node reports the result of a monitor or a demotion, it also reports a position that was read after
+that action.
 """
 
 import asyncio
@@ -59,7 +60,8 @@ KILL: Final = f"""BEGIN NOT ATOMIC
   DECLARE CONTINUE HANDLER FOR 1094 BEGIN END;
   FOR one IN (SELECT id {THREADS} id <> CONNECTION_ID() AND {{}}) DO KILL one.id; END FOR;
 END"""
-"""SQL: kills the threads that match a condition. Error 1094 means that one has already exited."""
+"""An SQL template that kills all server threads that match a condition. It ignores error 1094,
+which means that a thread has already exited."""
 
 
 class MariadbServer:
@@ -67,7 +69,8 @@ class MariadbServer:
 
     def __init__(self, plan: ServicePlan) -> None:
         self.acknowledged: dict[str, Position] = {}
-        """Always empty: a primary does not report the positions of its replicas."""
+        """The positions that the replicas have acknowledged. This stays empty, because a MariaDB
+        primary does not report them; it exists to match `RedisServer`."""
         self._params = plan.params
         self._client: Process | None = None
         self._has_lock = False
@@ -77,7 +80,7 @@ class MariadbServer:
         return sample_of(await self._status())
 
     async def block_writes(self) -> None:
-        """Make all clients wait with their commits, as long as this process keeps its session.
+        """Block all commits with a global read lock, which lasts until our session ends.
 
         Unlike `read_only`, the lock also holds up privileged accounts, and changes no role.
         """
@@ -97,7 +100,8 @@ class MariadbServer:
     async def apply_relay_log(self) -> None:
         """Stop receiving, and end replication once the relay log is applied. Call repeatedly.
 
-        The agent ignores a stopped SQL thread, and does not wait for parallel workers.
+        This cannot be left to the OCF agent, which ignores a stopped SQL thread, and does not wait
+        for parallel workers.
         """
         status = await self._status()
         if not sample_of(status).has_relay_log:
@@ -133,7 +137,10 @@ class MariadbServer:
         return await self._query(STATUS)
 
     async def _query(self, statements: str) -> dict[str, str]:
-        """Return the columns of all results. An error or a cancellation ends the session."""
+        """Run SQL `statements`, and return the values of all result columns by name.
+
+        An error or a cancellation closes the session, which also releases its read lock.
+        """
         client = self._client = self._client or await self._connect()
         assert client.stdin is not None, "no input pipe"
         assert client.stdout is not None, "no output pipe"
@@ -169,13 +176,13 @@ class MariadbServer:
 
 
 def _default_socket() -> str:
-    """Return the agent's default, which Debian has changed."""
+    """Return the MariaDB socket that the OCF agent uses by default. The path differs on Debian."""
     debian = "/var/run/mysqld/mysqld.sock"
     return debian if Path(debian).exists() else "/var/lib/mysql/mysql.sock"
 
 
 def sample_of(status: Mapping[str, str]) -> ReplicationSample:
-    """Interpret the columns that `STATUS` returns."""
+    """Convert the result of the `STATUS` query into MariaDB's replication position and state."""
     is_replica = status.get("is_writable") == "0" and "Slave_SQL_Running" in status
     relayed = status.get("Gtid_IO_Pos", "") if is_replica else ""
     received = _position(f"{status.get('written')},{relayed}")
@@ -258,16 +265,18 @@ class RedisServer:
         )
 
     async def block_writes(self) -> None:
-        """Make all clients wait with their writes. Repeat this within `PAUSE_MS`.
+        """Block writes with CLIENT PAUSE. The pause expires unless renewed within `PAUSE_MS`.
 
-        Redis before 6.2 rejects the command. A write then fails the handover after the demotion.
+        Redis before 6.2 rejects the command, which is tolerated. If a write then misses the
+        replica, the comparison of positions after the demotion detects that.
         """
         await self._ask(f"CLIENT PAUSE {PAUSE_MS} WRITE", may_fail=True)
 
     async def reject_writes(self) -> None:
         """Make the server read-only, so that the blocked writes fail.
 
-        That cannot be left to the agent, whose own pause of all clients would merge with ours.
+        This must happen before the OCF agent runs. The agent issues its own CLIENT PAUSE for all
+        commands, and Redis would merge that pause with the one from `block_writes`.
         """
         await self._ask(f"SLAVEOF no-such-master {self._params.get('port', '6379')}")
 
@@ -275,9 +284,10 @@ class RedisServer:
         await self._ask("CLIENT UNPAUSE", may_fail=True)
 
     async def resume_replication(self) -> None:
-        """End anyone's pause of this replica, so that it applies what it has received.
+        """Cancel any CLIENT PAUSE on this replica, so that it applies what it has received.
 
-        The agent pauses all clients briefly. Redis would extend that to the end of a longer pause.
+        The OCF agent also pauses all clients briefly. If a longer pause were still active, Redis
+        would block all clients until the longer pause ends.
         """
         with suppress(OSError):  # an ACL may forbid it; the backlog is then awaited
             await self.unblock_writes()
@@ -339,14 +349,18 @@ class RedisServer:
 
 PERIOD_MS: Final = 1_000
 URGENT_PERIOD_MS: Final = 50
-"""The period during a handover, and in the first `URGENT_MS` of a failover."""
+"""The interval between two readings of the replication position during a handover, and in the first
+`URGENT_MS` of a failover."""
 URGENT_MS: Final = 10_000
 TIMEOUT_S: Final = 10
 WHY_SIZE_MAX: Final = 100
 
 
 class ReplicationWatch:
-    """Keeps `service.replication` current. `wake` makes the runner take a step."""
+    """Polls the replication state of a Redis or MariaDB server into `service.replication`.
+
+    It calls `wake` after a change, so that the main loop reacts at once.
+    """
 
     def __init__(
         self,
@@ -380,7 +394,7 @@ class ReplicationWatch:
             self._server.close()
 
     def step(self) -> None:
-        """Sample more often while a handover or a failover waits for this position."""
+        """Poll faster while a handover or a failover waits for this server's position."""
         planner, choice = self._planner, self._choice
         is_urgent = planner.catch_up.is_active or any(
             peer.payload and peer.payload.is_catching_up for peer in planner.election.peers
@@ -404,7 +418,11 @@ class ReplicationWatch:
                 self._wake()
 
     async def execute(self, job: AgentJob, run: Callable[[], Awaitable[Outcome]]) -> Outcome:
-        """Run `job` through the agent (`run`), unless that would endanger the relay log."""
+        """Run the agent action `job` by calling `run`, with extra steps that prevent lost writes.
+
+        Before a promotion, the agent's monitor is skipped until MariaDB has applied its relay log.
+        Before a demotion, blocked writes are rejected.
+        """
         service = self._service
         if job.verb == "monitor" and self._must_apply:
             await self.apply_relay_log()
@@ -442,7 +460,7 @@ class ReplicationWatch:
 
     @property
     def _must_apply(self) -> bool:
-        """True if the coordinator wants to promote an instance, and this one still replicates."""
+        """True if a promotion is pending, so that this MariaDB must first apply its relay log."""
         service = self._service
         is_wanted = bool(service.probe_request) and service.status == "running"
         return is_wanted and service.replication.has_relay_log
@@ -510,9 +528,10 @@ class ReplicationWatch:
             await self._server.unblock_writes()
 
     def _check_link(self, leader: str) -> None:
-        """Make a Redis replica follow again if its link stays down, which its monitor ignores.
+        """Have the agent reconnect a Redis replica whose link to the primary `leader` stays down.
 
-        One sample is not enough: the link also drops just before this node learns of a handover.
+        The agent's monitor does not check the link. One sample is not enough evidence, because the
+        link also drops just before this node learns of a handover.
         """
         service, sample = self._service, self._service.replication
         is_down = (

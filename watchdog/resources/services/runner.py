@@ -1,8 +1,8 @@
-"""The resource manager for services and fencing: runs the agent actions that are due.
+"""The service runner: the process that starts, monitors and stops services, and fences nodes.
 
 `ServicePlanner` makes the decisions, and each service has a `ServiceWorker` that calls its agent.
 `ServiceRunner` connects them with the election, the state file and the log. Services outlive this
-process, so it leaves two files below /run from which its successor continues.
+process, so it leaves two files below /run from which it continues after a restart.
 """
 
 import asyncio
@@ -86,7 +86,11 @@ class DefinitionFile:
 
 
 def ranks_after_reboot(ranks: Mapping[str, DataRank]) -> dict[str, DataRank]:
-    """Return `ranks` without the flags that a reboot invalidates, for the state file."""
+    """Return the services' data ranks for the state file, without the flags that a reboot voids.
+
+    After a reboot, no instance has kept running or is still syncing, and a forced promotion has
+    lapsed.
+    """
     return {
         name: rank._replace(is_live=False, is_syncing=False, is_forced=False)
         for name, rank in ranks.items()
@@ -96,9 +100,9 @@ def ranks_after_reboot(ranks: Mapping[str, DataRank]) -> dict[str, DataRank]:
 class RankFile:
     """Remembers how recent each promotable service's data is, across restarts of the daemon.
 
-    The state file survives a reboot, but is written in the background, so it never calls an
-    instance live. This file below /run has the complete ranks, and is written before the next agent
-    action begins.
+    The state file survives a reboot, but is written in the background, so it cannot be trusted to
+    tell whether an instance has restarted and lost unsaved data. This file below /run has that
+    information too, and is written before the next agent action begins.
     """
 
     def __init__(self, directory: str) -> None:
@@ -114,7 +118,11 @@ class RankFile:
         return stored._replace(ranks={x: ranks.get(x, rank) for x, rank in stored.ranks.items()})
 
     def write(self, ranks: Mapping[str, DataRank]) -> None:
-        """Write `ranks` if they have changed. After a failure the file is invalid, not outdated."""
+        """Write `ranks` to the file if they have changed, ignoring errors.
+
+        The file is overwritten in place, so that an incomplete write leaves an invalid file instead
+        of outdated ranks.
+        """
         if ranks != self._written:
             with contextlib.suppress(OSError):
                 self._path.parent.mkdir(parents=True, exist_ok=True)
@@ -128,7 +136,7 @@ journald needs time to store the lines."""
 
 
 class AdministrationTracker:
-    """Keeps the planner informed of what administrators and packages do to the services."""
+    """Keeps track of service restarts by administrators or packages, which are not failures."""
 
     def __init__(
         self, planner: ServicePlanner, workers: Mapping[str, ServiceWorker], log: LogWriter
@@ -167,7 +175,7 @@ class AdministrationTracker:
         return bool(names) or any(watch.is_recent(within_ms) for watch in watches.values())
 
     async def add_log_line(self, service: ServiceState, worker: ServiceWorker) -> None:
-        """Add a log line of a unit that has just died to the reason of its failure."""
+        """Append the most relevant journal line of a failed unit to the service's error text."""
         status, worker.failed_unit = worker.failed_unit, None
         why = service.why
         if status is None:
@@ -259,7 +267,11 @@ class ServiceRunner:
         self._boot_ms = clock.wall_ms() - clock.now_ms()
 
     def _recover_services(self) -> list[ServiceState]:
-        """Return the services to begin with: the stored ones if one of them must be stopped."""
+        """Return the services to manage when this process starts.
+
+        These are normally the configured services. If a service that may still run was removed or
+        changed, the stored definitions are used first, so that it can be stopped.
+        """
         node, groups, earlier = self._node, self._groups, self._definitions.read()
         instances = {plan.name: plan.instance for plan in node.services}
         is_current = all(instances.get(plan.name) == plan.instance for plan in earlier)
@@ -321,7 +333,7 @@ class ServiceRunner:
         self._changed.set()
 
     def _reload(self) -> None:
-        """Take a step towards the configured services, and give each managed one a worker."""
+        """Apply a reloaded service list as far as possible, and create or drop the workers."""
         self._is_reloading = not self._planner.reload(self._order.plans)
         self._observe()  # a new service may have a stored `service stop`
         services, before = self._planner.services, self._managed
@@ -346,7 +358,7 @@ class ServiceRunner:
         return {agent.service.name: agent.family.links for agent in agents if agent.unit}
 
     def _assign_units(self) -> None:
-        """Tell each service its partners, and which units belong to other services."""
+        """Tell each service which others start with it, and which units it must leave alone."""
         services = self._planner.services
         for name, service in services.items():
             if name in self._order.links:  # a removed one still stops together with its partners
@@ -355,7 +367,7 @@ class ServiceRunner:
                 worker.agent.leave_to_others(self._order.foreign(name))
 
     def _add_service(self, service: ServiceState) -> None:
-        """Create everything that this process keeps for a service, besides its state."""
+        """Create the worker that runs the agent of `service`."""
         shared = self._context, self._groups, self._units, self._log, self._tasks
         died = partial(self._on_died, service)
         self._workers[service.plan.name] = ServiceWorker(service.plan, *shared, died)
@@ -433,7 +445,11 @@ class ServiceRunner:
         self._may_save.set()
 
     def _sync_task(self, key: str, wanted: object, work: Callable[[Any], Work]) -> None:
-        """Run `work(wanted)` as task `key`, or nothing for None; first cancel an outdated task."""
+        """Make the task named `key` run `work(wanted)`, or nothing if `wanted` is None.
+
+        A task that runs another job is only cancelled. A later call starts the new job once that
+        task has exited, so two jobs never overlap.
+        """
         known, task = self._running.get(key, (None, None))
         if known is wanted:
             return

@@ -55,7 +55,10 @@ POLL_S: Final = 0.05
 
 
 class ShutdownBarrier:
-    """Keeps the barrier unit up to date. `services` returns the plans in start order."""
+    """Maintains the systemd unit (the barrier) that orders the services' stops at shutdown.
+
+    `services` is a function that returns the current service definitions in start order.
+    """
 
     def __init__(
         self,
@@ -94,7 +97,10 @@ class ShutdownBarrier:
 
     @contextlib.asynccontextmanager
     async def around(self, service: str, job: AgentJob, *, is_up: bool) -> AsyncIterator[None]:
-        """Enclose a job of `service`: let a stop proceed during a shutdown, and learn new units."""
+        """Wrap an agent action of `service`, so that the barrier unit cannot block its stop.
+
+        If the action may have started new units, the barrier is updated afterwards.
+        """
         is_blockable = self._is_installed and job.verb == "stop"
         async with _unblocking(self._name, self._units.get(service, ()) if is_blockable else ()):
             yield

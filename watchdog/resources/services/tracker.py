@@ -38,7 +38,8 @@ UNRELATED_UNITS: Final = ("session-", "user@", "user-", "systemd-", "dbus", "pol
 class EscapeFinder:
     """Finds the processes of one service that are outside its cgroups.
 
-    `mark` is the environment entry (NAME=VALUE) that its unit sets, or "".
+    `mark` is the environment entry (NAME=VALUE) that identifies the processes of the service's
+    systemd unit; "" if it has no unit.
     """
 
     def __init__(self, name: str, groups: ServiceGroups, mark: str) -> None:
@@ -100,7 +101,11 @@ class EscapeFinder:
         return f"{self._groups.mount}/{cgroup_of(pid)}"
 
     def _marked(self, own: list[str]) -> list[int]:
-        """Return the processes outside `own` that have the mark, or a parent in the service."""
+        """Return the service's processes that are outside its cgroups `own`.
+
+        They are recognized by their parent, or by the environment variable that the unit's drop-in
+        sets.
+        """
         pids = set(procfs.pids())
         self._foreign &= pids
         inside = {pid for cgroup in own for pid in service_groups.members(cgroup)}
@@ -170,14 +175,15 @@ def _own_ancestry() -> Iterator[int]:
 # --- tracking a service
 
 BINDINGS_MAX: Final = 3
-"""How often drop-ins are installed in a row. Loading one runs systemd's generators, which may add
-units that need a drop-in too."""
+"""The maximum number of passes for installing a service's drop-ins. Each pass reloads systemd,
+whose generators may then add units that need a drop-in too."""
 
 
 class ProcessTracker:
     """Keeps a service's processes killable. Calls `died` with a reason when the main one exits.
 
-    `directory` outlasts this process, but not a reboot.
+    The main pid is recorded in `directory`, which must survive a restart of this process, but not a
+    reboot.
     """
 
     def __init__(
@@ -193,7 +199,7 @@ class ProcessTracker:
         self.pid = 0
         """The main process; 0 if unknown."""
         self.uncontained = ""
-        """What may survive a kill of the active service; "" if nothing is known to."""
+        """Why the service might survive a kill of its cgroups; "" if no such reason is known."""
         self._agent = agent
         self._log = log
         self._groups = groups
@@ -203,7 +209,8 @@ class ProcessTracker:
         self._finder = EscapeFinder(self._plan.name, groups, mark)
         self._logged = ""
         self._pid_record = Path(directory, f"main-{self._plan.name}")
-        """The main process of a promotable service, from its start until its stop."""
+        """The file that holds the main pid of a promotable service from its start until its stop.
+        It reveals a restart that happened while this process was not running."""
         self._tasks = tasks
         self._on_died = died
         self._start_cgroup = ""
@@ -211,7 +218,7 @@ class ProcessTracker:
         self._last_pid = 0
         self._had_processes = False
         self._members: list[ShownUnit] = []
-        """The parts and dependencies of the unit that had processes at the last monitor."""
+        """The related systemd units of the service that had processes at the last monitor."""
         self._is_demoted = False
         self._watching: asyncio.Task[None] | None = None
 
@@ -220,7 +227,10 @@ class ProcessTracker:
         return self._agent.service
 
     def on_action(self, start_cgroup: str, now_ms: int) -> None:
-        """Record that a start in `start_cgroup`, or with "" a change of role, is about to run."""
+        """Note the existing processes before an agent action, so that new ones can be recognized.
+
+        `start_cgroup` is the cgroup in which a start will run; it is "" for any other action.
+        """
         self._finder.on_action()
         if start_cgroup:
             self._forget_pid()
@@ -249,10 +259,10 @@ class ProcessTracker:
         self._forget_pid()
 
     def has_restarted(self) -> bool:
-        """Return True if a promotable service has processes, but not the main one of its start.
+        """Return True if the main process of a promotable service was replaced since its start.
 
-        A supervisor may have restarted it while no runner was watching. It then has only the data
-        that it had saved, and lacks the settings that the agent makes after a start.
+        A supervisor may have restarted it while quorumdog was not watching. It then has only the
+        data that it had saved, and lacks the settings that the agent makes after a start.
         """
         try:
             recorded = int(self._pid_record.read_text())
@@ -273,7 +283,11 @@ class ProcessTracker:
                 self._pid_record.unlink()
 
     def has_emptied(self) -> bool:
-        """Return True, once, when a related unit or a service with no known main pid has died."""
+        """Return True if processes have exited that the watch on the main pid does not cover.
+
+        Either a related unit has died, or a service without a known main pid has no process left.
+        Each such event is reported only once.
+        """
         if not all(map(self._is_running, self._members)):
             self._members = []
             return True
@@ -302,7 +316,8 @@ class ProcessTracker:
     async def bind_units(self, *, is_starting: bool = False) -> None:
         """Install the drop-ins for the service's units, and have them killed at lease expiry.
 
-        A part is registered before its drop-in lets it start. Raises OSError.
+        Each unit's cgroup is registered for that kill before its drop-in allows the unit to start.
+        Raises OSError.
         """
         plan, groups = self._plan, self._groups
         for _ in range(BINDINGS_MAX if self._agent.unit else 0):
@@ -335,9 +350,11 @@ class ProcessTracker:
         return any([escaped, *map(service_groups.kill, cgroups)])
 
     def verify(self) -> bool:
-        """Move escaped processes back. Return True if a kill then suffices, or is not needed.
+        """Move escaped processes back into the service's cgroup, and check that a kill stops it.
 
-        Otherwise make the release of the lease wait for the agent's stop. Raises OSError.
+        Return True if a kill suffices, or if the service need not stop when the lease expires.
+        Otherwise record that the lease may be released only after the agent's stop action. Raises
+        OSError.
         """
         plan, groups = self._plan, self._groups
         self._members = list(filter(self._is_running, self._agent.family.members))
@@ -359,7 +376,10 @@ class ProcessTracker:
         return not why
 
     def _without_process(self) -> str:
-        """Describe what is active without a process, as the kernel's NFS server is; or ""."""
+        """Return a message if the service or one of its units has no process to kill; else "".
+
+        The kernel's NFS server is an example: only the stop action can end it.
+        """
         if not self.has_processes():
             return "it has no process to kill"
         family = self._agent.family

@@ -5,8 +5,9 @@ too, and start and stop with it. Without triggers the drop-in is below /run, and
 daemon stops. With triggers the drop-ins are below /etc and stay, because a trigger would otherwise
 start the unit while the daemon is stopped, or during the boot.
 
-The unit's parts get the same drop-ins. A unit that belongs to several services can start if any of
-them is activated: each of them has registered it to be killed when the lease ends.
+The unit's *parts*, which systemd starts and stops with it, get the same drop-ins. A unit that
+belongs to several services can start if any of them is activated: each of them has registered it to
+be killed when the lease ends.
 """
 
 import asyncio
@@ -56,9 +57,11 @@ class UnitDropIns:
         }
         self._groups = groups
         self._claims: dict[tuple[str, str], tuple[ServicePlan, Sequence[str], Sequence[str]]] = {}
-        """The arguments of `bind`, by the names of the service and the unit."""
+        """The drop-ins that were requested through `bind`. Each key is (service name, unit), and
+        each value is (service, parts, sidecars)."""
         self._bound: dict[str, list[str]] = {}
-        """The services in each unit's drop-in; none while systemd may not have loaded it."""
+        """For each unit, the services that its installed drop-in lists. The list is empty until
+        systemd has loaded the drop-in."""
         self._lock = asyncio.Lock()
 
     def mark(self, name: str) -> str:
@@ -74,8 +77,8 @@ class UnitDropIns:
     ) -> bool:
         """Install drop-ins so that only the lease holder can start `unit` and its `parts`.
 
-        systemd may still restart the `sidecars` among them, under the lease. Return True if it had
-        to reload its units. Raises OSError.
+        `sidecars` are the optional parts, such as exporters, which keep their Restart= setting.
+        Return True if systemd had to reload its units. Raises OSError.
         """
         if (service.name, unit) not in self._claims and self._groups.epoch_of(service.name):
             self._groups.allow_start(service.name)  # an earlier process has started it
@@ -83,7 +86,7 @@ class UnitDropIns:
         return await self._update()
 
     async def _update(self) -> bool:
-        """Make the drop-ins match the claims. Return True if any has changed."""
+        """Write or remove drop-ins as requested through `bind`. Return True if any has changed."""
         async with self._lock:
             owners, idle_triggers = self._owners(), []
             wanted = {name: [x.name for x in services] for name, services in owners.items()}
@@ -115,8 +118,8 @@ class UnitDropIns:
     async def prune(self, names: Collection[str]) -> None:
         """Remove the drop-ins that earlier runs have left for services other than `names`.
 
-        Update the cgroups' name in the others. A unit that an agent starts is bound only after that
-        start, which an outdated name would forbid.
+        In the remaining drop-ins, update the name of quorumdog's cgroup, which may change at a
+        reboot. With the old name, the assertion would fail when an agent starts the unit.
         """
         is_changed = self._remove_if(lambda owner: owner not in {"", *names})
         with contextlib.suppress(OSError):
@@ -147,7 +150,7 @@ class UnitDropIns:
             await _stop(idle_triggers)
 
     def _owners(self) -> dict[str, list[ServicePlan]]:
-        """Return the services of each unit. One whose main unit it is comes first."""
+        """Map each unit to the services that use it, starting with the one that runs it."""
         found: dict[str, list[ServicePlan]] = {}
         for (_, unit), (service, parts, _) in self._claims.items():
             found.setdefault(unit, []).insert(0, service)

@@ -1,8 +1,8 @@
-"""Runs the agent actions of one service.
+"""Runs the agent actions of one service, and determines the state in which they leave it.
 
-The result of every action is confirmed with the agent's monitor.
-
-Observes whether a service is being restarted outside quorumdog, and waits for the result.
+`ServiceWorker` confirms each start, stop, promotion and demotion with the agent's monitor. Before
+it reports a failure, it asks `OutsideWatch` whether an administrator or a package upgrade is
+restarting the service, and if so waits for the result.
 """
 
 import asyncio
@@ -48,12 +48,14 @@ PACKAGE_LOCKS: Final = (
 )
 SCRIPT_ACTIONS: Final = {b"stop", b"start", b"restart", b"try-restart", b"force-reload"}
 POLL_S: Final = (0.02, 0.5)
-"""The first and the longest interval between two observations."""
+"""The initial and the maximum polling interval while someone else restarts a service."""
 AFTERMATH_MS: Final = 2_000
-"""How long after a restart it can still explain the failure of a dependent service."""
+"""For this long after someone else has restarted a service, an outage of a dependent service is
+attributed to that restart, and is not counted as a failure."""
 UNDECIDED: Final = (OutsideEvidence.NONE, OutsideEvidence.DEPENDENCY)
 PF_FORKNOEXEC: Final = 0x40
-"""The /proc/PID/stat flag of a subshell. One that a start leaves has the script's command line."""
+"""The flag in /proc/PID/stat of a process that has forked without exec. A subshell that an init
+script leaves behind has the script's command line, and must not be taken for a restart."""
 _FLOCK: Final = struct.Struct("hhqqi4x")
 
 
@@ -67,7 +69,8 @@ class OutsideWatch:
         """When the last restart ended."""
         self.is_paused = False
         self.wants_start = False
-        """The service is to be started in place, once `start_blocker` is empty."""
+        """True if someone else has left the service stopped, and quorumdog will start it again on
+        this node as soon as `start_blocker` is empty."""
         self.start_blocker = ""
         self.dependencies: Sequence[OutsideWatch] = ()
         self._agent = agent
@@ -108,7 +111,7 @@ class OutsideWatch:
         return OutsideEvidence.BACK if is_back else OutsideEvidence.STOPPED
 
     async def explanation(self) -> OutsideEvidence:
-        """Return why the service may be down without having failed."""
+        """Return the evidence that someone else is restarting this service or a dependency."""
         own = await self.evidence()
         # systemd stops a unit together with one that it requires, but does not start it again.
         if own not in (OutsideEvidence.NONE, OutsideEvidence.STOPPED):
@@ -121,9 +124,10 @@ class OutsideWatch:
     async def wait(
         self, evidence: OutsideEvidence, is_healthy: Callable[[], Awaitable[bool]]
     ) -> tuple[OutsideStep, str]:
-        """Wait until something is to be done; return that step and its reason. Call `finish` next.
+        """Wait for someone else's restart to end; return (ADOPT, START or FAIL, the reason).
 
-        `is_healthy` is asked whenever nothing else explains the state of the service.
+        `is_healthy` is called whenever there is no direct evidence of a restart, because the
+        service may already be back. The caller must call `finish` afterwards.
         """
         plan, (pause_s, longest_s) = self._agent.service, POLL_S
         wait = OutsideWait(plan, clock.now_ms())
@@ -159,7 +163,10 @@ def is_upgrading(locks: Sequence[str] = PACKAGE_LOCKS) -> bool:
 
 
 def is_script_running(script: str) -> bool:
-    """Return True if somebody else runs `script`, or the init script of that name, to restart."""
+    """Return True if someone other than quorumdog is running `script` to start or stop a service.
+
+    A script of the same name in /etc/init.d counts too.
+    """
     paths = {os.path.realpath(script), f"/etc/init.d/{script.rpartition('/')[2]}"}
     for pid in procfs.pids():
         words = procfs.read(f"/proc/{pid}/cmdline", 4096).rstrip(b"\0").split(b"\0")
@@ -178,7 +185,8 @@ def is_script_running(script: str) -> bool:
 SETTLE_MS: Final = 2_000
 """How long an agent may still report the old state, and how long processes may take to exit."""
 UNIT_SETTLE_MS: Final = 100_000
-"""The longest wait for a unit after its job has finished. Its timeouts may be unlimited."""
+"""The longest wait for a unit to reach its new state after systemctl has returned. The unit's own
+timeouts cannot serve as the limit, because they may be infinite."""
 DEMOTE_RESTART_S: Final = 5.0
 PAUSE_MIN_S: Final = 0.005
 PAUSE_MAX_S: Final = 0.25
@@ -219,10 +227,12 @@ class ServiceWorker:
         self._log = log
         self._tasks = tasks
         self._call_cgroup = ""
-        """The cgroup for the next agent call. Monitors use none: entering takes milliseconds."""
+        """The cgroup in which the next agent call runs. It is "" for a monitor, because moving a
+        process into a cgroup takes milliseconds."""
         self._is_stopping = False
         self._is_probing = False
-        """The job only monitors a stopped service, so the two forks for a subreaper are saved."""
+        """True if the current job only monitors a service that is not running. The agent then runs
+        without a subreaper to track its children, which saves two forks."""
         self._start_failed_harmlessly = False
         """The last start failed in a way that cannot have acquired shared storage."""
 
@@ -390,7 +400,7 @@ class ServiceWorker:
         return "running", ""
 
     def _failed(self, why: str) -> Outcome:
-        """Return a failure, with the result of the service's unit if it has one."""
+        """Return the outcome "failed", adding to `why` what systemd reports about the units."""
         status = self.agent.unit_status
         self.failed_unit = status if self.agent.unit else None
         if (culprit := self.agent.family.culprit) and culprit.name not in why:
@@ -406,11 +416,14 @@ class ServiceWorker:
         self.outside.confirm(self.pid)
 
     def _settled_ms(self, until_ms: int) -> int:
-        """Return until when to wait for an action's effect: `until_ms`, or sooner for a unit."""
+        """Return the deadline `until_ms`, capped at `UNIT_SETTLE_MS` from now for a unit."""
         return min(until_ms, clock.now_ms() + UNIT_SETTLE_MS) if self.agent.unit else until_ms
 
     async def _probe_for_stray(self) -> Outcome:
-        """Probe a stopped service. A monitor that fails is no reason to stop or fence anything."""
+        """Check whether someone else has started a service that should be stopped on this node.
+
+        A monitor that fails counts as "stopped", because it is no reason to stop or fence anything.
+        """
         if not self._is_under_test():
             result = await self._monitor()
             await self._bind_units()

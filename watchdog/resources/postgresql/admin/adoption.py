@@ -41,7 +41,10 @@ redirect a connection."""
 
 @contextmanager
 def opened(data: Path, state: AdoptionFile) -> Iterator[Installation]:
-    """Become the owner of PGDATA, repair an interrupted rewind or clone; yield the installation."""
+    """Yield the server's installation, while acting as the owner of its data directory.
+
+    An interrupted rewind or clone is finished or undone first.
+    """
     owner = pinned_owner(data, state)
     os.chdir("/")
     with owner.privileges():

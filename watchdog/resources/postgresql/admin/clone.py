@@ -9,7 +9,7 @@ data stays in the staging directories until the server is consistent.
 *Node files* are the entries of a data directory that belong to the node: configuration, keys, links
 and logs. A clone skips them.
 
-`pg_rewind` replaces them with the primary's, so they are first backed up next to the data
+`pg_rewind` replaces the node files with the primary's, so they are first backed up next to the data
 directory. The backup is created and removed by atomic renames. So if a backup exists, it is
 complete and must still be restored.
 """
@@ -43,8 +43,8 @@ SERVER_ENTRIES: Final = (
 )
 """Data directory entries that are never node-specific, and so are not backed up for `pg_rewind`."""
 CONFIGURATION_FILES: Final = ("*.conf", "*.crt", "*.key", "*.pem", "*.crl", "*.keytab", "*pgpass*")
-"""A directory that contains such a file is node-specific. Any other unknown directory may be an
-extension's data."""
+"""The name patterns of configuration files and keys. A directory that contains such a file is kept
+as this node's own. Any other unknown directory may hold an extension's data."""
 NODE_DIRECTORIES: Final = ("conf.d", "log", "pg_log")
 PATH_SETTINGS: Final = ("log_directory", "hba_file", "ssl_cert_file", "ssl_key_file")
 
@@ -167,7 +167,8 @@ MIB: Final = 1 << 20
 SPARE: Final = 1.1
 """A clone needs this multiple of the primary's data size, because the primary keeps writing."""
 RESERVE: Final = 48 * MIB
-"""Space for the first WAL segments, and for a server that runs during the copy."""
+"""The free bytes that a clone needs in addition to the data: for the first WAL segments, and for an
+old server that keeps running during the copy."""
 
 
 class Tablespace(NamedTuple):
@@ -195,9 +196,10 @@ def nearest_existing(path: Path) -> Path:
 def place_tablespaces(
     instance: Installation, origins: Mapping[str, Path], places: Mapping[str, Path]
 ) -> list[Tablespace]:
-    """Choose each tablespace's directory: that in `places`, or else the primary's (`origins`).
+    """Choose the local directory of each tablespace. Raises AdminError if one is unusable.
 
-    Raises AdminError unless a clone can use those directories.
+    Both mappings are by OID. A tablespace goes to its directory in `places` if it has one, and
+    otherwise to the same path as on the primary (`origins`).
     """
     own = {path.resolve() for path in tablespace_links(instance.data).values()}
     found = [Tablespace(oid, path, places.get(oid, path)) for oid, path in origins.items()]
@@ -224,7 +226,10 @@ def place_tablespaces(
 
 
 def require_space(needs: Iterable[tuple[Path, int]]) -> int:
-    """Raise AdminError unless the directories can take that many bytes; return all free bytes."""
+    """Check the free space for each (directory, bytes) in `needs`; return the total free bytes.
+
+    Sizes on the same file system are added up. Raises AdminError if they do not fit.
+    """
     devices: dict[int, tuple[Path, int]] = {}
     for directory, size in needs:
         device = nearest_existing(directory).stat().st_dev
@@ -254,17 +259,20 @@ STAGE: Final = "pgsql_tmp.quorumdog"
 NEW: Final = f"{STAGE}/new"
 OLD: Final = f"{STAGE}/old"
 FAILED: Final = f"{STAGE}/failed"
-"""Receives an installed copy that never became consistent, so that OLD keeps the original."""
+"""The directory to which an earlier, failed copy is moved when a new copy replaces it. Moving it to
+OLD would overwrite the node's original data."""
 JOURNAL: Final = f"{STAGE}/renames"
 WRITES: Final = f"{STAGE}/writes"
-"""The files to write after the renames."""
+"""A JSON file that lists the files, such as the configuration, to write after the data has been
+swapped."""
 TABLESPACES: Final = f"{STAGE}/tablespaces"
-"""Lists the tablespace directories that may have a staging directory."""
+"""A JSON file that lists the tablespaces in which a staging directory may need cleaning up."""
 UNTOUCHED: Final = frozenset(
     (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", markers.STANDBY_SIGNAL)
 )
 INSTALLED: Final = f"{STAGE}/installed"
-"""Exists while OLD has data that an operator's clone has replaced."""
+"""A marker file which shows that `quorumdog postgresql clone` has swapped the data, and that the
+old data has not been deleted yet."""
 SHARED: Final = (
     "the primary uses the same storage for {}; give this server its own directory with "
     "`quorumdog postgresql clone --tablespace-mapping`"
@@ -279,7 +287,10 @@ CopyProgress = Callable[[int, int], None]
 
 
 class BaseBackup:
-    """A copy of `source` for `instance`. All methods raise AdminError and OSError."""
+    """Copies the primary `source` with `pg_basebackup`, to replace the data of `instance`.
+
+    All methods can raise AdminError and OSError.
+    """
 
     def __init__(
         self, instance: Installation, source: SourceServer, tablespaces: Iterable[Tablespace]
@@ -288,7 +299,8 @@ class BaseBackup:
         self._instance, self._data, self._source = instance, instance.data, source
         self.tablespaces = list(tablespaces)
         self._shared: set[Path] = set()
-        """The old tablespace directories that are also the primary's."""
+        """The local tablespace directories that are on storage shared with the primary, and whose
+        contents must therefore not be removed."""
         for name in _entries(self._data) - node_file_names(instance):
             if (self._data / name).is_symlink() or (self._data / name).is_mount():
                 raise AdminError(
@@ -415,9 +427,10 @@ class BaseBackup:
             durable.write(directory / name, content.ljust(size, b"\0"))
 
     def commit(self, writes: Mapping[Path, str | None]) -> None:
-        """Write the journal, after which any job installs the copy. The server must be stopped.
+        """Make the swap of old and new data final by writing its journal. Stop the server first.
 
-        `writes` are files to install with it, or directories for None.
+        `install` then performs the swap, in this process or, after a crash, in a later one.
+        `writes` maps additional files to their contents; None creates a directory.
         """
         data = self._data
         lifecycle.block_starts(data)  # the entries must not change once they are listed
@@ -474,7 +487,11 @@ def install(data: Path, on_installed: Callable[[], None]) -> None:
 
 
 def _write(path: Path, content: str | None) -> None:
-    """Create a file or directory. Debian's client tools read postgresql.conf as any user."""
+    """Write a file durably, or create a directory if `content` is None.
+
+    Keys and password files are private. A new postgresql.conf may be world-readable, because
+    Debian's client tools read it as any user.
+    """
     if not path.parent.exists():
         _write(path.parent, None)
     inherited = path.parent.stat().st_mode
@@ -488,7 +505,7 @@ def _write(path: Path, content: str | None) -> None:
 
 
 def discard_unfinished(data: Path) -> None:
-    """Remove a copy that was not committed, but not the data that an earlier one has replaced."""
+    """Remove an unfinished base backup, but keep the old data that an earlier clone set aside."""
     if is_staged(data):
         return
     if not _has_old_data(data):

@@ -75,7 +75,11 @@ def _become(uid: int, gid: int, groups: list[int]) -> None:
 
 
 def owner_of(data: Path) -> DataOwner:
-    """Return PGDATA's owner. Raises AdminError for root, or a third user's symlink in the path."""
+    """Return the owner of the data directory.
+
+    Raises AdminError if that is root, or if the path contains a symlink that belongs to neither
+    root nor the owner.
+    """
     uid = data.stat().st_uid
     if uid == 0:
         raise AdminError(f"{data} belongs to root, who may not run PostgreSQL")
@@ -92,7 +96,7 @@ MARK: Final = "QUORUMDOG_WORKS_ON"
 be found."""
 LIMIT_S: Final = 60.0
 STALL_S: Final = 120.0
-"""How long a program may go without being scheduled at all."""
+"""A long-running program is killed if it shows no CPU time and no context switch for this long."""
 KILL_S: Final = 30.0
 TICK_S: Final = 0.5
 POLL_S: Final = 0.02

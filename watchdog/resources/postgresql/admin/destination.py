@@ -42,7 +42,7 @@ _version: Final = re.compile(r"\(PostgreSQL\) (\d+)")
 
 
 def owner_for(data: Path, state: AdoptionFile) -> DataOwner:
-    """Return the user who owns `data`, or will. Raises AdminError, OSError."""
+    """Return the user who owns `data`, or who should own a new one. Raises AdminError, OSError."""
     if data.exists() and not data.is_dir():
         raise AdminError(f"{data} is not a directory\ncorrect `data` in [postgresql]")
     if data.exists() and (data.stat().st_uid or {x.name for x in data.iterdir()} - {"lost+found"}):
@@ -100,9 +100,10 @@ def inspect(data: Path) -> LocalData:
 
 
 def find(data: Path, owner: DataOwner, state: AdoptionFile, version: str = "") -> Installation:
-    """Return the installation for `data`. Raises AdminError, OSError, ValueError.
+    """Find the PostgreSQL binaries and configuration to use for the data directory `data`.
 
-    If `data` has no version, it is that of `version`, or by default any installed one.
+    If the directory has no PG_VERSION yet, the major version `version` is used, or by default any
+    installed version. Raises AdminError, OSError, ValueError.
     """
     started = state.last_start()
     if (data / "PG_VERSION").exists():
@@ -137,7 +138,7 @@ def create(data: Path, owner: DataOwner) -> None:
         durable.make_directory(data)
     if not is_owned(data, owner):
         _create_as_root(data, owner)
-    if data.stat().st_mode & 0o025:  # except for the bit of `standby.block_starts`
+    if data.stat().st_mode & 0o025:  # except for the bit of `lifecycle.block_starts`
         data.chmod(0o700)
 
 

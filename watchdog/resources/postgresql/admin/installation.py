@@ -45,7 +45,8 @@ class AdoptionRecord(NamedTuple):
     guarded: str = ""
     """The unit with a drop-in that lets it start the server after a boot only as a standby."""
     half_done: str = ""
-    """Set while `pg_rewind` modifies the data. A server must never start on such data."""
+    """An error message that is stored while `pg_rewind` modifies the data, and cleared afterwards.
+    If it is still set, the rewind was interrupted, and the server must not start."""
     owner: str = ""
     """`UID:DIRECTORY`: who owned the data directory when it was first seen."""
     node: str = ""
@@ -66,8 +67,8 @@ class AdoptionFile:
     def __init__(self, path: str, descriptor: int) -> None:
         self._path = path
         self._start_path = f"{path}.start"
-        """The last command line and environment have their own file: they span many sectors, and a
-        torn write must not lose `half_done`."""
+        """The file with the postmaster's last command line and environment. It is separate because
+        it spans many disk sectors, and a torn write must not damage the main record."""
         self._fd = descriptor
         found = _load(descriptor)
         values = {key: str(found.get(key, "")) for key in AdoptionRecord._fields}
@@ -115,7 +116,7 @@ class AdoptionFile:
 
 
 def write_report(file: Path, text: str) -> None:
-    """Write a job's progress or error for the keeper, atomically and without following links."""
+    """Write a job's progress or error for the daemon, atomically and without following links."""
     new = file.with_name(f"{file.name}.{os.getpid()}")
     with as_root(), suppress(OSError):  # stopping quorumdog removes its directory
         new.unlink(missing_ok=True)
@@ -153,7 +154,7 @@ class Installation(NamedTuple):
     programs: Path
     config: Path
     cluster: str
-    """Debian's name, such as "main"; "" if Debian's tools do not know this server."""
+    """The name of the Debian cluster, such as "main"; "" if Debian's tools do not know it."""
     options: tuple[str, ...]
     """The options of the last start, except for the data directory and the configuration file."""
     environment: Mapping[str, str]

@@ -63,7 +63,10 @@ def unmark_standby(data: Path) -> None:
 
 
 def block_starts(data: Path) -> None:
-    """Keep the server from starting: give PGDATA a mode that it rejects and `pg_rewind` keeps."""
+    """Keep the server from starting, by giving PGDATA permissions that PostgreSQL rejects.
+
+    A marker file would not do, because `pg_rewind` would delete it.
+    """
     data.chmod(data.stat().st_mode | BLOCKED)
     durable.sync(data)
     if postmaster.find(data) is not None:
@@ -234,7 +237,8 @@ def configured_unit(instance: Installation) -> str:
 def guard_unit(unit: str, data: Path) -> None:
     """Install a drop-in that keeps the unit from starting the server as a primary after a reboot.
 
-    It requires `standby.signal`, or a marker file that each call creates and a reboot removes.
+    With the drop-in, the unit starts only if `standby.signal` or a marker file in /run exists. This
+    function creates the marker, and a reboot removes it.
     """
     file, adopted = _guard_files(unit)
     signal = str(data / markers.STANDBY_SIGNAL).replace("%", "%%")
@@ -309,7 +313,7 @@ def own_unit_command(instance: Installation) -> list[str]:
 # --- starting
 
 LOG: Final = "startup.log"
-"""The log in the data directory, used without systemd and without Debian's tools."""
+"""The server's log file in the data directory, if the server is started directly with `pg_ctl`."""
 RLIMIT_LOCKS: Final = 10
 LAUNCH_S: Final = 60.0
 """How long a start may take to produce a postmaster before it is cancelled."""
@@ -350,7 +354,7 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
 
 
 def launch_unchanged(instance: Installation, unit: str) -> None:
-    """Start a server for an operator: its role and its unit's Restart= stay as they are."""
+    """Start the server for an operator's command, without changing its role or its Restart=."""
     _require_no_upgrade(instance)
     used = _unit_for(instance, unit)
     _wait_for_last_server(instance, used)

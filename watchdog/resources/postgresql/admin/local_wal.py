@@ -47,7 +47,8 @@ from watchdog.resources.postgresql.rules.wal import (
 
 SEGMENT_S: Final = 120.0
 OPEN_MAX: Final = 512
-"""How many segments are kept open during `pg_rewind`; well below the usual limit of files."""
+"""The maximum number of WAL segments that are held open during `pg_rewind`, so that they can be
+restored if it deletes them. This is well below the usual limit on open files."""
 NOT_FOUND: Final = range(1, 126)
 """The exit statuses of a `restore_command` that PostgreSQL interprets as a missing file."""
 _segment: Final = re.compile(r"[0-9A-F]{24}")
@@ -216,7 +217,10 @@ def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> R
 
 
 def _is_same_wal(wal: LocalWal, source: SourceServer, shared: TimelineSpan) -> bool | None:
-    """Compare the last shared WAL segment; None if one of the servers no longer has it."""
+    """Return whether both servers have the same bytes in the last segment that they should share.
+
+    Return None if that cannot be checked, for example because one has removed the segment.
+    """
     limit = source.position if shared.end is None else shared.end
     end = limit if wal.has_record_from(limit) else min(limit, replayed_up_to(wal.control)[1])
     number = (end - 1) // wal.size
@@ -344,9 +348,11 @@ def update_copy(file: Path, copy: Path) -> None:
 # --- archiving the WAL of a former primary
 
 BUDGET_S: Final = 20.0
-"""No further file is archived after this time, because commits may be waiting for this standby."""
+"""The time after which a rejoin stops archiving the former primary's WAL and goes on, because
+commits on the new primary may be waiting for this standby."""
 FILE_S: Final = 60.0
-"""The time limit for one file. It is generous because a killed command may leave a partial file."""
+"""The time limit for one run of `archive_command`. It is generous because a killed command may
+leave a partial file in the archive."""
 IS_STREAMING: Final = "SELECT true FROM pg_stat_wal_receiver WHERE status = 'streaming'"
 
 

@@ -52,7 +52,7 @@ LOCK_S: Final = 5.0
 ADMISSION_S: Final = 5.0
 """How long the primary may take to admit a member that has just been added."""
 STALL_S: Final = 60.0
-"""How long a consistent standby may neither replay nor stream."""
+"""The clone fails if the new standby neither replays WAL nor begins to stream for this long."""
 CHECK_S: Final = 2.0
 POLL_S: Final = 0.1
 LOCALES: Final = "SELECT datcollate FROM pg_database UNION SELECT datctype FROM pg_database"
@@ -85,7 +85,10 @@ class CloneRequest(NamedTuple):
 
 @contextmanager
 def locked(request: CloneRequest) -> Iterator["NewStandby"]:
-    """Take the lock, become the data's owner, and finish what a killed job has left."""
+    """Lock out other jobs on the server, and yield a `NewStandby` that acts as the data's owner.
+
+    An interrupted rewind or clone is finished or undone first.
+    """
     data = request.data
     request.state_file.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
     try:
@@ -128,9 +131,10 @@ def _quoting_the_log(instance: Installation) -> Iterator[None]:
 
 
 class NewStandby:
-    """Call `connect`, `check`, `replace` and `start` in this order; the first two change nothing.
+    """Turns the local data directory into a new standby of the cluster's primary.
 
-    All raise AdminError, OSError and ValueError.
+    Call `connect`, `check`, `replace` and `start` in this order; the first two change nothing. All
+    can raise AdminError, OSError and ValueError.
     """
 
     def __init__(self, request: CloneRequest, state: AdoptionFile, owner: DataOwner) -> None:
@@ -160,7 +164,7 @@ class NewStandby:
         }
 
     def connect(self) -> None:
-        """Find the one primary among the other members, and the programs of its version."""
+        """Find the only primary among the other members, and the local binaries of its version."""
         self._refuse_primary(self.local, 0)
         end = time.monotonic() + ADMISSION_S
         found, errors = self._probe()
@@ -229,7 +233,7 @@ class NewStandby:
 
     @property
     def is_installed(self) -> bool:
-        """True if an earlier run was interrupted between the swap and a consistent server."""
+        """True if an earlier clone has swapped in its copy, but has not finished starting it."""
         return self.is_member and (self._data / INSTALLED).exists() and not self.local.was_primary
 
     def has_the_database(self) -> bool:
@@ -251,7 +255,10 @@ class NewStandby:
             )
 
     def _judge(self) -> tuple[str, int | None]:
-        """Return what replacing the data would lose now, and from where its WAL has diverged."""
+        """Return what replacing the local data would lose, and the LSN where its WAL diverged.
+
+        The text is "" if nothing would be lost, and the LSN is None without a divergence.
+        """
         request, local = self._request, destination.inspect(self._data)
         self._refuse_primary(local, self.source.system)
         wal = cause = None
@@ -270,7 +277,10 @@ class NewStandby:
         return loss or f"has WAL that {self.source_node} never received", cause.diverged_at
 
     def check(self) -> None:
-        """Raise if the clone would fail. Set `loss` to the data at risk, and plan `backup`."""
+        """Raise AdminError if the clone would fail, without changing anything on disk.
+
+        This also sets `self.loss`, which describes any data that would be lost, and `self.backup`.
+        """
         request = self._request
         self.loss, _ = self._judge()
         self._require_locales()
@@ -419,7 +429,10 @@ class NewStandby:
         return fork
 
     def start(self, on_step: ProgressCallback) -> bool:
-        """Start the copy, and wait until it streams. Return False if a replay delay defers that."""
+        """Start the new standby, and wait until it streams from the primary.
+
+        Return False without waiting further if `recovery_min_apply_delay` holds it back.
+        """
         state = self._state
         instance = installation.find(self._data, self.instance.owner, state.last_start())
         if lifecycle.SYSTEMD.exists() and not (state.changes.unit or instance.cluster):

@@ -1,11 +1,12 @@
 """The work of `quorumdog postgresql prepare`: creates or changes a primary, and restarts it.
 
-The daemon never uses this module. Nothing here kills a server, or removes the start lock or
-`standby.signal`. Errors are raised as AdminError or one of PG_ERRORS.
+The daemon never uses this module. Nothing here kills a server, or removes the *start lock* (a
+read-only `postmaster.opts`, which keeps an old primary from starting) or `standby.signal`. Errors
+are raised as AdminError or one of PG_ERRORS.
 
-`Preparer` reads the facts for `rules.preparation` and applies its plan; call it as the data's
-owner. The server never gets the password in a statement, only its verifier, and in a session that
-neither logs nor tracks statements.
+`Preparer` reads the server's settings and role for `rules.preparation`, and applies the changes
+planned there; call it as the data's owner. The server never gets the password in a statement, only
+its verifier, and in a session that neither logs nor tracks statements.
 """
 
 import asyncio
@@ -51,7 +52,11 @@ POLL_S: Final = 0.02
 
 
 def planned_installation(data: Path) -> Installation:
-    """Describe a new server of the version that the path names, or else of the newest one."""
+    """Choose the binaries, owner and configuration path for a new database in `data`.
+
+    The major version is taken from the path if it contains one. Otherwise it is the newest
+    supported version that is installed.
+    """
     supported = [str(major) for major in range(requirements.NEWEST, requirements.OLDEST - 1, -1)]
     named = [part for part in data.parts if re.fullmatch(r"\d\d", part)][-1:]
     for version in (one for one in named or supported if one in supported):
@@ -136,7 +141,7 @@ def without_options(instance: Installation, names: Collection[str]) -> Installat
 
 
 def stop_primary(instance: Installation, unit: str) -> None:
-    """Shut the server down cleanly. Then give the keeper time to lift the start lock."""
+    """Shut the server down cleanly, and wait briefly for the daemon to allow its restart."""
     if unit:
         commands.run("systemctl", "stop", unit, limit_s=SERVER_LIMIT_S)
     elif server := postmaster.find(instance.data):
@@ -221,7 +226,11 @@ class Preparer:
         self._passfile = instance.data / conninfo.PASSFILE
 
     def facts(self) -> ServerFacts:
-        """Describe the server. Fail if it could not store or load a change."""
+        """Read the server's settings, pg_hba.conf and replication role.
+
+        Raises AdminError if its configuration files have an error, because a change would then not
+        load.
+        """
         values, saved, invalid, waits, trusted = self.ask(FACTS)
         running = json.loads(values or "") | {settings.SAVED_STANDBY_NAMES: saved or ""}
         if invalid:
@@ -373,7 +382,10 @@ class Preparer:
 
 
 def copy_warnings(data: Path) -> Iterator[str]:
-    """Yield what a later `clone` of `data` would fail on or omit; only this node can see it."""
+    """Yield warnings about files in `data` that would break a later clone, or not be copied.
+
+    The node that runs the clone cannot see these problems in advance.
+    """
     for problem in requirements.rejoin_problems(
         "copy", files.unreadable_entries(data), can_rewind=True
     ):

@@ -56,7 +56,8 @@ NO_POSTMASTER: Final = {
     "hba_file": "/nonexistent/quorumdog-is-rewinding-this-server",
     "superuser_reserved_connections": "262143",
 }
-"""Settings that each keep a postmaster from starting, and that single-user mode ignores."""
+"""Deliberately invalid settings that keep anyone from starting the server during the crash recovery
+before `pg_rewind`. That recovery runs in single-user mode, which ignores them."""
 CONFIG_OPTION_SINCE: Final = 15
 
 
@@ -439,7 +440,10 @@ class StandbyStarter:
             lifecycle.set_archive_suspended(self._instance.data, is_suspended=True)
 
     def launch(self, timeline: int) -> None:
-        """Start a standby that targets `timeline`; raise `max_connections` etc. if WAL needs it."""
+        """Start the server as a standby that recovers towards `timeline`.
+
+        Limits such as `max_connections` are raised for this start if the primary's are higher.
+        """
         instance = self._instance
         self._on_progress(RejoinStep.START.report("the server is being started"))
         lifecycle.mark_standby(instance.data)
@@ -472,7 +476,10 @@ class StandbyStarter:
 
 
 def _can_reach(wal: LocalWal, source: SourceServer, target: str) -> bool:
-    """True if a standby with `recovery_target_timeline = target` can follow `source` as it runs."""
+    """Return True if the running standby can reach the timeline of `source` without a restart.
+
+    `target` is the standby's current `recovery_target_timeline`.
+    """
     if target.isdecimal():
         return int(target) == source.timeline
     if target == "current":

@@ -79,7 +79,8 @@ QUERY_S: Final = 15.0
 CHECKPOINT_S: Final = 300.0
 PAUSE_S: Final = 0.5
 SILENT_S: Final = 5.0
-"""When a transfer has been idle for this long, the primary must still accept connections."""
+"""If `pg_rewind` or `pg_basebackup` is idle for this long, the primary is pinged, and the program
+is killed unless the primary responds."""
 PING_S: Final = 10
 CHECKPOINT_TIMELINE: Final = "SELECT timeline_id FROM pg_control_checkpoint()"
 TABLESPACES: Final = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace"
@@ -110,7 +111,7 @@ GROUP BY space
 
 
 class NotPrimaryError(AdminError):
-    """The server is a standby."""
+    """The remote server that should be followed or copied is a standby, not a primary."""
 
 
 class ForeignClusterError(AdminError):
@@ -118,14 +119,14 @@ class ForeignClusterError(AdminError):
 
 
 class SourceServer:
-    """A primary of the same database cluster, as it was when it was queried."""
+    """A client for the remote primary. Its timeline and position are read once, at creation."""
 
     def __init__(
         self, instance: Installation, settings: Mapping[str, str], address: str, system: int
     ) -> None:
-        """Raises AdminError unless `address` has a primary with the system identifier `system`.
+        """Query the server at `address`, and raise AdminError unless it is a primary.
 
-        0 accepts any identifier.
+        It must also have the system identifier `system`, unless that is 0.
         """
         self._instance = instance
         self._sessions = ExitStack()

@@ -50,7 +50,7 @@ class OverrideStandbys(NamedTuple):
 
     names: str | None
     is_awaited: bool = False
-    """Return only when every later commit obeys the setting."""
+    """If True, the action finishes only when all later commits are sure to use the new value."""
 
 
 class RegisterPromotion(NamedTuple):
@@ -122,8 +122,8 @@ class StartPrimary(NamedTuple):
     """Start the stopped server that an operator has declared the primary, as a primary."""
 
     epoch: int
-    """0 for the very first start after `quorumdog postgresql prepare`. That start needs no lease,
-    because no other primary can exist yet."""
+    """The coordinator term (epoch) whose lease permits the start. It is 0 for the first start after
+    `quorumdog postgresql prepare`, which needs no lease because no other primary can exist yet."""
 
 
 class StartStandby(NamedTuple):
@@ -172,7 +172,7 @@ class DetachResult(NamedTuple):
     system: int
     timeline: int
     position: int
-    """The end of the WAL on its disk."""
+    """The LSN at which the WAL on the standby's disk ends."""
     synchronous: SynchronousStandbys
     """The local `synchronous_standby_names`, which quorumdog keeps equal on all servers."""
     is_end_known: bool = True
@@ -281,9 +281,10 @@ def summarize(
 
 
 def with_paced_lags(fact: ServerFact, last: ServerFact | None, poll_count: int) -> ServerFact:
-    """Return `fact`, but keep the standbys' `last` lags except at every LAG_POLLS-th poll.
+    """Return the server's status `fact`, with new lag values only at every LAG_POLLS-th poll.
 
-    Lags change constantly, and each change is sent to all nodes.
+    In between, the lags of the previous status (`last`) are kept. They change constantly, and each
+    change would be sent to all nodes.
     """
     if last and poll_count % LAG_POLLS and last["lags"].keys() == fact["lags"].keys():
         return {**fact, "lags": last["lags"]}

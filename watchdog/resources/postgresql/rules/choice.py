@@ -1,8 +1,8 @@
 """Chooses the standby to promote after the primary is lost, or the nodes to wait for.
 
-Only standbys that have stopped receiving WAL in this epoch are considered: any other standby could
-still advance and acknowledge a commit of the old primary. Standbys are compared by the end of the
-WAL on disk, whether or not it has been replayed.
+Only standbys that have stopped receiving WAL for this election (epoch) are considered: any other
+standby could still advance and acknowledge a commit of the old primary. Standbys are compared by
+the end of the WAL on disk, whether or not it has been replayed.
 """
 
 from collections.abc import Collection, Sequence
@@ -14,8 +14,9 @@ from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, SynchronousStandbys
 
 TORN_RECORD_MAX: Final = 16 << 20
-"""A crashed primary discards an incomplete last record that its standbys may have received. If it
-comes back with more than this missing, it was restored from a backup or a snapshot."""
+"""The most WAL, in bytes, that a restarted primary may lack and still count as intact. A crash
+discards an incomplete last record that standbys may have received. A larger gap means that the
+server was restored from a backup or a snapshot."""
 
 
 class Drawback(Flag):
@@ -108,7 +109,8 @@ class CandidateChoice(NamedTuple):
     """Bytes of the last primary's WAL that the chosen server is known to lack. 0 only if no
     acknowledged commit can be missing; None if the loss is unknown."""
     transfer: tuple[Candidate, str] | None = None
-    """A standby, and the node that should fetch its WAL in order to be promoted instead."""
+    """A WAL transfer that must precede the promotion: (the standby that has the most WAL but should
+    not be promoted, the node that should fetch that WAL)."""
 
 
 def choose(
@@ -177,8 +179,9 @@ def _doubt_after_outage(on_timeline: Sequence[Candidate], last: LastPrimary) -> 
 def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:
     """Return True if `promoted`, a server whose promotion was interrupted, must become the primary.
 
-    It must if it was promoted in the epoch of the last primary (`record`) or later, unless its node
-    is ineligible and a standby has all WAL up to the promotion. `end` is the standbys' highest LSN.
+    That is the case if no other primary (`record`) was recorded after its promotion. The exception
+    is a server whose node cannot be coordinator: it is passed over if a standby has all WAL up to
+    the promotion. `end` is the standbys' highest LSN.
     """
     profile = _profile(promoted)
     is_replaceable = promoted.node != record.node and 0 < profile.promoted_at <= end
@@ -187,9 +190,10 @@ def _must_lead(promoted: Candidate, record: PrimaryRecord, end: int) -> bool:
 
 
 def _without_unreachable_wal(on_timeline: list[Candidate], last: LastPrimary) -> list[Candidate]:
-    """Drop the standbys on ineligible nodes, once an eligible standby has tried to fetch WAL.
+    """Exclude standbys that cannot be promoted, once another has tried to fetch their WAL.
 
-    With synchronous replication none is dropped, as it may hold an acknowledged commit.
+    The failover would otherwise wait forever after a failed transfer. With synchronous replication
+    no standby is excluded, because it may hold the only copy of an acknowledged commit.
     """
     eligible = [a for a in on_timeline if Drawback.INELIGIBLE not in _profile(a).drawbacks]
     has_tried = any(_profile(answer).has_fetched for answer in eligible)

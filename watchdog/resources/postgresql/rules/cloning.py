@@ -7,7 +7,7 @@ The module also has the SQL with which a new standby reads the primary's configu
 
 A base backup omits files outside the data directory, and `pg_read_server_files` would expose every
 file of the server's user. So `prepare` creates a function without arguments that returns only the
-configuration. A superuser runs the same code without it.
+configuration. A superuser needs no such function, and runs the same code in a DO block.
 """
 
 import json
@@ -26,7 +26,8 @@ OF_THE_MACHINE: Final = (
 )
 """Settings for which a local value takes precedence over the primary's."""
 OF_THE_STANDBY: Final = ("primary_slot_name", "recovery_min_apply_delay", conninfo.TOPOLOGY_SETTING)
-"""Settings that are never inherited. The primary may have them from its time as a standby."""
+"""Settings that a clone never copies from the primary. They apply to one standby only, and the
+primary may still have them from its own time as a standby."""
 WILDCARDS: Final = frozenset(("*", "0.0.0.0", "::"))  # noqa: S104 only compared
 LOOPBACK: Final = frozenset(("localhost", "127.0.0.1", "::1"))
 

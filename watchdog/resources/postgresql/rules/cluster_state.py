@@ -1,7 +1,7 @@
 """What the PostgreSQL manager's background tasks know about the cluster, and share with peers.
 
-Only `disk` affects the choice of a primary. Published values travel in every heartbeat, so
-they must be small and change rarely. A keeper of version 0.2.0 publishes nothing.
+Only `disk` affects the choice of a primary. Published values travel in every heartbeat, so they
+must be small and change rarely. A node of version 0.2.0 publishes nothing.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -31,7 +31,8 @@ class ClusterState:
         """The node whose running primary a quorum has confirmed; None during a failover."""
         self.is_paused = False
         self.restart_epoch = 0
-        """The epoch in which an operator may restart the local primary as a primary; 0: none."""
+        """The current coordinator term (epoch) while a cluster pause lets an operator restart the
+        local primary as a primary; otherwise 0."""
         self.on_restart_allowed: Callable[[], None] = lambda: None
         self.is_held = False
         """Tasks must leave the data alone, because an operator has restored it. Also true before
@@ -44,7 +45,8 @@ class ClusterState:
         """The faults of other servers that only a login from here reveals, by node."""
         self.vips: Sequence[str] = ()
         self.configured: Sequence[MemberPlan] = ()
-        """The nodes in the configuration file, which alone has their second addresses."""
+        """The members as listed in the configuration file. Unlike the election's member list, this
+        includes the addresses of their second links."""
         self.pair = PairState()
         self.flushed = 0
         """The last known WAL position of the local server."""
@@ -58,8 +60,8 @@ class ClusterState:
         slow archive raises the same time limits as a slow disk."""
         self.disk = DiskState()
         self.sync_s = 0.0
-        """How long a sync takes on the slowest disk, which raises time limits; 0 if none is
-        slow."""
+        """The seconds that an fsync takes on the cluster's slowest disk; 0 if no disk is slow. Time
+        limits grow with this value."""
         self.peers: Mapping[str, Mapping[str, object]] = {}
         """The values that each reachable peer has published. They are not validated."""
         self.published: dict[str, object] = {}

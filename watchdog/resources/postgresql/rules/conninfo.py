@@ -38,7 +38,8 @@ _escaped: Final = re.compile(r"\\(.)", re.DOTALL)
 _uri: Final = re.compile(
     r"postgres(?:ql)?://(?:([^:@/]*)(?::([^@/]*))?@)?([^/?]*)(?:/([^?]*))?(?:\?(.*))?"
 )
-"""User, password, hosts with their ports, database, and other options."""
+"""Matches a connection URI. Its groups are the user, the password, the hosts with their ports, the
+database, and the other options."""
 _host: Final = re.compile(r"(?:\[([^]]*)\]|([^:]*))(?::(\d*))?")
 
 
@@ -139,8 +140,8 @@ class Topology(NamedTuple):
     origin: ServerRoute = ServerRoute()
     """The target of the operator's `primary_conninfo`, from which the other routes are derived."""
     routes: Mapping[str, ServerRoute] = MappingProxyType({})
-    """How to reach each member, keyed by its address in `[nodes]`, which is all that an admin job
-    gets."""
+    """The connection target of each member. The key is the member's address in `[nodes]`, because
+    the program that rejoins a server is given only that address."""
     application_name: str = ""
     """The name of this standby if `primary_conninfo` has none."""
     slots: Mapping[str, str] = MappingProxyType({})
@@ -150,7 +151,8 @@ class Topology(NamedTuple):
     retired_slots: tuple[str, ...] = ()
     """Slots on this server that a member no longer uses."""
     suspended_slot: str = ""
-    """`primary_slot_name`, while this standby must stream without it."""
+    """The saved `primary_slot_name`, while this standby streams without a slot because that slot is
+    not available on the primary."""
     is_limit_checked: bool = False
     """The `max_slot_wal_keep_size` that version 0.2.0 used to set has been looked for and removed,
     so any present value is the operator's."""
@@ -163,7 +165,10 @@ class Topology(NamedTuple):
         return self.routes.get(address) or ServerRoute(next(names, address), address, port)
 
     def with_origin(self, present: str) -> "Topology":
-        """Return a copy whose `origin`, if unset, is the target of the operator's conninfo."""
+        """Return a copy that remembers the target of `present`, the current `primary_conninfo`.
+
+        An existing `origin` is kept, because only the first target was written by the operator.
+        """
         route = route_of(present)
         is_ours = route.host in ("", STOPPED)
         return self if self.origin.host or is_ours else self._replace(origin=route)

@@ -43,19 +43,20 @@ KEYWORDS: Final = (ALL, "replication", "sameuser", "samerole", "samegroup")
 PLAIN: Final = (LOCAL, "host", "hostnossl", "hostnogssenc")
 TLS: Final = (LOCAL, "host", "hostssl", "hostnogssenc")
 GSS: Final = ("host", "hostnossl", "hostgssenc")
-"""The types of rule that match each transport."""
+"""PLAIN, TLS and GSS list the pg_hba.conf connection types that match an unencrypted, a TLS and a
+GSSAPI connection."""
 COMBINATIONS_MAX: Final = 500_000
 
 
 class TooComplexError(ValueError):
-    """The comparison would take too long."""
+    """Two pg_hba.conf files have too many combinations of users, databases and hosts to compare."""
 
 
 class HbaRule(NamedTuple):
     kind: str
     databases: str
     users: str
-    """Like `databases`, this has one name per line, because a name may contain a comma."""
+    """The users that the rule matches, one per line, because a name may contain a comma."""
     address: str
     method: str
     """The authentication method, followed by those of its options that cannot be secret."""
@@ -81,7 +82,8 @@ class Mismatch(NamedTuple):
     applied: HbaRule | None
     """The standby's rule for some of the clients of `wanted`; None if it has none."""
     is_lockout: bool
-    """An existing user on another machine certainly could not reach an existing database."""
+    """True if the standby would certainly reject an existing user who connects to an existing
+    database from another machine. Other mismatches are only warnings."""
 
 
 def hba_mismatches(
@@ -233,7 +235,11 @@ class _Masks:
         return _union(self._addresses, (*names, "localhost", "samehost", "samenet"))
 
     def _ranges(self, version: int) -> Iterator[tuple[int, bool]]:
-        """Yield the mask of each range of addresses outside the cluster, between two boundaries."""
+        """Split the IPv4 or IPv6 addresses into ranges that match the same pg_hba.conf rules.
+
+        Yield (bit mask of those rules, True) for each range, except for the members' and loopback
+        addresses.
+        """
         own = [net for x in {*self._clients.members, "127.0.0.0/8", "::1"} if (net := _network(x))]
         marked = [(network, self._addresses[text]) for text, network in self._networks.items()]
         marked += [(network, 1 << at) for at, network in enumerate(own, len(self._rules))]
@@ -255,7 +261,7 @@ class _Masks:
 INVENTORY_KEY: Final = "inventory"
 ENCODED_SIZE_MAX: Final = 6000
 """The size limit of a published inventory. Together with the primary's problems and warnings, it
-leaves 4 KiB of the keeper's message to its peers for everything else."""
+leaves 4 KiB of the PostgreSQL state in a heartbeat for everything else."""
 DECODED_SIZE_MAX: Final = 1 << 18
 SET: Final = "set"
 UNSET: Final = "unset"
@@ -300,8 +306,9 @@ class Inventory(NamedTuple):
     exempt: Sequence[str] | None = None
     """The rules that the operator has marked as node-specific."""
     surplus: Sequence[str] | None = None
-    """The pg_hba.conf rules, and "ssl", that this primary has but the previous one lacked. Clients
-    have managed without them, so a standby that lacks them gets only a warning."""
+    """The pg_hba.conf rules, and TLS support (listed as "ssl"), that this primary has but the
+    previous one lacked. Clients have managed without them, so a standby that lacks them gets only a
+    warning."""
 
     @property
     def has_tls(self) -> bool:
@@ -324,7 +331,7 @@ def library_name(path: str) -> str:
 
 
 def encode_inventory(inventory: Inventory) -> tuple[str, list[str]]:
-    """Return the published form, and the names of the parts that were too large for it."""
+    """Compress `inventory` for a heartbeat; also return the parts that were dropped to fit."""
     parts = {name: part for name, part in inventory._asdict().items() if part is not None}
     omitted: list[str] = []
     while True:
@@ -419,7 +426,10 @@ def findings(own: Survey, wanted: Inventory, primary: str) -> list[ReadinessProb
 
 
 def surplus(own: Survey, primary: Inventory) -> list[str]:
-    """Return the access that only the standby offers, which must not prevent a switch back."""
+    """Return the pg_hba.conf rules and the TLS support that this standby has and `primary` lacks.
+
+    After a switchover, their absence on the old primary must not prevent a switch back.
+    """
     found = [SSL] if own.inventory.has_tls and primary.settings and not primary.has_tls else []
     with contextlib.suppress(TooComplexError):
         extra = _mismatches(own.inventory, primary, own.clients)

@@ -1,9 +1,9 @@
 """The steps of a failover: selecting a standby, letting it replay its WAL, and promoting it.
 
-`Selection`. The new coordinator stops streaming on its standby and publishes the standby's WAL
-position. It asks all other nodes to do so at the same time. Once all have answered, every node
-makes the same choice (`choice`). A planned switchover skips this, because the successor has proved
-that it has all WAL.
+`Selection`. Each election begins a numbered *epoch*. The new coordinator stops streaming on its
+standby (*detaches* it) and publishes the standby's WAL position. It asks all other nodes to do so
+at the same time. Once all have answered, every node makes the same choice (`choice`). A planned
+switchover skips this, because the successor has proved that it has all WAL.
 
 `ReplayControl`. A standby must replay all WAL on its disk before it can be promoted or connect to
 another primary. After a restart, it must also do so to find the end of its WAL. Queries that block
@@ -112,7 +112,10 @@ class Promotion:
         return self.requested_in > 0 and (self.requested_in != self._epoch or self.has_failed)
 
     def next_step(self, promote: Promote) -> Action | None:
-        """Return the promotion's next action, if any. Store its timeline ID on disk beforehand."""
+        """Return the next action of the promotion `promote`; None when all are done.
+
+        The caller must first have stored the new timeline ID on disk.
+        """
         self.chosen = promote
         steps: list[Action] = [RegisterPromotion(promote.epoch), AwaitLease(promote.epoch)]
         steps = [*steps, promote] if self._has_guardian_support else [promote]
@@ -136,7 +139,10 @@ class Promotion:
 
 
 class Selection:
-    """Collects WAL positions for a failover from `members`, the nodes with a server, best first."""
+    """Collects the standbys' WAL positions in a failover, and chooses the one to promote.
+
+    `members` are the nodes that have a server, in order of preference.
+    """
 
     def __init__(
         self, view: KeeperView, members: Collection[str], lag_max: int | None, promotion: Promotion
@@ -153,7 +159,7 @@ class Selection:
         self._last_asked = 0
         """The last epoch in which a coordinator asked for WAL positions."""
         self._timed_out_in = 0
-        """The epoch in which members that have not answered are no longer awaited."""
+        """The epoch of the last failover in which the wait for the members' positions timed out."""
         self._has_fetched = False
         self._accepted: PrimaryRecord | None = None
         """The primary whose unreplicated commits an operator has agreed to lose."""
@@ -367,7 +373,11 @@ class Selection:
         return min((node for node in restored if is_restart or node == record.node), default="")
 
     def _is_restart(self, record: PrimaryRecord) -> bool:
-        """Return True if the primary was stopped on purpose, and we have not seen it run."""
+        """Return True if the cluster is starting after a planned stop, rather than failing over.
+
+        That is assumed if the primary in `record` was stopped on purpose, and this process has
+        never seen it running.
+        """
         return self._view.is_stopped and record != self.seen_leading
 
     def _has_wal_of(self, record: PrimaryRecord, answers: list[Candidate]) -> bool:
@@ -379,7 +389,10 @@ class Selection:
         )
 
     def obstacle_without_peer(self, record: PrimaryRecord) -> str:
-        """In a two-node cluster with an unreachable peer, return why not to promote; or ""."""
+        """Return why this standby must not be promoted while its only peer is unreachable.
+
+        Return "" if nothing forbids that, or if the cluster is not a two-node cluster.
+        """
         view = self._view
         if not view.cluster.two_node or self.proof.can_ask_peer or record == self._accepted:
             return ""
@@ -434,9 +447,11 @@ class Urgency(IntEnum):
 
     NONE = 0
     WANTED = 1
-    """The primary is changing, or has changed."""
+    """The primary is changing or its commits are waiting, so queries that block replay are
+    terminated."""
     REQUIRED = 2
-    """There is no primary, or its commits wait, until this standby has caught up."""
+    """The cluster cannot commit until this standby has caught up, so even paused or delayed replay
+    is overridden."""
 
 
 class ReplayControl:
@@ -447,7 +462,8 @@ class ReplayControl:
 
     def __init__(self) -> None:
         self._is_restored = False
-        """The delay is in effect again, and its stored copy has yet to be removed."""
+        """True if `recovery_min_apply_delay` has been restored on the server, but its saved value
+        has not been removed from the state file yet."""
 
     def to_store(self, server: ServerState, urgency: Urgency, suspended: str) -> str:
         """Return the `recovery_min_apply_delay` to save for restoring it later; "" if none."""

@@ -5,9 +5,9 @@ intersect, and what a node has stored about the primary and its WAL may be outda
 close that gap; the argument is in docs/internals/postgresql.md, "Two nodes".
 
 `PairPrimary`. The standby sends a timestamp (*token*) every second. While it keeps up, the primary
-echoes each token with a *promise*: for so long, no commit is acknowledged that a failover may not
-lose. The primary goes beyond that only when it runs *alone*, this is on its disk, and no promise
-can be used any more.
+echoes each token with a *promise*: for a stated time, it acknowledges only commits that the standby
+has, or that a failover is allowed to lose. The primary may exceed that limit (run *alone*) only
+after it has recorded this on disk, and all its promises have expired or been withdrawn.
 
 `PairProof`. The peer has accepted no writes since this node got the deciding vote. A standby is
 promoted only with a proof, such as a promise, that covers the time before that.
@@ -34,14 +34,17 @@ from watchdog.status.two_node import ISOLATED_HINT
 CLOCK_MARGIN: Final = 1.1
 """The primary honours each promise for this multiple of its length, as clocks drift."""
 LAG_MS: Final = 5_000
-"""A standby that needs longer to confirm a WAL position, or to send a token, does not keep up."""
+"""The standby counts as not keeping up if it takes this long to confirm a WAL position, or to send
+its next timestamp."""
 GRACE_MS: Final = 900
-"""How long the standby must be missing before synchronous commits may fall back. That takes two
-polls, because a lost standby is also the first sign of a crash of the primary."""
+"""How long the standby must be missing before commits may become asynchronous. This spans two
+polls, because a lost standby can also be the first sign that the primary itself has crashed."""
 SILENT_MS: Final = 3_000
-"""After this time without a token, the standby is assumed not to learn how far it lags."""
+"""If the standby has sent no timestamp for this long, the primary assumes that its own reports no
+longer arrive either, so that the standby may underestimate its lag."""
 UNHELD_MS: Final = 5_000
-"""The longest promise of a primary whose commits cannot be made to wait."""
+"""The maximum duration of a promise to the standby, if `synchronous_commit` lets some commits
+return without it. Those commits cannot be held back, so only a short promise limits their loss."""
 
 
 class _Mark(NamedTuple):
@@ -73,9 +76,12 @@ class PairPrimary:
         """The standby's last token that was echoed with a promise, and the promise's length in
         ms."""
         self._promised_with: Token | None = None
-        """This node's last token that was sent with a promise; None: any token so far."""
+        """This node's last timestamp that was sent together with a promise. If the standby echoes a
+        later one, it knows that the promise was withdrawn. None means that this is not known
+        yet."""
         self._expires_ms: int | None = 0
-        """When all promises have expired. None until the next poll tells the time."""
+        """The time at which the last promise to the standby expires. After a new promise it is
+        None, until the next poll supplies the current time."""
         self._shorter_since_ms: int | None = None
         # the standby
         self._report = PairReport()
@@ -156,7 +162,7 @@ class PairPrimary:
 
     @property
     def _is_heard(self) -> bool:
-        """True if the standby's keeper runs, and has stored the same primary."""
+        """True if the standby's node has reported recently, and has recorded the same primary."""
         view = self._view
         return view.peer_report is not None and view.now_ms - self._heard_ms < LAG_MS
 
@@ -171,7 +177,7 @@ class PairPrimary:
 
     @property
     def _is_expired(self) -> bool:
-        """True if the standby cannot use any promise: by the clock, or because it has exited."""
+        """True if all promises to the standby have expired, or the standby's daemon has exited."""
         view, expires_ms = self._view, self._expires_ms
         return view.cluster.peer_exited or (expires_ms is not None and view.now_ms >= expires_ms)
 
@@ -228,7 +234,7 @@ class PairPrimary:
 
     @property
     def promise_ms(self) -> int:
-        """The promise to send with the echo of the standby's token; 0 for none."""
+        """For how many milliseconds the primary promises not to run alone; 0 for no promise."""
         view = self._view
         if self._record is None or self.is_alone or not view.cluster.two_node:
             return 0
@@ -284,7 +290,8 @@ class PairPrimary:
 # --- the standby's side
 
 SLACK_MS: Final = 5_000
-"""Added to a promise to allow for the age of a token, and for delays in both keepers."""
+"""The extra time that the standby requests for each promise. It covers the age of the echoed
+timestamp, and processing delays on both nodes."""
 POLL_MS: Final = 1_000
 ACCEPT_LOSS: Final = "`quorumdog takeover --accept-loss`"
 
@@ -333,8 +340,8 @@ class PairProof:
         self._promise: tuple[PrimaryRecord, PairReport] | None = None
         """The peer's last promise, unless the peer has withdrawn it."""
         self._latest_since_ms = 0
-        """The `vote_since_ms` at which the local primary record was found to be the latest. It
-        stays the latest for as long as this node keeps the deciding vote."""
+        """The time at which this node got the deciding vote, if it has since verified that it knows
+        the latest primary. The peer cannot be promoted for as long as this node keeps that vote."""
 
     def update(self, view: KeeperView) -> None:
         self._view, cluster, record = view, view.cluster, view.stored.record
@@ -404,7 +411,11 @@ class PairProof:
         return self._promise[1]
 
     def _is_promised(self, record: PrimaryRecord) -> bool:
-        """Return True if the primary has stopped, or will have, before its promise expires."""
+        """Return True if the primary's last promise lasts until this node's takeover.
+
+        The primary then cannot have run alone. If the takeover has not happened yet, its time is
+        estimated.
+        """
         view, cluster, report = self._view, self._view.cluster, self._report_for(record)
         if report is None or report.echo.incarnation != cluster.incarnation:
             return False
@@ -416,10 +427,11 @@ class PairProof:
         return stopped_ms < report.echo.at_ms + report.promise_ms
 
     def _is_enough_for_operator(self, record: PrimaryRecord) -> bool:
-        """Return True if any loss is allowed.
+        """Return True if `form --without` suffices for a promotion, without `--accept-loss`.
 
-        A synchronous policy proves nothing once the promise has expired: commits hang without the
-        standby, so an operator may well have switched it off.
+        That requires asynchronous replication with no limit on the loss, and a promise that the
+        primary has not withdrawn. Synchronous replication proves nothing once the promise has
+        expired: commits hang without the standby, so an operator may well have switched it off.
         """
         is_unlimited = self._lag_max is None and not self._view.policy.is_synchronous
         return is_unlimited and self._report_for(record) is not None

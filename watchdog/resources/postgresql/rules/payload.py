@@ -1,13 +1,13 @@
 """The state that the PostgreSQL managers (keepers) exchange, and what one of them knows from it.
 
 Each keeper sends a *payload* in every heartbeat. It names the latest primary that the sender knows.
-During a failover it also holds the state of the sender's server in the current epoch. The
-coordinator prompts the other nodes to send theirs with `asks_in`, and then with its own state.
-Versions up to 0.3.0 know only the latter.
+During a failover it also holds the state of the sender's server in the current epoch (coordinator
+term). The coordinator prompts the other nodes to send theirs with `asks_in`, and then with its own
+state. Versions up to 0.3.0 ignore `asks_in`.
 
-In a two-node cluster the payload includes a `PairReport`. Each keeper sends a new token once a
-second, and echoes its peer's. An echo proves that the report which carries it was written after
-that token, however long the report has been under way.
+In a two-node cluster the payload includes a `PairReport`. Each keeper sends a new timestamp
+(*token*) once a second, and echoes its peer's. An echo proves that the report which carries it was
+written after that token, however long the report has been under way.
 
 `KeeperView` combines the peers' payloads with the local state. The other rules decide on it.
 """
@@ -35,14 +35,15 @@ from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, policy
 # --- the part for a two-node cluster
 
 TOKEN_MS: Final = 900
-"""The least time between two tokens; a little less than that between two polls."""
+"""The minimum interval between two timestamps for the peer. It is a little shorter than the polling
+interval, so that every regular poll produces a new one."""
 
 
 class Token(NamedTuple):
     """A timestamp that the peer echoes, to prove that its report is more recent."""
 
     incarnation: str = ""
-    """The sender's node process. A token is void once that process has exited."""
+    """The ID of the current run of the sender's election process. A restart voids older tokens."""
     at_ms: int = 0
     """When the token was created, by the sender's clock. It cannot have been sent earlier."""
 
@@ -64,14 +65,17 @@ class PairReport(NamedTuple):
     token: Token = Token()
     echo: Token = Token()
     wanted_ms: int = 0
-    """The `promise_ms` that the sender would need from its peer to complete a takeover."""
+    """For how long the primary must promise not to run without the sender's standby, so that the
+    sender has enough time to take over."""
     streamed: int = 0
     """The WAL position that the sender's standby has confirmed; 0 unless it is streaming."""
     promise_ms: int = 0
-    """The primary's promise: for this long after the token `echo` was created, it acknowledges no
-    commit that a failover may not lose. 0 from a standby, or a primary that runs alone."""
+    """For this long after the timestamp `echo`, the primary promises to acknowledge only commits
+    that the standby has, or that a failover is allowed to lose. It is 0 if the sender is a standby,
+    or a primary that runs without its standby."""
     is_alone: bool = False
-    """The sender has the recorded primary, and its standby may lack any number of commits."""
+    """True if the sender's primary has run without its standby, which may therefore lack any number
+    of commits."""
 
 
 def pair_report_of(value: object) -> PairReport | None:
@@ -106,8 +110,9 @@ _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
 BRANCHES_MAX: Final = 16
 EVERY_MS: Final = 1000
 COARSE: Final = 1 << 20
-"""Outside a failover, relayed positions are rounded down to this, so that payloads rarely change. A
-standby that was partitioned learns its lag that way, even from a witness."""
+"""Outside a failover, nodes pass on the primary's WAL position rounded down to a multiple of this,
+so that their heartbeats rarely change. A standby that was cut off can then learn its lag from any
+node, even a witness."""
 
 
 class DetachedState(NamedTuple):
@@ -171,7 +176,9 @@ class KeeperPayload(NamedTuple):
     """The end and the timeline history of the sender's WAL. It is sent only while a peer has
     restored data, to show the operator what each choice would lose."""
     asks_in: int = 0
-    """The epoch of a coordinator that is still detaching its own standby; otherwise 0."""
+    """The epoch in which the sender, a new coordinator, asks all standbys to stop streaming and
+    report their positions. It is 0 once the sender's own standby has done so, and on other
+    nodes."""
 
     def has_primary(self, record: PrimaryRecord) -> bool:
         """Return True if the sender's server runs as a primary on the timeline of `record`."""
@@ -190,7 +197,10 @@ def without_record(timeline: int) -> str:
 
 
 def is_blank(text: str, timeline: int) -> bool:
-    """Return True if the sender has neither a primary record nor a timeline after `timeline`."""
+    """Return True if a peer's state `text` shows no sign of an earlier primary or promotion.
+
+    The peer must have recorded no primary, and its timeline must not be later than `timeline`.
+    """
     found = re.fullmatch(rf"{NO_RECORD}(?: (\d{{1,10}}))?", text)
     return found is not None and int(found[1] or 0) <= timeline
 
@@ -340,7 +350,10 @@ class WalProgress:
         self.reached = max(self.reached, *known, 0)
 
     def to_report(self, server: ServerState, *, is_asked: bool) -> int:
-        """Return the primary's LSN to send to peers; a standby rounds it down unless `is_asked`."""
+        """Return the primary's last known LSN, to be sent to the peers.
+
+        It is exact on the primary and during a failover (`is_asked`), and otherwise rounded down.
+        """
         is_exact = server.role is ServerRole.PRIMARY or is_asked
         return self.reached if is_exact else self.reached - self.reached % COARSE
 
@@ -382,7 +395,11 @@ class KeeperView(NamedTuple):
 
     @property
     def is_fork(self) -> bool:
-        """True if the server's timeline is unconfirmed, and not in the latest primary record."""
+        """True if the local server may have diverged from the cluster's primary.
+
+        Either it is on a timeline that no quorum has confirmed and the latest primary record does
+        not name, or an operator has since declared another server the primary.
+        """
         record, own = self.last_record, (self.node, self.server.timeline)
         is_claimed = record is not None and (record.node, record.timeline) == own
         return self.is_superseded or (is_fork(self.server, self.stored) and not is_claimed)

@@ -6,7 +6,7 @@ The plan includes the replication role, and a block of pg_hba.conf that admits t
 role. The daemon later keeps the block current.
 
 `quorumdog postgresql prepare` stores its choices as settings of the role. They reach every server
-through the WAL, so all keepers derive the same block, also after a failover.
+through the WAL, so all nodes derive the same block, also after a failover.
 
 The first matching rule decides. So a new block is put at the top of the file, where no `reject` or
 included file can precede it. It matches only this role, and changes no other login.
@@ -45,7 +45,8 @@ ROLE: Final = """(
 INVALID_RULE: Final = """(
   SELECT concat(to_json(r) ->> 'file_name' || ', ', 'line ', line_number, ': ' || error)
   FROM pg_hba_file_rules r WHERE type IS NULL LIMIT 1)"""
-"""SQL: an error for which the server ignores the file at a reload, and would not start."""
+"""SQL: the first error in pg_hba.conf. With such an error, the server ignores the file at a reload,
+and would not start."""
 _block: Final = re.compile(rf"^{BLOCK_BEGIN}\b.*?^{BLOCK_END}\b[^\n]*\n?", re.MULTILINE | re.DOTALL)
 _marker: Final = re.compile(rf"^({BLOCK_BEGIN}|{BLOCK_END})\b", re.MULTILINE)
 _rule: Final = re.compile(r"^host.* ([\da-f.:]+)/\d+ .*# (\S+)\s*$", re.MULTILINE)
@@ -59,7 +60,8 @@ class RolePolicy(NamedTuple):
     """The choices that `prepare` has stored as settings of the replication role."""
 
     scope: str = ""
-    """EXCLUSIVE or SHARED; with any other value, pg_hba.conf is left alone."""
+    """Whether only the members may use the replication role (EXCLUSIVE), or other clients too
+    (SHARED). With any other value, quorumdog does not edit pg_hba.conf."""
     standbys: int = 0
     """The requested number of synchronous standbys."""
     is_md5: bool = False
@@ -97,7 +99,10 @@ def is_password_of(verifier: str, user: str, password: str) -> bool:
 def member_addresses(
     servers: Mapping[str, str], configured: Iterable[MemberPlan], hosts: Addresses
 ) -> dict[str, list[str]]:
-    """Return each server's address, that of its second link, and those of its entry in `hosts`."""
+    """Return the addresses from which each member may connect, for pg_hba.conf.
+
+    These are its node address, the address of its second link, and its addresses in `hosts`.
+    """
     second = {(member.name, member.address): member.second_address for member in configured}
     found = {}
     for node, address in sorted(servers.items()):
@@ -315,7 +320,10 @@ def unserved(wanted: Collection[str], listening: Collection[str]) -> list[str]:
 
 
 def _lacking(request: Request, facts: ServerFacts, values: Mapping[str, str]) -> dict[str, str]:
-    """Return the necessary changes, in an order in which the server could start after each."""
+    """Return the settings in `values` that must change for a failover, with their new values.
+
+    They are ordered so that the server can still start if only the first few are applied.
+    """
     found, servers = {}, len(request.members)
     # A listed VIP does not count: the server skips an address that is absent when it starts.
     usable = {"*", *WILDCARDS.values(), *request.members[request.node]}

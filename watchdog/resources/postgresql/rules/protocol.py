@@ -1,6 +1,6 @@
 """Encodes and decodes the part of PostgreSQL's wire protocol 3 needed for simple queries.
 
-There is no password authentication: the keeper runs as the owner of the data directory and connects
+There is no password authentication: the client runs as the owner of the data directory and connects
 locally, using `peer` or `trust`.
 """
 

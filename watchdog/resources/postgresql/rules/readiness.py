@@ -45,8 +45,9 @@ READ_ONLY: Final = """(
           GROUP BY datname = 'postgres' ORDER BY datname = 'postgres' LIMIT 1) THEN 'databases'
     WHEN current_setting('default_transaction_read_only') = 'off' THEN ''
     ELSE (SELECT source FROM pg_settings WHERE name = 'default_transaction_read_only') END)"""
-"""SQL: what makes sessions read-only by default. If any role or database is exempt, that is taken
-as intended. The database postgres counts only if there is no other one."""
+"""SQL: where `default_transaction_read_only` is turned on for all clients; '' if it is not. If some
+role or database turns it off again, the setup is taken as intended, and the result is ''. The
+database postgres is considered only if there is no other database."""
 READ_ONLY_REMEDIES: Final = {
     "configuration file": "set it to off there with ALTER SYSTEM, and reload the server",
     "command line": "remove that option from the server's command line, and restart it",
@@ -147,8 +148,8 @@ LIMITS_KEY: Final = "limits"
 NEXT_LIMITS_KEY: Final = "next_limits"
 NAME_KEY: Final = "standby_name"
 DELAY_KEY: Final = "awaits_delay"
-"""Published while a delayed standby is disconnected: it connects only after it has replayed the WAL
-on its disk."""
+"""The key under which a delayed standby tells its peers that it is disconnected for a harmless
+reason: it connects only after it has replayed the WAL on its disk."""
 BRIEF_MS: Final = 3000
 RECONNECT_MS: Final = 7000
 """The grace period for a lost connection; longer than the default `wal_retrieve_retry_interval`."""
@@ -156,7 +157,8 @@ STALL_MS: Final = 35_000
 """The grace period for stalled WAL; longer than the default `max_standby_streaming_delay`."""
 NO_SUCH_DATABASE: Final = "3D000"
 UNAVAILABLE: Final = "unavailable"
-"""One condition for down, starting and not streaming, between which a crash loop alternates."""
+"""The key under which the problems "down", "starting" and "not streaming" share one grace period. A
+server in a crash loop alternates between them, and would otherwise never be reported."""
 
 _NAMES: Final = (
     *requirements.SETTINGS,
@@ -244,7 +246,8 @@ UNBOUNDED: Final = ReadinessProblem(
     'set synchronous_commit to on for the server, all roles and databases, or lag_max_mib = "any"',
 )
 SETTLE_MS: Final = 10_000
-"""Time for the servers to restart and reconnect after a start, a change of primary or a pause."""
+"""How long transient problems are suppressed after a daemon start, a change of primary or a pause,
+so that the servers can restart and reconnect."""
 
 
 class ObservedProblem(NamedTuple):
@@ -254,7 +257,8 @@ class ObservedProblem(NamedTuple):
     """How long the problem must last to be reported. 0 for a configuration error, which is reported
     even during a cluster pause."""
     condition: str = ""
-    """What must persist for the grace period, if that is not the problem's code."""
+    """A value, such as a stalled LSN, that must stay the same for the whole grace period. If it is
+    "", the problem's code is used."""
 
 
 class GraceFilter:
@@ -386,9 +390,10 @@ class ReadinessRules:
                 yield ObservedProblem(node, problem, BRIEF_MS)
 
     def confirming(self, facts: Mapping[str, Any]) -> ConfirmingMembers | None:
-        """Return which members confirm commits, and how many suffice; None unless a sync primary.
+        """Return the members that are synchronous standbys, and how many must confirm a commit.
 
-        Listed standbys that are not members reduce that number, as a failover cannot query them.
+        Return None unless this is a primary with synchronous replication. Listed standbys that are
+        not members reduce the number, because they may confirm a commit in place of a member.
         """
         need, written = synchronous.read(facts["synchronous"])
         if not need or facts["role"] != "primary":

@@ -3,7 +3,7 @@
 `RecoveryPolicy` starts servers only as standbys. An old primary becomes a standby of the new one.
 After an outage of all nodes, it starts as a standby without an upstream, and an ordinary failover
 promotes it. If cron or an operator starts an old primary, it is stopped and made a standby too.
-Otherwise clients that connect to it directly would make commits that are later lost. The keeper
+Otherwise clients that connect to it directly would make commits that are later lost. quorumdog
 starts a server as a primary in just two cases: the first start of a prepared database (`takeover`),
 and after an operator's declaration (below).
 
@@ -22,8 +22,9 @@ Beside a confirmed primary it is stopped. `quorumdog rejoin` discards its data.
 
 `quorumdog takeover` *declares* it the primary. All other nodes then become ineligible, so this one
 is elected after the old primary's lease has ended. If its server is down, it is started only then,
-and directly as a primary: a standby would replay the unwanted WAL from the archive. Its claim
-overrules every earlier record, and all other servers must rejoin (`KeeperView.is_superseded`).
+and directly as a primary: a standby would replay the unwanted WAL from the archive. It then
+replaces every primary that the nodes have recorded, and all other servers must rejoin
+(`KeeperView.is_superseded`).
 """
 
 from collections.abc import Iterable
@@ -148,13 +149,16 @@ NOT_A_PRIMARY: Final = 0
 
 
 def trusted_provenance(known: Provenance, server: ServerState) -> Provenance:
-    """Return the provenance to store when the data of the running `server` is accepted."""
+    """Return the timeline and base backup to remember for a `server` whose data is trusted.
+
+    Later polls are compared with these values in order to detect a restore.
+    """
     timeline = server.timeline if server.role is ServerRole.PRIMARY else NOT_A_PRIMARY
     return Provenance(timeline, server.origin.backup or known.backup)
 
 
 def observed_provenance(known: Provenance, server: ServerState, view: KeeperView) -> Provenance:
-    """Return the provenance of the local data after the poll `server`."""
+    """Update the `known` origin of the local data from the poll `server`, noting any restore."""
     record = view.stored.record
     if record is None or known.restored_in:
         return known
@@ -168,10 +172,11 @@ def observed_provenance(known: Provenance, server: ServerState, view: KeeperView
 
 
 def is_restore_in_progress(known: Provenance, server: ServerState, view: KeeperView) -> bool:
-    """Return True if the data is being restored, unless it turns out to be a new standby's.
+    """Return True if the data directory looks like an unfinished restore.
 
-    That is not stored: `pg_basebackup -R` writes `standby.signal` last, and the node of a re-cloned
-    old primary learns only later that it has been replaced.
+    This verdict is not stored, because the data may turn out to be a new standby's: `pg_basebackup
+    -R` writes `standby.signal` last, and the node of a re-cloned old primary learns only later that
+    it has been replaced.
     """
     origin, record = server.origin, view.last_record
     is_last_primary = record is not None and record.node == view.node
@@ -228,8 +233,9 @@ def describe_loss(node: str, lost: WalExtent | None, kept: WalExtent | None) -> 
 # --- holding restored data
 
 STREAMING_POLLS: Final = 5
-"""A held server that streams for this many polls was re-cloned manually, and is released. A
-diverged standby also streams, but only for a moment."""
+"""If a restored server streams from the primary for this many polls in a row, it is accepted as a
+standby without an operator's decision. One poll is not enough, because a diverged standby also
+streams for a moment."""
 UNFINISHED: Final = ReadinessProblem(
     RESTORE_UNFINISHED,
     "a restore has not finished, so the server is left alone",
@@ -321,7 +327,10 @@ class RestoreHold:
 
     @property
     def may_lead(self) -> bool:
-        """True if the held server runs as a primary, and no other node has a competing claim."""
+        """True if a server that was restored or promoted by hand may lead without confirmation.
+
+        It must be running as a primary, and must not conflict with the last recorded primary.
+        """
         view = self._view
         own, record = record_of(view.server, view.node, 0), view.last_record
         if own is None or record is None or conflict(own, record) or view.is_superseded:

@@ -1,11 +1,11 @@
-"""What the keeper knows about its server: the result of a poll, and the state that it stores.
+"""What the PostgreSQL manager (keeper) knows about its server, and what it stores on disk.
 
 `ServerState` is one poll. `KeeperRecord` is the stored state. Its main part is the *primary
-record*: which node accepts writes on which timeline, and since which epoch.
+record*: which node accepts writes on which timeline, and since which epoch (coordinator term).
 
-Every node stores one. Before the VIPs are added, the coordinator proposes a record that names its
-own server (a *claim*). Every other node checks the claim against its stored record. A server with
-stale data therefore cannot obtain a quorum.
+Every node stores a primary record. Before the VIPs are added, the coordinator proposes a record
+that names its own server (a *claim*). Every other node checks the claim against its stored record.
+A server with stale data therefore cannot obtain a quorum.
 """
 
 from enum import Enum
@@ -14,13 +14,15 @@ from typing import Final, NamedTuple
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
 BACKLOG_SMALL: Final = 16 << 20
-"""Bytes of WAL that a standby replays in well under a second."""
+"""A standby with at most this many bytes of unreplayed WAL counts as caught up, because it replays
+them in well under a second."""
 INHERITED: Final = "default"
 """`ServerState.apply_delay` when the delay is set elsewhere than in postgresql.auto.conf."""
 HALF: Final = 32
 """The number of bits after the slash of an LSN."""
 HUNG_MS: Final = 30_000
-"""How long a primary may spend in crash recovery, fail to respond, or complete no write."""
+"""How long a primary may be in crash recovery, fail to respond, or have a stalled disk, before it
+counts as failed."""
 STALLED_MS: Final = 10_000
 """A disk that completes no write for this long is reported, and its standby is avoided."""
 
@@ -125,7 +127,8 @@ class ServerState(NamedTuple):
 
     role: ServerRole
     why: str = ""
-    """Why the server is STARTING, REFUSING or ABSENT; otherwise why it refuses new connections."""
+    """Why the server could not be queried. If it did answer on an open session, this is why it
+    refuses new connections, or ""."""
     system: int = 0
     """The system identifier: the same on a primary and its standbys."""
     timeline: int = 0
@@ -147,7 +150,8 @@ class ServerState(NamedTuple):
     senders: tuple[str, ...] = ()
     """The `application_name` of each client of a primary that can confirm commits now."""
     names_override: str | None = None
-    """The `synchronous_standby_names` in effect, while that is not the value in `policy`."""
+    """The temporary `synchronous_standby_names` that quorumdog has put in place of the configured
+    value; None if there is no such override."""
     disk: DiskState = DiskState()
     origin: DataOrigin = DataOrigin()
     setup: SetupState = SetupState.PREPARED
@@ -215,9 +219,11 @@ class Provenance(NamedTuple):
     backup: int = 0
     """The start position of the base backup from which the data stems; 0 if unknown."""
     stopped_at: int = 0
-    """The end of the WAL, if that primary was shut down cleanly; else 0."""
+    """The LSN that the local primary had reached when it was stopped; 0 if unknown. A lower
+    position afterwards reveals a restore."""
     restored_in: int = 0
-    """The epoch of the stored primary record when the data was found restored; 0 if it was not."""
+    """The epoch of the last known primary at the time when a restore of the local data was
+    detected; 0 if none was."""
 
 
 class KeeperRecord(NamedTuple):
@@ -229,7 +235,7 @@ class KeeperRecord(NamedTuple):
     """The first unconfirmed timeline of the local server, or 0. Such a timeline may lack another
     node's commits: the server became a primary, or was about to, and no quorum has confirmed it."""
     member_in: int = 0
-    """The epoch of the last primary record under which the local server was the primary or a
+    """The last epoch in which the local server belonged to the cluster, as its primary or as a
     standby; 0 if unknown."""
     promoted_in: int = 0
     """The epoch in which this node promoted the server to timeline `fork`; 0 if it did not. If no

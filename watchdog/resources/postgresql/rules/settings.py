@@ -6,9 +6,9 @@ an operator sets meanwhile becomes the configured one.
 
 `for_session` returns the settings of quorumdog's own database sessions.
 
-They are sent in the start-up message, so they override the defaults of the server, the database and
-the role before the first statement, and survive a reload. `synchronous_commit` is left out on
-purpose: quorumdog reads its default to learn whether commits wait for a standby.
+Those settings are sent in the start-up message, so they override the defaults of the server, the
+database and the role before the first statement, and survive a reload. `synchronous_commit` is left
+out on purpose: quorumdog reads its default to learn whether commits wait for a standby.
 """
 
 import getopt

@@ -90,8 +90,8 @@ class StandbyProgress:
 
     def __init__(self) -> None:
         self._waiting: dict[str, tuple[int, int]] = {}
-        """For "receive" and "replay", while they lag: the position, and since when it is
-        unchanged."""
+        """For each of "receive" and "replay" that is behind: its WAL position, and the time since
+        which that position has not advanced."""
 
     def update(self, sample: Mapping[str, Any], reached: int | None, now_ms: int) -> dict[str, Any]:
         """Return the standby's replay lag, and whether receiving or replay has stalled.

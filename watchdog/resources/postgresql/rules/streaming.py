@@ -50,7 +50,8 @@ SELECT (SELECT json_object_agg(name, coalesce(current_setting(name, true), ''))
 """  # noqa: S608 constants only
 SHARED_OPTIONS: Final = ("user", "sslmode", "channel_binding")
 SHARED_FILES: Final = ("passfile", "sslrootcert", "sslcert", "sslkey")
-"""A primary without `primary_conninfo` copies these options from a standby."""
+"""The libpq options that name files. A primary without `primary_conninfo` copies them, like
+SHARED_OPTIONS, from a standby, so that it can later become a standby itself."""
 _slot_name: Final = re.compile(r"[a-z0-9_]{0,63}")
 
 
@@ -157,7 +158,8 @@ def member_info(published: Mapping[str, object]) -> MemberInfo | None:
 
 AWAITED_SLOTS: Final = "synchronized_standby_slots"
 ABANDONED_S: Final = 15.0
-"""A slot that is inactive for this long is not merely between two connections."""
+"""A replication slot counts as abandoned after it has been inactive for this long. A client that
+merely reconnects needs less time."""
 
 
 class ReplicationSlot(NamedTuple):
@@ -333,10 +335,10 @@ def pointed_at(local: LocalState, route: ServerRoute) -> LocalState:
 def following(
     local: LocalState, address: str, others: Iterable[str], primary: MemberInfo | None
 ) -> LocalState:
-    """Return `local` configured to follow the member at `address`, and none of `others`.
+    """Return `local` with `primary_conninfo` pointing to the member at `address`.
 
-    If the server is streaming from a host that matches no member, that connection is kept until a
-    test login has verified a replacement.
+    `others` are the addresses of the remaining members. If the server is streaming from a host that
+    matches no member, that connection is kept until a test login has verified a replacement.
     """
     stored, present = local.stored, conninfo.route_of(local.conninfo)
     port = (primary and primary.port) or local.settings["port"]
@@ -354,10 +356,11 @@ def following(
 # --- explaining a failed replication login
 
 LOGIN_FAILED: Final = "replication_login_failed"
-"""The problem code for a fault of the node that logs in."""
+"""The problem code for a failed replication login whose cause is on the connecting node."""
 REFUSED: Final = "replication_refused"
 UNREACHABLE: Final = "server_unreachable"
-"""The problem codes for faults of the server that is logged in to."""
+"""REFUSED and UNREACHABLE are the problem codes for a failed replication login whose cause is on
+the remote server."""
 NOT_COPIED: Final = "synchronous_standby_names is not copied"
 NETWORK_ERRORS: Final = ("Connection refused", "No route to host", "timeout expired", "timed out")
 REFUSALS: Final = {

@@ -93,7 +93,11 @@ def waits_for_standbys(synchronous_commit: str | None) -> bool:
 
 
 def managed(need: int, names: Iterable[str]) -> str:
-    """Format the setting in the spelling by which quorumdog recognizes its own list."""
+    """Build a `synchronous_standby_names` that waits for any `need` of the standbys `names`.
+
+    The unusual spelling `Any` marks the value as quorumdog's, so that an operator's value is never
+    overwritten.
+    """
     quoted = sorted(map(identifier, names))
     return f"Any {need} ({', '.join(quoted)})"
 
@@ -105,10 +109,10 @@ def is_managed(text: str) -> bool:
 class StandbyList:
     """Keeps `synchronous_standby_names` in line with the members and the requested number.
 
-    A failover looks for acknowledged commits only on the listed standbys. So a new list takes
-    effect only after its standbys have flushed a position that was read when every standby that it
-    drops had disconnected. A member that is merely down stays listed, and the number is never
-    lowered for lack of standbys.
+    A failover looks for acknowledged commits only on the listed standbys. So a standby is removed
+    in three steps: it disconnects, the primary's WAL position is read, and the new list takes
+    effect once enough of its standbys have flushed that position. A member that is merely down
+    stays listed, and the number is never lowered for lack of standbys.
     """
 
     def __init__(self) -> None:
@@ -125,10 +129,11 @@ class StandbyList:
         senders: Mapping[str, int],
         position: int,
     ) -> str:
-        """Return the value to use instead of `text`. All names are lower-case application names.
+        """Return the next `synchronous_standby_names`, given its current value `text`.
 
-        `senders` has the flush position of each connected standby, or 0 unless it is streaming.
-        `position` is that of the primary, read after them.
+        All names are lower-case application names. `senders` has the flush position of each
+        connected standby, or 0 unless it is streaming. `position` is the primary's, and must be
+        read after `senders`.
         """
         barrier, self.barrier = self.barrier, None
         if need < 1 or (text and not is_managed(text)):
@@ -149,8 +154,8 @@ class StandbyList:
 def member_names(text: str, nodes: Iterable[str], published: Mapping[str, str]) -> set[str]:
     """Return the application names that may be listed for the standbys `nodes`.
 
-    A node that has `published` none has no running keeper, which a failover would have to ask. So
-    it is not added, but it stays if `text` lists it.
+    `published` has the name that each node reports. A node that reports none could not be queried
+    in a failover, so it is included only if the current setting `text` already lists it.
     """
     listed = {name.lower() for name in read(text).names}
     absent = {node.lower() for node in nodes if not published.get(node)}
@@ -186,14 +191,14 @@ class CommitPolicy(NamedTuple):
     names: str = ""
     """The configured `synchronous_standby_names`."""
     waits: bool = True
-    """Commits wait for a standby's flush by default. False while non-members can confirm a commit
-    alone."""
+    """True if commits wait by default until a synchronous standby has flushed them. It is False if
+    standbys outside the cluster are enough to confirm a commit."""
     application_name: str = ""
     """The name that this primary would have as a standby."""
     awaits_replay: bool = False
     """A server, database or role default sets `synchronous_commit = remote_apply`."""
     aliases: tuple[tuple[str, str], ...] = ()
-    """Node and `application_name` of each member for which the two differ."""
+    """The pairs (node name, `application_name`) of the members whose two names differ."""
 
     @property
     def is_synchronous(self) -> bool:

@@ -1,15 +1,15 @@
 """Decides the next action on a server with `failover = "auto"`, and whether its node is eligible.
 
-`Takeover` combines the rules in `failover` for a lost primary, `handover` for a planned switchover,
-`recovery_policy` for a server that is down or cannot follow, and `pair` for a two-node cluster.
+`Takeover` combines the rules in `failover` for a lost primary, `PrimaryHandover` for a planned
+switchover, `recovery_policy` for a server that is down or cannot follow, and `pair` for a two-node
+cluster.
 
 A primary whose disk hangs is given up like one that does not respond, but only if a standby could
 replace it. The servers may share a storage system, and a kill would then add crash recovery to the
 outage. A slow disk is not a failure: it only raises the time limits.
 
-The coordinator's side of a planned switchover.
-
-The node keeps the VIPs and the lease during three steps:
+In a planned switchover, the coordinator keeps the VIPs and the lease while its PostgreSQL manager
+(the *keeper*) takes three steps:
 
 1. The keeper publishes the primary's WAL position, and every standby replies with its replay
    position. This detects a lagging standby before anything is stopped.
@@ -70,9 +70,11 @@ from watchdog.resources.postgresql.rules.server import (
 from watchdog.status import postgresql
 
 FOLLOW_MS: Final = 5_000
-"""How long a standby may take to answer with a position: before the shutdown, and after it."""
+"""How long a switchover waits for a standby to reach the primary's WAL position. The limit applies
+once before the primary is shut down, and once after."""
 FOLLOW_SYNCS: Final = 8
-"""On a slow disk, FOLLOW_MS is raised to the duration of this many syncs."""
+"""On a slow disk, a switchover waits for a standby for as long as this many fsync calls take, if
+that exceeds FOLLOW_MS."""
 RESUME_MS: Final = 30_000
 """How long the server may take to run again after a failed switchover."""
 
@@ -291,9 +293,11 @@ SUCCESSOR_MS: Final = 5_000
 """How long a standby must have been able to take over before a primary with a hung disk is given
 up. After an outage of shared storage, one node's disk returns a little earlier."""
 SYNC_STEPS_MS: Final = (500, 1000, 2000, 4000, 8000)
-"""Durations of a sync are rounded up to these, so that reports rarely change."""
+"""The measured fsync time is rounded up to one of these values, so that the state sent to peers
+rarely changes."""
 SLOW_SYNC_MS: Final = 250
-"""The fixed time limits allow for syncs up to this duration."""
+"""A disk counts as slow if an fsync takes at least this long. Below that, the fixed time limits of
+a failover suffice."""
 DISK_HUNG: Final = f"its disk has completed no write for {HUNG_MS // 1000} s"
 DISK_STALLED: Final = "a standby whose disk completes no write"
 
@@ -312,7 +316,8 @@ class DiskPolicy:
         self._successor_ms: int | None = None
         """Since when a standby could have replaced the local primary, whose disk has stalled."""
         self._assumed_ms = 0
-        """A sync duration that is assumed after timeouts, and doubles with each of them."""
+        """The fsync time that is assumed after an action has timed out, even if the disk seems
+        fast. It doubles with each timeout, which gives the next attempt more time."""
         self.sync_ms = 0
         """How long a sync takes on the slowest server, rounded up; 0 if no disk is slow."""
 
@@ -337,7 +342,11 @@ class DiskPolicy:
             self._assumed_ms = _rounded(2 * max(self.sync_ms, SYNC_STEPS_MS[0]))
 
     def effective_state(self, server: ServerState) -> ServerState:
-        """Return the poll `server`, or a failed poll if the local primary is to be given up."""
+        """Return the polled state `server`, or "not responding" if a failover should begin.
+
+        A failover should begin if the primary's disk hangs, a standby can take over, and the
+        cluster is not paused.
+        """
         if server.disk.is_hung and self.is_replaceable and not self._view.cluster.paused:
             return ServerState(ServerRole.STARTING, DISK_HUNG, disk=server.disk)
         return server
@@ -404,8 +413,8 @@ def _rounded(sync_ms: int) -> int:
 LACKING_MS: Final = 3_000
 """How long commits wait for other standbys before a paused or delayed one is made to catch up."""
 UNKILLED_MS: Final = 3_000
-"""How long a primary may outlive its lease before this process stops it in place of the
-guardian."""
+"""How long a primary may keep running after its lease has ended, before this process stops it.
+Normally the privileged guardian process has killed it by then."""
 
 
 class Takeover:
@@ -434,7 +443,8 @@ class Takeover:
         self._recovery = RecoveryPolicy()
         self._followed: Follow | None = None
         self._complete: PrimaryRecord | None = None
-        """The cleanly stopped primary whose entire WAL the local standby has."""
+        """The record of the primary that was shut down for a switchover, once the local standby has
+        received all its WAL; otherwise None."""
         self._lacking_ms: int | None = None
         """Since when the primary has reported too few synchronous standbys."""
         self._unkilled_ms: int | None = None

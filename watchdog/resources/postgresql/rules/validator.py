@@ -2,9 +2,10 @@
 
 In its heartbeats, the coordinator claims that its server is the primary. Every other node stores
 and echoes the claim, unless it conflicts with the primary that the node has already recorded. The
-coordinator reports the epoch as ready once a quorum echoes the claim. Because quorums intersect,
-every later claim is checked by at least one voter that has stored this one. In a two-node cluster
-they need not intersect, and `pair.PairProof` decides instead whether a standby may be promoted.
+coordinator reports its term (*epoch*) as ready for the VIPs once a quorum echoes the claim. Because
+quorums intersect, every later claim is checked by at least one voter that has stored this one. In a
+two-node cluster they need not intersect, and `pair.PairProof` decides instead whether a standby may
+be promoted.
 """
 
 from collections.abc import Mapping
@@ -43,8 +44,9 @@ from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.status.reasons import Reason, ReasonCode
 
 FORK_POLLS: Final = 3
-"""Consecutive polls that must show a second primary. After a coordinator fails, an operator may
-promote a standby just before the election notices the failure."""
+"""How many polls in a row must show a local primary under another coordinator before it counts as
+diverged. One is not enough: after a coordinator fails, an operator may promote a standby just
+before the election notices the failure."""
 NOT_POLLED: Final = ServerState(ServerRole.STARTING, "not polled yet")
 
 
@@ -65,7 +67,7 @@ class PrimaryValidator:
         self._server = NOT_POLLED
         """The last conclusive poll; older than `_last_poll` while the server is unresponsive."""
         self._silent_ms: int | None = None
-        """Since when the server has been starting."""
+        """The time since which the server has been starting or not responding; otherwise None."""
         self._now_ms = 0
         """The time of the last poll."""
         self._rival_polls = 0
@@ -83,7 +85,8 @@ class PrimaryValidator:
         """The server was rewound or re-cloned, but the state file still has its unconfirmed
         timeline. No action runs until that is cleared."""
         self._rejoined_in = self._action_in = 0
-        """The epochs of the stored record when the last rejoin, and the last action, began."""
+        """The epoch of the primary that the server last rejoined after an operator's takeover.
+        `_action_in` is the epoch of the recorded primary when the last action began."""
         self._view = KeeperView(node, stored=stored)
         self.hold = RestoreHold(self._view, is_managed=takeover is not None)
 
@@ -393,7 +396,10 @@ class PrimaryValidator:
         return newest(claim, known)
 
     def _missed_record(self) -> PrimaryRecord | None:
-        """Return a newer record that the other node of a pair may have confirmed alone."""
+        """Return the peer's primary record, if the peer of a two-node cluster has led since.
+
+        The peer can become the primary while this node is away, so this node may have missed it.
+        """
         peer, known = self.cluster.pair_peer, self._stored.record
         payload = self._payloads.get(peer)
         if payload is None or known is None:
@@ -568,12 +574,15 @@ class PrimaryValidator:
 
     @property
     def _is_contested(self) -> bool:
-        """True if the local data was restored, or is a primary's that the record rules out."""
+        """True if the local data was restored, or its primary conflicts with the recorded one."""
         own = self._own_record()
         return self.hold.is_held or bool(own and self._conflict(own))
 
     def _waits_for_peer(self) -> str:
-        """Return why the running last primary of a pair may have been replaced; or ""."""
+        """Return why the local primary must first hear from its peer in a two-node cluster.
+
+        The peer may have been promoted in the meantime. Return "" if there is no need to wait.
+        """
         own = self._own_record()
         return self._peer_record.obstacle if own and is_same(own, self._stored.record) else ""
 

@@ -53,14 +53,15 @@ class ControlData(NamedTuple):
     crashed."""
     timeline: int
     end: int
-    """The end of the last checkpoint. After SHUT_DOWN no WAL follows."""
+    """The LSN at the end of the last checkpoint record. After a clean shutdown of a primary, this
+    is the end of its WAL."""
     can_rewind: bool
     """Checksums or `wal_log_hints` are on, as `pg_rewind` requires."""
     checkpoint: int = 0
     redo: int = 0
     """Where the next start begins to replay."""
     min_recovery: int = 0
-    """The data files of a standby may contain changes up to here; 0 on a primary."""
+    """The LSN up to which a standby must replay before its data is consistent; 0 on a primary."""
     min_recovery_timeline: int = 0
     segment_size: int = 16 << 20
     limits: tuple[tuple[str, int], ...] = ()

@@ -76,7 +76,8 @@ class DiskProbe:
     def tick(self) -> None:
         """Update the state of the disk, and report a problem if no write completes.
 
-        Stalls are counted in ticks, not by the clock, so a freeze of this process is not one.
+        The length of a stall is counted in calls of this method, not by the clock, so that a freeze
+        of this process is not mistaken for a stalled disk.
         """
         access, before = self._access, self._progress
         self._progress = access and (

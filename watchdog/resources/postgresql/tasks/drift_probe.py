@@ -4,7 +4,7 @@ The primary's node publishes them as an *inventory*, and `rules.drift` compares.
 are examined by the server, because this process's sandbox may hide them. The queries write nothing
 and load no library. Every function that takes a session can raise PG_ERRORS.
 
-The probe has its own short sessions, takes none of the keeper's locks, and starts nothing while
+The probe has its own short sessions, takes no lock that a failover needs, and starts nothing while
 there is no confirmed primary. On a primary it uses only the database postgres, so it cannot block
 DROP DATABASE or the copy of a template. A standby visits the other databases only if it has to know
 whether they use something that it lacks.
@@ -177,7 +177,11 @@ def _array(texts: Sequence[str]) -> str:
 
 
 async def _settings(session: PgSession) -> tuple[dict[str, str], list[str], list[str]]:
-    """Return the compared values, the names that await a restart, and those that would need one."""
+    """Read the server's settings for the comparison with the primary.
+
+    Return their values, the names of those that await a restart, and the names of those that only a
+    restart can change.
+    """
     # This also sets pending_restart for changes that have not been reloaded.
     in_files = {row[0]: row[1] for row in await session.rows(IN_FILES)}
     values = {name: SET for name in in_files if "." in name}
@@ -202,7 +206,10 @@ async def _settings(session: PgSession) -> tuple[dict[str, str], list[str], list
 
 
 async def _rules(session: PgSession, version: int) -> tuple[list[HbaRule] | None, list[str]]:
-    """Return all rules, or None if the server would not load them, and the node-specific ones."""
+    """Return the rules of pg_hba.conf, and the text of those marked `# node-specific`.
+
+    The first result is None if the file has an error.
+    """
     column = "file_name" if version >= 16 else "current_setting('hba_file')"
     rows = await _optional(session, RULES.format(column))
     if not rows or not all(row[0] for row in rows):
@@ -264,7 +271,8 @@ async def _can_load(session: PgSession, locale: str) -> bool:
 POLL_S: Final = 1.0
 INTERVAL_S: Final = 25.0
 RETRY_S: Final = 5.0
-"""The shorter interval while there is a fault, or a database that has not been examined yet."""
+"""The interval between comparisons while a fault exists, or a database has not been examined yet.
+Otherwise INTERVAL_S applies."""
 SESSION_S: Final = 10.0
 VISITS_MAX: Final = 20
 WARNINGS_SIZE_MAX: Final = 3000
@@ -360,7 +368,11 @@ class DriftProbe:
         return is_complete and not any(one.code in DRIFT_FAULTS for one in self._found)
 
     async def _visit(self, server: Postmaster, databases: Collection[str], primary: str) -> bool:
-        """Examine new databases, or else two known ones. Return True once all are known."""
+        """Read the libraries and collations that `databases` use. Return True when all are known.
+
+        Each call examines up to `VISITS_MAX` new databases. If there are none, it refreshes the two
+        oldest results.
+        """
         known = self._needs = {x: needs for x, needs in self._needs.items() if x in databases}
         new = [name for name in databases if name not in known]
         for name in new[:VISITS_MAX] or [*known][:2]:

@@ -1,13 +1,12 @@
-"""Finds a host name, address and port at which a replication login to another member works.
+"""Regularly tests the logins to the other servers that a failover or `pg_rewind` would need.
 
-Candidates come from DNS, the password file and the servers' certificates. Each is tried with
-`psql`, which supports every authentication method that a standby can use.
+`RouteFinder` searches for a *route* to each member: a host name, address and port at which a
+replication login works. Candidates come from DNS, the password file and the servers' certificates.
+Each is tried with `psql`, which supports every authentication method that a standby can use.
 
-Regularly tests the logins to the other servers that a failover or `pg_rewind` would need.
-
-A route that works is stored, so that following a new primary needs neither DNS nor a test login.
-The login to the primary also fetches `synchronous_standby_names`, which a standby needs when it is
-promoted.
+`LoginProbe` stores each working route, so that following a new primary needs neither DNS nor a test
+login. The login to the primary also fetches `synchronous_standby_names`, which a standby needs when
+it is promoted.
 """
 
 import asyncio
@@ -440,10 +439,10 @@ class LoginProbe:
                 self._replication.publish(self._replication.info.describing(wanted))
 
     async def _move_password(self, server: Postmaster, probed: LocalState) -> None:
-        """Move a primary's inline password, which a peer has just accepted, to the password file.
+        """On a primary, move the password from `primary_conninfo` to the password file.
 
-        A standby's moves with the next change of its target. Moving it now would restart the WAL
-        receiver, which misses the last WAL if the primary shuts down at that moment.
+        On a standby, this is left to the next change of its upstream. Doing it now would restart
+        the WAL receiver, which would miss the last WAL if the primary shut down at that moment.
         """
         _, passfile = conninfo.split_password(probed.conninfo, str(self._data))
         if passfile and not probed.is_standby:
@@ -452,7 +451,11 @@ class LoginProbe:
     async def _drop_outdated_password(
         self, server: Postmaster, probed: LocalState, primary: str
     ) -> bool:
-        """Remove an inline password that `primary` rejects, if it accepts that of the file."""
+        """Remove an outdated password from `primary_conninfo`; return True if it was removed.
+
+        It counts as outdated if the login to `primary` fails with it, but works with the password
+        file.
+        """
         options, file = conninfo.read(probed.conninfo), self._data / conninfo.PASSFILE
         if not options.pop("password", "") or primary != self._replication.upstream(probed):
             return False
@@ -466,7 +469,11 @@ class LoginProbe:
         return False
 
     async def _store_conninfo(self, server: Postmaster, probed: LocalState, wanted: str) -> bool:
-        """Set `primary_conninfo`; return False instead in a pause, or if it has changed."""
+        """Set `primary_conninfo` to `wanted`, and return True.
+
+        Do nothing and return False if the cluster is paused, or the setting has changed since
+        `probed` was read.
+        """
         async with self._session(server) as session, self._replication.locked(session) as local:
             # The file differs if the operator has made a change and not reloaded it yet.
             stored = (await stored_values(session)).get("primary_conninfo")

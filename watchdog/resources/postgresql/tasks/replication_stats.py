@@ -67,8 +67,8 @@ class ServerSampler:
         self.server: Postmaster | None = None
         self.failure: ReadinessProblem | None = None
         self.settings = ServerSettings()
-        """The last settings read. They are kept while the server is down, as they may be the
-        cause."""
+        """The server's settings as last read. They are kept while the server is down, because they
+        may explain why it does not start."""
 
     async def sample(self, now_ms: int) -> dict[str, Any]:
         """Return the server's replication statistics; {} if the server does not answer."""

@@ -426,9 +426,13 @@ class SettingsReconciler:
         self._failures[task] = str(error)
 
     async def _adopt(self) -> None:
-        """Run the admin job "adopt" after each start or stop, to keep control of later starts."""
+        """After each start or stop of the server, run the root job that disables its autostart.
+
+        For a stopped server, this job ("adopt") also writes `standby.signal`.
+        """
         adopted: tuple[int, str] | None = None
-        """The last postmaster that was adopted, or 0, and the label of its exclusive backup."""
+        """The postmaster's pid (0 if down) and the ID of its `backup_label` at the last "adopt"
+        job."""
         streamed = 0
         """The last postmaster that was seen streaming."""
         was_primary = True  # the previous keeper process may have unlocked it for a restart

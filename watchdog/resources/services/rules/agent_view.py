@@ -1,4 +1,4 @@
-"""What OCF agents see of the cluster, and what their attributes mean for the planner.
+"""Presents the cluster to OCF agents, and derives promotion scores from their attributes.
 
 Two agents assume behaviour of Pacemaker that quorumdog does not have, and get an adapter.
 
@@ -47,7 +47,7 @@ MYSQL_AGENT: Final = "mysql"
 
 
 class BinlogSource(NamedTuple):
-    """What node `me` has recorded about its replica of `service`."""
+    """Records from which primary and binlog position the MySQL replica on node `me` was set up."""
 
     service: str
     me: str
@@ -59,18 +59,25 @@ class BinlogSource(NamedTuple):
 
     @property
     def primary(self) -> str:
-        """The node of the last promotion, if the replica is configured for it; otherwise ""."""
+        """The current primary's node, if this replica is already set up for it; otherwise ""."""
         recorded = self.attributes.get(self.key, "")
         node = recorded.partition(" ")[0]
         return node if recorded == self.record_for(node) else ""
 
     def record_for(self, node: str) -> str:
-        """Return the attribute's value for a replica of `node`; "" if `node` is ""."""
+        """Return the attribute value that records `node` and its binlog position as the source.
+
+        An empty `node` gives "", which deletes the attribute.
+        """
         position = self.attributes.get(f"forever::{self.service}_REPL_INFO", "")
         return f"{node} {position}" if node else ""
 
     def states_for_start(self, states: Mapping[str, str]) -> Mapping[str, str]:
-        """Return `states` with the last primary as promoted, unless another instance is."""
+        """Return the instance states to show to the mysql agent when it starts this replica.
+
+        If no instance is promoted, the last primary is shown as promoted. The agent would otherwise
+        erase the replica's binlog position.
+        """
         is_hidden = self.primary and {"promoted", "demoting"}.isdisjoint(states.values())
         return {**states, self.primary: "promoted"} if is_hidden else states
 
@@ -86,7 +93,7 @@ _sequences: Final = re.compile(r"\d+-\d+-(\d+)").findall
 
 
 class GtidElection(NamedTuple):
-    """A snapshot of the election for `service`, as node `me` sees it."""
+    """The state of the mariadb agent's choice of a primary by GTID, as node `me` sees it."""
 
     service: str
     me: str
@@ -107,7 +114,7 @@ class GtidElection(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """True if the local instance takes part in an election."""
+        """True if the local MariaDB runs and there is no primary, so that one must be chosen."""
         is_over = self.has_primary or not {"promoting", "promoted"}.isdisjoint(self.states.values())
         return self.states[self.me] == "running" and not is_over
 
@@ -126,7 +133,10 @@ class GtidElection(NamedTuple):
 
     @property
     def has_choice(self) -> bool:
-        """True if some node has a score. The agent then publishes no GTID."""
+        """True if the agent has chosen a primary by setting a promotion score on some node.
+
+        From then on, the agent's monitor no longer publishes GTIDs.
+        """
         return any(self._score_key(node) in self.attributes for node in self.states)
 
     @property
@@ -153,7 +163,10 @@ class GtidElection(NamedTuple):
 
     @property
     def corrections(self) -> dict[str, str]:
-        """The values to write to this node's attributes; "" deletes one."""
+        """The changes that make this node's score and GTID attributes match its current role.
+
+        An empty value deletes the attribute.
+        """
         state, score = self.states[self.me], self._score_key(self.me)
         wanted = {}
         if state in ("promoting", "promoted"):
@@ -169,7 +182,10 @@ class GtidElection(NamedTuple):
         return {key: text for key, text in wanted.items() if self.attributes.get(key, "") != text}
 
     def is_premature(self, key: str, text: str) -> bool:
-        """Return True if a write of the local agent must be dropped. A later monitor repeats it."""
+        """Return True if the agent sets a promotion score before all GTIDs can be compared.
+
+        The caller drops such a write. The agent repeats it in a later monitor action.
+        """
         is_choice = bool(text) and key in map(self._score_key, self.states)
         return is_choice and (not self.is_open or None in self.positions.values())
 
@@ -188,7 +204,7 @@ class GtidElection(NamedTuple):
 
     @property
     def _needed(self) -> int:
-        """The number of GTIDs that the agent requires for its choice."""
+        """How many nodes must publish a GTID before the mariadb agent chooses a primary."""
         return self.node_count - (self._first_start_key not in self.attributes)
 
     @property
@@ -216,11 +232,15 @@ class AgentView:
         self.notifiers: dict[str, Notifier] = {}
         """The notification state of each service whose agent has the action `notify`."""
         self._monitored: dict[str, object] = {}
-        """For each open GTID election, its state when the last monitor began."""
+        """For each MariaDB service without a primary: the GTID positions when its last monitor
+        began, and whether a score was set. A change triggers another monitor."""
         self._expects_gtid: set[str] = set()
 
     def update(self, writes: Mapping[str, str], wall_ms: int) -> dict[str, str]:
-        """Apply the peers' payloads and the local agents' `writes`; return why any are refused."""
+        """Merge the peers' attributes and notifications, and store the local agents' `writes`.
+
+        Return the reason for each write that was refused, by attribute key.
+        """
         planner, election = self._planner, self._planner.election
         servers = [peer for peer in election.peers if peer.name in election.servers]
         sent = {peer.name: peer.payload.attributes if peer.payload else None for peer in servers}
@@ -295,7 +315,7 @@ class AgentView:
             self.store.write(vote.gtid_key, NO_TRANSACTIONS, 0, wall_ms)
 
     def binlog_source(self, service: ServiceState) -> BinlogSource | None:
-        """Return the record of a replica of the mysql agent; None for any other service."""
+        """Return the recorded replication source of a promotable mysql service; else None."""
         if not _is_replicated(service, MYSQL_AGENT):
             return None
         return BinlogSource(service.plan.name, self._planner.me, self.store.visible)
@@ -306,13 +326,16 @@ class AgentView:
         return states | {self._planner.me: service.status}
 
     def added_to(self, own: ServicesPayload) -> ServicesPayload:
-        """Return this node's payload with its attributes and notifications."""
+        """Add the OCF attributes and notifications to `own`, the state sent to the peers."""
         rows = {name: notifier.row for name, notifier in self.notifiers.items()}
         return own._replace(attributes=dict(self.store.sent), notifications=rows)
 
     @property
     def cluster_text(self) -> str:
-        """The nodes, the instances and the limits, in the format of `pacemaker_tools.sh`."""
+        """The text of the file from which `pacemaker_tools.sh` answers the agents' queries.
+
+        It lists the quorum, the free space for attributes, the nodes and the running instances.
+        """
         election = self._planner.election
         online = {self._planner.me, *(peer.name for peer in election.peers)}
         rows = [f"quorum {str(election.is_quorum(online)).lower()}"]

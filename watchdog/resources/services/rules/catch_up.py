@@ -27,8 +27,8 @@ from watchdog.resources.services.rules.state import (
 
 Phase = Literal["serving", "blocked", "demoted"]
 OVERDUE_BLOCK_MS: Final = 500
-"""How long a daemon stop blocks writes for a replica that has already failed to catch up in the
-phase `serving`."""
+"""How long a stopping daemon blocks writes if the replica has already failed to catch up while
+writes were allowed. The time is short, because a longer outage is unlikely to help."""
 NOT_RUNNING: Final = ReplicationSample(why="it is not running")
 
 
@@ -41,7 +41,8 @@ class _Progress:
     """The position that a successor must reach; None until it has been read in this phase."""
     is_passed: bool = False
     is_overdue: bool = False
-    """A stop has used up its time for the phase `serving`."""
+    """True if a handover that cannot be refused, such as a daemon stop, has waited the full
+    `CATCH_UP_AT_STOP_MS` for a replica before blocking the writes."""
     acknowledged: dict[str, Position] = field(default_factory=dict)
     """The position that each replica has acknowledged, by address, even if it has disconnected."""
 
@@ -60,7 +61,8 @@ class CatchUp:
         self.failure = ""
         """Why the current handover has failed; "" if it has not."""
         self.warnings: list[tuple[str, str]] = []
-        """Services that are handed over without proof, with the reason. The runner logs them."""
+        """The (service, reason) pairs for handovers that proceed although no replica is known to
+        have all writes. The caller logs and removes them."""
         self._has_database = has_database
         self._election = ElectionState()
         self._handover_key: object = None
@@ -105,7 +107,7 @@ class CatchUp:
 
     @property
     def keeps_serving(self) -> bool:
-        """True if no service may be stopped for the handover."""
+        """True while the services must stay up: the replica still lags, or the handover failed."""
         is_checking = any(x.phase == "serving" and not x.is_passed for x in self._progress.values())
         return is_checking or (bool(self.failure) and not self._is_mandatory)
 
@@ -121,7 +123,7 @@ class CatchUp:
         return why and f"waiting for a replica to catch up: {why}"
 
     def successors(self, eligible: Collection[str]) -> list[str]:
-        """Return those of the `eligible` peers that have all writes; all of them if none has."""
+        """Return the `eligible` peers that have all writes, or every eligible peer if none has."""
         complete = self._complete if self._progress else []
         return [name for name in eligible if name in complete] or list(eligible)
 
@@ -186,7 +188,7 @@ class CatchUp:
             progress.mark = service.replication.received
 
     def _give_up(self, progress: _Progress) -> None:
-        """End a phase of a handover that cannot be refused."""
+        """Stop waiting for the replica, because a daemon stop or a restart cannot be refused."""
         progress.is_passed, why = True, self._shortfall(progress)
         if progress.phase == "blocked" and progress.mark is None and self._election.is_leaving:
             self.failure = why  # a demotion would hang too, so the guardian must kill the server
@@ -200,7 +202,11 @@ class CatchUp:
                 self.warnings.append((progress.service.plan.name, why))
 
     def _sample(self, peer: RunnerPeer, progress: _Progress) -> ReplicationSample | None:
-        """Return the position of `peer`; None if its version sends none, and none is known."""
+        """Return the replication position of `peer`, or None if it cannot be determined.
+
+        Versions before 0.4.0 send no position. Until the demotion, the position that their replica
+        has acknowledged to the local server is used instead.
+        """
         if peer.payload and peer.payload.replication:
             return peer.payload.replication.get(progress.service.plan.name, NOT_RUNNING)
         position = progress.acknowledged.get(self._election.servers.get(peer.name, ""))
@@ -209,7 +215,7 @@ class CatchUp:
         return ReplicationSample(position, position, is_known=True)
 
     def _deficit(self, peer: RunnerPeer, progress: _Progress) -> str:
-        """Return why `peer` has not reached the mark; "" if it has."""
+        """Return why the replica on `peer` has not reached the required position; "" if it has."""
         plan, sample = progress.service.plan, self._sample(peer, progress)
         if sample is None or progress.mark is None:
             return ""
@@ -228,7 +234,7 @@ class CatchUp:
         )
 
     def _shortfall(self, progress: _Progress) -> str:
-        """Return why the current phase has not succeeded."""
+        """Return a message that explains why no replica is known to have caught up yet."""
         service, name = progress.service, progress.service.plan.name
         if progress.mark is None:
             what = "block the writes" if progress.phase == "blocked" else "read the position"

@@ -1,4 +1,4 @@
-"""Validates the commands of `quorumdog service`, and turns them into replicated entries."""
+"""Validates the commands of `quorumdog service`, and records them for replication to all nodes."""
 
 from watchdog.core.maintenance import FOREVER_MS, RESET, RESTART, STOP, has_entries
 from watchdog.core.messages import MaintenanceEntry

@@ -1,18 +1,20 @@
 """Decides which node must be fenced before PostgreSQL is promoted or a service is started.
 
-A *holder* is a node that may have run a workload in some epoch and has not confirmed that it has
-stopped. A coordinator starts nothing until a quorum has stored it as a holder. Any two quorums
-intersect, so the coordinator learns of every earlier holder from its quorum, even after restarts.
+A *holder* is a node that may have run a workload in some epoch (the term of one coordinator) and
+has not confirmed that it has stopped. A coordinator starts nothing until a quorum has stored it as
+a holder. Any two quorums intersect, so the coordinator learns of every earlier holder from its
+quorum, even after restarts.
 
 A fence is cancelled as soon as its target is known to have stopped. The device may already have
 received the command, so the node can still lose its power or its disk, even as the next
 coordinator. That is as safe as any crash: it is then a holder again, and is fenced again.
 
 The quorums of a two-node cluster need not intersect, so the record of the peer may be outdated. In
-the modes `manual` and `fence` it is not needed: a node leads only after its peer has voted or
-released, which that does only when it has stopped everything, or was confirmed to be off. So such a
-coordinator never fences its peer, and the two nodes cannot fence each other. A takeover in the mode
-`gateway` proves nothing, so the peer then counts as a holder.
+the modes `manual` and `fence` that record is not needed. There, a node leads only after its peer
+was confirmed to be off, has voted for it, or has released its lease. The peer votes or releases
+only when it has stopped everything. So such a coordinator never fences its peer, and the two nodes
+cannot fence each other. A takeover in the mode `gateway` proves nothing, so the peer then counts as
+a holder.
 """
 
 import hashlib
@@ -29,8 +31,9 @@ BAN_MS: Final = 600_000
 """After ATTEMPTS_MAX failures, another coordinator is preferred for this long: it may be able to
 reach the fence device."""
 BAN_WITH_DATABASE_MS: Final = 30_000
-"""BAN_MS in a cluster with PostgreSQL. It is shorter, because the node then steps down without
-knowing that another one is eligible."""
+"""How long another coordinator is preferred after repeated fencing failures, in a cluster with
+PostgreSQL. It is shorter than BAN_MS, because this node then steps down without knowing whether
+another node is eligible."""
 
 
 class Fencing:
@@ -54,20 +57,21 @@ class Fencing:
         self.holders = dict(holders) if is_enabled else {}
         self.stored = 0
         self.target: tuple[str, int] | None = None
-        """The machine that must be fenced now, with its epoch."""
+        """The machine (NAME@ADDRESS) to fence now, and the epoch in which it ran workloads."""
         self.delay_ms = 0
-        """How long an unreachable holder gets to return before it is fenced."""
+        """How long an unreachable former coordinator has to reconnect before it is fenced."""
         self.needs_unfencing: bool | None = False
-        """Whether this node must run the agent's `on` action for itself; None if not known yet."""
+        """True if this node must run the fence agent's action `on` to get access to the shared
+        storage; None until the agent's metadata has been read."""
         self.unfencing: tuple[str, int] | None = None
-        """This machine and its epoch, while the coordinator must run the agent's `on` for
-        itself."""
+        """The pending request to run the fence agent's action `on` for this coordinator, as
+        (NAME@ADDRESS, epoch); None if there is no such request."""
         self.is_idle = False
-        """This node is not the coordinator, and has stopped everything."""
+        """True if this node is not the coordinator, and has no VIP or exclusive workload left."""
         self.has_leftovers = False
-        """This node has not stopped everything since it last held the lease, in this boot."""
+        """True from when this node gets the lease until it has stopped all exclusive workloads."""
         self.waiting = ""
-        """Why no service may start; "" if they may."""
+        """Why fencing does not allow the coordinator to start services yet; "" if it does."""
         self.failure = ""
         self.banned = ""
         """The fencing failure because of which another coordinator is preferred; "" if there is
@@ -117,12 +121,15 @@ class Fencing:
 
     @property
     def has_other_holder(self) -> bool:
-        """True if, by the records on disk, another node would have to be fenced if it is absent."""
+        """True if the records on disk list another node that may still run a workload."""
         return any(machine != self._me for machine, _ in self._on_disk)
 
     @property
     def is_cut_off(self) -> bool:
-        """True if this node was fenced, so that the services it has not stopped block no start."""
+        """True if this node was fenced before it had stopped its services.
+
+        Those services can no longer reach the shared storage, so other nodes may start them.
+        """
         return self.has_leftovers and self.holders.get(self._me, StorageHolder()).is_fenced
 
     @property
@@ -131,7 +138,7 @@ class Fencing:
         return self.needs_unfencing is False or self._unfenced is not None
 
     def is_settled(self, election: ElectionState) -> bool:
-        """Return True if the coordinator is the only holder, so that no node is being fenced."""
+        """Return True if only the coordinator may run workloads, so that no fence is pending."""
         names = [_name_of(one) for one, _ in _unreleased(self.holders)]
         is_vip_only = not names and election.two_node == "fence" and bool(election.coordinator)
         return names == [election.coordinator] or is_vip_only
@@ -148,7 +155,8 @@ class Fencing:
         """Decide which node to fence next, and whether services must wait.
 
         `silent` are the reachable nodes that have stopped reporting their services. `has_started`
-        is True if a service was started in the current epoch, perhaps by an earlier runner.
+        is True if a service was started in the current epoch, perhaps before this process was
+        restarted.
         """
         if not self._is_enabled:
             return
@@ -184,7 +192,11 @@ class Fencing:
             self._missing_ms.clear()
 
     def _infer_peer_record(self, election: ElectionState) -> None:
-        """In a pair, record the peer as stopped, unless this node took over in `gateway` mode."""
+        """Decide whether the peer of a two-node cluster needs fencing, now that this node leads.
+
+        After a takeover in the mode `gateway`, the peer may still run workloads. In all other cases
+        the election has proved that it has stopped them.
+        """
         peer = election.pair_peer
         if election.vote_source != "gateway":
             for machine, epoch in _unreleased(self.holders):
@@ -254,7 +266,7 @@ class Fencing:
         return _name_of(machine) in names and not self._is_replaced(machine, election)
 
     def _may_stop_by_itself(self, machine: str, election: ElectionState) -> bool:
-        """Return True if a holder is reachable, and nothing shows that it cannot stop."""
+        """Return True if `machine` needs no fence yet: it is reachable and able to stop."""
         name = _name_of(machine)
         payload = next((x.payload for x in election.peers if x.name == name), None)
         payload = payload or ServicesPayload()
@@ -266,7 +278,10 @@ class Fencing:
         return self._is_reachable(machine, election) and name not in self._silent and not is_stuck
 
     def _unfencing_blocker(self, epoch: int, now: int, *, has_active: bool) -> str:
-        """Unfence the coordinator once in each epoch: it may have been fenced without knowing."""
+        """Request storage access for this coordinator; return what to wait for, or "" if done.
+
+        This is repeated in each epoch, because a node may have been fenced without noticing.
+        """
         if self.needs_unfencing is False or self._unfenced == epoch:
             return ""
         if self.needs_unfencing is None:
@@ -324,8 +339,8 @@ def _unreleased(holders: Mapping[str, StorageHolder]) -> list[tuple[str, int]]:
 
 STAGGER_MS: Final = 2_000
 CONFIRM_MS: Final = 5_000
-"""A bad result counts only if the next poll, this much later, repeats it. A device may be busy, and
-a node that was just powered off still seems reachable for a moment."""
+"""A failed poll of a fence device counts only if the next poll, this much later, repeats it. A
+device may be busy, and a node that was just powered off still seems reachable for a moment."""
 
 
 class PollFailure(NamedTuple):
@@ -398,7 +413,7 @@ class FencePolls:
 
     @property
     def failures(self) -> dict[str, str]:
-        """Why each of the polled nodes could not be fenced."""
+        """The confirmed error of each polled fence device, by the node that it would fence."""
         found = self._failures.items()
         return {name: x.text for name, x in found if x.is_confirmed and name in self._due_ms}
 
@@ -427,9 +442,11 @@ class PeerFencing:
 
     def __init__(self) -> None:
         self.pending: PeerFence | None = None
-        """The request for which the agent must run."""
+        """The election's request to power off or query the peer, until the fence agent has
+        finished."""
         self.failure = ""
-        """Why the latest power-off has failed, until there is a coordinator."""
+        """Why the last attempt to power off the peer failed. It is cleared once there is a
+        coordinator."""
         self._no = 0
         self._outcome: PeerFenceOutcome = ""
         self._why = ""
@@ -437,12 +454,16 @@ class PeerFencing:
 
     @property
     def answer(self) -> tuple[int, PeerFenceOutcome, str, int]:
-        """The request's number, its outcome, the reason, and until when the device is busy."""
+        """The reply to the election's fence request: (number, outcome, reason, busy until)."""
         busy_until_ms = max(self._running_until_ms, self._killed_until_ms)
         return self._no, self._outcome, self._why, busy_until_ms
 
     def observe(self, election: ElectionState, objection: str) -> None:
-        """Accept or cancel a request. `objection` is why this node's data forbids a takeover."""
+        """Accept a new request of the election to fence the peer, or cancel a withdrawn request.
+
+        `objection` explains why this node's data is unfit for a takeover. Unless it is "", a new
+        request fails without running the agent.
+        """
         request = election.peer_fence
         if election.coordinator or election.vote_source or not election.pair_peer:
             self.failure = ""

@@ -11,9 +11,10 @@ node that writes it sends the value until the owner has adopted it.
 
 `Notifier` decides which notifications the instances of a service get, and when they are complete.
 
-A node *announces* an event in its payload. Every node, including that one, queues it, runs the
-agent's `notify` if its instance is up, and then lists the announcement as handled. The announcement
-is withdrawn when all reachable nodes have handled it, or when the notify timeout has passed.
+A node *announces* an event in its heartbeats. Every node, including the sender, queues the event,
+runs the agent's `notify` if its instance is up, and then lists the announcement as handled. The
+announcement is withdrawn when all reachable nodes have handled it, or when the notify timeout has
+passed.
 
 A node that has crashed, or runs version 0.2.0, announces nothing. So each node derives
 `post-demote` and `post-stop` from the states that it sees. The other nodes get `post-promote` from
@@ -28,7 +29,8 @@ from watchdog.resources.agents.calls import OPERATIONS, ROLES, CloneEvent
 from watchdog.resources.services.rules.state import RETRY_MS
 
 SIZES_MAX: Final = {"reboot": 4096, "forever": 2048}
-"""The space for the attributes that one node sends, by lifetime; see `_size`."""
+"""The maximum total size of the attributes that one node sends to its peers, for each lifetime.
+`_size` defines the size of an attribute."""
 ENTRY_OVERHEAD: Final = 40
 STAMP_LIMIT: Final = 2**53
 INFINITY: Final = 1_000_000
@@ -79,14 +81,17 @@ def parse_score(text: str) -> int | None:
 
 
 class AttributeStore:
-    """The attributes that node `me` knows. `kept` are those that it had before a restart."""
+    """Holds the OCF attributes that node `me` knows, and merges them with those of its peers.
+
+    `kept` has the attributes that were saved before this process started.
+    """
 
     def __init__(self, me: str, *kept: Attributes) -> None:
         self._me = me
         self._members: Collection[str] = (me,)
         self._peers: dict[str, Attributes] = {}
         self.sent: dict[str, AttributeValue] = {}
-        """The attributes for this node's payload."""
+        """The attributes that this node sends to its peers in heartbeats."""
         for attributes in kept:
             self._adopt(attributes)
 
@@ -111,7 +116,11 @@ class AttributeStore:
         return SIZES_MAX[lifetime] - sum(used)
 
     def merge(self, peers: Mapping[str, Attributes | None], members: Collection[str]) -> None:
-        """Apply what the reachable `peers` send. One whose runner is silent (None) is unchanged."""
+        """Merge the attributes that the reachable `peers` have sent.
+
+        None stands for a peer that currently sends no service state. Its previous attributes are
+        kept.
+        """
         self._members = members
         self._peers = {
             name: self._peers.get(name, {}) if sent is None else sent
@@ -149,7 +158,11 @@ class AttributeStore:
                 self._put(key, value)
 
     def _put(self, key: str, value: AttributeValue) -> bool:
-        """Store `value` if it fits. A live value displaces the oldest records of deletions."""
+        """Store an attribute, and return False if there is no space for it.
+
+        A deleted attribute is kept as an empty value. The oldest such entries are dropped to make
+        room for a value that is not empty.
+        """
         lifetime = key.partition(":")[0]
         others = {k: x for k, x in self.sent.items() if k != key and k.startswith(lifetime)}
         excess = sum(map(_size, others, others.values())) + _size(key, value) - SIZES_MAX[lifetime]
@@ -193,13 +206,14 @@ class NotifyRow(NamedTuple):
 
     announced: tuple[Announcement, ...] = ()
     handled: tuple[tuple[str, int], ...] = ()
-    """The peers' announcements, as (node, serial), for which they need not wait for this node."""
+    """The notifications of peers that this node acknowledges, as (node, serial). The announcing
+    peer then stops waiting for this node."""
 
 
 class QueuedEvent(NamedTuple):
     event: CloneEvent
     serial: int = 0
-    """The serial of its announcement; 0 if it has none."""
+    """The serial number under which the event was announced; 0 if only this node knows of it."""
 
 
 class FailedEvent(NamedTuple):
@@ -209,7 +223,7 @@ class FailedEvent(NamedTuple):
 
 
 def decode_notify_rows(found: object) -> dict[str, NotifyRow]:
-    """Return the valid rows in the decoded JSON of a peer, by service, ignoring the others."""
+    """Decode a peer's notification state for each service from JSON, skipping invalid entries."""
     rows = {}
     for name, row in found.items() if isinstance(found, dict) else ():
         match row:
@@ -237,7 +251,7 @@ def _handled(items: object) -> tuple[str, int] | None:
 
 
 class Notifier:
-    """The notifications of one service on node `me`.
+    """Queues the OCF notifications for the local instance of a service, and announces its own.
 
     With `awaits_successor`, a lost primary counts as demoted only when the next promotion begins.
     """
@@ -253,9 +267,11 @@ class Notifier:
         self.queue: list[QueuedEvent] = []
         """The notifications that the local agent has not finished yet, oldest first."""
         self.primary = ""
-        """The peer that was promoted, until its `post-demote` is queued."""
+        """The peer that runs the promoted instance. It is reset to "" when the `post-demote`
+        notification for that peer is queued."""
         self.failed: FailedEvent | None = None
-        """The `post-demote` of a peer, from its first failure until it succeeds."""
+        """A `post-demote` notification about a peer that the local agent has failed to handle. It
+        is retried, because a promotion here must wait for it."""
 
     @property
     def row(self) -> NotifyRow:
@@ -269,7 +285,7 @@ class Notifier:
 
     @property
     def unfinished(self) -> str:
-        """The `post-demote` that a promotion here must wait for, as text; "" if there is none."""
+        """A message if a promotion must wait for a `post-demote` notification; otherwise ""."""
         if self.failed:
             return f"repeating the failed notification {self.failed.why}"
         nodes = (x.event.node for x in self.queue if self.ends_replication(x.event))
@@ -317,10 +333,12 @@ class Notifier:
         *,
         is_busy: bool = False,
     ) -> None:
-        """Apply the `rows` and the service's `states` of the reachable peers.
+        """Queue the peers' new notifications, and complete ours that all peers have handled.
 
-        A peer without a row is not waited for. `is_busy`: the local instance is synchronizing. That
-        may take long, so it gets its notifications afterwards, and the peers do not wait.
+        `rows` has each reachable peer's notification state, and `states` the state of its instance.
+        A peer without a row is not waited for. `is_busy` is True while the local instance
+        synchronizes with the primary. That may take long, so notifications are then acknowledged at
+        once and delivered afterwards.
         """
         self._is_busy = is_busy
         current = {(node, one.serial): one for node, row in rows.items() for one in row.announced}

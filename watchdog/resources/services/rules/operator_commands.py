@@ -1,8 +1,8 @@
 """This process's copy of the replicated `quorumdog service` commands (stop, restart, reset).
 
-In version 0.2.0, the service runners themselves exchange the commands in heartbeats and store them
-in `guardian.services`. The current runner does so too, to support old peers, an old node process
-and a downgrade.
+The election process stores and replicates the commands. In version 0.2.0, the processes that manage
+the services exchange the commands in heartbeats and store them in `guardian.services`. This process
+does so too, to support old peers, an old election process and a downgrade.
 """
 
 from collections.abc import Iterable, Mapping
@@ -49,7 +49,7 @@ class OperatorCommands:
         """The last command that was issued on this node, if any."""
 
     def forget_removed(self) -> None:
-        """Drop the commands for services that a reload has removed. The store keeps them."""
+        """Drop this process's copy of the commands for services that a reload has removed."""
         self.known = {key: one for key, one in self.known.items() if one.node in self._services}
 
     def stop_of(self, name: str) -> MaintenanceEntry | None:

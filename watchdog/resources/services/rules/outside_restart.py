@@ -1,7 +1,8 @@
-"""Tells a restart by an administrator or a package from a failure, and limits the wait for it.
+"""Distinguishes a service failure from a restart by an administrator or a package upgrade.
 
-Waiting needs positive evidence. Without it, a service that is down has failed and is recovered
-immediately. A package manager's lock only prolongs a wait: a service can crash during an upgrade.
+quorumdog waits for such a restart, for a limited time, only if there is evidence of it. Otherwise a
+service that is down has failed and is recovered immediately. A package manager's lock only prolongs
+a wait: a service can crash during an upgrade.
 """
 
 from enum import Enum, auto
@@ -24,7 +25,7 @@ class OutsideEvidence(Enum):
     STOPPED = auto()
     """The service has stopped because someone asked it to."""
     BACK = auto()
-    """A new instance runs."""
+    """The service is running again, as a new instance that quorumdog did not start."""
     DEPENDENCY = auto()
     """The service is down while another one that it needs is being restarted."""
 
@@ -38,7 +39,10 @@ class OutsideStep(Enum):
 
 
 def evidence_of(unit: UnitStatus, before: UnitStatus) -> OutsideEvidence:
-    """Classify a unit's status. `before` is its status when the service was last confirmed."""
+    """Return what the status of `unit` shows about a stop or restart outside quorumdog.
+
+    `before` is the unit's status when the service was last found healthy.
+    """
     if unit.auto_restarts > before.auto_restarts:
         return OutsideEvidence.NONE  # its own Restart= setting has reacted to a crash
     if unit.has_job or (unit.is_stop_requested and unit.state == "deactivating"):
@@ -51,11 +55,12 @@ def evidence_of(unit: UnitStatus, before: UnitStatus) -> OutsideEvidence:
 
 
 class OutsideWait:
-    """One wait for a service that was stopped outside quorumdog. Times are in milliseconds."""
+    """Decides how long to wait for a service that was stopped outside quorumdog, and what next."""
 
     def __init__(self, plan: ServicePlan, now: int) -> None:
         self.text = ""
-        """What is being waited for, or after `FAIL` why the wait is over."""
+        """The message for the last decision: what is being waited for, or why the service has
+        failed."""
         self._plan = plan
         self._began_ms = now
         self._stopped_ms: int | None = None

@@ -1,4 +1,9 @@
-"""The service state that the nodes exchange in heartbeats, and their view of the election."""
+"""The service state that the nodes exchange in heartbeats, and their view of the election.
+
+An *epoch* is the numbered term of one coordinator. Before the coordinator starts a service, it
+sends a *probe request*: every node must run the agent's monitor, and confirm that the service is
+not active there.
+"""
 
 import json
 import re
@@ -18,7 +23,7 @@ from watchdog.resources.services.rules.state import ReplicationSample
 
 WHY_SIZE_MAX: Final = 160
 ROW_ITEMS_MIN: Final = 7
-"""The length of a `ServiceRow` in version 0.2.0."""
+"""The fewest items that a peer's `ServiceRow` may have; version 0.2.0 sends this many."""
 GENERATION_MAX: Final = 2**96
 is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fullmatch
 
@@ -29,11 +34,14 @@ class ServiceRow(NamedTuple):
     starts: int = 0
     why: str = ""
     barred_until_ms: int = 0
-    """Wall-clock time until which the service is banned here; 0: no ban. Only for `status`."""
+    """The wall-clock time until which the sender avoids running the service because it has failed
+    there; 0 if there is no such ban. It is used only for display in `status`."""
     question: str = ""
-    """The coordinator's probe request: a unique token for each start that it intends."""
+    """A unique token with which the coordinator asks all nodes to confirm that the service is not
+    active there, before it starts or promotes the service."""
     answer: str = ""
-    """The last probe request for which the agent confirmed that the service is inactive here."""
+    """The coordinator's last `question` token for which the sender has confirmed that the service
+    is not active on its node."""
     score: int | None = None
     """The sender's promotion score; None if it has none."""
 
@@ -45,15 +53,16 @@ class DataRank(NamedTuple):
     """
 
     generation: int = 0
-    """The last generation that the instance had completely; 0: none."""
+    """The newest generation of data that this instance has fully received; 0 if it has none."""
     newest: int = 0
     """The highest generation that any node is known to have had."""
     saved: int = 0
     """The highest generation that any node is assumed to have on its disk."""
     is_live: bool = False
-    """The instance has not stopped since it had `generation`."""
+    """True if the instance has run without a restart since it received its data, so that it still
+    has the writes that were only in memory."""
     is_source: bool = False
-    """The instance was promoted in `generation`."""
+    """True if this instance was the primary that wrote the data of `generation`."""
     is_syncing: bool = False
     """The instance was told to follow a promoted one, and has not finished copying its data."""
     has_scores: bool = False
@@ -92,7 +101,7 @@ class ServicesPayload(NamedTuple):
     """The last epoch in which each node could run services, keyed by NAME@ADDRESS: after `node
     replace`, another machine has the same name."""
     stored: int = 0
-    """The highest epoch in `holders` that has been written to disk."""
+    """The highest epoch in the fencing records (`holders`) that the sender has written to disk."""
     is_barred: bool = False
     """A service that a coordinator needs, or the fence agent, has failed on the sender."""
     waiting: str = ""
@@ -101,16 +110,17 @@ class ServicesPayload(NamedTuple):
     is_stuck: bool = False
     """The sender's lease has expired, but PostgreSQL is not confirmed to have stopped there."""
     failed: Mapping[str, str] = {}
-    """The services that were banned on the sender and have not run well since, with the
-    `ServicePlan.identity` of each."""
+    """The services that have failed too often on the sender and have not run reliably since. Each
+    name maps to the `ServicePlan.identity` of the definition that failed."""
     attributes: Mapping[str, AttributeValue] = {}
     """The node attributes and cluster properties of OCF agents."""
     notifications: Mapping[str, NotifyRow] = {}
     """The announced and handled OCF notifications, by service."""
     ranks: Mapping[str, DataRank] = {}
-    """The rank of the sender's instance of each promotable service. Version 0.2.0 sends none."""
+    """How recent the sender's data is, for each promotable service. Version 0.2.0 omits this."""
     active: tuple[str, ...] | None = None
-    """The services that may be active on the sender; None if it is version 0.2.0."""
+    """The services that only one node may run or promote, and that may be in that state on the
+    sender. It is None if the sender runs version 0.2.0, which omits this."""
     is_cut_off: bool = False
     """The sender was fenced, so the services that it cannot stop may start elsewhere."""
     replication: Mapping[str, ReplicationSample] = {}
@@ -120,7 +130,7 @@ class ServicesPayload(NamedTuple):
 
     @property
     def preference(self) -> tuple[int, ...]:
-        """The sender's rank as a successor while the primary runs; greater is better."""
+        """A sort key for choosing the sender as the target of a switchover; greater is better."""
         if not self.ranks:
             return ()
         is_complete = not any(rank.is_syncing for rank in self.ranks.values())
@@ -136,13 +146,14 @@ class ServicesPayload(NamedTuple):
 class RunnerPeer(NamedTuple):
     name: str
     payload: ServicesPayload | None
-    """The peer's service state; None if its service runner does not report."""
+    """The peer's service state; None if the peer sends none, or it cannot be decoded."""
     is_eligible: bool = True
     is_witness: bool = False
     has_store: bool = False
-    """The peer's node process and ours both keep service commands in their stores."""
+    """True if the election processes of both this node and the peer replicate the `quorumdog
+    service` commands, which version 0.2.0 does not."""
     is_synced: bool = False
-    """The peer's store has every service command that ours has."""
+    """True if the peer has stored every `quorumdog service` command that this node has stored."""
 
 
 class ElectionState(NamedTuple):
@@ -161,7 +172,7 @@ class ElectionState(NamedTuple):
     released: int = 0
     """The last epoch whose coordinator has confirmed that it stopped everything."""
     is_blocked: bool = False
-    """PostgreSQL is not the confirmed primary yet."""
+    """True while the services must wait for the local PostgreSQL to be confirmed as primary."""
     is_off: bool = True
     """The guardian process confirms that no VIP or workload is left, including a managed
     primary."""
@@ -173,7 +184,8 @@ class ElectionState(NamedTuple):
     """The members' addresses according to the configuration file. Only root can write that, so only
     these addresses are fenced."""
     two_node: str = ""
-    """This and the following fields are those of `ClusterView`."""
+    """The takeover mode of a two-node cluster, such as "fence". It is copied from `ClusterView`,
+    which also documents the fields below."""
     pair_peer: str = ""
     vote_source: str = ""
     was_away: bool = False

@@ -1,9 +1,9 @@
 """Decides which agent action (start, stop, promote, demote, monitor) each service needs next.
 
 Services start in configuration order and stop in reverse order. An *exclusive* service is one that
-only the coordinator may run or promote. Exclusive services start and stop one at a time, except
-for partners. Each is started or promoted only after every reachable node has confirmed by a probe
-that it is not active on that node.
+only the coordinator may run or promote. Exclusive services start and stop one at a time, except for
+*partners*, whose systemd units can only start and stop together. Each is started or promoted only
+after every reachable node has confirmed by a probe that it is not active on that node.
 
 A service that keeps failing is *banned* on its node, which then leaves the lead to a better node.
 
@@ -28,7 +28,8 @@ from watchdog.status.reasons import Reason, ReasonCode
 # --- failures, and which node is better
 
 REPAIRED_MS: Final = 10_000
-"""How long a service that could not start must run on the same node to count as repaired."""
+"""How long a service must run on a node where its start had failed, before that failure is
+forgotten."""
 
 
 class FailureMemory:
@@ -40,7 +41,8 @@ class FailureMemory:
 
     def __init__(self) -> None:
         self._runs: dict[str, tuple[tuple[str, int], int]] = {}
-        """For each failed service that is up: its node and start count, and since when."""
+        """For each service that failed here and is now running on some node: ((node, start count),
+        the time at which that run was first seen)."""
 
     def update(
         self,
@@ -81,7 +83,7 @@ def _current_run(service: ServiceState, election: ElectionState) -> tuple[str, i
 
 
 def _is_active(service: ServiceState, row: ServiceRow) -> bool:
-    """Return True if `row` shows an exclusive service as running, or a promotable as promoted."""
+    """Return True if a peer's `row` shows the service in the role reserved for the coordinator."""
     return row.state == {"coordinator": "running", "promoted": "promoted"}.get(service.plan.where)
 
 
@@ -119,8 +121,8 @@ SILENT_MS: Final = 10_000
 """How long to wait for a reachable node to report its services; longer than its process takes to
 restart."""
 QUORUM_WAIT_MS: Final = 5_000
-"""How long a new runner waits for a quorum before it starts the services that run on every node.
-The quorum may have a `service stop` that this node has missed."""
+"""How long this process waits for a quorum after its start, before it starts the services that run
+on every node. The other nodes may know of a `quorumdog service stop` that this node has missed."""
 
 
 class ServicePlanner:
@@ -158,9 +160,11 @@ class ServicePlanner:
         self.waiting = ""
         """What the coordinator is waiting for, as text for `status`."""
         self.has_stopped = False
-        """No service is active, apart from failed stops and the services that those depend on."""
+        """True if this node has stopped or demoted all that it can for a handover. A service whose
+        stop has failed, and its dependencies, may still be active."""
         self.started = 0
-        """The last epoch in which all needed services have started."""
+        """The last epoch (coordinator term) in which this node has started all services that a
+        coordinator must run."""
         self._silent_ms: dict[str, int] = {}
         self._informed_ms: int | None = None
         """From when the services that run on every node may start: at once with a quorum, otherwise
@@ -173,7 +177,11 @@ class ServicePlanner:
         self._manage(services)
 
     def reload(self, wanted: Sequence[ServicePlan]) -> bool:
-        """Move towards the `wanted` services. Repeat this before `decide` until it returns True."""
+        """Take one step towards the reloaded service list `wanted`; return True when it applies.
+
+        Removed and changed services must stop first, so call this before each `decide` until it
+        returns True.
+        """
         self._manage(reloading.reconciled(self.services, wanted))
         return not any(service.is_outgoing for service in self.services.values())
 
@@ -277,7 +285,7 @@ class ServicePlanner:
 
     @property
     def failed(self) -> dict[str, str]:
-        """The identity of each service that was banned here and has not run well since."""
+        """The services with a remembered failure on this node, with their `plan.identity`."""
         return {name: x.plan.identity for name, x in self.services.items() if x.has_failed}
 
     @property
@@ -290,7 +298,8 @@ class ServicePlanner:
     def ineligible(self) -> Reason | None:
         """Why this node must not be coordinator; None if it may.
 
-        Failures count only if a peer that would do better could take over.
+        A service that fails to run makes this node ineligible only if a peer could take over and
+        run more of the services.
         """
         for service in self.services.values():
             if service.is_exclusive and service.state == "stop_failed":
@@ -321,9 +330,10 @@ class ServicePlanner:
 
     @property
     def unsuitable(self) -> str:
-        """With PostgreSQL: why the services would do better on another node; otherwise "".
+        """Why another node would run the services better, in a cluster with PostgreSQL; or "".
 
-        That is only a preference, because the database decides which nodes are eligible.
+        The election treats this only as a preference, because the state of the database decides
+        which nodes are eligible.
         """
         objection = self.promotion.objection and f"service {self.promotion.objection}"
         return (self._failure or objection) if self._has_database else ""
@@ -342,13 +352,16 @@ class ServicePlanner:
 
     @property
     def _prerequisite(self) -> str:
-        """Why the coordinator's services must wait (fencing or the promotion); "" if not."""
+        """Why the services must still wait for fencing or for PostgreSQL's promotion; or ""."""
         promotion = "waiting until PostgreSQL is the primary" if self.election.is_blocked else ""
         return self.fencing.waiting or promotion
 
     @property
     def wants_vips(self) -> bool:
-        """True once fencing, the promotion and the `before_vip` services are complete."""
+        """True if the VIPs may be added, because all steps that precede them are complete.
+
+        Those steps are fencing, the promotion of PostgreSQL and the start of `before_vip` services.
+        """
         is_starting = self.promotion.is_starting and not self.banned
         if (self.promotion.waiting or is_starting) and not self._has_database:
             return False
@@ -366,7 +379,8 @@ class ServicePlanner:
     def in_place_blocker(self, service: ServiceState) -> str:
         """Return why a service that was stopped outside quorumdog cannot restart yet; or "".
 
-        It may have been started on another node while it was down, so the usual probes apply.
+        It may have been started on another node while it was down, so all peers must first confirm
+        that it is not active there.
         """
         first = next((x for x in self._group(service) if x.is_in_doubt), service)
         if first is not service:
@@ -385,7 +399,7 @@ class ServicePlanner:
 
     @property
     def _silent(self) -> list[str]:
-        """The reachable nodes whose service runner is no longer waited for."""
+        """The reachable peers that have sent no service state for at least `SILENT_MS`."""
         return [name for name, since in self._silent_ms.items() if self.now - since >= SILENT_MS]
 
     @property
@@ -405,7 +419,7 @@ class ServicePlanner:
         return [self.services[name] for name in service.plan.after]
 
     def _group(self, service: ServiceState) -> list[ServiceState]:
-        """Return the service and its partners, in start order."""
+        """Return the service and those that start and stop together with it, in start order."""
         return [x for name, x in self.services.items() if x is service or name in service.partners]
 
     def _is_held_by_partner(self, service: ServiceState) -> bool:
@@ -593,7 +607,7 @@ class ServicePlanner:
         return service.probe_request not in ("", service.confirmed_probe) and not service.is_active
 
     def _is_stray_probe_due(self, service: ServiceState) -> bool:
-        """Return True if it is time to check that a service that should be stopped still is."""
+        """Return True if it is time to check that nobody else has started a stopped service."""
         is_due = service.state == "stopped" and self.now >= service.stray_probe_ms
         if not is_due or self.election.is_paused:
             return False

@@ -39,7 +39,8 @@ PROMOTIONS_PER_EPOCH: Final = 1_000
 SAVED_AFTER_MS: Final = 60_000
 """How long an instance must have had a generation before it is assumed to be on its disk."""
 STALL_MS: Final = 1_000
-"""A process that has stalled for this long may have missed that its node was unreachable."""
+"""If two updates are this far apart, this process has stalled, and may have missed a loss of
+contact with the primary. The replica is then not assumed to have the primary's newest data."""
 LIVE_STATES: Final = ("unknown", "running", "promoting", "promoted", "demoting")
 
 
@@ -59,23 +60,29 @@ class Instance(NamedTuple):
 
 
 def promotion_of(rank: DataRank) -> int:
-    """Return the number of the promotion that began the generation of `rank`."""
+    """Return the serial number of the promotion whose primary wrote the data of `rank`."""
     return rank.generation // GENERATIONS_PER_PROMOTION
 
 
 class RankTracker:
-    """Keeps the `DataRank` of the local instance current. Call `update` between any two jobs."""
+    """Tracks how recent the data of the local instance is (its `DataRank`).
+
+    Call `update` between any two agent actions, so that no stop or promotion is missed.
+    """
 
     def __init__(self, rank: DataRank) -> None:
         self.rank = rank
         self._status, self._now = "unknown", 0
         self._stops_cleanly = False
         self._source: tuple[str, int] | None = None
-        """The node and the promotion that the instance follows, or is about to follow."""
+        """The primary that this instance replicates from, or is about to, as (node, serial number
+        of its promotion)."""
         self._replicas: set[str] | None = None
-        """While promoted: the replicas with complete data. None after a restart of the runner."""
+        """The replicas that have the complete data of the local primary. It is None while that is
+        unknown, after a restart of this process."""
         self._unsaved: tuple[int, int] | None = None
-        """A generation that the instance may not have saved yet, and since when it has had it."""
+        """A generation of data that may still be only in memory, and the time at which the instance
+        was first seen with it."""
 
     def update(
         self,
@@ -86,7 +93,10 @@ class RankTracker:
         *,
         is_disabled: bool,
     ) -> None:
-        """Apply the state of all instances. `leader` is the peer with the promoted one, or ""."""
+        """Recompute the rank of the local data from the state of `service` and its `peers`.
+
+        `leader` is the peer that runs the promoted instance, or "" if no peer does.
+        """
         ranks = [self.rank, *(peer.rank for peer in peers.values())]
         scores = [service.score, *(peer.row.score for peer in peers.values())]
         has_scores = any(score is not None for score in scores)
@@ -154,7 +164,7 @@ class RankTracker:
         self._replicas = replicas
 
     def _keep_up(self, peers: Mapping[str, Instance], now: int) -> None:
-        """Adopt the generation of the source, if this replica has stayed in contact with it."""
+        """Credit this replica with its primary's newest data, if it has stayed in contact."""
         if self._source is None or self.rank.is_syncing or not self.rank.is_live:
             return
         node, promotion = self._source
@@ -197,17 +207,18 @@ class RankTracker:
 
 
 UNSEEN_MAX_MS: Final = 60_000
-"""If a node of a pair gets the deciding vote later than this (plus `fence_delay`) after it last saw
-its peer, its data counts as outdated."""
+"""The longest time, plus `fence_delay`, between losing the peer of a two-node cluster and taking
+over from it. After a longer time the peer may have run alone, so the local data counts as
+outdated."""
 
 
 class PeerContact:
     """Tracks whether the peer of a two-node cluster can have accepted writes unknown here.
 
     With three voters, a node that may promote has heard a quorum, and so knows of the newest data.
-    In a pair each node can run alone. Its ranks are current only while it sees those of its peer,
-    and stay so while it has the deciding vote. Between the two, the peer may run alone for a
-    bounded time.
+    In a pair each node can run alone. A node therefore knows of the newest data only while it hears
+    from its peer, or if it has obtained the deciding vote (the right to run alone) within
+    `UNSEEN_MAX_MS` of the last contact.
     """
 
     def __init__(self) -> None:
@@ -216,7 +227,7 @@ class PeerContact:
         self._seen_ms: int | None = None
 
     def update(self, election: ElectionState, now: int, *, is_promoted: bool) -> None:
-        """Apply the election state. `is_promoted` refers to an instance on this node."""
+        """Recompute `is_current`. `is_promoted` is True if a service is promoted on this node."""
         is_overdue = now - (self._seen_ms or 0) > UNSEEN_MAX_MS + self.delay_ms
         if is_overdue or (election.was_away and not election.vote_source):
             self._seen_ms = None
@@ -239,11 +250,12 @@ PREFERENCES: Final = (
     "has no backlog",
     "has a higher promotion score",
 )
-"""The meaning of each item of `PromotionChoice.preference`."""
+"""The phrases that tell an operator why another node is preferred for promotion, in the order of
+the criteria that `PromotionChoice.preference` returns."""
 
 
 class PromotionChoice:
-    """The instances of one promotable service, as this node sees them."""
+    """Compares the instances of one promotable service, to decide which may be promoted."""
 
     def __init__(self, me: str, service: ServiceState, rank: DataRank) -> None:
         self.tracker = RankTracker(rank)
@@ -252,9 +264,11 @@ class PromotionChoice:
         self.promoted = ""
         """The node on which the service is promoted or being promoted; "" if there is none."""
         self.age_ms = 0
-        """For how long this node has had a quorum since `promoted` last changed."""
+        """The time since the promoted node last changed. It restarts from 0 while this node has no
+        quorum, or an operator has stopped the service."""
         self.unseen = ""
-        """In a pair: the absent peer, if it may have data that this instance lacks."""
+        """The name of the unreachable peer of a two-node cluster, if that peer may have newer data
+        than this instance; otherwise ""."""
         self.source_position: Position = {}
         """The last known position of the peer from which this instance has replicated."""
         self._me, self._name = me, service.plan.name
@@ -262,15 +276,17 @@ class PromotionChoice:
         self._has_quorum = False
         self._absent: Mapping[str, int] = {}
         self._unranked: set[str] = set()
-        """The peers of version 0.2.0, which send no rank."""
+        """The peers that run version 0.2.0, and so do not report how recent their data is."""
         self._unranked_starts: dict[str, int] = {}
         """For each peer of version 0.2.0: its start count when it last ran beside a promoted
         instance. An unchanged count shows that it has not restarted since."""
         self._scores: dict[str, int | None] = {}
-        """The scores that are unchanged since the service was last promoted."""
+        """The promotion scores, by node, that the agent has not changed since there last was a
+        primary. They may be outdated."""
         self._was_demoted = False
         self._compares_positions = False
-        """The scores result from a comparison of replication positions, as with MariaDB."""
+        """True if the agent derives its promotion scores from replication positions, as MariaDB's
+        does."""
 
     def update(
         self,
@@ -281,9 +297,10 @@ class PromotionChoice:
         is_disabled: bool,
         is_current: bool = True,
     ) -> None:
-        """Apply the peers' state. `absent` has how long each silent member was waited for.
+        """Refresh the view of all instances from the local service and the peers' reports.
 
-        `is_current` is False if the peer of a pair may have run alone for long.
+        `absent` maps each member that does not report to the milliseconds for which it has been
+        waited for. `is_current` is False if the peer of a two-node cluster may have run alone.
         """
         service, peers = self.service, self._peers(election)
         coordinator = election.coordinator or ""
@@ -329,7 +346,11 @@ class PromotionChoice:
         return found
 
     def _assumed_rank(self, node: str, row: ServiceRow) -> DataRank:
-        """Rank an instance of version 0.2.0 as complete, if it has run since the last promotion."""
+        """Estimate how recent the data is on a peer of version 0.2.0, which does not report that.
+
+        Its data counts as complete if it is promoted, or has not restarted since it ran beside a
+        primary.
+        """
         has_run = self._unranked_starts.get(node) == row.starts
         is_up = row.state in ("running", "promoting", "demoting")
         if row.state != "promoted" and not (has_run and is_up):
@@ -364,7 +385,11 @@ class PromotionChoice:
         return self._further_than(node) or self._scored_above(node)
 
     def _comparable_with(self, node: str) -> dict[str, ReplicationSample]:
-        """Return the samples of the live instances of the same promotion as that on `node`."""
+        """Return the replication positions that can be compared with that of `node`, by node.
+
+        They belong to the running instances that have data of the same primary and have not
+        restarted.
+        """
         promotion = promotion_of(self.instances[node].rank)
         return {
             name: one.sample
@@ -374,16 +399,17 @@ class PromotionChoice:
         }
 
     def _further_than(self, node: str) -> str:
-        """Return an instance that has received more than `node`. It may be the demoted source."""
+        """Return a node that has more writes than `node`, possibly the demoted primary; or ""."""
         samples = self._comparable_with(node)
         return next(
             (x for x in samples if node in samples and is_ahead(samples[x], samples[node])), ""
         )
 
     def _scored_above(self, node: str) -> str:
-        """Return a replica of the same source that the agent has found to be ahead of `node`.
+        """Return a replica whose promotion score shows that it is ahead of `node`; "" if none.
 
-        The source itself does not count: what only it has was not confirmed by a replica.
+        The former primary is not considered, because no replica has confirmed the writes that only
+        the primary has.
         """
         row, rank, _ = self.instances[node]
         is_final = self._compares_positions and not self.service.promotion_wait
@@ -423,9 +449,10 @@ class PromotionChoice:
         return is_negative or is_overdue or bool(self._ahead_of(node))
 
     def preference(self, node: str) -> tuple[bool, bool, int]:
-        """Return how much `node` is preferred among equally complete ones; greater is better.
+        """Return a sort key for choosing among nodes with equally recent data; greater is better.
 
-        After a planned demotion, a score from before it does not overrule the chosen successor.
+        After a planned demotion, scores that were set before the demotion are ignored, so that they
+        cannot overrule the target of the switchover.
         """
         own = self.instances[self._me]
         one = self.instances.get(node, own)
@@ -438,7 +465,7 @@ class PromotionChoice:
 
     @property
     def awaited(self) -> str:
-        """Which other nodes the promotion here must wait for, as text; "" if none."""
+        """A message if a promotion must wait for a node that may have better data; else ""."""
         rank = self.tracker.rank
         if self.promoted or rank.is_forced:
             return ""
@@ -488,7 +515,11 @@ class PromotionChoice:
 
     @property
     def _missing(self) -> list[str]:
-        """The unreachable nodes to wait for: indefinitely, if newer data is known to exist."""
+        """The unreachable nodes that a promotion must wait for, as they may have newer data.
+
+        The wait ends after `ABSENT_MS`, unless newer data is known to exist or the peer of a
+        two-node cluster may have run alone.
+        """
         rank = self.tracker.rank
         if self.unseen:
             return [self.unseen]
@@ -499,9 +530,10 @@ class PromotionChoice:
 
     @property
     def must_stay_stopped(self) -> bool:
-        """True while running replicas could replace their data with that of this stopped instance.
+        """True while a start of this former primary could destroy the data of its replicas.
 
-        They reconnect to a former promoted instance by themselves, until they follow another one.
+        Until they follow a new primary, the replicas reconnect to this instance by themselves. They
+        would then copy the older data that it has loaded from disk.
         """
         rank = self.tracker.rank
         if not rank.is_source or rank.is_forced:
@@ -528,7 +560,7 @@ def _is_demoted(one: Instance) -> bool:
 
 
 def _is_same_instance(old: ServiceState, new: ServiceState) -> bool:
-    """Return True if `new` is the outgoing service `old` under any name, and so has its data."""
+    """Return True if a reload has only renamed the service `old` to `new`, keeping its data."""
     return old.is_outgoing and old.plan.instance == new.plan.instance
 
 
@@ -543,7 +575,7 @@ def _remedy(choice: PromotionChoice, me: str, *, is_paused: bool) -> str:
 
 
 class PromotionPolicy:
-    """Combines the choices for all promotable services, which are promoted on the same node."""
+    """Decides whether this node may promote the services, which must all move together."""
 
     def __init__(self, me: str, stored: Mapping[str, DataRank]) -> None:
         self.choices: dict[str, PromotionChoice] = {}
@@ -563,12 +595,15 @@ class PromotionPolicy:
 
     @property
     def ranks(self) -> dict[str, DataRank]:
-        """The rank of each local instance, for the peers and the state file."""
+        """How recent the local data of each service is, for the peers and the state file."""
         return self._stored | {name: x.tracker.rank for name, x in self.choices.items()}
 
     @property
     def is_starting(self) -> bool:
-        """True until the local instances run. Redis accepts writes while its agent starts it."""
+        """True until all local instances of the promotable services are running.
+
+        The VIPs wait for this, because Redis accepts writes while its agent is still starting it.
+        """
         return not all(choice.service.is_up for choice in self._wanted)
 
     @property
@@ -578,7 +613,7 @@ class PromotionPolicy:
         return next((f"{x.unseen} may have newer data of {x.service.plan.name}" for x in stale), "")
 
     def has_promoted(self, epoch: int) -> bool:
-        """Return True if a service was promoted here in `epoch`, even by an earlier runner."""
+        """Return True if this node has promoted a service in the coordinator term `epoch`."""
         first = epoch * PROMOTIONS_PER_EPOCH
         return any(x.is_source and promotion_of(x) >= first for x in self.ranks.values())
 
@@ -665,7 +700,7 @@ class PromotionPolicy:
         return not any(choice.objection(node) for choice in self._wanted)
 
     def successor(self, eligible: Collection[str]) -> str:
-        """Return the `eligible` peer with the highest scores; "" if no single one has them."""
+        """Return the `eligible` peer with the highest promotion scores; "" if none, or a tie."""
         scores = {
             node: [choice.instances[node].row.score or 0 for choice in self._wanted]
             for node in eligible

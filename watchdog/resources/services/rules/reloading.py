@@ -14,7 +14,8 @@ from watchdog.resources.services.rules.payload import RunnerPeer
 from watchdog.resources.services.rules.state import ServiceState
 
 ADOPTION_MS: Final = 30_000
-"""How long a unit that was found running may wait for its adoption before it is stopped."""
+"""If a reload adds a service whose unit is already running, quorumdog has this long to take control
+of the unit. Otherwise the unit is stopped."""
 
 
 def reconciled(
@@ -49,7 +50,7 @@ def reconciled(
 def _interim_dependencies(
     old: ServicePlan, new: ServicePlan, present: Collection[str]
 ) -> tuple[str, ...]:
-    """Return the `after` of a service that stays, for the time in which others are stopped.
+    """Return the dependencies of an unchanged service while a reload still stops other services.
 
     The result is a subset of the old dependencies, so the old start order remains valid. A service
     that gets a new service as dependency has to restart anyway, and stops in the old order.
@@ -83,9 +84,10 @@ def allow_adoption(service: ServiceState) -> None:
 def review_adoption(
     service: ServiceState, needs: Sequence[ServiceState], now: int, *, may_start: bool
 ) -> None:
-    """Stop tolerating a new service that was found running, once it starts or cannot.
+    """End the grace period of a newly added service that may already be running, when it is due.
 
-    If it cannot be started here, it is probed again, and then stopped as a stray instance.
+    The period ends when quorumdog starts the service, or when it becomes clear that this node
+    cannot start it. In the second case, a running instance is probed again and then stopped.
     """
     if not service.may_adopt:
         return
@@ -99,9 +101,10 @@ def review_adoption(
 
 
 def renamed_on(peer: RunnerPeer, name: str, known: Collection[str]) -> str:
-    """Return a service that is active on `peer` and may be `name` under another name; or "".
+    """Return a service that is active on `peer` and may be `name` before a renaming; or "".
 
-    `known` are the names of this node's services.
+    Nodes reload at different times, so a renamed service could otherwise run twice. `known` has the
+    names of this node's services.
     """
     if peer.payload is None or name in peer.payload.rows:
         return ""

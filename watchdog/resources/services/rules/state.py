@@ -1,7 +1,7 @@
 """The state of one service on this node: its role, failures, monitors and replication position.
 
-An exclusive service is *active* while it does what only the coordinator may do: while it runs or,
-if it is promotable, while it is promoted. In case of doubt it counts as active. Times are
+An *exclusive* service may be run or promoted only by the coordinator. It is *active* while it runs
+or, if it is promotable, while it is promoted. In case of doubt it counts as active. Times are
 milliseconds of CLOCK_BOOTTIME.
 
 A replication position has a counter for each *stream*. In MariaDB that is the DOMAIN-SERVER of a
@@ -29,10 +29,10 @@ class ReplicationSample(NamedTuple):
     """What a server has reported about its replication. Peers receive it as a list."""
 
     received: Mapping[str, int] = {}
-    """The end of what the server has written or received."""
+    """The replication position up to which the server has written or received data."""
     applied: Mapping[str, int] = {}
     is_known: bool = False
-    """The server has answered. Otherwise the positions are empty."""
+    """True if the server has answered the query. If it has not, the positions are empty."""
     why: str = ""
     """Why the server has not answered, or what holds up its replication."""
     is_receiving: bool = False
@@ -40,13 +40,15 @@ class ReplicationSample(NamedTuple):
     has_relay_log: bool = False
     """MariaDB is read-only, and still replicates or has transactions to apply."""
     is_final: bool = False
-    """No instance was promoted when the sample was taken, so it can be compared with others."""
+    """True if there was no primary when the position was read. Only such positions are compared
+    between replicas, because a primary would keep advancing them."""
     is_stopped: bool = False
     """MariaDB's SQL thread does not run."""
     lag: int = 0
     lag_s: int = 0
     is_diverged: bool = False
-    """The server has another history than its primary, so `lag` only says that they differ."""
+    """True if the server's history differs from that of its primary. `lag` is then not a meaningful
+    amount."""
 
     @property
     def backlog(self) -> int:
@@ -70,10 +72,11 @@ def missing(wanted: Position, present: Position) -> int:
 
 
 def has_diverged(source: Position, present: Position, *, is_redis: bool) -> bool:
-    """Return True if `present` is not a part of the history of `source`.
+    """Return True if a replica at `present` has another history than its primary at `source`.
 
-    A Redis replica adopts the ID of its primary. MariaDB has diverged if it has reached a sequence
-    number without the transaction to which the primary gave it.
+    A Redis replica has diverged if it lacks the replication ID of its primary. A MariaDB replica
+    has diverged if it has reached the primary's sequence number with transactions of another
+    server.
     """
     if is_redis:
         return not source.keys() <= present.keys()
@@ -96,16 +99,17 @@ def is_ahead(one: ReplicationSample, other: ReplicationSample) -> bool:
 
 
 def _ends(position: Position) -> dict[str, int]:
-    """Return the highest counter of each domain."""
+    """Return the highest counter in `position` for each replication domain."""
     return {
         key.partition("-")[0]: position[key] for key in sorted(position, key=position.__getitem__)
     }
 
 
 class LagMeter:
-    """Compares a replica with positions that its primary had *before* the replica was sampled.
+    """Measures how far a replica lags behind its primary, in amount of data and in seconds.
 
-    So the time between two samples never appears as lag, and the result is a lower bound.
+    The replica is compared with positions that the primary had *before* the replica was sampled. So
+    the time between the two readings never appears as lag, and the result is a lower bound.
     """
 
     def __init__(self) -> None:
@@ -133,25 +137,29 @@ TRANSITIONS: Final = {
 RETRY_MS: Final = 5_000
 """Delay before a failed stop or notification is retried."""
 FIRST_PAUSE_MS: Final = 10_000
-"""Initial backoff after too many restarts, if no other node can take over. It doubles."""
+"""How long a service stays stopped after too many restarts, if no other node can take over. The
+delay doubles each time."""
 DOUBLINGS_MAX: Final = 6
 STRAY_PROBE_MS: Final = (5_000, 30_000)
-"""Bounds of the interval at which a stopped service is probed. It is three monitor intervals."""
+"""The shortest and the longest interval for checking that nobody has started a stopped service.
+Within these limits, the interval is three times that of the service's monitor."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class AgentJob:
     verb: Verb
     epoch: int = 0
-    """The epoch whose lease the action depends on; 0 if it needs none."""
+    """The coordinator term (epoch) whose lease permits this action; 0 if it needs no lease."""
     monitor: MonitorPlan | None = None
     leader: str = ""
-    """For `follow`: the node on which the service is promoted."""
+    """The node with the promoted instance, from which a `follow` job makes this one replicate."""
     probe_request: str = ""
-    """The coordinator's probe request that was pending when the job began."""
+    """The token of the coordinator's request to confirm that the service is not active here, as of
+    the start of this job. The job's result answers only that request."""
     suspicion: str | None = None
-    """For `monitor`: if set, first check whether someone else is restarting the service. If not,
-    this text is the reason of its failure, or with "" the agent's monitor decides."""
+    """Unless this is None, a `monitor` job first checks whether someone else is restarting the
+    service. If nobody is, the service fails with this text as the reason. An empty text leaves the
+    verdict to the agent's monitor."""
     is_stray_probe: bool = False
     """For `monitor`: a routine check that a stopped service has not been started by someone."""
 
@@ -166,7 +174,8 @@ class ServiceState:
         self.plan = plan
         self.state: State = "unknown"
         self.job: AgentJob | None = None
-        """The job that should be running. The runner cancels any other."""
+        """The agent action that should be running now. Changing this cancels the previous
+        action."""
         self.epoch = epoch
         self.partners: list[str] = []
         """The services that start and stop together with this one; see `unit_order`."""
@@ -183,9 +192,10 @@ class ServiceState:
         """The unfinished notification that a promotion here must wait for; "" if there is none."""
         self.replication = ReplicationSample()
         self.sampled_ms = 0
-        """When the server was asked for `replication`."""
+        """The time at which the server's replication position was last read."""
         self.broken_ms: int | None = None
-        """Since when the server has not reported its position, or has applied nothing."""
+        """The time since which replication has been broken: the server does not answer, has stopped
+        applying writes, or has diverged. It is None while replication works."""
         self.acknowledged: dict[str, Position] = {}
         """The positions of the replicas according to this server, by address."""
         self.must_block = self.is_blocked = False
@@ -193,7 +203,8 @@ class ServiceState:
         blocked when `replication` was read."""
         self.must_restart = False
         self.outside = ""
-        """What is awaited during a restart outside quorumdog; "" if there is none."""
+        """The status message while quorumdog waits for someone else's restart of the service; "" at
+        other times."""
         self.wants_start = False
         """A restart outside quorumdog has left the service down, and its current job will start
         it."""
@@ -213,7 +224,8 @@ class ServiceState:
         self.banned_until_ms = 0
         """Until this time, another node is preferred as coordinator."""
         self.has_failed = False
-        """The service was banned here, and has not run well on any node since."""
+        """True if the service has failed to start or has died too often on this node, and has not
+        run reliably on any node since."""
         self.retry_ms = 0
         """Until this time, the service is not started on this node."""
         self.repeat_ms = 0
@@ -284,7 +296,8 @@ class ServiceState:
     def suspect(self, why: str) -> None:
         """Schedule a monitor job that first checks for a restart outside quorumdog.
 
-        If there is none, the service fails for the reason `why`. With "", the agent decides.
+        If nobody is restarting the service, it fails for the reason `why`. If `why` is empty, the
+        agent's monitor decides instead.
         """
         self.job = AgentJob("monitor", monitor=self.plan.monitors[0], suspicion=why)
 

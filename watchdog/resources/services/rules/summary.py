@@ -24,7 +24,8 @@ DIVERGED_MS: Final = 5_000
 """How long a replica must have diverged from its primary before SERVICE_REPLICATION is raised.
 Every replica appears so for a moment after a promotion."""
 REASONS_SIZE: Final = 640
-"""The characters that the failure reasons of all services share in the state sent to peers."""
+"""The number of characters that is divided among the services' failure messages in the state sent
+to peers. Each message gets at least `WHY_SIZE_MAX`."""
 WAITING_SIZE_MAX: Final = 300
 
 
@@ -93,7 +94,11 @@ def _successor(planner: ServicePlanner, view: ClusterView) -> str:
 
 
 def _banned_until(planner: ServicePlanner, service: ServiceState) -> int:
-    """Return the next retry time if the service should run here, otherwise the end of its ban."""
+    """Return until when `status` shows a failed service as banned from this node.
+
+    If the service should run here, that is the time of the next start attempt. Otherwise it is the
+    time until which other nodes are preferred.
+    """
     should_run = planner.election.epoch or not service.is_exclusive
     return service.retry_ms if should_run else service.banned_until_ms
 
@@ -128,7 +133,11 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
 
 
 def containment_alarm(reasons: Mapping[str, str], *, has_fencing: bool) -> dict[str, str]:
-    """Return the alarm for the first service with a reason why a kill may not stop it, if any."""
+    """Return the alarm SERVICE_UNCONTAINED if a service could survive SIGKILL; otherwise {}.
+
+    `reasons` maps each service to why it could survive, or to "". With fencing there is no alarm,
+    because the whole node can then be stopped.
+    """
     for name, why in () if has_fencing else reasons.items():
         if why:
             return {

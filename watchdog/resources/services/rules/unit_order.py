@@ -1,9 +1,10 @@
 """Adds the dependencies between the services' systemd units to the configured start order.
 
-A unit can start only while its service has a permit, so a service must come after those whose units
-it requires. If units start and stop each other, no such order exists. Their services are then
-*partners*: they start and stop together, after everything that any of them needs. A configured
-`after` is never overruled, except between partners, whose units systemd orders.
+A drop-in keeps each unit from starting before quorumdog starts its service. So a service must come
+after the services whose units it requires. If units start and stop each other, no such order
+exists. Their services are then *partners*: they start and stop together, after everything that any
+of them needs. A configured `after` is never overruled, except between partners, whose units systemd
+orders.
 """
 
 import itertools
@@ -15,12 +16,17 @@ from watchdog.resources.agents.systemd import UnitLinks
 
 
 class UnitOrder:
-    """Arranges `plans`, which are in start order. `links` has each service that has a unit."""
+    """Reorders the services `plans` so that the dependencies of their systemd units are met.
+
+    `plans` is in the configured start order. `links` has the unit dependencies of each service that
+    has a unit.
+    """
 
     def __init__(self, plans: Sequence[ServicePlan], links: Mapping[str, UnitLinks]) -> None:
         self.links = links
         self.conflicts: list[tuple[str, str]] = []
-        """Each service that requires the unit of another, which `after` or `where` rules out."""
+        """The pairs (service, other service) in which the first requires the unit of the second,
+        but the configured `after` or `where` makes that impossible."""
         self._plans = {plan.name: plan for plan in plans}
         self._after = {plan.name: list(plan.after) for plan in plans}
         self._groups = {plan.name: [plan.name] for plan in plans}
@@ -63,7 +69,11 @@ class UnitOrder:
         return not self._can_follow(one, other) and not self._can_follow(other, one)
 
     def _can_follow(self, part: str, whole: str) -> bool:
-        """Return True if `part` is an optional part of `whole`, and configured to start later."""
+        """Return True if the service `part` can be started separately, after the service `whole`.
+
+        The unit of `whole` must want that of `part` without requiring it, and `after` must put
+        `part` later.
+        """
         links = self.links[whole]
         is_optional = self.links[part].unit in links.owned - links.required
         return is_optional and whole in self._all_needs(part)
