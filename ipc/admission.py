@@ -19,7 +19,10 @@ class Quota:
     per_user: int = 8
     others: int = 16
     kept_free: int = 2
-    """Connections under each limit that are reserved for single-request clients."""
+    """How many connections of each limit cannot be taken by long-lived subscribers.
+
+    They stay available for clients that send a single request, such as `quorumdog status`.
+    """
 
 
 @dataclass(slots=True, eq=False)
@@ -47,7 +50,11 @@ class Admission:
         return True
 
     def make_room(self, entry: Entry) -> Entry | None:
-        """Evict and return the oldest connection that sent no request, if that admits `entry`."""
+        """Free a slot for the new connection `entry`, which a connection limit has kept out.
+
+        Of the connections that count towards that limit, the oldest that has not sent a request is
+        removed and returned. Return None if there is no such connection.
+        """
         group = self._full_group(entry) or []
         idle = next((other for other in group if other.idle), None)
         if idle is not None:

@@ -41,7 +41,7 @@ class Client:
 
 @dataclass(frozen=True, slots=True)
 class NodeList:
-    """Request type `3`: return the node `node_id`, or all nodes if it is negative."""
+    """pgpool request `3`: describe the node with ID `node_id`, or all nodes for a negative ID."""
 
     node_id: int
 
@@ -117,7 +117,10 @@ class Switchover:
     reason: str
     dry_run: bool
     force: bool = False
-    """Accept a target that is predicted not to work. No guard against data loss is affected."""
+    """Switch over even if the target node is predicted to be unable to serve.
+
+    The checks that protect against data loss still apply.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +137,11 @@ class Drill:
     id: int = 0
     cancel: bool = False
     has_test: bool = False
-    """The client runs its own test of the service whenever the report's `test` has a new number."""
+    """Whether the client tests the service itself after each move (`quorumdog drill --test`).
+
+    The daemon requests each run by putting a new number into the field `test` of its progress
+    report. The client sends that number back in `test`, with the result in `test_error`.
+    """
     test: int = 0
     test_error: str = ""
     """Why the client's test with the number `test` failed; empty if it passed."""
@@ -147,7 +154,10 @@ class PlanWork:
     kind: Literal["drain", "pause", "switchover"]
     node: str | None
     for_ms: int | None
-    """The length of the drain or pause (None: indefinite), or the switchover's delay; 0 cancels."""
+    """How long the drain or pause lasts, or how long to wait before the switchover.
+
+    None means that a drain or pause never expires. 0 cancels an earlier command of this kind.
+    """
     reason: str = ""
     by: str = ""
     """The user who issued the command, if the request includes one."""
@@ -185,14 +195,18 @@ class ManagerDetails:
     code: str = ""
     """A machine-readable code for why this node is ineligible for the VIPs."""
     completed: int = 0
-    """The leadership period (epoch) for which fencing or promotion is complete; 0 if none."""
-    record: str | None = None
-    """Identifies the sender's stored state; None if that is unknown.
+    """The epoch for which the sender has finished fencing or promotion; 0 if there is none.
 
-    A peer that has stored the same state begins its `note` with this string.
+    An epoch is a number that identifies one period in which a node is the coordinator.
+    """
+    record: str | None = None
+    """A string that identifies the state that the sending manager has stored; None if unknown.
+
+    A manager on another node that has stored the same state begins its `NodeHealth.note` with this
+    string. The daemon can therefore tell which nodes have it, without parsing that state.
     """
     sync_ms: int = 0
-    """How long a sync takes on PostgreSQL's disks; 0 if they are not slow."""
+    """How long a flush to PostgreSQL's disks takes, in ms; 0 if the disks are not slow."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,7 +216,10 @@ class NodeHealth:
     verdict: Verdict
     reason: str
     epoch: int
-    """The period of holding the VIPs (epoch) to which the verdict applies; 0 means always."""
+    """Restricts the verdict to one period in which this node holds the VIPs.
+
+    The value is the number (epoch) of that period. With 0, the verdict applies at all times.
+    """
     veto: str
     """Why another node should be coordinator if one is available; empty if there is no reason."""
     handicap: int
@@ -212,7 +229,10 @@ class NodeHealth:
     note: str = ""
     """Opaque state that this node's PostgreSQL or service manager sends to its peers."""
     consent: int = 0
-    """The latest leadership period (epoch) for which the sender lets the VIPs start here, or 0."""
+    """The latest epoch in which the sending manager allows this node to add the VIPs; 0 if none.
+
+    An epoch is a number that identifies one period in which a node is the coordinator.
+    """
     preparation: Preparation = Preparation()
     manager: ManagerDetails = ManagerDetails()
 
@@ -232,7 +252,7 @@ class Report:
     own: NodeHealth
     peers: Mapping[str, PeerHealth]
     valid_ms: int
-    """If no new report arrives within this time, all its verdicts become UNKNOWN."""
+    """How long this report is valid. Unless it is renewed, its verdicts then become "unknown"."""
 
 
 @dataclass(frozen=True, slots=True)

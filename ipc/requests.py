@@ -4,7 +4,8 @@ Every input yields a request dataclass or a BadRequestError. Unknown fields are 
 ones are validated. Unprintable characters in a reason are replaced rather than rejected, so that a
 health verdict is never lost because of its text.
 
-`COMMANDS`, at the end, declares each command once, and all its guards follow from that entry.
+`COMMANDS`, at the end, declares each command once. That entry determines the permission that the
+command needs, which misspelt fields are rejected, and whether a dry run is possible.
 """
 
 from collections.abc import Callable, Mapping
@@ -76,7 +77,10 @@ EPOCH_MAX: Final = 2**63 - 1
 ROWS_MAX: Final = 64
 PATH_MAX: Final = 4096
 NOTE_MAX: Final = 16_384
-"""Maximum length of the state that a resource manager sends to peers; it must fit one message."""
+"""Maximum length of the state that the PostgreSQL or service manager sends to other nodes.
+
+The daemon forwards that state to its peers, so it must fit into one message.
+"""
 VALID_DEFAULT_MS: Final = 15_000
 VALID_MAX_MS: Final = 3_600_000
 WORK_MIN_MS: Final = 1_000
@@ -100,7 +104,10 @@ class CommandSpec:
     access: Access
     result: type[Verb]
     fields: tuple[str, ...]
-    """The fields that are passed to `parse`. Without `dry_run` here, a dry run is refused."""
+    """The names of the request fields that `parse` receives.
+
+    If `dry_run` is not among them, a request for a dry run is refused instead of being executed.
+    """
     parse: Callable[[Mapping[str, object]], Verb]
 
 

@@ -1,4 +1,4 @@
-"""Accepts connections, and keeps spare file descriptors to reject them when there are no others.
+"""Accepts connections, and rejects them cleanly when the process is out of file descriptors.
 
 Without a free descriptor a connection cannot be accepted. It would stay in the backlog, the client
 would wait in vain, and the listening socket would wake the event loop continuously. Used by the

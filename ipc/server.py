@@ -43,7 +43,10 @@ from ipc.words import AUTH_KEY_FIELD, NATIVE, OK, find
 ACCEPT_PAUSE_S: Final = 0.1
 CHUNK: Final = 16 * 1024
 SHORT: Final = 8 * 1024
-"""Bodies up to this many bytes are parsed immediately; longer ones are parsed one at a time."""
+"""The size in bytes up to which a request body is parsed immediately.
+
+Longer bodies are parsed one at a time, so that a burst of them cannot stall the event loop.
+"""
 _EXHAUSTED: Final = {errno.EMFILE, errno.ENFILE}
 _CREDENTIALS: Final = struct.Struct("3i")
 

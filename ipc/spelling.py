@@ -15,11 +15,17 @@ OTHER_WORDS: Final = {
     "to": ("target", "node", "name", "destination", "successor"),
     DRY_RUN: ("dry", "noop", "simulate", "whatif"),
 }
-"""Synonyms that clients may write by mistake for optional fields that change the outcome."""
+"""Maps an optional field to other names that a client may use for it by mistake.
+
+These names are rejected, because ignoring the field would change what the request does.
+"""
 LONG: Final = 6
-"""In field names of at least this length two typos are recognized; in shorter ones, one."""
+"""From this length on, a field name is recognized despite two typos instead of only one."""
 SHORT: Final = 4
-"""For shorter field names, only a reversal or a doubled letter is a typo: `ts` is not `to`."""
+"""Field names below this length count as misspelt only if reversed or with a doubled letter.
+
+Any other change gives an unrelated word: `ts` is not a misspelling of `to`.
+"""
 SHOWN_MAX: Final = 40
 
 

@@ -1,7 +1,8 @@
 """The `quorumdog` entry point.
 
 Monitoring runs `status` often, and most of its time goes into imports. Its common forms therefore
-run without click. Every other command line, including every mistake, is left to `group`.
+run without the click library. Every other command line, including an invalid one, is parsed with
+click in group.py.
 """
 
 import gc
@@ -28,7 +29,10 @@ def main() -> None:
 
 
 def status_options(arguments: list[str]) -> dict[str, str] | None:
-    """Return the options of a common form of `status`; None for any other command line."""
+    """Parse a `status` command line that is simple enough to run without loading click.
+
+    Return its options by flag, or None for any other command line.
+    """
     words, options = iter(arguments), {}
     if next(words, "") != "status":
         return None

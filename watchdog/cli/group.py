@@ -108,7 +108,10 @@ SECTIONS: Final = {
 }
 """The subcommands by purpose, as `--help` and the manual page list them."""
 VERBS: Final = {verb: entry for section in SECTIONS.values() for verb, entry in section.items()}
-"""Maps each subcommand to `module:name` (default name: `command`), and to its short help text."""
+"""Maps each subcommand to the location of its click command, and to its short help text.
+
+A location is written as `module:attribute`. The attribute defaults to `command`.
+"""
 EQUIVALENTS: Final = {
     "help": "quorumdog --help",
     "version": "quorumdog --version",
@@ -134,7 +137,11 @@ EXITS_ON_BROKEN_PIPE: Final = ("demo",)
 
 class MainGroup(click.Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Accept `--cluster` after the subcommand too; expand `--option=~/x`, as shells do not."""
+        """Normalize the command line before click parses it.
+
+        `--cluster NAME` is moved to the front, so that it also works after the subcommand. The `~`
+        in `--option=~/x` is expanded, because shells leave it alone in that position.
+        """
         args = [_expand_home(word) for word in args]
         for index, word in enumerate(args):
             if word == CLUSTER or word.startswith(f"{CLUSTER}="):

@@ -195,7 +195,10 @@ def heading(macro: str, title: str) -> str:
 
 
 def paragraphs(text: str) -> Iterator[str]:
-    """Convert a click help text, in which a paragraph that begins with a backspace is verbatim."""
+    """Convert the help text of a click command to lines of roff.
+
+    As in click, a paragraph that begins with a backspace character keeps its line breaks.
+    """
     for paragraph in filter(None, text.split("\n\n")):
         if paragraph.startswith("\b\n"):
             yield from _example(paragraph.splitlines()[1:])
@@ -204,7 +207,10 @@ def paragraphs(text: str) -> Iterator[str]:
 
 
 def markdown(text: str) -> Iterator[str]:
-    """Convert a page without its title. Tables become lists, which fit any terminal."""
+    """Convert a Markdown page to lines of roff, omitting its title.
+
+    Tables become lists, which fit a terminal of any width.
+    """
     for block in BLOCK.findall(text):
         lines = block.splitlines()
         if block.startswith("```"):

@@ -1,4 +1,7 @@
-"""Runs `daemon.reload_reader`. A 0.2.0 daemon still calls this path after a package upgrade."""
+"""The former module name of `watchdog.cli.daemon.reload_reader`, which it runs.
+
+A 0.2.0 daemon that is still running after a package upgrade starts this module for each reload.
+"""
 
 import runpy
 

@@ -54,7 +54,10 @@ class CheckOptions(BaseModel):
 
 
 class ProbeTimingOptions(BaseModel):
-    """How often a probe runs, and how many results it needs; None: the default of its kind."""
+    """How often a probe runs, and how many failures or successes change its verdict.
+
+    An option that is None gets the default for the kind of probe, from DEFAULT_TIMINGS.
+    """
 
     model_config = STRICT
     every: Every | None = None
@@ -103,9 +106,10 @@ def _user(value: object) -> str:
 
 
 def _command(value: object, info: ValidationInfo) -> tuple[str, ...]:
-    """Parse a probe's `command`. With a `user`, it may also be one string, as in keepalived.
+    """Parse the `command` of a probe. With the option `user`, keepalived's syntax is accepted too.
 
-    An invalid `user` is missing from `info`. It counts as set, to cause no second error.
+    In that syntax, the program and its arguments are one string. pydantic omits an invalid `user`
+    from `info`; it is treated as set, so that one mistake does not cause two errors.
     """
     return read_command(value) if info.data.get("user", "") is None else read_script(value)
 
@@ -240,7 +244,11 @@ class ProbeConfig:
 
     @property
     def has_user(self) -> bool:
-        """True for a command with a `user`, which is timed like a script of keepalived."""
+        """True for a command probe with the option `user`.
+
+        Such a probe is scheduled like keepalived's `vrrp_script`: it is not retried sooner after a
+        failure, and its timeout may exceed its interval.
+        """
         return isinstance(self.options, CommandOptions) and bool(self.options.user)
 
     def timing(self) -> ProbeTiming:

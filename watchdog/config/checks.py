@@ -96,7 +96,7 @@ def _elsewhere(path: OptionPath, check: CheckConfig) -> Iterator[OptionProblem]:
 
 
 def retry_ms(probe: ProbeConfig) -> int:
-    """Return the interval of `probe` while it has failed, but is not DOWN yet."""
+    """Return how soon `probe` runs again after a failure that has not made it DOWN yet."""
     every = probe.timing().every
     return every if probe.has_user else min(every, REPEAT_MS)
 
@@ -423,7 +423,8 @@ def _probe_row(probe: ProbeConfig) -> dict[str, Any]:
 def _delegation(probe: ProbeConfig) -> dict[str, Any]:
     """Return the extra settings of a command probe that runs as a `user`; {} for other probes.
 
-    Their settings must stay as in earlier versions, because nodes compare digests of them.
+    Other probes must not get these keys. Nodes compare a hash of each check's settings, so a new
+    key would look like a configuration difference to a node of an earlier version.
     """
     options = probe.options
     if not isinstance(options, CommandOptions) or options.user is None:

@@ -79,7 +79,11 @@ def _ignored_variables(env: Mapping[str, str]) -> Iterator[ConfigDiagnostic]:
 
 
 def _known_names(data: Mapping[str, Any], words: list[str]) -> OptionPath:
-    """Map an environment variable's words to an option path; `_` also matches `-` or `.`."""
+    """Convert the parts of an environment variable's name to the path of an option in `data`.
+
+    Shell variables cannot contain `-` or `.`, so `db_1` also selects a table named `db-1` or
+    `db.1`.
+    """
     path: list[str] = []
     table: Any = data
     for word in words:
@@ -221,7 +225,11 @@ def _sorted(source: RawConfig, found: Iterable[OptionProblem]) -> tuple[ConfigDi
 
 
 def _as_written(source: RawConfig, problem: OptionProblem) -> OptionProblem:
-    """Attribute a problem of a VIP to `[external.NAME]`, if that table has declared the VIP."""
+    """Make a message about a VIP refer to the table that the user actually wrote.
+
+    An `[external.NAME]` table with an `interface` is also validated as `[vip.NAME]`, although the
+    file has no such table.
+    """
     vips, externals = source.data.get("vip", {}), source.data.get("external", {})
     if not (isinstance(vips, dict) and isinstance(externals, dict)):
         return problem

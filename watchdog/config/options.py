@@ -25,7 +25,10 @@ ANY: Final = "*"
 PREFIX: Final = "QUORUMDOG__"
 """Prefix of the environment variables that set options."""
 PROSE: Final = ("text", "regular expression")
-"""Value types that may quote a program's output, so typographic characters may be intended."""
+"""The option types in which characters such as curly quotes cause no warning.
+
+Their values are exchanged with other programs, which may really use those characters.
+"""
 CHECK_KEY: Final = 3
 """The number of components in a path such as ("check", NAME, KEY)."""
 
@@ -189,7 +192,10 @@ SECRETS: Final = frozenset(
 
 
 def variable_for(name: str) -> str:
-    """Fix the underscores in the name of a QUORUMDOG__ variable; "" if it matches no option."""
+    """Return the environment variable that the user probably meant by `name`; "" if there is none.
+
+    For example, QUORUMDOG_CLUSTER_PORT gives QUORUMDOG__CLUSTER__PORT.
+    """
     words = "_".join(filter(None, name.removeprefix(PREFIX.rstrip("_")).lower().split("_")))
     if not words.startswith((*TABLES, *NAMED)):  # true of most of the environment
         return ""

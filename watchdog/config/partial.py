@@ -201,7 +201,10 @@ def _named(
 
 
 def _rest_of_name(model: type[BaseModel], value: Mapping[str, Any]) -> str:
-    """Return the rest of a name that TOML split into nested tables (`b.c` of `a.b.c`), or ""."""
+    """Detect an unquoted name with dots, as in `[nodes.a.b.c]`, which TOML splits into tables.
+
+    `value` is the table `a`. Return the rest of the name (`b.c`), or "" if it is an ordinary table.
+    """
     rest: list[str] = []
     while len(value) == 1:
         ((key, value),) = value.items()
@@ -224,7 +227,10 @@ def _checks(partial: PartialConfig, data: Mapping[str, Any]) -> dict[str, CheckC
 def _entries(
     partial: PartialConfig, table: str, data: Mapping[str, Any], most: int
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield each `[table.NAME]`; record errors for non-tables, bad names and more than `most`."""
+    """Yield the name and the contents of each `[table.NAME]`, up to `most` of them.
+
+    Too many entries, invalid names and entries that are not tables are added to `partial.errors`.
+    """
     entries = data.get(table, {})
     if not isinstance(entries, dict):
         hint = f"write a table for each, with its name: [{table}.{_EXAMPLES[table]}]"

@@ -39,7 +39,7 @@ def resolve(
     accept_membership: bool = False,
     record: str | None = None,
 ) -> dict[str, Any]:
-    """Return the plan for `node`.
+    """Return the plan: all settings of the daemon on `node`, as a JSON document.
 
     After a package upgrade, processes of two versions read it, so its keys must not be renamed.
     """
@@ -239,8 +239,9 @@ def _shared(table: BaseModel) -> dict[str, Any]:
 def plain_options(config: Config) -> dict[str, Any]:
     """Return the values of all options that were added after version 0.2.0, by dotted name.
 
-    Options that are not set are included with their defaults, even if their table is absent. A
-    later reload can therefore tell from the result which options the running version supports.
+    Unset options are included with their defaults, even if their table is absent. The keys
+    therefore list every such option that this version supports. After a package upgrade, a reload
+    uses them to tell which options the running daemon knows.
     """
     tables = [(name, model, getattr(config, name)) for name, model in TABLES.items()]
     tables += [(f"service.{name}", type(row), row) for name, row in config.service.items()]

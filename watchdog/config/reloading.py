@@ -117,7 +117,8 @@ def obstacles(running: PlanDocument, wanted: PlanDocument) -> Iterator[OptionPro
 def _vip_obstacles(running: PlanDocument, wanted: PlanDocument) -> Iterator[OptionProblem]:
     """Refuse VIPs and routes that the running daemon does not support.
 
-    The limits are those of the running timing, because a reload cannot change it.
+    How many are allowed depends on the time reserved for removing them. The running daemon's value
+    applies, because a reload cannot change it.
     """
     count, most = len(wanted["vips"]), running.get("vips_max", ALWAYS_ALLOWED)
     routes = routes_from(wanted["routes"])
@@ -186,9 +187,10 @@ def reloaded(running: PlanDocument, wanted: PlanDocument, config: Config) -> Rel
 def _reload_part(
     result: ReloadResult, wanted: PlanDocument, key: str, by_name: Callable[[PlanDocument], Options]
 ) -> None:
-    """Reload the part `key` of the plan, which `by_name` splits into options for the report.
+    """Copy `wanted[key]` into the new plan, and add its changes to the reload's report.
 
-    The plan of an older daemon lacks the key. Its changes are then listed as needing a restart.
+    `by_name` extracts the individual options of that part from a plan. If the running daemon is too
+    old to have `key`, nothing is copied, and the changes are reported as needing a restart.
     """
     old, new, is_supported = by_name(result.plan), by_name(wanted), key in result.plan
     (result.changes if is_supported else result.restart).extend(
@@ -209,7 +211,10 @@ def _notify_tables(plan: PlanDocument) -> Options:
 
 
 def _defer_second_addresses(result: ReloadResult) -> None:
-    """Take the second addresses out of the plan of a daemon whose version does not have them."""
+    """Remove `second_address` from the new plan, because the running daemon is too old for it.
+
+    Each configured second address is reported as needing a restart.
+    """
     options, part = result.plan["source"]["options"], result.plan["node_process"]
     for name in [name for name in options if _is_second_address(name)]:
         if address := options.pop(name):
@@ -273,7 +278,11 @@ def _of_table(table: str, options: Options) -> Options:
 
 
 def _digests(config: Config, kept: Options, timing: Mapping[str, Any]) -> dict[str, str]:
-    """Return the digests of the tables as they are in effect, with the old values in `kept`."""
+    """Return the hash of each configuration table, which nodes compare to detect differences.
+
+    The hashes must describe what is in effect. `kept` has the old values of the options whose
+    change needs a restart, and these replace the values in `config`.
+    """
     tables = {
         table: getattr(config, table).model_copy(update=_of_table(table, kept))
         for table in ("cluster", "hooks", "ipc")
@@ -357,7 +366,10 @@ def service_effects(running: PlanDocument, plan: PlanDocument) -> Iterator[str]:
 
 
 def _causes(service: ServicePlan, disturbed: Mapping[str, ServicePlan]) -> Sequence[str]:
-    """Return the dependencies of `service` whose start or restart (`disturbed`) restarts it too."""
+    """Return the dependencies that force `service` to restart in this reload.
+
+    `disturbed` has the services that the reload starts or restarts.
+    """
     return [
         name
         for name in service.after

@@ -254,7 +254,10 @@ def _second_addresses(
 
 
 def _vip_addresses(partial: PartialConfig, seen: dict[str, OptionPath]) -> Iterator[OptionProblem]:
-    """Report VIP addresses that are configured twice; link-local ones only if on one interface."""
+    """Report each VIP whose address already belongs to a node or to another VIP.
+
+    A link-local address may be used again on a different interface.
+    """
     on_links: dict[tuple[str, str], OptionPath] = {}
     for name, vip in partial.vip.items():
         path, address = ("vip", name, "address"), vip.ip
@@ -413,7 +416,7 @@ def _profile_hint(cluster: ClusterConfig) -> str:
 
 
 def _option_to_change(text: str, hooks: HooksConfig, table: TimingConfig) -> OptionPath:
-    """Return the option at whose line to report the violated timing constraint `text`."""
+    """Return the option that most likely caused the timing error `text`, to report its line."""
     words = set(text.replace("*", " ").replace("+", " ").replace("(", " ").split())
     for name in table.model_fields_set & words:
         return ("timing", name)

@@ -308,7 +308,10 @@ class ExternalConfig(BaseModel):
     stateless: Flag = False
 
     def vip(self) -> VipConfig:
-        """Return the VIP that `interface` declares. Raises ValidationError for a DNS name."""
+        """Return the VIP through which the coordinator adds this external address to `interface`.
+
+        Raises ValidationError if the address is a DNS name.
+        """
         # Whether a node reaches the address from inside the provider's network proves nothing.
         table = {"address": _host_route(self.address), "interface": self.interface, "probe": False}
         return VipConfig.model_validate(table)
@@ -412,7 +415,7 @@ class PostgresqlConfig(BaseModel):
 
 
 class Config(BaseModel):
-    """The whole configuration; `partial` builds it table by table."""
+    """The whole validated configuration. partial.py builds it, one table at a time."""
 
     model_config = STRICT
     cluster: ClusterConfig
@@ -466,7 +469,11 @@ def with_plain_options(model: type[BaseModel], plan: type) -> type[BaseModel]:
 
 
 def plain_values(plan: type, table: BaseModel) -> dict[str, Any]:
-    """Return the values in `table` of the options that the dataclass `plan` declares."""
+    """Return the configured values of the options that `with_plain_options` added to `table`.
+
+    Those options are declared on the dataclass `plan`, whose field names are the keys of the
+    result.
+    """
     return {f.name: getattr(table, f.option.key) for f in fields_of(plan) if f.option}
 
 

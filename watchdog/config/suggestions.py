@@ -221,7 +221,10 @@ _home: Final = re.compile(r"(^|\s)~|\$\{?(HOME|USER|PWD)\b").search
 def with_suggestions(
     found: list[OptionProblem], model: type[BaseModel], prefix: OptionPath, raw: object
 ) -> list[OptionProblem]:
-    """Try to give each problem in the table `raw` a hint with a value that `model` accepts."""
+    """Return the errors `found`, adding to each a hint with a corrected value where possible.
+
+    `raw` is the rejected TOML table. A value is suggested only if the pydantic `model` accepts it.
+    """
     return [_with_suggestion(problem, model, prefix, raw) for problem in found]
 
 

@@ -472,4 +472,8 @@ FIXES: Final = (
         'write the value in double quotes: "..."',
     ),
 )
-"""Corrections, most likely first. Some substitute an empty value, which only has to parse."""
+"""The corrections that are tried on a line with a TOML syntax error, most likely first.
+
+Some replace the value by an empty one. That is harmless: the corrected line is only parsed to
+confirm the diagnosis, and is never shown or used.
+"""

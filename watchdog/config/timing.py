@@ -21,7 +21,10 @@ LATE_MS: Final = {"rt": 10, "nice": 64, "normal": 241}
 SLACK_LEAST_MS: Final = {"rt": 20, "nice": 80, "normal": 250}
 """The smallest permitted allowance for scheduling delays (`slack`) in ms, by scheduling class."""
 SLACK_RAISED_MS: Final = {"rt": 0, "nice": 80, "normal": 300}
-"""The `slack` in ms that replaces a profile's smaller one, by scheduling class."""
+"""The minimum default of `slack`, the allowance for scheduling delays, by scheduling class.
+
+If the timing profile has a smaller value, it is raised to this many ms.
+"""
 FSYNC_MS: Final = 12
 """The slowest disk write that the timing profiles allow for."""
 WATCHDOG_MARGIN_MS: Final = 200
@@ -121,6 +124,7 @@ def timing_for(
         row = replace(row, watchdog=watchdog_ms)
     _derive(ms, row, scheduling, gate=gate)
     ms.update(explicit)
+    # Configured values are used even if they are unsafe; `violations` then reports them.
     return Timing(**{f"{name}_ns": value * MS for name, value in ms.items()})
 
 

@@ -1,7 +1,8 @@
 """Validates `two_node` and `gateway`, and describes what each mode guarantees.
 
-The requirements of a mode also apply while it is dormant, because removing a witness puts it into
-effect without a reload. `local/network.py` has the rules that depend on the machine.
+A mode has no effect while the cluster has more than two nodes. Its requirements are checked anyway,
+because removing the third node activates it without a reload. `local/network.py` has the rules that
+depend on the machine.
 """
 
 import ipaddress

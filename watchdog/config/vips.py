@@ -1,8 +1,9 @@
 """Limits the number of VIPs, routes and interfaces, and validates the external addresses.
 
-The lease reserves `drop` for removing the VIPs (docs/internals/election.md, I2), and that takes
-longer the more there are. A file with too many is refused. `drop` does not grow with them, because
-a reload may add VIPs but cannot change the timing.
+The timing value `drop` is the time reserved for removing the VIPs after a lease is lost
+(docs/internals/election.md, I2). More VIPs take longer, so a configuration with too many is
+refused. `drop` is not raised automatically, because a reload may add VIPs but cannot change the
+timing.
 
 `[external.NAME]` declares an address that a provider routes to the coordinator. A table with an
 `interface` also declares a VIP of the same name, so all rules for VIPs apply to it. Whether the
@@ -86,7 +87,7 @@ def interface_errors(
 
 
 def external_plans(config: Config | PartialConfig, node: str) -> list[ExternalPlan]:
-    """Return the external addresses as `node` sees them."""
+    """Return the settings of each `[external.NAME]` table, with the per-node values of `node`."""
     interfaces = {x.ip: x.interface_on(node) for x in config.vip.values()}
     return [
         ExternalPlan(
@@ -171,7 +172,10 @@ def _params(
 
 
 def external_warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
-    """Warn of an address at which a former coordinator would keep answering."""
+    """Warn about each external address whose clients a former coordinator could keep serving.
+
+    That is possible if losing the lease neither removes a VIP nor stops the server.
+    """
     if (
         (partial.postgresql and partial.postgresql.failover == "auto")
         or any(service.where != "everywhere" for service in partial.service.values())

@@ -1,4 +1,7 @@
-"""Entry point of a restarted history process. The first one is a fork of the guardian."""
+"""Entry point of the process that stores the event history, used only for restarting it.
+
+At the daemon's start, the main process (the guardian) creates that process with a plain fork.
+"""
 
 import os
 import signal

@@ -38,22 +38,33 @@ BEFORE_MS: Final = 15_000
 """How long before a change of coordinator an event may have occurred and still explain it."""
 AFTER_MS: Final = 5_000
 CLOCK_STEP_MAX_MS: Final = 30_000
-"""A computed boot time that shifts by more than this indicates a reboot, not a clock step."""
+"""The largest shift of a machine's boot time that is attributed to a change of its clock.
+
+The boot time is computed from each log entry, as wall-clock time minus uptime. A larger shift
+between two entries means that the machine has rebooted.
+"""
 CLOCK_OFFSET_MAX_MS: Final = 1_000
 """An explanation mentions a node's clock offset if the offset exceeds this."""
 SKEW_MS: Final = 100
-"""The error that remains in comparing the corrected times of two nodes."""
+"""The tolerance for comparing timestamps of two nodes, after correcting their clock offset."""
 STARTUP_MS: Final = 5_000
 """Stalls this soon after the start of a node process are normal: its modules are being loaded."""
 LINES_MAX: Final = 20
 """The maximum number of failed elections, and of other events, that an explanation lists."""
 LATER_MAX: Final = 3
 SILENT_MIN_MS: Final = 1_000
-"""The shortest outage that is reported after a silent failure whose start is unknown."""
+"""The shortest plausible outage after a coordinator has stopped responding.
+
+The outage may have to be measured from when the other nodes noticed the failure. A result below
+this value has missed most of it, so the duration is reported as unknown.
+"""
 EXIT_MS: Final = 60_000
-"""How far the exit of a process may be from the failure of its check, as with a large core dump."""
+"""The longest time between a failed process check and the logged exit that explains it.
+
+A crashed process may take long to exit, for example while it writes a large core dump.
+"""
 NOTICEABLE_MS: Final = 100
-"""A hook or service that is ready sooner than this after the VIPs is not mentioned as a delay."""
+"""The shortest delay between adding the VIPs and the services being ready that is reported."""
 ABOUT: Final = "about"
 AT_LEAST: Final = "at_least"
 AT_MOST: Final = "at_most"
@@ -62,7 +73,10 @@ AT_MOST: Final = "at_most"
 _CLOCK: Final = "the load on {former}, what may have stopped its processes, and its CPU steal"
 _STEAL: Final = "the load on the hypervisor of {former}"
 REPORT_DELAYS: Final = (ReasonCode.LEASE_LOST, ReasonCode.GUARDIAN_WENT_OFF)
-"""The step-down reasons for which a process stall is blamed only if the reason text cites it."""
+"""The reasons for stepping down whose text mentions any scheduling delay that preceded them.
+
+If the text mentions no such delay, a logged process stall is not reported as the cause.
+"""
 
 
 class Explanation(NamedTuple):
@@ -86,17 +100,23 @@ class Explanation(NamedTuple):
     away_bound: str = ""
     """How `away_ms` relates to the outage that clients saw: `about`, `at_least` or `at_most`."""
     ready_after_ms: int | None = None
-    """How long after the VIPs the escalation hook and the services were ready, if noticeably."""
+    """The time from adding the VIPs until the escalation hook and the services were ready.
+
+    None if it is unknown or shorter than NOTICEABLE_MS.
+    """
     now: tuple[str, ...] = ()
     """While no node holds the VIPs: descriptions of what prevents a takeover."""
     since: tuple[str, ...] = ()
     """Descriptions of later handovers that failed or whose result is unknown."""
     is_certain: bool = True
-    """False during an outage if a node that did not answer could hold the VIPs."""
+    """Whether a reported outage is certain; False if an unreachable node may hold the VIPs."""
     overlap: Overlap | None = None
-    """When both nodes of a pair held the VIPs, after a takeover from a running coordinator."""
+    """The period in which both nodes of a two-node cluster held the VIPs (split brain), if any."""
     is_vip_answering: bool = False
-    """The queried node of a pair cannot reach its coordinator, but a VIP still answers it."""
+    """True if the standby of a two-node cluster has lost its peer, but a VIP still answers.
+
+    The coordinator is then probably still serving clients.
+    """
 
 
 class _Cause(NamedTuple):
@@ -108,7 +128,10 @@ class _Cause(NamedTuple):
     node: str = ""
     """The node whose log entries are quoted in `text`; "" if none are quoted."""
     had_service: bool = False
-    """Whether clients had service until the VIPs were removed, and not just until some failure."""
+    """True if clients were served until the former coordinator removed its VIPs.
+
+    The outage then began exactly at that removal. After a failed check, it may have begun earlier.
+    """
 
 
 class _MoveContext(NamedTuple):
@@ -260,10 +283,11 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
 
 
 def _relevant_delay(context: _MoveContext, reason: str) -> str:
-    """Return the scheduling delay that `reason` cites, unless it was too short to cost the lease.
+    """Return how late the coordinator was scheduled, if that explains its lost lease; else "".
 
-    A busy machine often stalls briefly. If the voters were silent for several times as long, the
-    coordinator had time to ask them again, so the cause lies with them or with the network.
+    The delay is taken from `reason`, the text logged at the step-down. A busy machine often stalls
+    briefly. If the voters were silent for several times as long, the coordinator had time to ask
+    them again, so the cause lies with them or with the network.
     """
     ages = [one.age_ms for one in legacy.voter_replies(_lease_report(context)) if one.age_ms]
     is_short = 4 * legacy.scheduling_delay_ms(reason) < min(ages, default=0)
@@ -284,9 +308,10 @@ def _reply_text(reply: legacy.VoterReply) -> str:
 
 
 def _stopped_voters(context: _MoveContext) -> _Cause | None:
-    """Return stopped daemons as the cause of a lost quorum; None if they do not explain it.
+    """Explain a lost quorum by the daemons that were stopped on other nodes, if that is the cause.
 
-    A daemon that was stopped long before the other voters fell silent is not the cause.
+    Return None otherwise. A daemon that was stopped long before the remaining voters became
+    unreachable is not the cause.
     """
     replies = legacy.voter_replies(_lease_report(context))
     ages = [reply.age_ms for reply in replies if reply.age_ms is not None]
@@ -382,9 +407,9 @@ def _observed_by_peers(context: _MoveContext) -> _Cause:
 
 
 def _last_before(entries: Sequence[HistoryEntry], index: int) -> HistoryEntry | None:
-    """Return the last entry of the daemon's previous run, or None; entry `index` logs a start.
+    """Return the last entry that was logged before the daemon start at `entries[index]`, or None.
 
-    The new run begins at its `history_opened` entry, which precedes all other start-up entries.
+    A start logs several entries, of which `history_opened` is the first. They are all skipped.
     """
     opened = [number for number in range(index) if entries[number].event == OPENED]
     end = opened[-1] if opened else index
@@ -530,7 +555,10 @@ def _takeover_steps(context: _MoveContext) -> Iterator[tuple[int, str]]:
 
 
 def _pending_fence(context: _MoveContext, since_ms: int) -> str:
-    """Return the node that the new coordinator is still fencing (tried after `since_ms`), or ""."""
+    """Return the node whose fencing the new coordinator is still waiting for, or "".
+
+    Only attempts to fence that were logged after `since_ms` count.
+    """
     entries = _winner_entries(context)
     if context.move.delay_ms is not None or entries[-1:] != context.winner.entries[-1:]:
         return ""  # it has taken the VIPs, or has resigned
@@ -596,11 +624,12 @@ def _overlap(context: _MoveContext) -> Overlap | None:
 
 
 def _away(context: _MoveContext, cause: _Cause) -> tuple[int | None, str]:
-    """Return how long the VIPs were unavailable in ms (None if unknown), and the kind of bound.
+    """Return the duration of the outage in ms (None if unknown), and how exact that figure is.
 
-    If the former coordinator fell silent, it served clients at least until its last message, so
-    measuring from there gives an upper bound. Otherwise the outage is measured from its latest
-    possible start. That is a lower bound, unless clients are known to have been served until then.
+    If the former coordinator became unreachable, the outage is measured from its last message. It
+    may have served clients after that, so the figure is AT_MOST. Otherwise the outage is measured
+    from when it gave up the VIPs. The service may have failed earlier, so the figure is AT_LEAST,
+    or ABOUT if clients are known to have been served until then.
     """
     move, up, off = context.move, _vips_up(context), _teardown(context)
     is_silent = move.reason.code is ReasonCode.SILENT or _end_code(context) in _CUT_OFF
@@ -637,7 +666,7 @@ _PLANNED: Final = (
 
 
 def _last_heard_ms(context: _MoveContext) -> int | None:
-    """Return when a node last heard the former coordinator before it stopped following it."""
+    """Return when the other nodes last heard from the former coordinator; None if not logged."""
     events = [
         event
         for event in _near(context)
@@ -749,7 +778,10 @@ def _since(context: _MoveContext) -> tuple[str, ...]:
 
 
 def _is_same(event: NodeEvent, result: _Cause) -> bool:
-    """Return whether `event` is the same node's second report of the failover's cause `result`."""
+    """Return whether `event` only repeats the cause `result`, and so need not be listed.
+
+    For example, two processes of one node may each log the same stall.
+    """
     entries = (event.entry, *result.used)
     kind, *kinds = (one.event.removeprefix("guardian_").removeprefix("node_") for one in entries)
     return kind in kinds and event.history.name == result.node
@@ -797,7 +829,7 @@ def _has_omitted_moves(history: NodeHistory, move: Move) -> bool:
 
 
 def _is_time_unknown(context: _MoveContext) -> bool:
-    """Return True if the real time of the failover is unknown: a node found it at its start."""
+    """Return True if the time of the move is only when a starting daemon first noticed it."""
     move = context.move
     if not move.former or _winner_entries(context):
         return False

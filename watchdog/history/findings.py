@@ -98,7 +98,10 @@ def _stalled(entry: HistoryEntry) -> str:
 
 
 STEAL_PERIOD_MS: Final = 1_000
-"""CPU steal is measured over at most this much of a stall."""
+"""The longest period for which the CPU steal time of a stall is measured.
+
+For a longer stall, the logged steal time is only a lower bound.
+"""
 
 
 def is_cpu_steal(entry: HistoryEntry) -> bool:

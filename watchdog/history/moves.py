@@ -33,7 +33,7 @@ class CurrentState(NamedTuple):
 
     at_ms: int
     coordinator: str
-    """Empty if the node knows no coordinator."""
+    """The name of the coordinator; "" if the queried node knows none."""
     votes: int
     quorum: int
     ineligible: tuple[tuple[str, Reason], ...] = ()
@@ -42,7 +42,10 @@ class CurrentState(NamedTuple):
     alarms: tuple[tuple[str, str], ...] = ()
     """The (node, name) of each active alarm on a reachable member."""
     waiting: str = ""
-    """Why this node of a pair does not take over from its absent peer, and the remedy."""
+    """In a two-node cluster: why the queried node does not take over from its unreachable peer.
+
+    The text includes the remedy. It is empty if the node is not waiting.
+    """
 
 
 class NodeHistory(NamedTuple):
@@ -57,7 +60,10 @@ class NodeHistory(NamedTuple):
     damaged: int = 0
     newer: int = 0
     current: CurrentState | None = None
-    """Set only for the queried node, and not by daemons before 0.3.0."""
+    """The present state of the cluster, as this node sees it.
+
+    Only the node that received the query reports it, and only since version 0.3.0.
+    """
     is_offline: bool = False
     """Whether the entries were read from the files of a daemon that is not running."""
 
@@ -84,17 +90,27 @@ class Move(NamedTuple):
     delay_ms: int | None = 0
     """The time from the election until the VIPs were up; None if they never were, 0 if unknown."""
     lost_ms: int = 0
-    """When `former` lost the VIPs; the time of the next election if no history records it."""
+    """When the former coordinator lost the VIPs. If unrecorded, the time of the next election."""
     began_ms: int = 0
-    """When `former` began to stop its resources for a handover; otherwise `lost_ms`."""
+    """When the move began, which is usually equal to `lost_ms`.
+
+    A planned handover begins earlier, when the former coordinator starts to stop its services.
+    """
     awaited: str = ""
-    """The external addresses, unless they have arrived on the winner."""
+    """The external addresses, such as cloud floating IPs, that the winner has not received.
+
+    Empty if there are none, or once their provider has routed them to the winner.
+    """
     arrived_ms: int = 0
-    """When they first arrived; 0 if they did not, or if there are none."""
+    """When the external addresses were first routed to the winner; 0 if that never happened."""
 
     @property
     def state(self) -> str:
-        """`done`, `pending` (the winner lacks an address) or `outage` (no winner)."""
+        """The progress of the move: `done`, `pending` or `outage`.
+
+        `pending` means that the elected node still lacks a VIP or an external address. `outage`
+        means that no node has been elected.
+        """
         is_pending = self.delay_ms is None or self.awaited
         return "outage" if not self.winner else "pending" if is_pending else "done"
 
@@ -121,7 +137,10 @@ class _Tenure:
     is_own_record: bool
     """Whether the winner's own history has the election."""
     formers: dict[str, list[Reason]] = field(default_factory=dict)
-    """The previous coordinator that the nodes logged, with each one's reason for the change."""
+    """Maps each node that was logged as this coordinator's predecessor to the logged reasons.
+
+    There can be several, because a node that was away has missed some elections.
+    """
     awaited: str = ""
     arrived_ms: int = 0
     prepared_ms: int = 0
@@ -159,6 +178,7 @@ def find(histories: Sequence[NodeHistory]) -> tuple[Move, ...]:
     moves: list[Move] = []
     for previous, one in zip((None, *tenures), tenures, strict=False):
         move = _move(previous, one)
+        # The previous winner never took the VIPs, so clients saw one outage and not two moves.
         if moves and moves[-1].delay_ms is None:
             failed = moves.pop()
             move = failed._replace(
@@ -219,7 +239,10 @@ def _quorum_lost_ms(history: NodeHistory) -> int:
 
 
 def _noticed_ms(histories: Sequence[NodeHistory]) -> int:
-    """Return the latest possible start of an outage that no node logged as it began."""
+    """Estimate when an outage began, if no node logged the loss of the coordinator.
+
+    The result is when the queried node noticed the outage, so it may have begun earlier.
+    """
     local = histories[0]
     starts = (e for e in reversed(local.entries) if e.event == OPENED)
     started_ms = next((local.at_ms(entry) for entry in starts), 0)
@@ -230,7 +253,10 @@ def _noticed_ms(histories: Sequence[NodeHistory]) -> int:
 
 
 def _tenures(histories: Sequence[NodeHistory]) -> list[_Tenure]:
-    """Return each coordinator's period in office, in term order; its own history is preferred."""
+    """Return one record for each period in which a node was coordinator, in election order.
+
+    The coordinator's own history is the preferred source. Other nodes' entries fill the gaps.
+    """
     own = {one.term: one for history in histories for one in _own_tenures(history)}
     tenures = [own[term] for term in sorted(own)]
     events = [
@@ -284,10 +310,11 @@ def _own_tenures(history: NodeHistory) -> list[_Tenure]:
 
 
 def _observed_tenure(tenures: list[_Tenure], event: NodeEvent) -> _Tenure | None:
-    """Return the coordinator's tenure that another node's entry is about; add it if it is new.
+    """Return the period of leadership to which `event`, logged by another node, refers.
 
-    The entry's epoch equals the term in which that coordinator was elected. Version 0.2.0 logs only
-    its own term, which may be higher; then the newest tenure up to it is used if the winners match.
+    A period that is not in `tenures` yet is inserted. The event's `epoch` field is the term in
+    which that coordinator was elected. Version 0.2.0 logs only its current term, which may be
+    higher; the latest period up to that term is then used, if it has the same coordinator.
     """
     entry = event.entry
     winner = entry.text("was" if entry.event == LOST else "coordinator")
@@ -387,9 +414,10 @@ _MAY_HAVE_STALLED: Final = (
     ReasonCode.GUARDIAN_SILENT,
     ReasonCode.CLOCK_JUMPED,
 )
-"""The reasons for stepping down after which a late removal of the VIPs proves no split brain.
+"""The reasons for stepping down which suggest that the coordinator was frozen.
 
-A frozen node logs the removal when it wakes, long after the kernel has blocked its VIPs.
+A frozen node logs the removal of its VIPs when it wakes, long after the kernel has blocked them. A
+removal that is logged after the successor's takeover then does not prove a split brain.
 """
 
 

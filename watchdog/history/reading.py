@@ -269,8 +269,8 @@ def _index(
 ) -> "Steps[PageCache]":
     """Fetch all nodes' entries on coordinator changes, newest first, until `is_enough` is true.
 
-    The result includes the newest pages `latest`. Nodes that failed to send theirs are not queried
-    again, because each would cost a timeout.
+    `latest` has each node's newest page, which the caller has already fetched; it is included in
+    the result. A node that failed to send that page is not queried again, to avoid another timeout.
     """
     pages = PageCache()
     for node in latest:

@@ -120,7 +120,8 @@ class Recording:
     def replay(self, *, is_strict: bool = True) -> Iterator[ReplayedStep]:
         """Feed the recorded events to a new state machine; yield each step. Raises RecordingError.
 
-        Unless `is_strict`, steps after the first deviation from the recording are yielded, not run.
+        With `is_strict` false, the state machine is not run again after its first deviation from
+        the recording. The remaining steps are then yielded as they were recorded.
         """
         is_running = True
         node = self.start.node()

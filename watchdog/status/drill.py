@@ -10,7 +10,7 @@ from typing import Final, TypedDict
 DRILL: Final = "drill"
 SELF_REPORT: Final = "drill_node"
 SERVED: Final = "served"
-"""The topics of `DrillFact`, `SelfReport` and `ServedFact`."""
+"""The topic names under which a node publishes `DrillFact`, `SelfReport` and `ServedFact`."""
 
 
 class DrillResult(StrEnum):
@@ -55,11 +55,11 @@ class SelfReport(TypedDict):
     id: int
     round: int
     results: dict[str, str]
-    """The outcomes of its probes, packed by `probe_facts.pack`."""
+    """The results of this node's probes of the drill's targets, encoded by `probe_facts.pack`."""
     ports: list[int]
-    """The TCP ports on which it listens at a VIP."""
+    """The TCP ports on which the coordinator accepts connections to a VIP."""
     hold_s: float
-    """The time within which all its services and checks are monitored once."""
+    """How long the coordinator needs to run each service monitor and health check at least once."""
     move_timeout_s: float
     parts: str
     """What the node runs, as text such as `escalation hook, service web`.
@@ -67,7 +67,7 @@ class SelfReport(TypedDict):
     It is sent because the drill may run on a witness, which knows no services.
     """
     doubt: str
-    """Why the node is not proven to work: a check that fails or has no result yet.
+    """Describes a health check of the coordinator that is failing or has no result yet.
 
     If `has_failed` is set, this describes a failed service instead.
     """

@@ -13,21 +13,28 @@ from watchdog.status.reply import ExternalStatus
 
 TOPIC: Final = "external"
 AWAITED: Final = "external_awaited"
-"""The topic that a coordinator publishes while it waits for an address, and so is not ready.
+"""The name of the record that a coordinator sends to its peers while it waits for an address.
 
-Only the presence of the topic matters, not its value.
+The record's presence tells them that the coordinator is not ready. Its value is ignored.
 """
 
 
 class Holder(NamedTuple):
-    """The node at which an address was last seen, or "". The highest `version` is the latest."""
+    """The node to which an external address was last known to be routed; "" if there is none.
+
+    If nodes disagree, the record with the highest `version` is the most recent.
+    """
 
     version: int = 0
     node: str = ""
 
 
 class AddressRow(NamedTuple):
-    """One address as one node sees it. See `child.packets.ExternalState` for the texts."""
+    """What one node knows about one external address.
+
+    `location`, `failure`, `detail` and `remedy` describe the provider's answers; see
+    `child.packets.ExternalState`.
+    """
 
     location: str = State.UNKNOWN.value
     failure: str = ""
@@ -78,14 +85,18 @@ def _decoded(data: bytes) -> Mapping[str, AddressRow]:
 
 
 def count_obtainable(node: str, published: facts.Facts) -> int:
-    """Return how many addresses `node` still has, or could claim as far as it knows."""
+    """Return how many external addresses would work if `node` became the coordinator.
+
+    An address counts if its provider works on that node, or if it is already routed there.
+    """
     return sum(not row.failure or row.holder.node == node for row in rows_of(published).values())
 
 
 def risk_of_move(coordinator: facts.Facts, target: facts.Facts) -> str:
-    """Return why a working address might not follow a move to the target; "" if all would.
+    """Return why moving the coordinator role might break an external address; "" if it is safe.
 
-    The coordinator's failures count too, because it notices an API outage before a standby does.
+    The arguments are what the two nodes have published. A provider failure on the coordinator
+    counts too, because it notices an API outage before a standby does.
     """
     for key, own in rows_of(coordinator).items():
         if own.failure and not own.has_arrived:
@@ -101,7 +112,7 @@ def risk_of_move(coordinator: facts.Facts, target: facts.Facts) -> str:
 
 
 def status_row(name: str, address: str, row: AddressRow | None) -> ExternalStatus:
-    """Return the entry of the `status` reply for the coordinator's `row`."""
+    """Describe one external address for the `status` reply, from the coordinator's `row`."""
     row = row if row and row.is_leading else AddressRow()
     return {
         "name": name,

@@ -1,8 +1,11 @@
-"""Encodes the facts that a node publishes about itself, so that all nodes report the same status.
+"""Encodes facts: small records in which a node tells its peers about itself.
 
-A fact is a small TypedDict under a topic. It travels as JSON in the `facts` field of HELLO, so a
-new topic or key needs no change of the protocol. No vote, lease or eligibility depends on a fact.
-Those of `external` affect the order of candidates, and can postpone a failback.
+They let all nodes report the same status. Each fact is a TypedDict, and has a name (its topic). It
+is sent as JSON in the `facts` field of the HELLO message, so a new topic or key needs no change of
+the protocol.
+
+No vote, lease or eligibility depends on a fact. Facts about external addresses do affect the order
+of candidates, and can postpone a failback.
 """
 
 import json
@@ -21,7 +24,7 @@ Fact = TypeVar("Fact")
 
 
 def encode(value: Mapping[str, object]) -> bytes:
-    """Return the encoded fact, or b"" if it exceeds SIZE_MAX, which makes the topic unknown."""
+    """Encode a fact as JSON. Return b"" if it exceeds SIZE_MAX; readers treat that as missing."""
     data = json.dumps(value, separators=(",", ":")).encode()
     return data if len(data) <= SIZE_MAX else b""
 

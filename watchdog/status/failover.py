@@ -118,11 +118,15 @@ class Severity(StrEnum):
     PROBLEM = "problem"
     WARNING = "warning"
     NOTE = "note"
-    """Something cannot be verified, or is intended."""
+    """Information only: the condition is intended, such as a drain, or cannot be verified."""
 
 
 class Impact(IntEnum):
-    """Whether a problem keeps a node from leading, also from voting, or blocks every failover."""
+    """What a problem prevents, in order of increasing impact.
+
+    With LEAD, the affected node cannot become coordinator. With VOTE, it cannot vote either. With
+    FAILOVER, no node at all can take over.
+    """
 
     NONE = 0
     LEAD = 1
@@ -136,14 +140,18 @@ class Problem(NamedTuple):
     node: str | None
     code: str
     impact: Impact
-    """What the problem prevents. If `node` is the coordinator, only FAILOVER has an effect."""
+    """What the problem prevents.
+
+    A failover assumes that the coordinator is gone, so LEAD and VOTE do not matter for that node.
+    """
     text: str
     remedy: str
     severity: Severity = Severity.PROBLEM
     explains: tuple[str, ...] = ()
-    """The codes of the problems that this one causes, on the same node or in the whole cluster.
+    """The codes of other problems that are consequences of this problem.
 
-    They are not listed beside it.
+    Such problems of the same node or of the whole cluster are hidden, so only the cause is
+    reported.
     """
     allows_switchover: bool = False
     """True if the problem hinders only a failover, and a planned switchover still works."""
@@ -171,7 +179,7 @@ class Problem(NamedTuple):
 
 
 LEADERLESS: Final = (FailoverCode.NO_COORDINATOR, FailoverCode.NOT_A_MEMBER)
-"""The problems of a node that follows no coordinator."""
+"""The problem codes which mean that the reporting node knows no coordinator."""
 POSTGRESQL_PREFIX: Final = "postgresql_"
 """The prefix of the codes of problems that a node's PostgreSQL manager reports."""
 

@@ -2,9 +2,9 @@
 
 `status`, `switchover`, the web page and the metrics all use these functions, so they agree.
 
-Problems are reduced to their causes, so that each fault is reported once. A cause takes over the
-position, the severity and the impact of what it explains. Hiding a consequence therefore never
-changes the exit code, or makes a node look usable.
+If one problem causes another, only the cause is listed, so that each fault is reported once. The
+cause inherits the consequence's place in the list, severity and impact where those rank higher.
+Hiding a consequence therefore never changes the exit code, or makes a node look usable.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -163,7 +163,7 @@ def exit_code(body: StatusReply) -> int:
 
 
 def successors(body: StatusReply) -> list[str]:
-    """Return the nodes that a switchover could name, best first, whether or not they are ready."""
+    """Return the possible targets of a switchover, best first, including any that are not ready."""
     if body["failover"] and body["failover"]["successors"] is not None:
         return body["failover"]["successors"]
     rows = sorted(body["nodes"], key=lambda row: (row["vetoed"], -row["priority"]))
@@ -176,9 +176,10 @@ def successors(body: StatusReply) -> list[str]:
 
 
 def switchover(body: StatusReply, target: str | None = None) -> Switchover:
-    """Return where a switchover to `target`, or to the best node, would go, and what prevents it.
+    """Predict a switchover: return the node that would take over, and what would prevent that.
 
-    It can work where a failover would not, because the coordinator still votes and needs no fence.
+    With `target` None, the best node is chosen. A switchover may work although a failover would
+    not, because the old coordinator still votes and need not be fenced.
     """
     found, ranked = problems(body), successors(body)
     if body["coordinator"] is None or not body["quorum"]["ok"]:

@@ -26,11 +26,11 @@ FELL_SILENT: Final = "fell silent"
 IS_LOST: Final = " is lost: "
 NODE_DIED: Final = "its node process died"
 LEAVES_CLUSTER: Final = " leaves the cluster"
-"""The text after the node's name in the reason of a switchover that precedes its removal."""
+"""The end of "NODE leaves the cluster", the reason of a switchover before NODE is removed."""
 HANDED_OVER: Final = " handed over"
-"""Follows the node's name in the reason of a move, if that coordinator never held the VIPs."""
+"""The end of the reason "NODE handed over", logged if that coordinator never held the VIPs."""
 WOKE_LATE: Final = "; it woke "
-"""The separator between a reason's text and the scheduling delay that may explain it."""
+"""Introduces a scheduling delay at the end of a reason, as in "...; it woke 900 ms late"."""
 GUARDIAN_DEAD: Final = "the guardian is dead"
 """The reason that is logged when the backup (sentinel) process has removed the VIPs."""
 PROMOTE: Final = "promote the server"
@@ -115,7 +115,7 @@ class VoterReply(NamedTuple):
 
     name: str
     age_ms: int | None
-    """None if the voter never replied."""
+    """The age of the last lease renewal that this voter granted; None if it granted none."""
     is_stopped: bool
     refusal: str
 

@@ -28,13 +28,19 @@ TEXT_SIZE_MAX: Final = 200
 NUMBER_MAX: Final = (1 << 63) - 1
 ROWS_MAX: Final = 500
 ROWS_TOTAL_MAX: Final = 20_000
-"""Limits the items of all collections together, because collections nest."""
+"""The most list and dict items that are converted in one reply, counting all nesting levels.
+
+ROWS_MAX limits only a single collection, and nested collections would multiply that limit.
+"""
 REQUIRED: Final = ("local", "state", "phase", "coordinator", "epoch", "lease_left_ms", "escalated")
 REQUIRED_TEXTS: Final = ("memory", "unfit", "uplink")
 
 Record = TypeVar("Record")
 Converter = Callable[[object, Iterator[int]], object]
-"""Takes a JSON value and the remaining item budget. Returns None if the value is invalid."""
+"""A function that converts a JSON value to a declared type, or returns None if it is invalid.
+
+Each list or dict item consumes one element of the iterator, which bounds the total work.
+"""
 
 
 class StatusError(ValueError):

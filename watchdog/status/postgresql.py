@@ -24,17 +24,17 @@ SYNCHRONOUS_KEY: Final = "confirming"
 """The JSON key under which the primary's manager publishes which members confirm commits."""
 TOPIC: Final = "postgresql"
 FACT_KEY: Final = "summary"
-"""The JSON key under which the PostgreSQL manager gives a `ServerFact` to its node process.
+"""The JSON key under which the PostgreSQL manager reports its server's state (`ServerFact`).
 
-The node process publishes it to the peers under TOPIC.
+The local daemon forwards that state to the other nodes under the name TOPIC.
 """
 STANDBY: Final = "standby"
 RESTORED: Final = "restored"
 NOT_PREPARED: Final = "it has been neither prepared nor cloned"
 RESTORE_UNFINISHED: Final = "restore_unfinished"
-"""Like RESTORED, the problem code of a server that waits for an operator.
+"""The problem code of a server whose restore is unfinished, and that waits for an operator.
 
-Only RESTORED also raises an alarm.
+Unlike the code RESTORED, it raises no alarm.
 """
 OUTAGES: Final = (
     "commits_wait",
@@ -43,7 +43,10 @@ OUTAGES: Final = (
     "read_only",
     "no_space",
 )
-"""The codes of a running server that fails its clients, whether or not failover is automatic."""
+"""The problem codes which mean that a server is running, but cannot serve its clients.
+
+They apply whether or not automatic failover is enabled.
+"""
 DRIFT_FAULTS: Final = (
     "clients_rejected",
     "ssl_off",
@@ -57,7 +60,10 @@ TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
 ROWS_MAX: Final = 256
 NO_RECORD: Final = "0"
-"""The format version of published state that only lists problems, and names no primary."""
+"""The placeholder for the header of a manager's published state, if there is no header.
+
+The header normally starts with a format version, and records which node has the primary.
+"""
 _code: Final = re.compile(r"[a-z][a-z0-9_]{0,62}")
 
 
@@ -76,36 +82,37 @@ class NodeProblem(NamedTuple):
 class ConfirmingMembers(NamedTuple):
     """The synchronous standbys (`nodes`), any `number` of which suffice to confirm a commit.
 
-    A failover waits while that many are absent, as they may have a commit's only copies. With
-    asynchronous replication, `number` is 0.
+    If `number` of them are unreachable, they may have the only surviving copies of a commit, so a
+    failover waits for them. With asynchronous replication, `number` is 0.
     """
 
     number: int = 0
     nodes: tuple[str, ...] = ()
     awaited: int = 0
-    """How many standbys each commit waits for, also on the next primary."""
+    """How many standbys must confirm each commit. A newly promoted primary needs as many."""
 
 
 class ServerFact(TypedDict):
-    """What a node publishes about its server."""
+    """The state of a node's PostgreSQL server, which that node sends to all its peers."""
 
     role: str
     detail: str
-    """What a rejoin or a handover is doing; "" if none is running."""
+    """The current step while the server rejoins as a standby or hands over; otherwise ""."""
     timeline: int | None
     lags: dict[str, int]
     """On a primary: the bytes of WAL that each connected standby lacks."""
     synchronous: list[str]
     stalled_s: int
-    """For how long its disk has completed no write; 0 if it works."""
+    """For how many seconds the server's disk has completed no write; 0 if the disk works."""
     replaced_in_s: int | None
     """Seconds until a standby takes over because of the stalled disk; None if none would."""
 
 
 def node_status(name: str, own: ServerFact, primary: ServerFact | None) -> NodePostgresql:
-    """Return the role, timeline and lag of the server on node `name`, which has published `own`.
+    """Return the role, timeline and lag of the PostgreSQL server on node `name`.
 
-    Only the `primary` knows a standby's lag, and whether it is synchronous.
+    `own` is what that node reports, and `primary` is what the primary's node reports. Both are
+    needed, because only the primary knows a standby's lag, and whether it is synchronous.
     """
     role = own["role"]
     lag = primary["lags"].get(name) if primary and role.endswith(STANDBY) else None
@@ -145,7 +152,7 @@ def warnings_in_payload(payload: str) -> list[NodeProblem]:
 
 
 def confirming_in_payload(payload: str) -> ConfirmingMembers:
-    """Return the synchronous standbys that the keeper of the primary lists in `payload`."""
+    """Return the synchronous standbys from `payload`, the state sent by the primary's manager."""
     match _split(payload)[1]["published"].get(SYNCHRONOUS_KEY):
         case [int(number), list(nodes), int(awaited), *_]:
             return ConfirmingMembers(number, tuple(x for x in nodes if isinstance(x, str)), awaited)
@@ -154,7 +161,10 @@ def confirming_in_payload(payload: str) -> ConfirmingMembers:
 
 
 def listener_in_payload(payload: str) -> tuple[int, bool]:
-    """Return the port of the sender's server, 0 if unknown, and whether it logs connections."""
+    """Return a PostgreSQL server's port (0 if unknown), and whether it logs each connection.
+
+    `payload` is the state that the server's manager sends to the other nodes.
+    """
     match _split(payload)[1]["published"].get("replication"):
         case {"port": str(port), **rest} if port.isdecimal():
             return int(port), rest.get("logs_connections") is True

@@ -118,7 +118,10 @@ class StopRequest(TypedDict):
 
 
 class ServiceStatus(TypedDict):
-    """A service across the cluster. The `probe_*` fields time its monitor on the local node."""
+    """The state of a service on all nodes.
+
+    `probe_ms` and `probe_timeout_ms` are the duration and the timeout of its local monitor action.
+    """
 
     name: str
     agent: str
@@ -190,7 +193,10 @@ class MaintenanceStatus(TypedDict):
 
 
 class LinkStatus(TypedDict):
-    """One of two links to a peer. `connected` is true for the one with the TLS connection."""
+    """One of the two redundant network paths to a peer.
+
+    `connected` is true for the path that currently carries the TLS connection.
+    """
 
     address: str
     up: bool
@@ -221,9 +227,9 @@ class NodeStatus(TypedDict):
     called_dead_by: list[str]
     postgresql: NodePostgresql | None
     services: dict[str, str] | None
-    """The state of each service on this member.
+    """The state of each service on this member, by service name.
 
-    A witness reports this too, although its reply has no top-level `services`.
+    This is filled even in a reply from a witness, in which `StatusReply.services` is None.
     """
     vetoed: bool
     config_differs: list[str]
@@ -233,7 +239,10 @@ class NodeStatus(TypedDict):
 
 
 class VipProbeStatus(TypedDict):
-    """Whether `node` reaches `target` at a VIP. `ok` is None if it cannot tell."""
+    """The result of a probe from `node` to `target`, such as a port or URL, at a VIP.
+
+    `ok` is None if the probe is inconclusive.
+    """
 
     node: str
     target: str
@@ -251,7 +260,10 @@ class VipStatus(TypedDict):
 
 
 class ExternalStatus(TypedDict):
-    """An external address as the coordinator sees it. `state` is the provider's last answer."""
+    """An address that a provider, such as a cloud API, routes to the coordinator.
+
+    `state` is the provider's last answer to the coordinator.
+    """
 
     name: str
     address: str
@@ -324,12 +336,18 @@ class FailoverStatus(TypedDict):
     state: str
     candidates: list[str]
     successors: list[str] | None
-    """Each node that a switchover could name, ready or not, best first; None before 0.4.0."""
+    """The possible targets of a switchover, best first, including any that are not ready.
+
+    None if the daemon is older than 0.4.0.
+    """
     problems: list[FailoverProblem]
 
 
 class TwoNodeStatus(TypedDict):
-    """The two-node `mode` in effect, and the `reason` if that is not the `configured` one."""
+    """How a cluster of two nodes handles the loss of one node (the option `two_node`).
+
+    `mode` is the mode in effect. If it differs from the `configured` mode, `reason` says why.
+    """
 
     configured: str
     mode: str

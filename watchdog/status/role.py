@@ -24,7 +24,7 @@ class RoleFact(TypedDict):
     """
 
     vips: list[str] | None
-    """Each as ADDRESS/PREFIX; None if they are too many for a fact."""
+    """The node's VIPs as ADDRESS/PREFIX; None if the list is too long to send to the peers."""
     vip_count: int
     vip_digest: str
     hooks: list[str]
@@ -35,13 +35,16 @@ class RoleFact(TypedDict):
 
 class ChecksFact(TypedDict):
     rows: list[list[str]]
-    """The CHECK_COLUMNS of each check."""
+    """One row for each health check, with its values in the order of CHECK_COLUMNS."""
     is_silent: bool
-    """The lifecheck process has stopped reporting."""
+    """True if the process that runs the node's health checks has stopped reporting results."""
 
 
 def encode_checks(checks: Sequence[CheckStatus], *, is_silent: bool) -> bytes:
-    """Return the fact about `checks`. If it is too long, the passing checks are omitted first."""
+    """Encode the results of this node's health checks for its peers.
+
+    If they exceed the size limit, checks are omitted until the rest fits, passing checks first.
+    """
     kept = [*checks]
     while True:
         rows = [

@@ -20,7 +20,10 @@ def services(body: StatusReply) -> list[ServiceStatus]:
 
 
 def states_in_payload(payload: str) -> dict[str, str]:
-    """Return the state of each service in what a service runner sends to its peers."""
+    """Return the state of each service on a node, by name; {} if `payload` is malformed.
+
+    `payload` is the text that the node's service manager sends to the other nodes.
+    """
     try:
         rows = json.loads(payload[payload.index("{") :])["rows"]
         return {
@@ -71,7 +74,7 @@ def failure(body: StatusReply) -> str:
 
 
 def problems(body: StatusReply) -> Iterator[Problem]:
-    """Yield a problem for each failed instance, and for each service that should run."""
+    """Yield a problem for each failed instance, and for each service that is unexpectedly down."""
     leader = body["coordinator"]
     ignored = {row["name"] for row in body["nodes"] if row["drained"]} - {leader}
     has_stop = False
@@ -118,7 +121,10 @@ def _failure(name: str, node: str, one: ServiceInstance, *, is_coordinator: bool
 
 
 def _failure_everywhere(name: str, nodes: list[str], why: str) -> Problem:
-    """Return the outage that stands for the failures on all `nodes`."""
+    """Return one outage for a service that has failed on all `nodes`.
+
+    It replaces the separate problems of those nodes in the output.
+    """
     what = f"service {name} is down, because it has failed on every node ({', '.join(nodes)})"
     text, code = f"{what}: {why}" if why else what, FailoverCode.SERVICE_FAILED
     return Problem(None, code, Impact.FAILOVER, text, RESET.format(name), Severity.OUTAGE, (code,))

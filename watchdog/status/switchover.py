@@ -78,8 +78,9 @@ def is_settling(body: StatusReply, name: str) -> bool:
 class Progress:
     """Follows a switchover through successive status replies, until it succeeds or fails.
 
-    It was accepted at `now_s`, and `initial` is the status from before. `needed_s` extends the
-    timeouts, for stopping or starting services that the local node does not know.
+    `now_s` is when the daemon accepted the switchover, and `initial` is the status before that.
+    `needed_s` is the time that stopping or starting the services may take. It extends the timeouts
+    if the local node does not know the services, as on a witness.
     """
 
     def __init__(self, initial: StatusReply, now_s: float, needed_s: float = 0) -> None:
@@ -87,7 +88,10 @@ class Progress:
         self._initial = initial
         self._since_s = self._reelected_s = now_s
         self.successor: str | None = None
-        """The node that took over, even if it handed back between two replies."""
+        """The node that took over; None until one has.
+
+        It is set even if that node has already stepped down again when the next status arrives.
+        """
 
     def is_complete(self, body: StatusReply, now_s: float) -> bool:
         """Return whether the successor's VIPs, hook and services are up. Raises SwitchoverError."""
@@ -103,6 +107,7 @@ class Progress:
         before, elapsed_s = initial["coordinator"], now_s - self._since_s
         if now is not None and now != before:
             return now
+        # Another node may have taken over and handed back between two status replies.
         if move and move != initial["last_move"] and move["to"] == before and move["from"]:
             return move["from"]
         if now is None or body["term"] == initial["term"] or not body["coordinator_ready"]:

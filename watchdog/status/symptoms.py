@@ -63,9 +63,10 @@ def split_remedy(message: str) -> tuple[str, str]:
 
 
 def attributed(node: str, message: str) -> tuple[str, str]:
-    """Split a message of `node` into cause and remedy, and put its name for "here" or "this node".
+    """Split an alarm or warning of `node` into its cause and its remedy.
 
-    The result may be displayed on any node.
+    "here" and "this node" are replaced by the node's name, because other nodes display the text
+    too.
     """
     cause, remedy = split_remedy(message)
     named = re.sub(r"(?<= )here\b|(?<=^PostgreSQL)(?=:)", f" on {node}", cause)
@@ -192,7 +193,7 @@ def _no_quorum(body: StatusReply) -> Problem:
 
 
 def _recovery_advice(body: StatusReply) -> str:
-    """Return how to proceed without the nodes from which this node must recover its state."""
+    """Return advice for a node that cannot vote until it has heard from certain other nodes."""
     peer = body["two_node"]["peer"] if body["two_node"] else None
     row = next((row for row in body["nodes"] if row["name"] == peer), None)
     if row and not row["reachable"] and body["memory"] == "amnesiac":

@@ -5,13 +5,19 @@ from typing import Final
 from watchdog.status.reply import StatusReply
 
 VIP_ANSWERS: Final = "the VIP still answers"
-"""Part of the reason for waiting, while the unreachable peer seems to hold the VIPs."""
+"""The phrase with which a standby reports that its unreachable peer seems to hold the VIPs.
+
+Other code searches for this phrase in the standby's reason for not taking over.
+"""
 FIREWALL_HINT: Final = "firewall rules and routes between the nodes, and the daemon on {peer}"
 ISOLATED_HINT: Final = (
     "{peer} may be running: repair this node's network, and take over by hand (docs/two-node.md) "
     "only after verifying that {peer} is off"
 )
-"""Replaces the takeover command on a node that has no network or no gateway."""
+"""The advice for a standby that has lost its own network or its gateway.
+
+It is shown instead of the command for a manual takeover, because the peer may still be serving.
+"""
 
 
 def mode_in_effect(body: StatusReply) -> str:

@@ -4,10 +4,10 @@ docs/reference/http.md defines each path; in doubt the answer is no. The age of 
 subtracted from the lease, so `/leader` succeeds only while the lease is valid, even if the status
 arrived late.
 
-The second half answers Patroni's paths for the local PostgreSQL server
-(docs/postgresql-load-balancer.md). The primary is identified by the lease, never by what a server
-says about itself. A standby is judged by its last sample rather than by the problems in `status`,
-which wait for a grace period and are suppressed during a pause.
+The second half answers the paths of Patroni's REST API for the local PostgreSQL server
+(docs/postgresql-load-balancer.md). A node counts as the primary only while it has the lease,
+whatever its server reports. A standby is judged by the latest poll of its server. The problems in
+`status` would not do, because they appear only after a grace period, and not during a pause.
 """
 
 import re
@@ -139,9 +139,9 @@ _size: Final = re.compile(r"(\d{1,20}(?:\.\d*)?|\.\d+)([eE]\d\d?)? *([kMGT]?B)?"
 def primary(status: StatusReply, age_s: float, _query: Query) -> HealthAnswer:
     """Succeed if this node is the serving coordinator, unless PostgreSQL is known to be down.
 
-    A node serves only once a quorum has confirmed its primary. The check therefore passes even if
-    the last sample of the server is missing, or predates the promotion. Only during a pause can the
-    coordinator's server really be a standby.
+    A coordinator serves only after a quorum has confirmed its server as the primary. The check
+    therefore passes even if the latest poll of the server is missing, or still shows a standby. The
+    exception is `quorumdog pause`, during which the coordinator's server can really be a standby.
     """
     found, role = serving(status, age_s), _role(status)
     is_paused = any(work["kind"] == "pause" for work in status["planned_work"])
@@ -151,7 +151,11 @@ def primary(status: StatusReply, age_s: float, _query: Query) -> HealthAnswer:
 
 
 def replica(status: StatusReply, _age_s: float, query: Query, kind: str = "") -> HealthAnswer:
-    """Succeed if the local server follows the current primary, as a standby of `kind` if given."""
+    """Succeed if the local PostgreSQL server is a working standby of the current primary.
+
+    `kind` restricts this to "synchronous" or "asynchronous" standbys. The query may limit the
+    `lag`.
+    """
     me, server = status["local"], status["postgresql"]
     if server is None or server["role"] != postgresql.STANDBY:
         return HealthAnswer(False, _describe(status))
@@ -247,4 +251,4 @@ ROUTES: Final[Mapping[str, Check]] = {
     "/health": running,
     "/liveness": lambda status, age_s, _query: ready(status, age_s),
 }
-"""The paths that exist only with `[postgresql]`."""
+"""The check for each Patroni-compatible HTTP path. They are served only with `[postgresql]`."""

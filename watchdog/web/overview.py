@@ -310,7 +310,11 @@ def _quorum(base: StatusReply) -> str:
 
 
 def _vips(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[VipRow]:
-    """Yield each VIP and its holder. If the coordinator sent no status, use what `base` reports."""
+    """Yield each VIP with the node that holds it, according to the nodes' own status replies.
+
+    If the coordinator sent no reply, it counts as the holder if the status `base` shows it as
+    ready.
+    """
     routed = {one["address"] for one in base["external"]}
     for one in base["external"]:
         yield VipRow(one["address"], base["coordinator"] if one["arrived"] else None)

@@ -1,4 +1,8 @@
-"""Accepts the connections of the HTTP port and of HAProxy's agent check, until SIGTERM.
+"""The HTTP server for health checks, metrics and the status page, and HAProxy's agent check.
+
+docs/reference/http.md lists the paths. GET, HEAD and OPTIONS return the same status code, because
+load balancers may use any of them. `/` serves the web page to browsers. For other clients it is
+Patroni's check for the primary, or 404 without PostgreSQL.
 
 Connections are accepted one at a time, so that requests are answered even during a flood. Header
 sizes are limited, and `ConnectionLimiter` disconnects clients that are idle or do not read.
@@ -6,11 +10,6 @@ sizes are limited, and `ConnectionLimiter` disconnects clients that are idle or 
 The agent check has its own port, with the same limits, and answers with one line. Its input is
 ignored, but is read until HAProxy closes the connection: closing with unread data would reset the
 connection and discard the answer.
-
-Creates the HTTP response for each path (docs/reference/http.md, "Paths").
-
-GET, HEAD and OPTIONS return the same status code, because load balancers may use any of them. `/`
-serves the web page to browsers. Other clients get Patroni's check, or 404 without PostgreSQL.
 """
 
 import asyncio

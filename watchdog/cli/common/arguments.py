@@ -40,7 +40,7 @@ HINTS: Final = {
     "form": "it applies to the local node and takes no name",
     "run": "to select the local node: `--node {word}`",
 }
-"""What to suggest for a stray argument (`word`), by command."""
+"""Maps a command to the hint for an unexpected argument, which replaces `{word}`."""
 GROUP_HINTS: Final = {
     "service": "the name comes last: `quorumdog service restart NAME`",
     "node": "to list the members: `quorumdog status`",
@@ -104,7 +104,11 @@ def text(_: click.Context, __: click.Parameter, value: str) -> str:
 
 
 def node(word: str, rows: Iterable[Mapping[str, Any]]) -> str:
-    """Return the name of a node given by name (in any case) or by address; otherwise `word`."""
+    """Return the name of the node that the user means by `word`, which is a name or an address.
+
+    `rows` are the nodes of a status reply. Case is ignored. If no node or several nodes match,
+    `word` is returned unchanged.
+    """
     known = {row["name"]: (row["address"], f"{row['address']}:{row['port']}") for row in rows}
     if word in known:
         return word
@@ -204,7 +208,8 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # not generic in cli
 def read_moment(text: str, now: datetime | None = None) -> int:
     """Parse a past point in time into ms since 1970. Raises click.BadParameter.
 
-    If `now` has no time zone, `text` is read as local time, with the UTC offset of its own date.
+    If `now` has no time zone, `text` is read as local time. The UTC offset is the one that applied
+    on the given date, which may differ from today's because of daylight saving time.
     """
     text, now = text.strip(), now or datetime.now()  # noqa: DTZ005
     ago_ms = parse_duration_ms(text.removesuffix(" ago"))

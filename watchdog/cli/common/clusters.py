@@ -55,7 +55,10 @@ def read(file: Path) -> SalvagedConfig:
 
 
 def _line_by_line(text: str) -> dict[str, Any]:
-    """Parse each line that locates the daemon on its own, so that a damaged one hides no other."""
+    """Salvage the options that locate the daemon, such as `run_dir`, from invalid TOML.
+
+    Each line is parsed separately, so that a syntax error in one line does not affect the others.
+    """
     tables: dict[str, dict[str, Any]] = {}
     table = "cluster"  # its header may be the damaged line
     for line in text.splitlines():
@@ -90,9 +93,11 @@ class RunningDaemon(NamedTuple):
 
 
 def daemons(uids: Collection[int] = ()) -> list[RunningDaemon]:
-    """Return the daemons of root, the current user and `uids` whose run directory is visible here.
+    """Return the running daemons that belong to root, to the current user or to one of `uids`.
 
     Processes of other users are ignored, because anyone can imitate a daemon's command line.
+
+    A daemon in a container is included only if its run directory is shared with this process.
     """
     trusted = {0, os.geteuid(), *uids}
     found = []
@@ -133,10 +138,11 @@ def daemon_of(pid: int) -> RunningDaemon:
 
 
 def _read_memfd(link: Path) -> bytes:
-    """Read a descriptor of another process. Raises OSError, or ValueError if it is not a memfd.
+    """Read the memfd at `link` in /proc/PID/fd. Raises OSError, or ValueError for another file.
 
-    A fork of the daemon has its command line, but may have reused the number for its log. In a
-    container that is a pipe, and reading it would block forever and consume the log.
+    The type must be checked first. A forked child of the daemon has the same command line, but may
+    use that descriptor number for its log. In a container the log is a pipe, and reading it would
+    block forever and consume the log lines.
     """
     fd = os.open(link, os.O_PATH)  # pins the file without opening it
     try:
@@ -269,7 +275,8 @@ def known(directory: Path = DIRECTORY, others: Iterable[Path] = ()) -> Iterator[
 def siblings(target: Path) -> list[Path]:
     """Return the configuration files found in the sibling directories of `target`.
 
-    The name alone proves nothing there: /etc/tmpfiles.d/quorumdog.conf belongs to systemd.
+    Only files with a [cluster] table count, because unrelated files can have the same name:
+    /etc/tmpfiles.d/quorumdog.conf belongs to systemd.
     """
     files = (file for file in _files_below(target.parent) if file.parent != target)
     return [file for file in files if _table(read(file).tables, "cluster")]

@@ -15,9 +15,10 @@ from typing import Final
 
 LOCALE: Final = "C.UTF-8"
 OPEN_FILES_MIN: Final = 1024
-"""The soft limit of open files that the daemon raises a lower one to.
+"""If the soft limit of open files is lower than this, the daemon raises it to this value.
 
-Its main process has a socket for each of up to 256 VIPs. Hooks expect this usual limit, too.
+The main process has a socket for each of up to 256 VIPs. Hooks inherit the limit, and expect the
+usual value.
 """
 OPEN_FILES_BASE: Final = 60
 """The number of open files that a daemon without VIPs needs in order to start.
@@ -42,9 +43,10 @@ def restart_in_utf8() -> None:
 
 @contextmanager
 def sighup_deferred() -> Iterator[None]:
-    """Block SIGHUP, which would kill a starting daemon.
+    """Block SIGHUP, which would kill a starting daemon that has no handler for it yet.
 
-    A pending signal survives the exec of the daemon's main process, which then reloads.
+    The signal is not lost. It stays pending across the exec of the daemon's main process, which
+    then reloads the configuration.
     """
     before = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGHUP,))
     try:

@@ -1,7 +1,7 @@
 """Finds the local daemon's control socket and sends requests to it.
 
-The configuration is not validated: `status` must start quickly, and must work even if the file is
-damaged or missing. For the first reason, this module does not load click.
+The configuration is not validated, because `status` must work even if the file is damaged or
+missing. `status` must also start quickly, so this module does not load click.
 
 The file may have changed since the daemon read it, so a running daemon that was started with the
 file takes precedence over the file's contents. A socket that is known to belong to another cluster
@@ -55,6 +55,7 @@ def locate(
     given = _given(overrides)
     path = _configured_socket(Path(config), file, given)
     own = [one for one in daemons if _is_selected(one, config, node, given)]
+    # Several daemons may share one file. The socket path in a readable file then selects one.
     if chosen := own[0] if len(own) == 1 else _serving(None if file.problem else path, own):
         return SocketLocation(chosen.socket, chosen.key_file)
     if own and file.problem:
@@ -70,9 +71,10 @@ def locate(
 
 
 def _owners(config: str) -> list[int]:
-    """Return the UID that owns the file `config`, or else its directory, as a list; or [].
+    """Return a list with the UID that owns the configuration file `config`.
 
-    A daemon that runs as this user is trusted, like those of root.
+    A daemon of this user is trusted, like a daemon of root. If the file is inaccessible, the owner
+    of its directory is used. If that fails too, the list is empty.
     """
     for path in (Path(config), Path(config).parent):
         with contextlib.suppress(OSError):
@@ -91,7 +93,10 @@ def _given(overrides: Mapping[str, str]) -> dict[str, str]:
 
 
 def _configured_socket(config: Path, file: SalvagedConfig, given: Mapping[str, str]) -> Path | None:
-    """Return the control socket path from the overrides `given` or else `file`; None if unknown."""
+    """Return the control socket path that the configuration implies; None if it is unknown.
+
+    `given` has the options from --set and the environment, which take precedence over `file`.
+    """
     run_dir = given.get("run_dir") or file.option("cluster", "run_dir")
     port = given.get("port") or file.option("cluster", "port")
     if not file.problem:
@@ -233,7 +238,7 @@ class DaemonSocket(NamedTuple):
     def require_node(self) -> None:
         """Exit if --node was given and the daemon has another node name.
 
-        `status` makes the same test, so a command that calls it need not call this.
+        The method `status` makes the same test, so its callers need not call this method too.
         """
         if self.node is not None:
             self.raw_status()

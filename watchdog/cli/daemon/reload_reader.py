@@ -87,7 +87,11 @@ def _file_changes(running: Mapping[str, Any], plan: Mapping[str, Any]) -> Iterat
 
 
 def _refusal(error: ConfigError) -> dict[str, Any]:
-    """Describe a failed reload. The text for `status` omits errors, which may quote passwords."""
+    """Return the report of a reload that has failed with `error`.
+
+    Messages about an invalid file may quote passwords. `status` therefore shows `public_faults`
+    instead, which gives only the location of the first error.
+    """
     report = {"code": error.exit_code, "faults": _lines(error.errors)}
     if error.exit_code == EXIT_INVALID:
         first = error.errors[0].where
@@ -139,7 +143,10 @@ def _next(running: Mapping[str, Any], checked: ConfigReport) -> reloading.Reload
 def _broken_checks(
     running: Mapping[str, Any], wanted: Mapping[str, Any], config: Config
 ) -> Iterator[OptionProblem]:
-    """Find new or changed checks whose program cannot start. Unchanged ones block no reload."""
+    """Yield an error for each new or changed health check whose program cannot be started.
+
+    Unchanged checks are skipped, so that a check that was already broken does not prevent a reload.
+    """
     old, new = ((plan["lifecheck"] or {}).get("checks", []) for plan in (running, wanted))
     why = "a check that cannot work could move the VIPs"
     account, _ = account_for(USER)

@@ -36,8 +36,10 @@ REMEDY: Final = "run `quorumdog check` for the details, and correct it"
 def inspect_files(running: Mapping[str, Any]) -> dict[str, Any]:
     """Check whether the daemon could restart with the configuration and key files now on disk.
 
-    `running` is its current configuration. The result has the errors (`findings`), the metadata of
-    the files before reading (`stamps`), and `depends_on_host` if a fix may need no edit of them.
+    `running` is the configuration in effect. In the result, `findings` has the errors. `stamps` has
+    the metadata that the files had before they were read, for detecting later edits.
+    `depends_on_host` is true if the configuration is valid but unusable on this machine; such an
+    error can disappear without any edit.
     """
     source = running["source"]
     stamps = stamps_of([source["file"]])
@@ -100,7 +102,10 @@ def _host_errors(loaded: LoadedConfig, running: Mapping[str, Any]) -> list[Confi
 
 
 def _key(option: str, cluster_id: str) -> tuple[str, int]:
-    """Check the `authkey_file` named by `option`. Return (error or "", key ID or 0 if unknown)."""
+    """Validate the cluster's key file; `option` is the configured value of `authkey_file`.
+
+    Return an error message ("" if there is none) and the numeric ID of the key (0 if unknown).
+    """
     if option.startswith(files.CREDENTIAL) and os.environ.get(files.CREDENTIALS_ENV):
         return "", 0  # systemd copied it at the start, and does not reveal the original
     file = files.key_file(option, os.environ)

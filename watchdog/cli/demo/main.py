@@ -41,7 +41,10 @@ def choose(usual: str | None = None) -> str:
 
 
 def is_usable(folder: str, *, is_shared: bool) -> bool:
-    """Return whether hooks and sockets work below `folder`; if `is_shared`, for other users too."""
+    """Return whether the demo can put its hooks and sockets into a directory below `folder`.
+
+    `is_shared` means that the nodes run as another user, who must be able to enter it too.
+    """
     real = Path(folder).resolve()
     try:
         ancestors = [parent.stat() for parent in (real, *real.parents)]

@@ -159,7 +159,10 @@ class AddressChange(NamedTuple):
 
 
 def listen(receive_buffer: int = RECEIVE_BUFFER) -> socket.socket:
-    """Open a netlink socket for the address events of all namespaces that have an ID here."""
+    """Open a netlink socket that reports address changes, also in other network namespaces.
+
+    It covers each namespace that has been given an ID (`ip netns set`) in the current one.
+    """
     kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
     kernel.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, receive_buffer)
     kernel.setsockopt(_SOL_NETLINK, _LISTEN_ALL_NSID, 1)

@@ -1,25 +1,18 @@
-"""Sets up the demo's cluster, with or without root privileges, and injects a sequence of faults.
+"""Runs a cluster of real daemons on this machine, and injects the demo's sequence of faults.
 
-Each fault is written to the journal before it is injected. The cluster must be healthy again before
-the next one, so each outage has a single cause. Every wait has a timeout; if it expires, the demo
-stops and reports a problem.
+The system tests and benchmarks use the same cluster. Each daemon runs in its own session, so that
+Ctrl-C reaches only the demo, which then stops the daemons cleanly. The status that they report is
+used only for waiting, never for measurements.
 
-As root, the demo has network namespaces, a real VIP and a client that probes the VIP.
+Each fault is recorded in the journal, the file of observations from which the results are computed.
+The cluster must be healthy again before the next fault, so each outage has a single cause. Every
+wait has a timeout; if it expires, the demo stops and reports a problem.
 
-Without root, the nodes use loopback addresses and there is no real VIP. A node counts as the VIP
-holder between its `escalation` hook and its `de_escalation` hook, which record their runs.
-Partitioning a node requires a private network namespace. If the kernel does not allow unprivileged
-namespaces, the demo reports that it skips the partition.
+As root, each node has its own network namespace, there is a real VIP, and a client probes it.
 
-Runs a cluster of real daemons on this machine, for the demo, system tests and benchmarks.
-
-On a virtual network, each node has its own network namespace. Otherwise the nodes use 127.0.0.1,
-127.0.0.2 and so on. The status that the nodes report is used only for waiting, never for
-measurements.
-
-A node consists of the daemon's main (guardian) process and its children. The node process is the
-child that runs `watchdog.shell`. Each node has its own session, so that Ctrl-C reaches only the
-demo, which then stops the nodes cleanly.
+Without root, the nodes use 127.0.0.1, 127.0.0.2 and so on, and there is no real VIP. A node counts
+as the VIP holder between the runs of its `escalation` and `de_escalation` hooks. The network
+partition needs a private namespace, and is skipped if the kernel allows no unprivileged ones.
 """
 
 import json
@@ -588,7 +581,11 @@ table inet quorumdog {
 
 
 def enclosure() -> tuple[list[str], str]:
-    """Return (command prefix for a private network namespace, ""), or ([], error) on failure."""
+    """Find out how to run a command in a private network namespace, even without root.
+
+    Return the words to put before the command, and "". If it is impossible, return [] and the
+    reason.
+    """
     missing = [package for tool, package in TOOLS.items() if shutil.which(tool) is None]
     if missing:
         return [], f"it needs more packages (sudo apt install {' '.join(missing)})"

@@ -88,7 +88,8 @@ def _end(observations: Sequence[Observation]) -> int:
 def _service(observations: Sequence[Observation]) -> Iterator[tuple[int, int, str]]:
     """Yield (start, end, node) for each interval in which the service was available.
 
-    With a client, each reply is an interval of zero length; otherwise hook runs delimit them.
+    If a client probed the VIP, each reply counts as an interval of zero length. Otherwise an
+    interval lasts from when a node became the holder until it released the service.
     """
     if any(one["kind"] == "asked" for one in observations):
         for one in observations:

@@ -1,4 +1,4 @@
-"""`quorumdog status` and `wait`: report the state of the cluster, or block until it has one.
+"""`quorumdog status` reports the cluster's state; `quorumdog wait` blocks until a given state.
 
 Only the options of `status` are here. Its text is in `status_text`, so that the entry point can run
 the common forms without loading click. `wait` keeps waiting across restarts of the daemon.
@@ -185,7 +185,8 @@ def _subscribe(
 ) -> Subscription:
     """Subscribe to the daemon. Exit with code 3 if that keeps failing until the deadline.
 
-    A refusal is final, unless the daemon `has_answered` before: then it is probably stopping.
+    If the daemon refuses the subscription, the command exits at once. With `has_answered`, it
+    retries instead: a daemon that accepted an earlier subscription is probably just stopping.
     """
     is_silent = not sys.stderr.isatty()
     while True:
@@ -217,7 +218,10 @@ def _worst_problem(where: DaemonOptions) -> str:
 
 
 def _missing_address(where: DaemonOptions) -> str:
-    """Return a clause about an external address that has not arrived, or ""."""
+    """Return text for the timeout message if the coordinator still lacks an external address.
+
+    Such an address is moved by a provider, for example a cloud API. Return "" if none is missing.
+    """
     body = find(**where).try_status()
     found = health.problems(body) if body else []
     absent = (one for one in found if one["code"] == FailoverCode.EXTERNAL_ABSENT)

@@ -25,7 +25,10 @@ SPARE: Final = ("TIMELINE", "ADDRESS", "LAG", "SERVICES", "CHECKS", "POSTGRESQL"
 
 
 def node_table(body: StatusReply, width: int) -> list[str]:
-    """Return the lines of the table. Services are counted if their names do not fit `width`."""
+    """Return the lines of the node table, at most `width` characters wide.
+
+    If it is too wide, the service names are replaced by counts, and then columns are omitted.
+    """
     lines = _lines(body, width, is_compact=False)
     if any(len(line) > width for line in lines):
         lines = _lines(body, width, is_compact=True)

@@ -1,7 +1,8 @@
-"""The text of `quorumdog status`.
+"""Formats a status reply as the text that `quorumdog status` prints.
 
-It judges nothing: the problems and the exit code come from `watchdog.status.health`. Scripts match
-the first line and the `failover:` line. What few clusters need is imported late, for a quick start.
+The problems and the exit code are decided in `watchdog.status.health`. Users' scripts match the
+first line and the `failover:` line, so keep their format. Rarely needed modules are imported inside
+functions, so that the command starts quickly.
 """
 
 import json
@@ -32,7 +33,7 @@ from watchdog.status.reply import CheckStatus, FailoverProblem, MoveStatus, Stat
 
 WIDTH: Final = 100
 LISTED_MAX: Final = 2
-"""More VIPs or probed services than this are counted, not listed."""
+"""The most VIPs or services that one line lists by name; above this, it prints their number."""
 LOADING: Final = "LOADING"
 COLOURS: Final = {
     "OUTAGE:": "1;31",
@@ -113,7 +114,11 @@ def _headline(body: StatusReply) -> str:
 def _verdict(
     body: StatusReply, problems: Sequence[FailoverProblem], shown: Sequence[FailoverProblem]
 ) -> Iterator[str]:
-    """Yield the `failover:` line, then the problems that are neither in it nor already `shown`."""
+    """Yield the line that says whether a failover would work, followed by the other problems.
+
+    No problem is printed twice: the one that this line quotes is skipped, and so are those in
+    `shown`, which the caller has printed already.
+    """
     rest = [one for one in problems if one not in shown]
     if body["planned_work"]:  # the line about a drain says more, including how to cancel it
         rest = [one for one in rest if one["code"] != FailoverCode.DRAINED]
@@ -133,7 +138,7 @@ def _verdict(
 
 
 def _problems(problems: Sequence[FailoverProblem]) -> Iterator[str]:
-    """Yield each problem and its remedy. If consecutive ones have the same, it is printed once."""
+    """Yield a line for each problem and its remedy. Adjacent problems share an identical remedy."""
     for one, following in zip(problems, [*problems[1:], None], strict=False):
         label = "OUTAGE" if one["severity"] == Severity.OUTAGE else one["severity"]
         yield f"{label}: {one['text']}"
@@ -147,9 +152,9 @@ def _remedy(problem: FailoverProblem) -> Iterator[str]:
 
 
 def _vips(body: StatusReply, *, has_outage: bool) -> Iterator[str]:
-    """Yield lines that say which node has the VIPs, and what is known to answer there.
+    """Yield lines that say which node has the VIPs, and which services answer at them.
 
-    VIPs for which both are the same share a line, so there is normally only one.
+    VIPs with the same holder and the same services share a line, so there is normally one line.
     """
     yield from _externals(body)
     routed = {one["address"] for one in body["external"]}
@@ -193,7 +198,7 @@ def _place(vip: VipStatus, body: StatusReply) -> str:
 def _reached(vip: VipStatus) -> set[str]:
     """Return the services and ports that answer at `vip`, according to the other nodes' probes.
 
-    One that any node has failed to reach is left out.
+    A service or port is left out if any node has failed to reach it.
     """
     failed = {probe["target"] for probe in vip["probes"] if probe["ok"] is False}
     return {probe["target"] for probe in vip["probes"] if probe["ok"]} - failed
@@ -285,7 +290,7 @@ def _history(body: StatusReply, now: datetime) -> Iterator[str]:
 
 
 def _cause(move: MoveStatus) -> str:
-    """Return a clause about the reason for a move. `why` and --verbose have the details."""
+    """Return the end of the `last move:` line, such as ", because a was drained"."""
     code, text, former = move["reason_code"], move["reason"], move["from"]
     if code is ReasonCode.SWITCHOVER:
         if text == DRILL_REASON:

@@ -1,4 +1,7 @@
-"""`quorumdog drill`: has the local daemon run a drill, and prints its progress and result."""
+"""`quorumdog drill`: proves that the standbys can serve, by switching over to each and back.
+
+The local daemon runs the drill. This command starts it, and prints its progress and result.
+"""
 
 import contextlib
 import json
@@ -190,6 +193,7 @@ def _follow(
             for line in [] if is_quiet else report["progress"][printed:]:
                 click.echo(printable(line))
             printed = len(report["progress"])
+            # The first signal cancels the drill. A second one also stops waiting for the move back.
             if signals[1:] and report["result"] == DrillResult.RUNNING:
                 advice = "`quorumdog status` shows the result"
                 fail(REFUSED_CODE, "the daemon moves the service back in the background", advice)

@@ -47,7 +47,11 @@ PID_SIZE_MAX: Final = 32
 
 
 def startup_key(data_dir: str) -> bytes | None:
-    """Return the start-up key of the daemon that uses `data_dir`; None if it is unavailable."""
+    """Return the cluster key that the running daemon read from `authkey_file` when it started.
+
+    The daemon is identified by its `data_dir`. Return None if it is not running, or if this user
+    cannot read the key from it.
+    """
     if not directories.is_running(data_dir):
         return None
     lock = Path(data_dir, directories.GUARDIAN_LOCK)
@@ -65,7 +69,10 @@ def startup_key(data_dir: str) -> bytes | None:
 
 
 def _is_trusted(process: Path) -> bool:
-    """Return whether root or this user runs `process`, whose PID is from an untrusted lock file."""
+    """Return whether `process`, a directory in /proc, belongs to root or to the current user.
+
+    Its PID was read from a lock file, which another user could have forged.
+    """
     lines = (process / "status").read_bytes().splitlines()
     uids = {int(uid) for line in lines if line.startswith(b"Uid:") for uid in line.split()[1:]}
     return bool(uids) and uids <= {0, os.geteuid()}
@@ -156,7 +163,10 @@ def _backup_path(target: Path) -> Path:
 
 
 def _is_foreign(secret: bytes, keys: LocalKeys, loaded: LoadedConfig) -> bool:
-    """Return whether `secret` is unrelated to this node's keys, so it may be another cluster's."""
+    """Return whether `secret`, found in the key file, is unrelated to the key that this node uses.
+
+    Such a key may belong to another cluster, so it is backed up before the file is overwritten.
+    """
     try:
         return keys_from(secret, loaded.config).used != keys.used
     except (OSError, keyring.KeyringError, keyring.RetiredKeyError):

@@ -241,7 +241,11 @@ def _schedule(daemon: DaemonSocket, to: str | None, at_ms: int, reason: str) -> 
 
 
 def wait_until_settled(daemon: DaemonSocket, body: StatusReply, to: str | None) -> StatusReply:
-    """Wait for a target that is still starting or rejoining, and return the latest status."""
+    """Give the switchover target `to` time to finish starting or rejoining the cluster.
+
+    Return the latest status. The wait lasts up to SETTLE_S, and ends early if the target is ready
+    or has a problem that waiting cannot solve. With `to` None, the best other node is the target.
+    """
     leader = body["coordinator"]
     for count in range(int(SETTLE_S / SETTLE_POLL_S)):
         target, found = health.switchover(body, to)
@@ -377,7 +381,10 @@ def _quorum_warnings(status: StatusReply, name: str) -> Iterator[str]:
 def _switchover_warnings(
     status: StatusReply, name: str, fields: dict[str, object]
 ) -> Iterator[str]:
-    """Warn of a switchover to `name` that is due during the drain requested by `fields`."""
+    """Warn if a switchover to node `name` is scheduled for a time at which it will be drained.
+
+    `fields` is the drain request, which contains the duration.
+    """
     for row in status["planned_work"]:
         for_ms = fields.get("for_ms")
         is_later = isinstance(for_ms, int) and (row["left_s"] or 0) * 1000 > for_ms

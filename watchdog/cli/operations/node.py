@@ -39,7 +39,10 @@ Body = Mapping[str, Any]
 
 
 class MemberOperation:
-    """Adds, removes or replaces nodes as requested in `fields`. `status` is the state before."""
+    """One change of the cluster's membership, which can be previewed or executed.
+
+    `fields` is the request for the daemon, and `status` is the cluster's status before the change.
+    """
 
     def __init__(
         self, daemon: DaemonSocket, status: StatusReply, fields: dict[str, Any], timeout_s: float
@@ -105,7 +108,10 @@ class MemberOperation:
         return True
 
     def _wait_for_upgrades(self, old: list[str]) -> None:
-        """Wait until the nodes in `old` are upgraded, and those that stay members have rejoined."""
+        """Wait until the nodes in `old`, whose version cannot change members, have been upgraded.
+
+        Those that remain members must also have rejoined the cluster. Exit on timeout.
+        """
         staying = set(old) - self._leaving().keys()
 
         def awaited(status: StatusReply) -> list[str]:
@@ -158,10 +164,10 @@ class MemberOperation:
         )
 
     def _warn_of_unknown_names(self) -> None:
-        """Report names to remove that are not members.
+        """Warn about each node that the operator asked to remove, but that is not a member.
 
         The cluster keeps no list of former members, so a misspelled name looks like a repeated
-        removal. That must succeed, so this is only a warning.
+        command. Repeating a removal must succeed, so this is not an error.
         """
         members = [entry["name"] for entry in _membership(self._before)["seats"]]
         for name in self._fields.get("remove", ()):

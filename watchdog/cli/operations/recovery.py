@@ -1,4 +1,4 @@
-"""The commands that accept a risk to recover from a disaster: `form`, `takeover` and `rejoin`.
+"""The commands for disaster recovery: `form`, `takeover`, `rejoin` and `accept`.
 
 `form` lets a cluster operate without missing or permanently lost nodes. An operator must decide
 this, because software cannot distinguish a dead machine from a partitioned one. If both sides of a
@@ -7,10 +7,9 @@ partition continue, both hold the VIPs.
 `takeover` makes this node's PostgreSQL server the primary although commits may be lost. `rejoin`
 gives up this node's restored PostgreSQL data.
 
-`quorumdog accept`: adopt the configured member list at the daemon's next start.
-
-The command only stores an approval of this exact change in `data_dir`. An ordinary restart of the
-service then has the effect of `run --accept-membership`.
+`accept` makes the daemon adopt the configured member list at its next start. It only stores an
+approval of this exact change in `data_dir`. An ordinary restart of the service then has the effect
+of `run --accept-membership`.
 """
 
 import os
@@ -147,7 +146,10 @@ def takeover_command(*, accept_loss: bool, **where: Unpack[DaemonOptions]) -> No
 
 
 def choose_data(verb: str, where: DaemonOptions, *, accept_loss: bool) -> None:
-    """Send a command that loses data, and print the loss. Exit with 1 if it was only a preview."""
+    """Send `takeover` or `rejoin` to the daemon, and print which PostgreSQL data would be lost.
+
+    Without `accept_loss`, the daemon changes nothing, and this command exits with 1.
+    """
     daemon = find(**where)
     daemon.require_node()
     answer = daemon.ask(verb, {"accept_loss": accept_loss}, timeout_s=REPLY_TIMEOUT_S)

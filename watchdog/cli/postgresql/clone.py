@@ -1,4 +1,8 @@
-"""`quorumdog postgresql clone`: its options, plan, confirmation and progress."""
+"""`quorumdog postgresql clone`: makes the local server a standby by copying the primary.
+
+This module parses the options, asks for confirmation and prints the progress. `new_standby` does
+the copying.
+"""
 
 import os
 import re
@@ -191,7 +195,7 @@ def _request(server: ServerNode, login: dict[str, str]) -> CloneRequest:
 
 
 class CopyMeter:
-    """Describes the progress of a copy."""
+    """Formats the progress of copying the primary: bytes copied, transfer rate and time left."""
 
     def __init__(self) -> None:
         self._samples: deque[tuple[float, int]] = deque()
@@ -227,8 +231,9 @@ class _Run:
     ) -> None:
         """Check the request, print the plan, ask for confirmation, and clone the primary.
 
-        The lock is released while the operator is asked, because the daemon may need it meanwhile.
-        The checks are therefore repeated after the answer.
+        The lock that keeps others from working on the data directory is released during the prompt,
+        because the daemon may need it meanwhile. The checks are therefore repeated after the
+        answer.
         """
         status, name = self._server.status, request.node
         if status and status["coordinator"] == name:

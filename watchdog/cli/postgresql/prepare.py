@@ -143,9 +143,10 @@ def _require_standby(data: Path, choices: Choices) -> None:
 
 
 def _require_first_primary(local: ServerNode) -> None:
-    """Raise AdminError if the cluster is to start with the database of another node.
+    """Raise AdminError if `first_primary` in [postgresql] names another node than this one.
 
-    A local database that already belongs to the cluster is accepted: the primary may have moved.
+    That option says whose database a new cluster starts with. It is ignored if the local database
+    already belongs to the cluster, because the primary may have moved here since.
     """
     first = local.postgresql.first_primary
     if first in (None, local.name) or markers.read_prepared_mark(local.data, first):
@@ -287,8 +288,9 @@ class PrepareRun:
     def _check_command_line(self, steps: Preparation, *, restarts: bool) -> None:
         """Raise AdminError if the server's command line overrides a setting that must change.
 
-        Patroni passes settings that way. They can be dropped only if this command restarts the
-        server itself, and not through a systemd unit.
+        Patroni passes settings on the command line. That is no error if this command will restart
+        the server directly, because it then omits those options. A systemd unit would pass them
+        again.
         """
         for name in steps.settings if self._unit or not restarts else ():
             if preparing.without_options(self._instance, [name]) != self._instance:
@@ -353,8 +355,9 @@ class PrepareRun:
     def _paused(self) -> Iterator[None]:
         """Pause failover during a restart of the server, if this node is the coordinator.
 
-        In a pause, the daemon lifts the lock that keeps others from starting the server. If it
-        misses the pause, it fails over as usual. An operator's own pause is left as it is.
+        The daemon normally prevents other programs from starting the server, but allows it during a
+        pause. If the pause does not take effect in time, the restart causes an ordinary failover. A
+        pause that an operator has already begun is neither replaced nor cancelled.
         """
         with as_root():
             work = self._daemon.status()["planned_work"] if self._leads else None

@@ -1,4 +1,4 @@
-"""What the `quorumdog postgresql` commands share: options, the local node, consent and errors."""
+"""Options, configuration loading, prompts and error handling for `quorumdog postgresql`."""
 
 import json
 import os
@@ -46,7 +46,10 @@ class ServerNode(NamedTuple):
     plan: Plan
     postgresql: PostgresqlPlan
     servers: dict[str, str]
-    """The address of each member that is not a witness. A stored list overrides the file."""
+    """The address of each member that runs PostgreSQL (all but the witnesses), by node name.
+
+    If `quorumdog node` has stored a member list, it is used instead of the configuration file.
+    """
     status: StatusReply | None
     """The status of the local daemon; None if it is not running."""
 
@@ -106,7 +109,7 @@ def keeper_record(local: ServerNode) -> KeeperRecord:
 
 
 def replication_password(local: ServerNode) -> str:
-    """Read `password_file`. Raises AdminError."""
+    """Return the replication password from `password_file` in [postgresql]. Raises AdminError."""
     if (file := local.postgresql.password_file) is None:
         raise AdminError(
             "[postgresql] has no password_file\n"

@@ -1,8 +1,8 @@
-"""`quorumdog check` without a subcommand: finds configuration errors or failover times.
+"""`quorumdog check`: lists the errors in a configuration, or else how long a failover takes.
 
-The errors come from the preflight that `run` uses too; this module adds advice. Files that this
-user cannot read are listed as not checked. Notices need no change, so --strict ignores them. Exit
-codes: 0 ok, 1 warnings with --strict, 2 errors, 3 the file cannot be read.
+The errors come from preflight.py, which `quorumdog run` uses too; this module adds warnings. Files
+that this user cannot read are listed as not checked. Notices are only informational, so --strict
+ignores them. Exit codes: 0 ok, 1 warnings with --strict, 2 errors, 3 the file cannot be read.
 
 The result is printed as text or JSON. The JSON field names are a public interface, and every result
 has all top-level fields.
@@ -252,9 +252,10 @@ def _measured(report: ConfigReport) -> None:
 
 
 def _providers(report: ConfigReport) -> None:
-    """Test the provider of each external address with the query that a standby makes.
+    """Test the program (provider) that moves each external address, such as a cloud floating IP.
 
-    `quorumdog run` skips this, so that the daemon also starts during an outage of the API.
+    The provider is only asked where the address is, so nothing moves. `quorumdog run` skips this
+    test, so that the daemon also starts during an outage of the provider's API.
     """
     if not report.config.external or not report.may_lead_here or report.name is None:
         return

@@ -89,7 +89,11 @@ KINDS: Final = {stat.S_IFDIR: "a directory", stat.S_IFIFO: "a fifo", stat.S_IFSO
 
 
 def directory_problem(option: str, directory: str, *, must_write: bool) -> OptionProblem | None:
-    """Report if `directory` is a file or below one, or (with `must_write`) mounted read-only."""
+    """Return a problem if `directory` cannot be used as the daemon's data or run directory.
+
+    That is the case if it, or one of its parents, exists but is not a directory. With `must_write`,
+    a read-only file system is a problem too.
+    """
     path = Path(directory)
     existing = next(place for place in (path, *path.parents) if os.access(place, os.F_OK))
     if not existing.is_dir():
@@ -125,7 +129,11 @@ def state_problem(data_dir: str, account: Account | None) -> OptionProblem | Non
 
 
 def ledger_problem(node: NodePlan) -> OptionProblem | None:
-    """Report if the daemon, run as this user, would reject the file that stores its last epoch."""
+    """Return a problem if a daemon run by the current user would reject its ledger file.
+
+    The ledger stores the last epoch: the number of the last period in which this node held the
+    VIPs.
+    """
     try:
         ledger.LedgerFile(node.data_dir, node.cluster_id, node.name).verify()
     except ledger.LedgerError as error:

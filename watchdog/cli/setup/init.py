@@ -50,7 +50,10 @@ ROOT: Final = Path("/")
 SECRET_NAME: Final = "replication-password"  # noqa: S105 a file name
 PORT: Final = "5432"
 LAYOUTS: Final = ("var/lib/pgsql/*/data", "var/lib/pgsql/data", "usr/local/pgsql/data")
-"""The data directories of PGDG's RPMs, of RHEL's, and of a source build. They may be empty."""
+"""Glob patterns for the usual PostgreSQL data directories outside Debian.
+
+They cover the RPMs from postgresql.org, RHEL's RPMs, and a build from source.
+"""
 UNITS: Final = {"": 8192, "B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
 """The units of `shared_buffers`; a bare number counts blocks."""
 OVERHEAD: Final = 1.1
@@ -73,7 +76,11 @@ class LocalServer(NamedTuple):
 
 
 def choose_server(named: str | None) -> LocalServer:
-    """Return the server in the directory `named`, the only local one, or the operator's choice."""
+    """Return the local PostgreSQL server that the new cluster will manage, or exit.
+
+    `named` is the data directory given with --pgdata. Without it, this machine is searched, and the
+    operator is asked to choose if there are several servers.
+    """
     try:
         places = [Path(os.path.abspath(named))] if named else _directories()  # noqa: PTH100
         found = [*map(_inspect, places)]
@@ -141,8 +148,8 @@ def _ask(servers: list[LocalServer]) -> LocalServer:
 def postgresql_tables(server: LocalServer, node: str, secret: Path, config: Config) -> str:
     """Return the text of the `[postgresql]` table for `server`.
 
-    A `[timing]` table follows if the timing of `config` leaves a killed server too little time to
-    free its shared memory.
+    A killed server needs time to free its shared memory before another node may take over. If the
+    timing in `config` allows too little, a `[timing]` table with a longer deadline is appended.
     """
     lines = ["", "[postgresql]", f"data = {json.dumps(str(server.data), ensure_ascii=False)}"]
     lines.append(f'password_file = "{secret}"  # not needed on a witness')
@@ -513,8 +520,9 @@ def _directory(directory: str | None, name: str | None) -> Path:
 def _other_clusters(target: Path) -> list[clusters.LocalCluster]:
     """Return the local clusters whose ports and directories the new one must avoid.
 
-    quorumdog.service may write only to the default directories, so its cluster cannot avoid them.
-    Another file that names them is usually a backup, and matters only if a daemon runs with it.
+    A cluster in /etc/quorumdog must use the default data and run directories, because
+    quorumdog.service cannot write elsewhere. Another configuration file with those directories is
+    then assumed to be a backup, and is ignored. If a daemon runs with that file, the command exits.
     """
     others = []
     for other in clusters.known(clusters.DIRECTORY, clusters.siblings(target)):

@@ -1,12 +1,11 @@
-"""The preflight that `check`, `run` and `reload` share: everything that prevents a start.
+"""Finds everything that would keep the daemon from starting, for `check`, `run` and `reload`.
 
 A new reason to refuse a start belongs here, so that `check` reports it before a restart would. The
 daemon's processes repeat some tests when they open a file or a port, which may change in between.
 
-Finds ports, directories and VIPs of this node that something else on this machine uses.
-
-Other clusters are found by their configuration files. The tests for running programs are meaningful
-only while this node's own daemon is stopped (`is_active`).
+This includes ports, directories and VIPs that something else on this machine uses. Other clusters
+are found by their configuration files. Ports and locks can be tested only while this node's own
+daemon is stopped, because it holds them itself.
 """
 
 import errno
@@ -172,11 +171,11 @@ class ConfigReport:
     is_reload: bool = False
     """Whether this validates a reload, for which a changed node list is not an error."""
     is_start: bool = False
-    """Whether this process is about to become the daemon, so that its privileges count."""
+    """True for `quorumdog run`, whose process becomes the daemon and has its privileges."""
     errors: list[ConfigDiagnostic] = field(default_factory=list)
     warnings: list[ConfigDiagnostic] = field(default_factory=list)
     notices: list[ConfigDiagnostic] = field(default_factory=list)
-    """Facts that `check` prints, but that need no change."""
+    """Informational messages that `quorumdog check` prints; they require no action."""
     unread: list[str] = field(default_factory=list)
     """What could not be checked, and why."""
     exit_code: int = EXIT_INVALID
@@ -184,7 +183,7 @@ class ConfigReport:
     plan: dict[str, Any] | None = None
     """The settings to start with, including the stored members; None if they are unknown."""
     membership_warning: str | None = None
-    """Set if the stored members differ from the configured ones, and take precedence."""
+    """A warning if the stored member list differs from the configured one, and is used instead."""
 
     @property
     def has_daemon_privileges(self) -> bool:

@@ -34,7 +34,11 @@ def keys_of(config: Config) -> LocalKeys:
 
 
 def keys_from(secret: bytes, config: Config) -> LocalKeys:
-    """Return the start-up key `secret` with the key now in use. Raises the errors of `keys_of`."""
+    """Determine the active key, given the key `secret` from `authkey_file`.
+
+    The two differ if the key ring in `data_dir` records a later rotation. Raises OSError,
+    KeyringError or RetiredKeyError.
+    """
     cluster = config.cluster
     try:
         data = private_file.read(Path(cluster.data_dir, keyring.FILE_NAME), keyring.SIZE_MAX)

@@ -73,9 +73,15 @@ SHARED: Final = (
 )  # fmt: skip
 """The systemd unit properties that also restrict the programs that the service starts."""
 WRITABLE_DIRECTORIES: Final = {"RuntimeDirectory": "/run", "StateDirectory": "/var/lib"}
-"""Maps the unit's directory properties to their base paths; a tested hook may write there."""
+"""The parent directories of systemd's RuntimeDirectory= and StateDirectory=.
+
+The daemon may write to the directories that these properties name, so a hook under test may too.
+"""
 EMPTY_MEANS_NONE: Final = ("CapabilityBoundingSet",)
-"""Properties whose empty value means "none"; for the others it means "not set"."""
+"""The systemd properties that must be copied even if they are empty.
+
+An empty CapabilityBoundingSet= drops all capabilities. Any other empty property is just unset.
+"""
 
 
 OUTPUTS: Final = {1: "Output", 2: "Error"}

@@ -1,10 +1,11 @@
-"""`quorumdog check test NAME`: run the probes of one check once, in this process.
+"""The subcommands of `quorumdog check` that act on one health check: `test`, `set` and `reset`.
 
-To get the same result as the daemon, root first switches to the daemon's user and keeps only the
-raw sockets for `ping`. Commands with a `user` run before that, in the sandbox of the daemon's unit
-unless they opt out. No restart action runs, and the daemon is not contacted.
+`test` runs the check's probes once, in this process. It does not contact the daemon, and runs no
+restart action. To get the same result as the daemon, root first switches to the daemon's user, and
+keeps only the raw sockets for `ping`. Command probes with their own `user` run before that switch,
+in the sandbox of the daemon's systemd unit unless they have `sandbox = false`.
 
-`quorumdog check set` and `check reset`: override or restore the settings of a running check.
+`set` and `reset` ask the daemon to override or restore the settings of a running check.
 """
 
 import asyncio
@@ -117,7 +118,7 @@ def _enter_sandbox(plan: CheckPlan, file: str, settings: Sequence[str], user: st
 
 
 def _run_delegated(plan: CheckPlan) -> dict[int, ProbeOutcome]:
-    """Run the commands that have a `user`, and return their outcomes by the probe's index."""
+    """Run the command probes that have a `user` option; return the outcomes by probe index."""
     probes: dict[int, tuple[Probe, int]] = {}
     for index, probe in enumerate(plan.probes):
         if probe.is_delegated:

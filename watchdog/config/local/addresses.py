@@ -120,8 +120,8 @@ def is_behind_nat(
 ) -> bool:
     """Return whether this machine appears to be behind 1:1 NAT.
 
-    That is assumed if none of its addresses (`machine`) is a node's, but `listen` is set to one of
-    them or to a wildcard.
+    NAT is assumed if no configured node has one of the local addresses (`machine`), and the option
+    `listen` is set to a local address or a wildcard.
     """
     if listen is None or any(is_local(node.address, machine) for node in nodes.values()):
         return False
@@ -143,7 +143,11 @@ def find_node(
     machine: frozenset[str],
     listen: str | None = None,
 ) -> tuple[str | None, OptionProblem | None]:
-    """Find this node by name (`wanted`) or address; return (name, any warning) or (None, error)."""
+    """Determine which of the configured `nodes` this machine is.
+
+    `wanted` is the name given with --node. Without it, the node is found by the local addresses in
+    `machine`. Return the name and an optional warning, or None and an error.
+    """
     if wanted is not None:
         is_translated = wanted in nodes and is_behind_nat(nodes, machine, listen)
         return (wanted, None) if is_translated else _named(nodes, wanted, machine)

@@ -70,7 +70,11 @@ def fence_part(config: Config) -> dict[str, Any] | None:
 
 
 def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
-    """Resolve a service's settings from the configuration, else agent meta-data, else defaults."""
+    """Return the complete settings of a service, as the daemon receives them.
+
+    An option that is not configured comes from the agent's meta-data, or else has a built-in
+    default.
+    """
     agent = service.agent
     found = _describe(name, agent)
     meta = found if isinstance(found, AgentMetadata) else NO_META_DATA
@@ -175,7 +179,7 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
 
 
 def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
-    """Yield a notice for each promotable service whose replicas may be behind unnoticed."""
+    """Yield a notice for each replicated service whose replication lag quorumdog cannot measure."""
     for name, service in () if config.is_witness(node) else config.service.items():
         plan = service_plan(name, service)
         if plan.where == "promoted" and not plan.lag_unit:
@@ -210,9 +214,11 @@ def _monitors(service: ServiceConfig, meta: AgentMetadata) -> Iterator[MonitorPl
 
 
 def _is_usable(level: int, service: ServiceConfig, meta: AgentMetadata) -> bool:
-    """Return True if an OCF check level has an interval and needs no parameter that is unset.
+    """Return whether the agent's monitor at this OCF_CHECK_LEVEL can be enabled by default.
 
-    For example, nginx level 10 fails without `status10url`, and proftpd without `test_user`.
+    The agent must suggest an interval for it. If the level seems to have parameters of its own, at
+    least one must be set: nginx level 10 fails without `status10url`, and proftpd without
+    `test_user`.
     """
     own = {key for key in meta.parameters if re.search(rf"^test_|\D{level}(?!\d)", key)}
     return meta.monitors[level].every_ms > 0 and (not own or not own.isdisjoint(service.params))
@@ -314,7 +320,7 @@ def _trigger_warnings(path: OptionPath, unit: str, triggers: str) -> Iterator[Op
 
 
 def _wrapper_warning(path: OptionPath, family: UnitFamily) -> Iterator[OptionProblem]:
-    """Warn about a systemd unit that has no process, and that stops no other unit with itself."""
+    """Warn if a service's systemd unit is only a wrapper, and stopping it would stop no process."""
     if not family.main.is_wrapper or family.links.owned != {family.unit}:
         return
     if started := ", ".join(one.name for one in family.members if not one.is_skipped):
@@ -375,7 +381,10 @@ def _unit_family(unit: str) -> UnitFamily:
 
 
 def _unit_limits_ms(unit: str) -> dict[str, int]:
-    """Return the longest limits for `start` and `stop` among the unit and its parts."""
+    """Return the start and stop timeouts of a systemd unit in ms, by action.
+
+    Other units may start and stop together with it; the longest timeout among them is used.
+    """
     family = _unit_family(unit)
     limits = [metadata.unit_limits_ms(one.output) for one in (family.main, *family.parts)]
     return {action: max(one[action] for one in limits) for action in limits[0]}
@@ -450,7 +459,10 @@ def omits_own_device(config: Config, node: str | None) -> bool:
 
 
 def fence_warnings(config: Config, node: str | None, *, is_quick: bool) -> Iterator[OptionProblem]:
-    """Validate the parameters for each node. `is_quick` skips the agent's `validate-all`."""
+    """Warn about fence agent settings with which `node` could not safely fence the other nodes.
+
+    With `is_quick`, the agent's own `validate-all` action is not run.
+    """
     is_witness = config.is_witness(node)
     if config.cluster.fence is None or is_witness or any(fence_problems(config)):
         return

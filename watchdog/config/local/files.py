@@ -82,6 +82,7 @@ def authkey_problems(value: str, env: Mapping[str, str]) -> Iterator[OptionProbl
         )
         return
     file = key_file(value, env)
+    # systemd may grant access to a credential by an ACL, which looks like group read permission.
     loose = 0o027 if value.startswith(CREDENTIAL) else 0o077
     yield from _key_file_problems(path, file, loose)
 
@@ -502,7 +503,7 @@ _STOPS_KEEPALIVED: Final = re.compile(
 
 
 def root_warnings(path: OptionPath, what: str, argv: tuple[str, ...]) -> Iterator[OptionProblem]:
-    """Warn, at most once, if the check `argv` uses signal 0 or sudo."""
+    """Warn if the health check command `argv` needs root, because it uses `sudo` or `kill -0`."""
     for place, text in _texts(argv):
         for program, arguments in _COMMAND.findall(_COMMENT.sub("", text)):
             if program == "sudo":
@@ -519,7 +520,11 @@ def root_warnings(path: OptionPath, what: str, argv: tuple[str, ...]) -> Iterato
 def keepalived_warnings(
     path: OptionPath, what: str, argv: tuple[str, ...], alias: Path = UNIT_ALIAS
 ) -> Iterator[OptionProblem]:
-    """Warn if the check `argv` stops keepalived, unless the link `alias` makes that stop us."""
+    """Warn if the health check command `argv` stops keepalived in order to force a failover.
+
+    That has no effect on quorumdog. The exception is `systemctl stop keepalived`, if the unit file
+    `alias` is a link to quorumdog.service.
+    """
     has_alias = os.path.realpath(alias).endswith("/quorumdog.service")
     for place, text in _texts(argv):
         rest, unit_stops = _STOPS_THE_UNIT.subn("", _COMMENT.sub("", text))
@@ -534,7 +539,10 @@ def keepalived_warnings(
 
 
 def _texts(argv: tuple[str, ...]) -> Iterator[tuple[str, str]]:
-    """Yield the shell code that `argv` runs, each piece with a phrase that locates it."""
+    """Yield (location, text) for the command line `argv`, and for any script that it runs.
+
+    The location is for messages: " in SCRIPT" for a script passed to an interpreter, otherwise "".
+    """
     yield "", shlex.join(argv)
     if argv[0].endswith("sh"):
         yield from (("", word) for word in argv[2:3])  # sh -c CODE

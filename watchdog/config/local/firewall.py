@@ -1,11 +1,12 @@
-"""Finds the kernel gate's tables in the nftables files that this machine loads at boot.
+"""Detects quorumdog's own nftables tables in the firewall files that are loaded at boot.
 
-`nft list ruleset` includes the gate, whose netdev chains name the VIP's interface. Many kernels
-reject such a chain while that interface is missing, as a bond or VLAN is early in the boot, and
-`nft -f` then loads nothing at all. A coordinator's tables also contain its lease.
+These tables (the gate) block VIP traffic on a node without a lease. They end up in a file when an
+administrator saves the output of `nft list ruleset`. Their netdev chains name the VIP's interface.
+Many kernels reject such a chain while that interface is missing, as a bond or VLAN is early in the
+boot, and `nft -f` then loads no firewall at all. A coordinator's tables also contain its lease.
 
-The gate cannot do without these chains: no other hook sees packet sockets or flowtables. And the
-kernel lists every table, so a saved copy can only be detected.
+The gate needs these chains, because no other netfilter hook sees packet sockets or flowtables. A
+table cannot be hidden from the listing either, so a saved copy can only be detected.
 """
 
 import glob
@@ -31,7 +32,7 @@ The systemd unit files are included, because they can name another ruleset.
 """
 FILES_MAX: Final = 512
 WITHOUT_GATE: Final = "'/^table [a-z]* quorumdog_[0-9a-f]{12}/,/^}/d'"
-"""A sed script that deletes the gate from the output of `nft list ruleset`."""
+"""A sed script that deletes quorumdog's tables from the output of `nft list ruleset`."""
 _gate_table: Final = re.compile(r"\btable\s+\w+\s+quorumdog_[0-9a-f]{12}\w*\s*\{").search
 _includes: Final = re.compile(r'\binclude\s+"([^"\0]+)"').findall
 _loaded_files: Final = re.compile(r"""\s(?:-f|--file)[\s=]*["']?(/[^\s"';\0]+)""").findall
@@ -101,7 +102,7 @@ def _expand(pattern: Path) -> list[Path]:
 
 
 def _read(file: Path) -> tuple[bool, list[str]]:
-    """Return whether `file` defines a table of the gate, and the files that it loads."""
+    """Return whether `file` defines one of quorumdog's tables, and which other files it loads."""
     has_gate, names = False, []
     with file.open(encoding="utf-8", errors="replace") as lines:
         for line in lines:

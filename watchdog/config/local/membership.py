@@ -113,7 +113,10 @@ def compare_list(members: Sequence[Mapping[str, Any]], listed: Membership) -> Me
 
 
 def version_of(listed: Membership | None) -> list[int]:
-    """Return a member list's version as [forced replacements, changes since then]; [] for None."""
+    """Return the version of a stored member list as [era, number]; [] if no list is stored.
+
+    The era rises when the list is replaced by force. The number counts the changes since then.
+    """
     return [] if listed is None else [listed.era, listed.number]
 
 
@@ -186,8 +189,9 @@ def _against_list(plan: Mapping[str, Any], stored: Stored, listed: Membership) -
 def _refuse_too_many_dropped(plan: Mapping[str, Any], stored: Stored) -> None:
     """Raise ConfigError if the configuration drops members that form a quorum of the stored list.
 
-    A new list takes effect only when the old members that have not accepted it are no longer a
-    quorum of the old list. Dropped members never accept, so such a change could never complete.
+    A new list takes effect only once so many members have accepted it that the rest cannot form a
+    quorum under the old list. Removed members never accept it. If they alone form a quorum, the
+    change could never complete.
     """
     weights = dict(stored)
     kept = {member["name"] for member in plan["node_process"]["members"]}
@@ -229,7 +233,10 @@ def accept(
 def is_accepted(
     plan: Mapping[str, Any], stored: Stored | None, term: int, listed: Membership | None = None
 ) -> bool:
-    """True if the operator approved this member change, and `form --without` has not run since."""
+    """Return whether `quorumdog accept` has approved exactly this change of the member list.
+
+    An approval becomes invalid if `quorumdog form --without` revokes votes afterwards.
+    """
     try:
         text = Path(plan["data_dir"], ACCEPTED_FILE).read_text(encoding="utf-8")
         accepted = json.loads(text)

@@ -229,9 +229,9 @@ def _lacks_neighbours(interface: str) -> bool:
 
 
 def _reserves_first_address(network: ipaddress.IPv4Network | ipaddress.IPv6Network) -> bool:
-    """Return whether the first address of `network` is unusable as a gateway.
+    """Return whether the first address of `network` is reserved, and so cannot be a gateway.
 
-    It is usable in a /31 or /32, where a host has it, and in IPv6, where the routers answer for it.
+    It is not reserved in an IPv4 /31 or /32. In IPv6 it is an anycast address of the routers.
     """
     return network.version == 4 and network.num_addresses > 2
 
