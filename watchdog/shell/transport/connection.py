@@ -436,13 +436,20 @@ class Connection(asyncio.BufferedProtocol):
         self._is_paused = True
 
     def resume_writing(self) -> None:
-        self._is_paused = False
-        waiting = self._outbox.take()
-        if waiting and self._end is None:
-            self.frames_out += len(waiting)
-            self._write(b"".join(waiting))
+        # Do not write from this callback. If that write failed, asyncio would close the transport
+        # twice, and the resulting exception would stop the node.
+        asyncio.get_running_loop().call_soon(self._send_queued)
 
     # -- internals -----------------------------------------------------------------------------
+
+    def _send_queued(self) -> None:
+        assert self._transport is not None, "resumed before the connection was made"
+        if self._end is not None or self._transport.get_write_buffer_size():
+            return  # closed, or paused again in the meantime
+        self._is_paused = False
+        if waiting := self._outbox.take():
+            self.frames_out += len(waiting)
+            self._write(b"".join(waiting))
 
     def _receive(self, data: memoryview) -> None:
         was_up = self._channel.is_up

@@ -77,6 +77,35 @@ def test_a_peer_that_does_not_read_gets_the_newest_beacon_when_it_reads_again() 
     asyncio.run(story())
 
 
+def test_a_connection_that_breaks_just_as_its_queue_is_sent_does_not_crash_the_node() -> None:
+    """An overloaded peer reads again, and then gives up the connection."""
+
+    async def story() -> None:
+        errors = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
+        pair = nodes("alpha", "beta")
+        async with pair["alpha"].running() as alpha, pair["beta"].running() as beta:
+            await linked(alpha, beta)
+            sender, reader = current(alpha, "beta"), current(beta, "alpha")._transport
+            sock = sender._transport.get_extra_info("socket")
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
+            reader.pause_reading()
+            while not sender.outbox_size:
+                alpha.say("beta", StateRequest(1, 1))
+
+            def break_and_resume() -> None:
+                sock.shutdown(socket.SHUT_WR)
+                Connection.resume_writing(sender)
+
+            sender.resume_writing = break_and_resume
+            reader.resume_reading()
+            await until(lambda: alpha.core.closed("beta"))
+            assert alpha.core.closed("beta")[0].why == connection.RESET_BY_PEER
+        assert errors == []
+
+    asyncio.run(story())
+
+
 def test_a_peer_that_never_reads_is_dropped_at_the_bound() -> None:
     """After 256 KiB the connection is closed."""
 
