@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from harness.processes import REPOSITORY
 from watchdog.cli.demo.scenario import DemoCluster
 
+V0_1_0: Final = "1cc84ef"
 V0_2_0: Final = "9795431b"
 V0_3_0: Final = "e8f70936"
 PACKAGES: Final = ("watchdog", "ipc", "lifecheck")
@@ -33,7 +34,7 @@ RELEASES: Final = {
     "0.2.0": Release(V0_2_0, b"watchdog.keeper", b"watchdog.runner"),
     "0.3.0": Release(V0_3_0),
 }
-"""The versions from which the tests upgrade."""
+"""The releases that manage PostgreSQL and services, which 0.1.0 does not."""
 
 
 def export(commit: str, directory: Path) -> None:

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from harness.release import V0_2_0, V0_3_0, export
+from harness.release import V0_1_0, V0_2_0, V0_3_0, export
 from tests.wire.samples import FULL, largest_store
 from watchdog.core.maintenance import WORK_MAX, entries_of, split_for_0_2
 from watchdog.core.members.membership import ONLINE_MEMBERS_MAX, MemberEntry, Membership
@@ -14,7 +14,6 @@ from watchdog.wire import codec
 from watchdog.wire.codec import FRAME_SIZE_MAX
 from watchdog.wire.record import pack_commands, pack_work, unpack_commands
 
-V0_1_0 = "1cc84ef"
 READ_HELLO = (
     "from watchdog.wire.codec import decode; print(len(getattr(decode(data, 'a'), 'work', ())))"
 )

@@ -1,17 +1,22 @@
-"""A running PostgreSQL cluster of each release is upgraded node by node, under write load."""
+"""A running cluster of each release is upgraded node by node.
+
+It runs PostgreSQL under write load, or only VIPs and a health check in the case of 0.1.0.
+"""
 
 import os
 import signal
 
 import pytest
 
+from harness.cluster import run_cluster
 from harness.deadlines import expect_in_time
-from harness.release import RELEASES
+from harness.release import RELEASES, V0_1_0, ReleasedNodes
 from tests.nemesis.faults import Injection
 from tests.nemesis.server_faults import signalled
 from tests.nemesis.testbed import NemesisTestbed, Topology, opened
 from tests.support import REPOSITORY
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import is_back, quorumdog, restart
+from watchdog.guardian.rules.supervisors import EXIT_REFUSED
 
 pytestmark = pytest.mark.root
 PATIENCE_S = 90.0
@@ -84,3 +89,57 @@ def test_a_cluster_of_a_release_upgrades_without_losing_a_row(release) -> None:
         upgrade(testbed, first)
         settle(testbed)
         assert not [name for name in testbed.names if "event=crashed" in testbed.cluster.log(name)]
+
+
+def test_a_cluster_of_the_first_release_upgrades_with_one_vip_holder() -> None:
+    """While versions are mixed, the VIPs fail over and switch over in both directions."""
+    with run_cluster(start=False, tables='[check.file]\nfile = "/etc/passwd"') as cluster:
+        released = ReleasedNodes(cluster.cluster, V0_1_0)
+        first, second, third = cluster.names
+
+        def wait(what, condition):
+            cluster.cluster.interrupt.wait(what, condition, PATIENCE_S)
+
+        def switch_to(target):
+            def holds():  # a node that has just returned is refused for a moment
+                if cluster.holding() != {target}:
+                    quorumdog(cluster, target, "switchover", "--to", target, "--wait")
+                return cluster.holding() == {target} and is_back(cluster, target)
+
+            wait("all nodes", lambda: all(is_back(cluster, name) for name in cluster.names))
+            wait(f"the VIPs on {target}", holds)
+
+        def fail_over_from(name):
+            switch_to(name)
+            cluster.cut(name)
+            wait("another holder", lambda: cluster.holding() - {name})
+            cluster.heal(name)
+
+        def upgrade_standby(name):
+            switch_to(first)
+            released.upgrade(name)
+            restart(cluster, name)
+
+        cluster.cluster.start_all()
+        assert released.installed(first) == released.source
+        upgrade_standby(third)
+        fail_over_from(third)  # both candidates are old
+        upgrade_standby(second)
+        fail_over_from(first)  # both candidates are new
+
+        # The package is installed, but the old guardian still runs. It can start a new lifecheck.
+        released.upgrade(first)
+        os.kill(cluster.lifecheck_pid(first), signal.SIGKILL)
+        wait("the new lifecheck", lambda: cluster.log(first).count("event=lifecheck_started") > 1)
+        switch_to(first)
+
+        # A new node process cannot use its packets, so the daemon exits for systemd to restart it.
+        cluster.kill(first)
+        assert cluster.cluster.running[first].wait(PATIENCE_S) == EXIT_REFUSED
+        cluster.start(first)
+        cluster.wait_healthy(PATIENCE_S)
+        cluster.expect_one_holder()
+        for name in cluster.names:
+            assert released.installed(name) == REPOSITORY
+            assert "event=crashed" not in cluster.log(name)
+            assert cluster.log(name).count("amnesiac=true") == 1, "the stored state did not open"
