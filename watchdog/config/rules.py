@@ -46,6 +46,7 @@ from watchdog.config.schema import (
 from watchdog.config.service_rules import fence_errors, postgresql_conflicts, service_errors
 from watchdog.config.timing import in_ms, violations
 from watchdog.plan.model import NodePlan
+from watchdog.quorum import Weights
 
 NAMES_SIZE_MAX: Final = 1890
 """Maximum encoded size of a member list in bytes; two lists must fit in a 4 KiB state record."""
@@ -429,8 +430,8 @@ def _option_to_change(text: str, hooks: HooksConfig, table: TimingConfig) -> Opt
 
 def _quorum(cluster: ClusterConfig, nodes: dict[str, NodeConfig]) -> Iterator[OptionProblem]:
     weights = final_weights(cluster, nodes)
-    total = sum(weights.values())
-    need = total // 2 + 1
+    votes = Weights(weights)
+    total, need = votes.total, votes.need
     rule = f"a quorum is more than half of all weight: {need} of {total}"
     if len(nodes) == 1:
         yield OptionProblem(("nodes",), "there is only one node", "nothing can take over from it")

@@ -14,7 +14,6 @@ from watchdog.status import postgresql, services, symptoms
 from watchdog.status.failover import (
     LEADERLESS,
     POSTGRESQL_PREFIX,
-    FailoverCode,
     FailoverState,
     Impact,
     Problem,
@@ -193,7 +192,7 @@ def switchover(body: StatusReply, target: str | None = None) -> Switchover:
     )
     if chosen in ranked:
         return Switchover(chosen, against(chosen))
-    refusal = Problem(target, FailoverCode.INELIGIBLE, Impact.LEAD, _why_not(body, target), "")
+    refusal = Problem(target, Code.INELIGIBLE, Impact.LEAD, _why_not(body, target), "")
     return Switchover(None, [refusal.encoded()])
 
 
@@ -238,9 +237,9 @@ def _of_older_daemon(body: StatusReply) -> Iterator[Problem]:
     listed = readiness["problems"] if readiness else []
     for one in listed:
         node, code = one["node"], one["code"]
-        severity = Severity.WARNING if node and code != FailoverCode.DRAINED else Severity.NOTE
+        severity = Severity.WARNING if node and code != Code.DRAINED else Severity.NOTE
         is_main = readiness and readiness["state"] == FailoverState.NOT_READY and one is listed[0]
-        if is_main or code == FailoverCode.LAST_RESORT or code.startswith(POSTGRESQL_PREFIX):
+        if is_main or code == Code.LAST_RESORT or code.startswith(POSTGRESQL_PREFIX):
             severity = Severity.PROBLEM
         if one["severity"] in _ORDER:
             severity = Severity(one["severity"])

@@ -22,6 +22,7 @@ from ipc.words import AUTH_KEY_FIELD, NATIVE, OK
 from watchdog.history.causes import Explanation, explain
 from watchdog.history.moves import NodeHistory, find, in_order
 from watchdog.history.reading import (
+    SCHEMA,
     Fields,
     MoveDetails,
     Steps,
@@ -35,14 +36,13 @@ from watchdog.plan.model import HttpPlan, MemberPlan
 from watchdog.status.parse import StatusError, parse
 from watchdog.status.reply import StatusReply
 from watchdog.timing import clock
-from watchdog.web.node_client import NodeClient, describe_failure, exchange
+from watchdog.web.node_client import CHUNK, NodeClient, describe_failure, exchange
 from watchdog.web.overview import NodeReport, overview
 from watchdog.web.page import render
 
 PEER_TIMEOUT_S: Final = 0.5
 PAUSE_S: Final = 5.0
 SIZE_MAX: Final = 1 << 20
-CHUNK: Final = 64 * 1024
 REQUEST: Final = b"GET /v1/cluster HTTP/1.0\r\nHost: quorumdog\r\n\r\n"
 """The request for a peer's status; with HTTP/1.0 the server closes the connection afterwards."""
 
@@ -131,7 +131,6 @@ def _body(answer: bytes, name: str) -> dict[str, object]:
 FRESH_S: Final = 1.0
 HISTORY_TIMEOUT_S: Final = 2.0
 EVENTS_MAX: Final = 500
-SCHEMA: Final = 1
 T = TypeVar("T")
 
 

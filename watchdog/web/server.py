@@ -313,11 +313,8 @@ async def sweep(limiter: ConnectionLimiter) -> None:
 
 
 def _reject(connection: socket.socket, answer: bytes) -> None:
-    with connection:
-        try:
-            connection.send(answer)
-        except OSError:
-            return  # the client may have gone; the connection is closed anyway
+    with connection, suppress(OSError):  # the client may have gone; it is disconnected anyway
+        connection.send(answer)
 
 
 # --- HAProxy's agent check

@@ -51,6 +51,6 @@ def warn(warnings: Iterable[ConfigDiagnostic], *, err: bool = True) -> None:
         click.echo(f"warning: {warning}", err=err)
 
 
-def note(notices: Iterable[ConfigDiagnostic]) -> None:
+def print_notices(notices: Iterable[ConfigDiagnostic]) -> None:
     for notice in notices:
         click.echo(f"notice: {notice}")

@@ -216,12 +216,12 @@ class DaemonSocket(NamedTuple):
 
     def subscribe(self, name: str) -> client.Subscription:
         """Subscribe to the node list as `name`. Raises UnreachableError or RefusedError."""
-        line = client.subscribe(self.socket, name, key=self.key)
-        local = _local_name(line.nodes)
+        subscription = client.subscribe(self.socket, name, key=self.key)
+        local = _local_name(subscription.nodes)
         if self.node not in (None, local):
-            line.close()
+            subscription.close()
         self._verify_node(local)
-        return line
+        return subscription
 
     def _call_or_exit(self, what: str, request: Callable[[], T]) -> T:
         try:

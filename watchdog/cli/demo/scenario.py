@@ -38,7 +38,6 @@ from watchdog.status.parse import normalize
 from watchdog.system import procfs
 
 NODE_MODULE: Final = "watchdog.shell"
-POLL_S: Final = 0.02
 
 
 class RunningNode:

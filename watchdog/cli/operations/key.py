@@ -310,7 +310,6 @@ def _finish(key: KeyStatus, *, is_done: bool, as_json: bool) -> None:
 
 
 KEY_SIZE: Final = 32
-FAILED_CODE: Final = 1
 
 
 @click.group(cls=HintingGroup)
@@ -337,18 +336,18 @@ command.add_command(save)
 def write_key(file: Path) -> None:
     """Write a new random key to `file`. Exit with 1 if it exists or cannot be written."""
     if file.is_dir():
-        fail(FAILED_CODE, f"{file} is a directory", f"name the file in it: {file / 'authkey'}")
+        fail(REFUSED_CODE, f"{file} is a directory", f"name the file in it: {file / 'authkey'}")
     try:
         handle = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     except FileExistsError:
         fail(
-            FAILED_CODE,
+            REFUSED_CODE,
             f"{file} exists already, and a new key would lock this node out of its cluster",
             "for a new key in a running cluster: `quorumdog key rotate`",
             "to start over, first move the file away on every node",
         )
     except OSError as error:
-        fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", _advice(file))
+        fail(REFUSED_CODE, f"{file} cannot be written: {error.strerror}", _advice(file))
     try:
         with os.fdopen(handle, "wb") as opened:
             opened.write(secrets.token_bytes(KEY_SIZE))
@@ -357,7 +356,7 @@ def write_key(file: Path) -> None:
     except OSError as error:
         file.unlink()  # an incomplete key is useless
         advice = file_checks.remedy(error, "name another FILE")
-        fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", advice)
+        fail(REFUSED_CODE, f"{file} cannot be written: {error.strerror}", advice)
 
 
 def _advice(file: Path) -> str:

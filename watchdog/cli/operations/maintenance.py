@@ -19,6 +19,7 @@ from typing import Final, Unpack
 
 import click
 
+from ipc.words import TEXT_MAX
 from watchdog.cli.common import arguments
 from watchdog.cli.common.arguments import (
     DAEMON_PARAMS,
@@ -43,7 +44,6 @@ from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import MaintenanceStatus, StatusReply
 from watchdog.status.switchover import SETTLED_S, handover_failure
 
-REASON_MAX: Final = 200
 FOR_HELP: Final = "How long: 90s, 30m, 2h, 3d."
 FOREVER_HELP: Final = "Until it is cancelled manually."
 REASON_HELP: Final = "Shown in `status`, the log and the history of all nodes."
@@ -75,8 +75,8 @@ def parse_reason(_: click.Context, __: click.Parameter, value: str) -> str:
 def one_line(value: str) -> str:
     """Validate the text of `--reason` as one short printable line. Raises click.BadParameter."""
     value = value.strip()
-    if len(value) > REASON_MAX:
-        raise click.BadParameter(f"the reason has {len(value)} characters; limit: {REASON_MAX}")
+    if len(value) > TEXT_MAX:
+        raise click.BadParameter(f"the reason has {len(value)} characters; limit: {TEXT_MAX}")
     if not value.isprintable():
         raise click.BadParameter("the reason must be one line of printable text")
     return value
@@ -88,7 +88,7 @@ def user() -> str:
         name = os.environ.get("SUDO_USER") or pwd.getpwuid(os.getuid()).pw_name
     except KeyError:
         name = f"uid {os.getuid()}"
-    return name[:REASON_MAX] if name.isprintable() else f"uid {os.getuid()}"
+    return name[:TEXT_MAX] if name.isprintable() else f"uid {os.getuid()}"
 
 
 def until(row: MaintenanceStatus, now: datetime | None = None) -> str:

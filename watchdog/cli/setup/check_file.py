@@ -49,6 +49,7 @@ from watchdog.config.two_node import active_mode
 from watchdog.guardian.programs.providers import ProviderCall
 from watchdog.plan.model import parse_plan
 from watchdog.providers.protocol import FAILURES, State
+from watchdog.quorum import Weights
 from watchdog.status import postgresql
 from watchdog.status.health import coded_warnings
 from watchdog.status.parse import normalize
@@ -188,13 +189,13 @@ def _load(file: str, node: str | None, settings: tuple[str, ...], *, accepts: bo
 
 def _summarize(report: ConfigReport) -> ClusterSummary:
     config = report.config
-    total = sum(final_weights(config.cluster, config.nodes).values())
+    votes = Weights(final_weights(config.cluster, config.nodes))
     return ClusterSummary(
         name=config.cluster.name,
         nodes=list(config.nodes),
         local_node=report.name,
-        quorum_weight=total // 2 + 1,
-        total_weight=total,
+        quorum_weight=votes.need,
+        total_weight=votes.total,
         key_fingerprint=None if is_key_hidden(config) else key_fingerprint(config, os.environ),
         two_node=active_mode(config.cluster, config.nodes) or None,
     )

@@ -7,7 +7,6 @@ and directories.
 With --postgresql, the command finds the local server and derives the PostgreSQL tables from it.
 """
 
-import contextlib
 import ipaddress
 import json
 import os
@@ -17,7 +16,7 @@ import socket
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, NamedTuple, TypedDict, Unpack
 
@@ -25,7 +24,7 @@ import click
 
 from watchdog.cli.common import clusters
 from watchdog.cli.common.arguments import RepeatedOptionsCommand, once
-from watchdog.cli.common.configured import note, refuse, warn
+from watchdog.cli.common.configured import print_notices, refuse, warn
 from watchdog.cli.common.local import REFUSED_CODE, fail
 from watchdog.cli.operations.key import write_key
 from watchdog.cli.setup.kernel import as_root, best_scheduling
@@ -167,7 +166,6 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 KEY_NAME: Final = "authkey"
 NAME: Final = "main"
 PASSWORD_SIZE: Final = 24
-FAILED_CODE: Final = 1
 CHECK_HINT: Final = (
     "# What must work where the VIP is; docs/reference/configuration.md has every kind of check."
 )
@@ -317,7 +315,7 @@ def command(
     _write(file, secrets, text)
     click.echo(f"wrote {', '.join(map(str, [file, *secrets[:-1]]))} and {secrets[-1]}")
     warn(ConfigDiagnostic(str(file), w.what, w.why, w.hint) for w in loaded.warnings)
-    note(ConfigDiagnostic(str(file), n.what, n.why, n.hint) for n in loaded.notices)
+    print_notices(ConfigDiagnostic(str(file), n.what, n.why, n.hint) for n in loaded.notices)
     if len(members) == 2 and not (two_node or roles):
         click.echo(TWO_NODE_CHOICE)
     if pair["fence"]:
@@ -502,7 +500,7 @@ def _is_in(address: str, network: Network) -> bool:
 def _networks() -> list[tuple[str, Network]]:
     found: dict[tuple[str, Network], None] = {}
     for held in interface_addresses():
-        with contextlib.suppress(OSError):  # the interface may have been removed
+        with suppress(OSError):  # the interface may have been removed
             found[socket.if_indextoname(held.interface), held.network] = None
     return list(found)
 
@@ -531,7 +529,7 @@ def _other_clusters(target: Path) -> list[clusters.LocalCluster]:
             others.append(other)
         elif any(daemon.file == str(other.file) for daemon in clusters.daemons()):
             fail(
-                FAILED_CODE,
+                REFUSED_CODE,
                 f"quorumdog.service needs {shared}, which the running daemon of {other.file} uses",
                 f"stop that daemon, or add a second cluster with --name NAME --dir {target}/NAME",
             )
@@ -545,18 +543,18 @@ def _refuse_unwritable(directory: Path) -> None:
     while not os.path.lexists(existing):
         existing = existing.parent
     if not existing.is_dir():
-        fail(FAILED_CODE, f"{existing} is not a directory", "choose another directory with --dir")
+        fail(REFUSED_CODE, f"{existing} is not a directory", "choose another directory with --dir")
     if not os.access(existing, os.W_OK | os.X_OK):
         remedy = "its file system is read-only" if os.geteuid() == 0 else as_root()
         advice = "or choose another directory with --dir"
-        fail(FAILED_CODE, f"{existing} is not writable; nothing was changed", remedy, advice)
+        fail(REFUSED_CODE, f"{existing} is not writable; nothing was changed", remedy, advice)
 
 
 def _refuse_existing(file: Path, *, is_named: bool) -> None:
     advice = ["move it away, or choose another directory with --dir"]
     if not is_named and file.parent == clusters.DIRECTORY:
         advice.append("to add another cluster on this machine, give it a name: --name NAME")
-    fail(FAILED_CODE, f"{file} already exists and will not be overwritten", *advice)
+    fail(REFUSED_CODE, f"{file} already exists and will not be overwritten", *advice)
 
 
 def _refuse_taken(vips: Iterable[tuple[str, str]], resources: clusters.ClusterDefaults) -> None:
@@ -593,7 +591,7 @@ def _without_lines(errors: Iterable[ConfigDiagnostic]) -> ConfigError:
 
 def _write(file: Path, secrets: Iterable[Path], text: str) -> None:
     # Leftovers of a failed run would make the next one refuse, so each step can be undone.
-    with contextlib.ExitStack() as undo:
+    with ExitStack() as undo:
         try:
             if not file.parent.exists():
                 file.parent.mkdir(mode=0o755, parents=True)
@@ -610,7 +608,7 @@ def _write(file: Path, secrets: Iterable[Path], text: str) -> None:
                 opened.write(text)
         except OSError as error:
             remedy = file_checks.remedy(error, "choose another directory with --dir")
-            fail(FAILED_CODE, f"{file} cannot be written: {error.strerror}", remedy)
+            fail(REFUSED_CODE, f"{file} cannot be written: {error.strerror}", remedy)
         undo.pop_all()
 
 

@@ -14,6 +14,7 @@ from typing import Any, Final, NoReturn
 
 import click
 
+from ipc.words import bare
 from watchdog.cli.common.arguments import FILE_HELP, NODE_HELP, HintingGroup
 from watchdog.cli.common.configured import loaded_or_exit, refuse
 from watchdog.cli.common.local import fail
@@ -23,11 +24,11 @@ from watchdog.cli.setup.unit import InstalledUnit, installed, run_in_sandbox
 from watchdog.config import CONFIG_FILE
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import LoadedConfig
+from watchdog.config.local.files import HOOKS
 from watchdog.config.plan import resolve
 from watchdog.guardian.programs import hook_start, users
 from watchdog.plan.model import Plan, parse_plan
 
-KINDS: Final = ("escalation", "de_escalation", "state_change")
 FAILED_CODE: Final = 1
 UMASK: Final = 0o077
 
@@ -36,12 +37,8 @@ class HookTestCommand(click.Command):
     """The `hook test` command, which also accepts spellings such as `de-escalation`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        kinds = {_normalize(kind): kind for kind in KINDS}
-        return super().parse_args(ctx, [kinds.get(_normalize(word), word) for word in args])
-
-
-def _normalize(word: str) -> str:
-    return word.lower().replace("-", "").replace("_", "")
+        kinds = {bare(kind): kind for kind in HOOKS}
+        return super().parse_args(ctx, [kinds.get(bare(word), word) for word in args])
 
 
 @click.group(cls=HintingGroup)
@@ -50,7 +47,7 @@ def command() -> None:
 
 
 @command.command(cls=HookTestCommand)
-@click.argument("kind", type=click.Choice(KINDS))
+@click.argument("kind", type=click.Choice(HOOKS))
 @click.option("--config", "file", default=CONFIG_FILE, show_default=True, help=FILE_HELP)
 @click.option("--node", metavar="NAME", help=NODE_HELP)
 @click.option("--dry-run", is_flag=True, help="Only print what would run.")

@@ -23,6 +23,7 @@ from watchdog.config.errors import ConfigDiagnostic, ConfigError
 from watchdog.core.members.membership import Membership, members_digest
 from watchdog.core.settings import is_before_left_out
 from watchdog.plan.model import STORED_NOTICE
+from watchdog.quorum import Weights
 
 Stored = Sequence[tuple[str, int]]
 """The (name, vote weight) of each member, as stored in the node's state file."""
@@ -196,7 +197,7 @@ def _refuse_too_many_dropped(plan: Mapping[str, Any], stored: Stored) -> None:
     weights = dict(stored)
     kept = {member["name"] for member in plan["node_process"]["members"]}
     dropped = sorted(name for name in weights if name not in kept)
-    if 2 * sum(weights[name] for name in dropped) > sum(weights.values()):
+    if Weights(weights).has_quorum(dropped):
         what = f"the file drops {', '.join(dropped)} at once, a quorum of the stored members"
         why = "a new membership takes effect only once the remaining old members have no quorum"
         remedy = (
