@@ -225,11 +225,21 @@ def _select_cluster(ctx: click.Context, name: str) -> None:
     if file is None:
         available = ", ".join(cluster.name for cluster in clusters.known()) or "none"
         ctx.fail(f"there is no cluster `{name}` on this machine; available clusters: {available}")
-    ctx.default_map = {subcommand: {"config": str(file), "file": str(file)}}
-    if subcommand == "key":
-        ctx.default_map[subcommand] = {
-            word: {"config": str(file)} for word in ("rotate", "retire", "save")
-        }
+    command = main.get_command(ctx, subcommand)
+    assert command is not None
+    ctx.default_map = {subcommand: _config_defaults(command, str(file))}
+
+
+def _config_defaults(command: click.Command, file: str) -> dict[str, object]:
+    """Return the click `default_map` that makes `file` the default of `--config` in `command`.
+
+    A group that has this option itself passes the value on to its subcommands.
+    """
+    for param in command.params:
+        if param.name and "--config" in param.opts:
+            return {param.name: file}
+    subcommands = command.commands if isinstance(command, click.Group) else {}
+    return {name: _config_defaults(one, file) for name, one in subcommands.items()}
 
 
 @click.group(cls=MainGroup, context_settings={"help_option_names": ["-h", "--help"]})

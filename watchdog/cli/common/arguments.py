@@ -45,6 +45,7 @@ GROUP_HINTS: Final = {
     "service": "the name comes last: `quorumdog service restart NAME`",
     "node": "to list the members: `quorumdog status`",
     "postgresql": "to see the servers: `quorumdog status`",
+    "fence": "to test the fence agent: `quorumdog fence test`",
     "hook": "to test a hook: `quorumdog hook test escalation`",
     "key": "to generate a key: `quorumdog key gen`; to replace it: `quorumdog key rotate`",
 }

@@ -274,16 +274,13 @@ OPTIONS: Final = (
 
 
 @click.group(cls=HintingGroup)
-@click.pass_context
-def command(ctx: click.Context) -> None:
+def command() -> None:
     """Add, remove or replace a node while the cluster runs.
 
     Run the command once, on any member. The VIPs move only if the node that holds them leaves.
     Afterwards, copy the printed lines into every node's configuration file and run `quorumdog
     reload` there. A completed or interrupted command can safely be repeated.
     """
-    if ctx.default_map:  # set by --cluster
-        ctx.default_map = {ctx.invoked_subcommand or "": ctx.default_map}
 
 
 @command.command(params=[*OPTIONS], epilog=EXIT_CODES)

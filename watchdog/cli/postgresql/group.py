@@ -8,15 +8,12 @@ from watchdog.cli.postgresql.prepare import prepare
 
 
 @click.group(cls=HintingGroup)
-@click.pass_context
-def command(ctx: click.Context) -> None:
+def command() -> None:
     """Prepare the PostgreSQL primary, or clone a standby.
 
     After `quorumdog init --postgresql`, run `prepare` on the node that has the data, and `clone` on
     every other node with a server.
     """
-    if ctx.default_map:  # set by --cluster
-        ctx.default_map = {ctx.invoked_subcommand or "": ctx.default_map}
 
 
 command.add_command(prepare)

@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.unit.watchdog.cli.runs import run
-from watchdog.cli.common import arguments
+from watchdog.cli.common import arguments, clusters
 from watchdog.cli.common.arguments import (
     RepeatedOptionsCommand,
     moment,
@@ -25,6 +25,7 @@ from watchdog.cli.common.arguments import (
     short_moment,
 )
 from watchdog.cli.group import main
+from watchdog.cli.manual import command_tree
 from watchdog.cli.monitoring import status
 from watchdog.cli.operations import key, node
 from watchdog.cli.operations.maintenance import duration_fields
@@ -145,6 +146,27 @@ def test_a_multi_value_option_takes_the_arguments_that_follow_it(
 @pytest.mark.parametrize("group", ["check", "key", "node", "service", "hook"])
 def test_the_summaries_of_subcommands_are_not_cut_off(group: str) -> None:
     assert "..." not in run(group, "--help").stdout.partition("Commands:")[2]
+
+
+@pytest.mark.parametrize("group", [x.path[1] for x in command_tree().subcommands if x.subcommands])
+def test_an_unknown_subcommand_is_a_usage_error(group: str) -> None:
+    result = run(group, "beta")
+    assert result.exit_code == 2
+    assert "has no subcommand 'beta'" in result.stderr
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        one.path[1:]
+        for one in command_tree().walk()
+        if any("--config" in option.flags and option.default for option in one.options)
+    ],
+    ids=" ".join,
+)
+def test_every_command_defaults_to_the_file_of_the_selected_cluster(words, monkeypatch) -> None:
+    monkeypatch.setattr(clusters, "find", lambda name: Path(f"/{name}.conf"))
+    assert "/db.conf" in run("--cluster", "db", *words, "--help").stdout
 
 
 NOW = datetime(2026, 3, 2, 9, 30, 15, tzinfo=UTC)
