@@ -31,7 +31,7 @@ class CheckRestarts:
         self.ticket: int | None = None
         """The request ID of the restart in progress, or None."""
         self.has_given_up = limit == 0
-        self.note = ""
+        self.error = ""
         """The error of the last restart, or "" if that restart succeeded."""
 
     @property
@@ -67,13 +67,13 @@ class CheckRestarts:
         if ticket != self.ticket:
             return False
         self.ticket = None
-        self.note = "" if ok else f"restart failed: {detail}"
+        self.error = "" if ok else f"restart failed: {detail}"
         return True
 
     def service_is_up(self) -> None:
         """Record that the service is UP again. Earlier restarts still count towards the limit."""
         self.has_given_up = self.budget.limit == 0
-        self.note = ""
+        self.error = ""
 
     def forget(self) -> None:
         self.budget.spent.clear()
@@ -325,8 +325,8 @@ class CheckState:
         if restarts.ticket is not None:
             return f" (restart {restarts.count} of {restarts.budget.limit} is running)"
         if restarts.has_given_up:
-            note = f", {restarts.note}" if restarts.note else ""
-            return f" (after {restarts.count} restarts{note})"
+            error = f", {restarts.error}" if restarts.error else ""
+            return f" (after {restarts.count} restarts{error})"
         return ""
 
     def _update_verdict(self, now_ms: int) -> bool:

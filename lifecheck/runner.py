@@ -16,7 +16,7 @@ import signal
 import socket
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from lifecheck.check import CheckState, reconcile
 from lifecheck.detector import CheckVerdict, Detector
@@ -128,11 +128,8 @@ class StopError(Exception):
     """Raised on SIGTERM to cancel all tasks."""
 
 
-class Prober(Protocol):
-    """The driver of one probe, which runs it either periodically or on process events."""
-
-    def hold(self) -> None:
-        """Suspend the probe."""
+Prober = ProbeSchedule | ProcessProber
+"""The driver of one probe, which runs it either periodically or on process events."""
 
 
 class CheckRunner:

@@ -79,7 +79,6 @@ class CommandProbe:
             cause = await self._diagnose() if isinstance(error, OSError) and error.errno else ""
             text = f"{self._name} {cause}cannot be started: {reason}"
             return ProbeOutcome(False, outcomes.clean(text))
-        output = b""
         try:
             code = await child.wait()
         finally:

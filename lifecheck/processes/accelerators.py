@@ -103,7 +103,6 @@ _EVENT: Final = struct.Struct("=I12xII")
 _STATUS: Final = struct.Struct("=I")
 """The wait(2) status in an exit event, which follows the pids."""
 _SO_ATTACH_FILTER: Final = 26
-_SO_RCVBUFFORCE: Final = 33
 _LOAD_WORD: Final = 0x20
 _JUMP_IF_EQUAL: Final = 0x15
 _JUMP_IF_EQUAL_X: Final = 0x1D

@@ -206,7 +206,7 @@ class ExitStatusReader:
         self._pending[kept.pid] = kept
         asyncio.get_running_loop().call_soon(self._begin, kept, is_needed)
 
-    def note(self, pid: int, status: int) -> None:
+    def record(self, pid: int, status: int) -> None:
         """Record a wait(2) status that the process connector has reported."""
         if (process := self._pending.get(pid)) is not None and process.status is None:
             process.status = status

@@ -144,7 +144,7 @@ class ProcessWatch:
         self._exit_statuses.follow(process, lambda: bool(self._counter.short(process.targets)))
 
     def _failed(self, pid: int, status: int) -> None:
-        self._exit_statuses.note(pid, status)
+        self._exit_statuses.record(pid, status)
         process = self._counter.table.by_pid.get(pid)
         if process is not None and (process.has_exited() or procfs.is_exiting(pid)):
             process.status = status

@@ -94,7 +94,7 @@ class ClusterView(NamedTuple):
     workloads, or 0 if none has."""
     off: bool = True
     """True if the guardian process has confirmed that no VIP or workload is active on this node.
-    The field is used only on a node that runs both resource managers."""
+    The field is always True unless the node runs both resource managers."""
     fit: tuple[str, ...] = ()
     """The peers that could become coordinator. Only the service runner receives this."""
     witnesses: tuple[str, ...] = ()

@@ -9,9 +9,10 @@ import signal
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
+from watchdog.system import libc
+
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_DUMPABLE: Final = 4
-_MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4
 
 
 def read_options(
@@ -43,8 +44,11 @@ def lock_memory() -> bool:
 
     This needs CAP_IPC_LOCK, or an RLIMIT_MEMLOCK above the size of the whole process.
     """
-    flags = _MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT
-    return bool(ctypes.CDLL(None, use_errno=True).mlockall(flags) == 0)
+    try:
+        libc.mlockall()
+    except OSError:
+        return False
+    return True
 
 
 def make_undumpable() -> None:

@@ -31,6 +31,7 @@ import struct
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from watchdog.authkey import RING_FILE
 from watchdog.guardian.network.vip import identity_of
 from watchdog.guardian.programs import orphans, processes
 from watchdog.guardian.programs.users import Account
@@ -44,8 +45,6 @@ RUN_MODE: Final = 0o750
 SHARED_MODE: Final = 0o2750
 STATE: Final = "state"
 """The node process's state file, without which it cannot start."""
-KEYS: Final = "keys"
-"""The key ring file. Without access to it, the node process would revert to an old authkey."""
 
 
 class DirectoryError(Exception):
@@ -88,7 +87,8 @@ def prepare(path: str, mode: int, uid: int, gid: int) -> None:
             _chown_directory(path, uid, gid)
         if stat.S_IMODE(status.st_mode) != mode:
             os.chmod(path, mode)
-        for name in (STATE, KEYS):
+        # Without access to the key ring, the node process would revert to an old authkey.
+        for name in (STATE, RING_FILE):
             _chown_state(os.path.join(path, name), uid, gid)
     except OSError as error:
         raise _unusable(path, error, uid) from None

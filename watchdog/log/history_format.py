@@ -13,7 +13,7 @@ import zlib
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-Value = str | int | float | bool | None
+from watchdog.log.line import Value
 
 VERSION: Final = b"1"
 ENTRY_SIZE_MAX: Final = 4000
@@ -23,7 +23,6 @@ TEXT_MAX: Final = 600
 SHORT_TEXT_MAX: Final = 60
 """The length limit of a field value in an entry that would otherwise be too large."""
 COLUMNS: Final = 4
-FIELDS: Final = 6
 
 
 class HistoryEntry(NamedTuple):

@@ -10,8 +10,8 @@ import socket
 from collections.abc import Mapping
 from typing import Final
 
-from watchdog.log.history_format import Value, pack
-from watchdog.log.line import EventRateLimiter
+from watchdog.log.history_format import pack
+from watchdog.log.line import EventRateLimiter, Value
 from watchdog.timing import clock
 
 ROOM: Final = 1 << 20

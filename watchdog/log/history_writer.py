@@ -30,7 +30,6 @@ from watchdog.log.history_format import (
     HistoryQuery,
     PageReply,
     PageRequest,
-    Value,
     compress_page,
     head,
     line,
@@ -39,6 +38,7 @@ from watchdog.log.history_format import (
     read_request,
 )
 from watchdog.log.history_sink import FLAGS, LOST
+from watchdog.log.line import Value
 from watchdog.plan.model import Plan
 from watchdog.timing import clock
 

@@ -227,14 +227,7 @@ def parse_steal(stat: bytes) -> dict[bytes, int]:
 
 def read_steal(path: str = CPU_STAT) -> dict[bytes, int]:
     """Read each CPU's steal time since boot from /proc/stat, in ms; empty if it is unreadable."""
-    try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            return parse_steal(os.read(descriptor, CPU_STAT_SIZE_MAX))
-        finally:
-            os.close(descriptor)
-    except OSError:
-        return {}
+    return parse_steal(read(path, CPU_STAT_SIZE_MAX))
 
 
 def most_steal_ms(before: dict[bytes, int], after: dict[bytes, int]) -> int:

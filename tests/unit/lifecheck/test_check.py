@@ -348,9 +348,9 @@ def test_a_failed_action_records_its_error() -> None:
     """The reason of the move contains the error of the restart."""
     restarts = CheckRestarts(1, 1000)
     run(restarts, 0, 1, ok=False)
-    assert restarts.note == "restart failed: exit 1"
+    assert restarts.error == "restart failed: exit 1"
     restarts.forget()
-    assert (restarts.note, restarts.count) == ("", 0)
+    assert (restarts.error, restarts.count) == ("", 0)
 
 
 def test_a_restart_limit_of_zero_gives_up_immediately() -> None:

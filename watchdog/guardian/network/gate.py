@@ -159,7 +159,6 @@ def _text(kind: int, family: int, attributes: Sequence[tuple[int, bytes]]) -> st
 
 NETLINK_NETFILTER: Final = 12
 NETLINK_CAP_ACK: Final = 10
-RECEIVE_SIZE: Final = 65536
 BUFFER_SIZE: Final = 1 << 20
 ANSWERS_MAX: Final = 4096
 DUMPS_MAX: Final = 8
@@ -222,7 +221,7 @@ class NftSocket:
         found: list[tuple[int, int]] = []
         for _ in range(ANSWERS_MAX):
             try:
-                found += nft_codec.outcome(link.recv(RECEIVE_SIZE, socket.MSG_DONTWAIT))
+                found += nft_codec.outcome(link.recv(netlink.RECEIVE_SIZE, socket.MSG_DONTWAIT))
             except BlockingIOError:
                 return found
         raise ValueError("nf_tables: no end of outcomes")
@@ -235,7 +234,7 @@ class NftSocket:
         found: list[NftReply] = []
         is_torn = False
         for _ in range(ANSWERS_MAX):
-            data = link.recv(RECEIVE_SIZE, socket.MSG_DONTWAIT)
+            data = link.recv(netlink.RECEIVE_SIZE, socket.MSG_DONTWAIT)
             answers, is_end = nft_codec.answers(data, self._seq)
             is_torn = is_torn or nft_codec.was_torn(data)
             found += answers

@@ -54,11 +54,8 @@ def why_ipv6_is_off(interface: str) -> str:
 
 def forwards_ipv6(interface: str) -> bool:
     """Return True if the kernel acts as an IPv6 router on the interface with this primary name."""
-    try:
-        with open(f"/proc/sys/net/ipv6/conf/{interface}/forwarding") as file:
-            return file.read().strip() != "0"
-    except OSError:
-        return False
+    setting = procfs.read(f"/proc/sys/net/ipv6/conf/{interface}/forwarding", SETTING_SIZE)
+    return setting.strip() not in (b"", b"0")
 
 
 def _mtu(interface: str) -> int:

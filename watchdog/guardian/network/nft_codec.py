@@ -17,8 +17,6 @@ from watchdog.system import netlink
 NLA_F_NESTED: Final = 0x8000
 NLA_TYPE_MASK: Final = 0x3FFF
 
-_HEADER: Final = struct.Struct("=HH")
-
 
 def raw(kind: int, value: bytes) -> bytes:
     return netlink.attribute(kind, value)
@@ -49,12 +47,12 @@ def parse(data: bytes) -> list[tuple[int, bytes]]:
     found = []
     at = 0
     while at < len(data):
-        if at + _HEADER.size > len(data):
+        if at + netlink.ATTRIBUTE.size > len(data):
             raise ValueError(f"{len(data) - at} bytes where an attribute should begin")
-        size, kind = _HEADER.unpack_from(data, at)
-        if size < _HEADER.size or at + size > len(data):
+        size, kind = netlink.ATTRIBUTE.unpack_from(data, at)
+        if size < netlink.ATTRIBUTE.size or at + size > len(data):
             raise ValueError(f"an attribute of {size} bytes where {len(data) - at} are left")
-        found.append((kind & NLA_TYPE_MASK, data[at + _HEADER.size : at + size]))
+        found.append((kind & NLA_TYPE_MASK, data[at + netlink.ATTRIBUTE.size : at + size]))
         at += (size + 3) & ~3
     return found
 
@@ -185,7 +183,6 @@ INET: Final = 1
 ARP: Final = 3
 NETDEV: Final = 5
 FAMILIES: Final = {INET: "inet", ARP: "arp", NETDEV: "netdev"}
-HEADER_SIZE: Final = 16
 
 _GENERIC: Final = struct.Struct(">BBH")
 _MESSAGES_MAX: Final = 4096

@@ -322,7 +322,6 @@ def _is_advertisement() -> bytes:
 TIMEOUT_MIN_MS: Final = 10
 """The shortest element timeout. A smaller one may round to 0 jiffies, which means no timeout."""
 TIMEOUT_MAX_MS: Final = 600_000
-NO_MAX: Final = 1 << 64
 
 _MARK: Final = bytes.fromhex("a5c3d2e1f0968778")
 """Placeholder for a ticket's key in a `BatchTemplate`. `_MARK_TIME` stands for a timeout."""

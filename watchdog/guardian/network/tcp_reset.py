@@ -25,7 +25,6 @@ _HEADER: Final = struct.Struct(">HH8xHHH2x")
 """TCP header with both sequence numbers 0: ports, length and flags, window, checksum."""
 _BARE_ACK: Final = 0x5010
 _WINDOW: Final = 1024
-_RTN_LOCAL: Final = 2
 _ROUTE: Final = struct.Struct("=BB5xB4x")
 """rtmsg: family, prefix length of the destination, type."""
 RETRY_NS: Final = 5 * MS
@@ -105,7 +104,8 @@ def _lacks_local_route(packed: bytes, interface: int) -> bool:
         kernel.send(netlink.request(RTM_GETROUTE, 0, 1, body))
         replies = netlink.messages(kernel.recv(netlink.RECEIVE_SIZE, socket.MSG_DONTWAIT))
     return not any(
-        reply.kind == RTM_NEWROUTE and _ROUTE.unpack_from(reply.body)[2] == _RTN_LOCAL
+        reply.kind == RTM_NEWROUTE
+        and _ROUTE.unpack_from(reply.body)[2] == netlink.ROUTE_TYPES["local"]
         for reply in replies
     )
 

@@ -19,9 +19,9 @@ from watchdog.guardian.programs import spawning, users
 from watchdog.guardian.programs.processes import HookGroup
 from watchdog.masking import CREDENTIAL_MAX, mask
 from watchdog.plan.model import Plan
+from watchdog.system.executables import PATH
 from watchdog.timing.instant import MS
 
-PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 JOIN: Final = (
     'echo 0 > "$1" || exit 126; echo "$2" 2>/dev/null > /proc/self/oom_score_adj; '
     '[ "$3" = 0 ] || ulimit -p "$3" 2>/dev/null || ulimit -u "$3" 2>/dev/null; '

@@ -18,6 +18,7 @@ from typing import Final
 from watchdog.guardian.log import GuardianLog
 from watchdog.plan.model import PLAN_SIZE_MAX, LifecheckPlan, parse_plan
 from watchdog.system import libc
+from watchdog.system.netlink import NLMSG_DONE
 
 PLAN_FD: Final = 3
 KEY_OPTION: Final = "--key-fd"
@@ -28,7 +29,6 @@ CN_IDX_PROC: Final = 1
 PROC_CN_MCAST_LISTEN: Final = 1
 PROC_EVENTS: Final = 0x2 | 0x200 | 0x20000000 | 0x40000000
 """The process connector events to subscribe to: exec, comm, non-zero exit and coredump."""
-NLMSG_DONE: Final = 3
 SO_RCVBUFFORCE: Final = 33
 QUEUE_SIZE: Final = 4 << 20
 

@@ -34,6 +34,7 @@ from watchdog.providers.protocol import (
     parse_request,
 )
 from watchdog.system import capabilities, libc
+from watchdog.system.executables import PATH
 from watchdog.timing import clock
 from watchdog.timing.duration import format_ms
 from watchdog.timing.instant import MS, SECOND
@@ -117,7 +118,7 @@ def _call(external: ExternalPlan, request: Request) -> Answer:
     if account:
         for fd in inherited.values():
             os.fchown(fd, account.uid, -1)  # so that it can open them by path, like /dev/stderr
-    environment = children.ENVIRONMENT | {"PATH": hook_start.PATH} | request.variables()
+    environment = children.ENVIRONMENT | {"PATH": PATH} | request.variables()
     permit = Permit(request)
     permit.left_s()
     pid = children.spawn(argv, inherited, environment)
