@@ -143,6 +143,10 @@ class PostgresqlPlan:
     """The only node whose database may be prepared for a new cluster; None allows any."""
 
     @property
+    def lag_max_bytes(self) -> int | None:
+        return None if self.lag_max_mib is None else self.lag_max_mib << 20
+
+    @property
     def handover_ms(self) -> int:
         """How long a planned PostgreSQL switchover may take; 0 if this server is never promoted."""
         return self.drain_ms + HANDOVER_MS if self.takes_over else 0

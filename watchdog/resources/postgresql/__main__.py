@@ -86,14 +86,11 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
             DiskProbe(data, state),
         ]
         controller = ServerController(data, user, replication, registration, admin, archive)
-        lag_mib = node.postgresql.lag_max_mib
-        lag_max = None if lag_mib is None else lag_mib << 20
-        drain_ms = node.postgresql.drain_ms
         takeover = Takeover(
             node.name,
             servers.addresses,
-            drain_ms,
-            lag_max,
+            node.postgresql.drain_ms,
+            node.postgresql.lag_max_bytes,
             has_guardian_support=binds_promotions,
             may_fall_back=node.postgresql.synchronous_fallback,
         )

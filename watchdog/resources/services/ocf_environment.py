@@ -240,9 +240,8 @@ class OcfEnvironment:
         event, worker = notifier.queue[0].event, self._workers[name]
         worker.agent.states = self.view.states_of(service)
         if event[:2] == ("post", "demote") and (source := self.view.binlog_source(service)):
-            self.view.store.write(
-                source.key, "", 0, clock.wall_ms()
-            )  # the agent erases its position
+            # The agent erases its binlog position on this notification.
+            self.view.store.write(source.key, "", 0, clock.wall_ms())
         watch = self._watches.get(name) if notifier.ends_replication(event) else None
         # The agent could discard a backlog. The watch ends the replication once that is applied.
         is_safe, why = watch is None or await watch[0].apply_relay_log(), ""

@@ -118,7 +118,6 @@ def set_archive_suspended(data: Path, *, is_suspended: bool) -> None:
 PATIENCE_S: Final = {signal.SIGINT: 20.0, signal.SIGQUIT: 10.0}
 """How long a fast and an immediate shutdown may take. Cutting one short loses no flushed WAL."""
 PROCESS_NAMES: Final = (b"postgres\n", b"postmaster\n")
-STOP_POLL_S: Final = 0.02
 
 
 def stop(data: Path) -> None:
@@ -133,7 +132,7 @@ def stop(data: Path) -> None:
                 os.kill(found.pid, number)
         end = time.monotonic() + PATIENCE_S[number]
         while postmaster.find(data) and time.monotonic() < end:
-            time.sleep(STOP_POLL_S)
+            time.sleep(POLL_S)
     kill_remains(data)
     mark_standby(data)
 

@@ -74,8 +74,7 @@ class LocalWal:
 
     def name_of(self, number: int) -> str:
         """Return the name of the file that replay reads for segment `number`."""
-        timeline = wal.timeline_of_segment(self.lineage, number, self.size)
-        return wal.segment_name(timeline, number, self.size)
+        return wal.segment_name_in(self.lineage, number, self.size)
 
     def has_record_from(self, position: int) -> bool:
         """True if a valid record begins at or after `position`. A recycled segment has none."""

@@ -227,13 +227,10 @@ class DataRebuild:
         """Replay all local WAL and write a checkpoint: `pg_rewind` reads the timeline from it."""
         instance = self._instance
         self._on_progress(RejoinStep.COPY.report("the server recovers before pg_rewind"))
-        lifecycle.change_settings(
-            instance, NO_POSTMASTER
-        )  # undone when the node's files are restored
-        for name in (
-            markers.STANDBY_SIGNAL,
-            markers.RECOVERY_SIGNAL,
-        ):  # single-user mode is for primaries
+        # These settings are undone when the node's files are restored.
+        lifecycle.change_settings(instance, NO_POSTMASTER)
+        # Single-user mode is for primaries.
+        for name in (markers.STANDBY_SIGNAL, markers.RECOVERY_SIGNAL):
             (instance.data / name).unlink(missing_ok=True)
         args = ["--single", *instance.location_args, "-c", f"wal_keep_size={ALL_WAL}", "template1"]
         postgres = instance.program("postgres")

@@ -158,8 +158,7 @@ class SourceServer:
 
     def name_of(self, number: int, size: int) -> str:
         """Return the name of the primary's file for segment `number`."""
-        timeline = wal.timeline_of_segment(self.lineage, number, size)
-        return wal.segment_name(timeline, number, size)
+        return wal.segment_name_in(self.lineage, number, size)
 
     def read_wal(self, end: int, size: int) -> bytes | None:
         """Fetch the primary's WAL from the start of a segment up to the position `end`.

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote
 
 from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules.settings import quoted_value
 
 STOPPED: Final = "/run/quorumdog/no-primary"
 """A host that nothing can connect to: a socket directory that does not exist. An empty
@@ -116,8 +117,7 @@ def password_source(text: str) -> str:
 
 def literal(text: str) -> str:
     """Quote `text` as an SQL string, whatever `standard_conforming_strings` is."""
-    escaped = text.replace("\\", "\\\\").replace("'", "''")
-    return f"E'{escaped}'"
+    return f"E{quoted_value(text)}"
 
 
 # --- the stored topology

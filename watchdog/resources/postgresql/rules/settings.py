@@ -44,7 +44,9 @@ def changed(text: str, values: Mapping[str, str | None]) -> str:
         for line in text.splitlines()
         if not ((found := _line.match(line)) and found[1].lower() in values)
     ]
-    added = [f"{name} = {_quoted(value)}" for name, value in values.items() if value is not None]
+    added = [
+        f"{name} = {quoted_value(value)}" for name, value in values.items() if value is not None
+    ]
     return "\n".join([*kept, *added, ""])
 
 
@@ -52,7 +54,7 @@ def listed_hosts(listen_addresses: str) -> list[str]:
     return [host.strip(' \t"') for host in listen_addresses.split(",")]
 
 
-def _quoted(value: str) -> str:
+def quoted_value(value: str) -> str:
     escaped = value.replace("\\", "\\\\").replace("'", "''")
     return f"'{escaped}'"
 

@@ -167,12 +167,13 @@ def newest_reachable(control: ControlData, on_disk: Iterable[Lineage]) -> int:
     return max(descendants, default=timeline)
 
 
-def timeline_of_segment(spans: Lineage, number: int, size: int) -> int:
-    """Return the timeline whose file holds all of segment `number`.
+def segment_name_in(spans: Lineage, number: int, size: int) -> str:
+    """Return the name of the file that holds all of segment `number` in the history `spans`.
 
     A new timeline starts with a copy of the segment in which it branches off.
     """
-    return max(span.timeline for span in spans if span.begin // size <= number)
+    timeline = max(span.timeline for span in spans if span.begin // size <= number)
+    return segment_name(timeline, number, size)
 
 
 def segment_name(timeline: int, number: int, size: int) -> str:
@@ -226,7 +227,7 @@ def expand_command(command: str, values: Mapping[str, str]) -> str:
 
 def with_suspension(auto_conf: str, *, is_suspended: bool) -> str:
     """Add or remove the line that suspends `restore_command`; the original setting is kept."""
-    lines = [line for line in auto_conf.splitlines() if line != _SUSPENSION] + [
-        _SUSPENSION
-    ] * is_suspended
+    lines = [line for line in auto_conf.splitlines() if line != _SUSPENSION]
+    if is_suspended:
+        lines.append(_SUSPENSION)
     return "".join(f"{line}\n" for line in lines)

@@ -30,6 +30,7 @@ from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.remote_login import MAY_REWIND, RemoteLogin
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo, streaming, synchronous
+from watchdog.resources.postgresql.rules.cloning import WILDCARDS
 from watchdog.resources.postgresql.rules.conninfo import ServerRoute
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
@@ -38,7 +39,6 @@ from watchdog.system.child_process import ChildProcess, popen
 
 # --- addresses and host names. These functions block, so call them in a thread.
 
-WILDCARDS: Final = ("*", "0.0.0.0", "::")  # noqa: S104 compared, never listened at
 PUBLISHED_MAX: Final = 16
 LOOKUPS_MAX: Final = 32
 

@@ -229,8 +229,7 @@ class ReplicationStats:
         self._state = state
         self._log = log
         self._sampler = ServerSampler(self._data, user)
-        lag_max = None if plan.lag_max_mib is None else plan.lag_max_mib << 20
-        self._rules = readiness.ReadinessRules(node, members, state, lag_max)
+        self._rules = readiness.ReadinessRules(node, members, state, plan.lag_max_bytes)
         self._grace = readiness.GraceFilter()
         self._since = stats.SynchronousSince()
         self._progress = stats.StandbyProgress()

@@ -189,9 +189,8 @@ class SlotMaintainer:
         if not primary.is_up:
             return local
         if primary.awaited_slots:
-            local = local.after(
-                {streaming.AWAITED_SLOTS: ""}
-            )  # it would name slots that do not exist here
+            # The setting would name slots that do not exist on a standby.
+            local = local.after({streaming.AWAITED_SLOTS: ""})
         return streaming.inheriting_awaited(local, primary)
 
     def _foreign_problems(

@@ -223,9 +223,8 @@ class CatchUp:
         if not sample.is_known:
             return f"the position of {plan.name} on {peer.name} is unknown{cause}"
         count = missing(progress.mark, sample.applied)
-        if (
-            self._is_mandatory and progress.phase != "serving"
-        ):  # it applies the rest before its promotion
+        if self._is_mandatory and progress.phase != "serving":
+            # Receiving is enough, because the replica applies the rest before its promotion.
             count = sample.lacks(progress.mark)
         if count and sample.is_diverged:
             return f"{plan.name} on {peer.name} does not follow the primary{cause}"
