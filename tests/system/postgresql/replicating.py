@@ -33,7 +33,8 @@ class SteppedKeeper:
         self.tending = SettingsReconciler(
             str(self._data), USER, self.replication, KEEP_MIB, None, log
         )
-        finder = RouteFinder(self.replication, hosts, [VIP])
+        self.state.vips = [VIP]
+        finder = RouteFinder(self.replication, hosts)
         self.probe = LoginProbe(str(self._data), USER, self.replication, finder, rejoin)
 
     @property

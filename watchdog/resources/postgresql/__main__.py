@@ -70,8 +70,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
             has_guardian_support=binds_promotions,
         )
         replication = Replication(node.name, servers.addresses, state)
-        vips = [vip.address for vip in plan.vips]
-        finder = RouteFinder(replication, node.postgresql.hosts or {}, vips)
+        finder = RouteFinder(replication, node.postgresql.hosts or {})
         archive = ArchiveProbe(data, user, replication, log)
         role, hosts = node.postgresql.replication_user, node.postgresql.hosts or {}
         is_set_up = bool(node.postgresql.password_file)

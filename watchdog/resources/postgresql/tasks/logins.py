@@ -181,12 +181,10 @@ class VerifiedRoute(NamedTuple):
 class RouteFinder:
     """Finds working replication connections to peers. `hosts` maps nodes to configured hosts."""
 
-    def __init__(
-        self, replication: Replication, hosts: Mapping[str, str], vips: Collection[str]
-    ) -> None:
+    def __init__(self, replication: Replication, hosts: Mapping[str, str]) -> None:
         self._replication = replication
         self._hosts = hosts
-        self._vips = vips
+        self._state = replication.state
         # A DNS outage must not occupy the threads that a failover needs.
         self._threads = ThreadPoolExecutor(2)
 
@@ -199,7 +197,7 @@ class RouteFinder:
         address = replication.servers.get(local.node, "")
 
         def look_up() -> tuple[tuple[str, ...], tuple[str, ...]]:
-            addresses = own_addresses(settings["listen_addresses"], address, self._vips)
+            addresses = own_addresses(settings["listen_addresses"], address, self._state.vips)
             return addresses, own_names(data / settings["ssl_cert_file"])
 
         addresses, names = await asyncio.wrap_future(self._threads.submit(look_up))
@@ -212,7 +210,7 @@ class RouteFinder:
         addresses = await self._resolve(present.hostaddr or present.host)
         servers, info = self._replication.servers, self._replication.peers.get(node, MemberInfo())
         own = {servers.get(node), *info.addresses, *await self._resolve(self._hosts.get(node, ""))}
-        if {*addresses} & ({*servers.values()} - own | {*self._vips}):
+        if {*addresses} & ({*servers.values()} - own | {*self._state.vips}):
             return None
         return next((present._replace(hostaddr=one) for one in addresses if one in own), None)
 
@@ -266,13 +264,13 @@ class RouteFinder:
             found = await self._resolve(self._hosts[node])
             if not found and stored.host == self._hosts[node]:
                 return [stored.hostaddr]
-            return [address for address in found if address not in self._vips]
+            return [address for address in found if address not in self._state.vips]
         if node not in servers:
             return []
         if not info.is_up and stored.hostaddr:
             return [stored.hostaddr]
         network = local.stored.origin.hostaddr
-        if network in (*servers.values(), *self._vips):
+        if network in (*servers.values(), *self._state.vips):
             network = ""
         # Skip addresses that this machine has too, such as Docker's 172.17.0.1.
         others = [one for one in info.addresses if one not in self._replication.info.addresses]
@@ -291,7 +289,7 @@ class RouteFinder:
         names = await asyncio.wrap_future(lookup)
         hosts = streaming.hosts_to_try(address, origin, names)
         # A password file or a certificate may have only the address of the VIP.
-        return [*hosts, origin] if origin in self._vips else hosts
+        return [*hosts, origin] if origin in self._state.vips else hosts
 
 
 POLL_S: Final = 0.25

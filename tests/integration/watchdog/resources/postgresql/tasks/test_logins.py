@@ -8,7 +8,9 @@ import pytest
 
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.remote_login import RemoteLogin
+from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo
+from watchdog.resources.postgresql.rules.streaming import LocalState
 from watchdog.resources.postgresql.tasks import logins
 
 SERVER = Postmaster(os.getpid(), 5432, "", "")
@@ -54,3 +56,13 @@ def test_a_refusal_carries_the_message_of_the_primary(
     """Usually the password is wrong."""
     with pytest.raises(OSError, match="no entry"):
         ask(tmp_path, "echo no entry >&2; exit 2", monkeypatch)
+
+
+def test_a_vip_that_a_reload_has_added_is_no_route_to_a_member() -> None:
+    """A standby that streams from a VIP would follow whichever node has it."""
+    replication = Replication("a", {"a": "127.0.0.2", "b": "127.0.0.3"})
+    finder = logins.RouteFinder(replication, {"b": "127.0.0.100"})
+    local = LocalState("a", {"primary_conninfo": "host=127.0.0.100"})
+    assert asyncio.run(finder.direct_route(local, "b")) is not None
+    replication.state.vips = ["127.0.0.100"]
+    assert asyncio.run(finder.direct_route(local, "b")) is None
