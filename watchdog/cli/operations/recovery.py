@@ -26,6 +26,7 @@ from watchdog.cli.common.arguments import (
     SET_HELP,
     HintingCommand,
 )
+from watchdog.cli.common.clusters import unit_of
 from watchdog.cli.common.configured import loaded_or_exit, refuse
 from watchdog.cli.common.local import (
     REFUSED_CODE,
@@ -180,7 +181,7 @@ DROPPED_WARNING: Final = (
     "{names} can no longer learn that it has lost its vote: remove the state file on its disk "
     "before its daemon ever starts again"
 )
-NEXT: Final = "repeat this on every node, then run `systemctl restart quorumdog` on all of them"
+NEXT: Final = "repeat this on every node, then run `systemctl restart {unit}` on all of them"
 
 
 @click.command(cls=HintingCommand)
@@ -228,4 +229,4 @@ def accept_command(*, file: str, node: str | None, settings: tuple[str, ...]) ->
     lost = [name for name in difference.dropped if dict(state.members).get(name) == 0]
     if lost:
         click.echo(DROPPED_WARNING.format(names=", ".join(lost)))
-    click.echo(f"accepted from the next start on; {NEXT}")
+    click.echo(f"accepted from the next start on; {NEXT.format(unit=unit_of(Path(file)))}")

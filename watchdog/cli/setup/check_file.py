@@ -18,6 +18,7 @@ from typing import Final
 from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.common import clusters
 from watchdog.cli.common.configured import flags_of
+from watchdog.cli.common.local import read_key
 from watchdog.cli.setup.kernel import (
     audit_problem,
     is_recorded,
@@ -238,9 +239,10 @@ def _measured(report: ConfigReport) -> None:
         return
     try:
         path = Path(socket_path(report.config.cluster))
-        body = normalize(call(path, "status", timeout_s=ASK_S))
-    except (UnreachableError, RefusedError):
-        return
+        key = read_key(report.config.ipc.authkey_file)
+        body = normalize(call(path, "status", key=key, timeout_s=ASK_S))
+    except (UnreachableError, RefusedError, OSError, ValueError):
+        return  # no daemon runs, or this user may not ask it
     measured = {row["name"]: row["rtt_ms"] for row in body["nodes"]}
     what = round_trip_warning(measured, timing_ms(report.config)["rtt_max"])
     report.warn([OptionProblem(("cluster", "timing"), what)] if what else [])

@@ -296,6 +296,15 @@ def test_what_the_running_keeper_warns_of_is_a_warning(
     assert "another one" not in output
 
 
+def test_the_running_daemon_is_asked_with_the_key_of_its_socket(tmp_path, monkeypatch):
+    file, keys = tmp_path / "ipc.key", []
+    file.touch(mode=0o600)
+    file.write_text("a key of the control socket\n")
+    monkeypatch.setattr(check_file, "call", lambda *_, key=None, **__: keys.append(key) or {})
+    check(configured(tmp_path, f'[ipc]\nauthkey_file = "{file}"\n'))
+    assert keys == ["a key of the control socket"]
+
+
 def test_advice_for_postgresql_is_printed_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
