@@ -46,9 +46,9 @@ TRY_GAP_NS: Final = 1 * SECOND
 LATE_MAX_NS: Final = 60 * SECOND
 """How long a scheduled switchover is retried after it becomes due."""
 JUST_MOVED_NS: Final = 10 * SECOND
-"""For this long after it took over, a coordinator skips a scheduled switchover without a target.
+"""How long a new coordinator ignores a scheduled switchover that names no target.
 
-Every node stores the schedule, so that same switchover may just have made it the coordinator.
+Every node stores the schedule. The node that has just taken over would otherwise run it again.
 """
 REPLICATION_WAIT_NS: Final = 1 * SECOND
 """How long the reply waits for all reachable nodes to confirm a command."""

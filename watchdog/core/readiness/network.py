@@ -27,7 +27,10 @@ class LinkFact(TypedDict):
     """What a node publishes about a VIP's interface, for IPv4 or IPv6. Empty fields are omitted."""
 
     vip: str
-    """The VIP on this interface that sorts first. It identifies the interface on all nodes."""
+    """The first of the interface's VIPs in sort order.
+
+    Nodes match their interfaces by it, because the interfaces' names can differ.
+    """
     interface: str
     address: str
     mtu: int

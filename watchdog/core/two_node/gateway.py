@@ -556,8 +556,8 @@ class GatewayMode:
     def _probe_for_vote(self, now: Instant) -> None:
         """Send the probes that keep the deciding vote while the peer is silent.
 
-        A leader probes right after a heartbeat: the answer renews the lease from that heartbeat,
-        and the guardian accepts a renewal only for a short time.
+        The gateway's answer takes the place of the peer's reply to a heartbeat. A reply renews the
+        lease only if it arrives soon after the heartbeat, so a leader probes right after each one.
         """
         probes, leadership = self._probes, self._parts.active
         if now.boot_ns < self._gateway_due_ns():

@@ -405,7 +405,7 @@ def question(table: str, family: int) -> NftRequest:
 
 
 def elements(table: str, name: str, *found: bytes) -> bytes:
-    """Encode the attributes that select elements of a set; all of them if none is given."""
+    """Encode a selection of the elements `found` in the set `name`, or else of the whole set."""
     return text(1, table) + text(2, name) + (nest(3, *found) if found else b"")
 
 

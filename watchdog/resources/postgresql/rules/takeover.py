@@ -98,8 +98,10 @@ class PrimaryHandover:
         """The required position (`_asked`) stems from a poll before the switchover began, so the
         next poll must raise it before the server is shut down."""
         self._stopped_in = 0
-        """The epoch in which this process began to stop the server; 0 once it is a primary
-        again."""
+        """The number of the lease (its epoch) during which this process began to stop the server.
+
+        It is reset to 0 when the server runs as a primary again.
+        """
         self._is_acting = False
         """A ShutDown or RestartPrimary action is in progress."""
         self._result = HandoverProgress()

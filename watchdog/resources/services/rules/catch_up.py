@@ -41,8 +41,10 @@ class _Progress:
     """The position that a successor must reach; None until it has been read in this phase."""
     is_passed: bool = False
     is_overdue: bool = False
-    """True if a handover that cannot be refused, such as a daemon stop, has waited the full
-    `CATCH_UP_AT_STOP_MS` for a replica before blocking the writes."""
+    """True if no replica caught up within `CATCH_UP_AT_STOP_MS`, while writes were still allowed.
+
+    This is set only in a handover that cannot be refused, such as a daemon stop.
+    """
     acknowledged: dict[str, Position] = field(default_factory=dict)
     """The position that each replica has acknowledged, by address, even if it has disconnected."""
 
