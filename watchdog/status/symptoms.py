@@ -169,12 +169,13 @@ def _no_quorum(body: StatusReply) -> Problem:
     absent = {row["name"]: row["reason_code"] for row in body["nodes"] if not row["reachable"]}
     text = f"{local} has no quorum, with {quorum['have']} of the {quorum['need']} votes it needs"
     remedy, explains = "", [FailoverCode.UNSETTLED]
+    if body["waiting_for"]:
+        text = f"{local} cannot vote until it has heard from {', '.join(body['waiting_for'])}"
+        explains.append(FailoverCode.CANNOT_VOTE)
     if any(code in ANSWERING_CODES for code in absent.values()):
         pass  # never advise to remove the vote of a running node
     elif body["waiting_for"]:
-        text = f"{local} cannot vote until it has heard from {', '.join(body['waiting_for'])}"
         remedy = _recovery_advice(body)
-        explains.append(FailoverCode.CANNOT_VOTE)
     elif advice := two_node.takeover_advice(body):
         text, remedy = f"{local} has no quorum, and is {advice[0]}", advice[1]
     elif body["uplink"]:

@@ -725,6 +725,18 @@ def test_form_is_not_suggested_while_the_missing_nodes_answer(error: str) -> Non
     assert ("beta is running, but cannot work with alpha" in text) == ("key" in error)
 
 
+def test_a_new_cluster_reports_that_it_waits_for_the_node_with_another_key() -> None:
+    error = "certificate: it does not accept our key"
+    link = {"connected": False, "answers": True, "rtt_ms": None, "error": error}
+    core = core_status() | {"quorum": {"have": 2, "need": 2, "ok": True}, "coordinator": None}
+    core |= {"memory": "amnesiac", "waiting_for": ["beta"], "may_form": True}
+    core["nodes"][1]["reachable"] = False
+    text = render(body(replace(PROCESS, links={"beta": link}), **core))
+    assert "OUTAGE: alpha cannot vote until it has heard from beta\n" in text
+    assert "beta is running, but cannot work with alpha" in text
+    assert "quorumdog form" not in text
+
+
 def test_a_pipe_gets_the_failover_verdict_in_one_line() -> None:
     why = "hook /usr/local/libexec/quorumdog/up: is not executable " * 3 + "here"
     said = with_beta(findings=(("cannot_escalate", why),))
