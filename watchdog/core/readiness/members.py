@@ -62,7 +62,7 @@ FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
     FailoverCode.VIP_LINK_DOWN: (
         Impact.LEAD,
         "{node} cannot serve a VIP",
-        "check `ip link` on {node}, the cable and the switch",
+        "check `ip link` on {node}, the cable, the switch and the option `interface`",
     ),
     FailoverCode.KEEPER_DOWN: (
         Impact.VOTE,

@@ -675,7 +675,7 @@ def test_a_lost_failover_is_followed_by_its_remedy_and_exits_with_1() -> None:
     line = "failover: NOT READY: beta cannot serve a VIP: eth1 is down"
     assert render(said).splitlines()[-5:-1] == [
         line,
-        "remedy: check `ip link` on beta, the cable and the switch",
+        "remedy: check `ip link` on beta, the cable, the switch and the option `interface`",
         "warning: the disk of beta is full",
         "remedy: free some space there",
     ]
