@@ -13,6 +13,7 @@ from watchdog.timing.instant import Instant
 
 PROTOCOL: Final = 1
 INC_SIZE: Final = 16
+PIECE_SIZE_MAX: Final = 1024
 GONE_NO: Final = 2**64 - 1
 """The `Tenure.no` in the `Release` message that announces the exit of a node's process.
 
@@ -458,6 +459,11 @@ Message = (
     | TickleRequest
     | TickleReply
 )
+
+
+def in_pieces(data: bytes) -> tuple[bytes, ...]:
+    """Split `data` for a message field, because peers reject longer byte strings."""
+    return tuple(data[at : at + PIECE_SIZE_MAX] for at in range(0, len(data), PIECE_SIZE_MAX))
 
 
 def truncated(text: str, bytes_max: int) -> str:

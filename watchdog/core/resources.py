@@ -13,7 +13,7 @@ from watchdog.child.resource_api import KEEPER, RUNNER
 from watchdog.core.context import NodeContext
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.events import ResourceReported, ServicesReported
-from watchdog.core.messages import Beacon, Hello, Tenure
+from watchdog.core.messages import Beacon, Hello, Tenure, in_pieces
 from watchdog.timing.instant import MS, Instant
 
 ALARMS: Final = (
@@ -28,7 +28,6 @@ ALARMS: Final = (
     "AGENT_UNUSABLE",
 )
 PAYLOAD_HEAD_SIZE: Final = 256
-PIECE_SIZE: Final = 1024
 PIECES_MAX: Final = 16
 
 
@@ -144,8 +143,7 @@ class ResourceManagers:
 
 def pieces(text: str) -> tuple[bytes, ...]:
     """Split a resource manager's state into chunks that fit the fields of a peer message."""
-    data = text.encode()[: PIECES_MAX * PIECE_SIZE]
-    return tuple(data[at : at + PIECE_SIZE] for at in range(0, len(data), PIECE_SIZE))
+    return in_pieces(text.encode())[:PIECES_MAX]
 
 
 def payload_of(hello: Hello, manager: str) -> str:

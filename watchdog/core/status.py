@@ -53,7 +53,7 @@ class CoreNodeStatus(TypedDict):
     priority: int
     weight: int
     eligible: bool
-    heir: bool
+    can_succeed: bool
     healthy: bool | None
     elsewhere: bool
     drained: bool
@@ -337,7 +337,8 @@ def _own(parts: NodeComponents, now: Instant) -> CoreNodeStatus:
         "priority": parts.eligibility.priority,
         "weight": me.weight,
         "eligible": parts.eligibility.may_lead(now),
-        "heir": parts.eligibility.is_waiting and parts.eligibility.is_eligible_after_stop(now),
+        "can_succeed": parts.eligibility.is_waiting
+        and parts.eligibility.is_eligible_after_stop(now),
         "healthy": parts.eligibility.is_healthy,
         "elsewhere": bool(parts.eligibility.elsewhere),
         "drained": parts.maintenance.drain is not None,
@@ -373,7 +374,7 @@ def _peer(parts: NodeComponents, name: str, now: Instant) -> CoreNodeStatus:
         "priority": hello.priority if hello else peer.member.priority,
         "weight": peer.member.weight,
         "eligible": bool(hello and hello.eligible and lost is None),
-        "heir": bool(hello and hello.can_succeed),
+        "can_succeed": bool(hello and hello.can_succeed),
         "healthy": hello.healthy if hello else None,
         "elsewhere": unfit.code in ELSEWHERE_CODES,
         "drained": parts.maintenance.find(DRAIN, name) is not None,

@@ -22,7 +22,7 @@ from watchdog.core.members.membership import (
     MemberEntry,
     Membership,
 )
-from watchdog.core.messages import INC_SIZE, MaintenanceEntry, Tenure
+from watchdog.core.messages import INC_SIZE, PIECE_SIZE_MAX, MaintenanceEntry, Tenure
 from watchdog.timing.instant import Instant
 
 U64_MAX: Final = 2**64 - 1
@@ -32,7 +32,6 @@ DIGEST_SIZE: Final = 32
 NAME_SIZE_MAX: Final = 63
 TEXT_SIZE_MAX: Final = 256
 ITEMS_MAX: Final = 16
-PIECE_SIZE_MAX: Final = 1024
 CONNECTION_SIZE: Final = 36
 TENURE_SIZE: Final = 3
 PAIR_SIZE: Final = 2

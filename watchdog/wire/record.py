@@ -26,10 +26,9 @@ import msgpack
 from watchdog.core.effects import BLOCKED, HardState
 from watchdog.core.maintenance import CAPACITY, SERVICE_KINDS, Entries, split_for_0_2
 from watchdog.core.members.membership import votes_of
-from watchdog.core.messages import MaintenanceEntry
+from watchdog.core.messages import MaintenanceEntry, in_pieces
 from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.wire.fields import (
-    PIECE_SIZE_MAX,
     FieldKind,
     check_limits,
     describe,
@@ -220,8 +219,7 @@ def _older(work: MaintenanceEntry, ms: int) -> MaintenanceEntry:
 
 
 def _write_pieces(entries: Entries) -> tuple[bytes, ...]:
-    packed = pack_commands(entries, 0) if entries else b""
-    return tuple(packed[at : at + PIECE_SIZE_MAX] for at in range(0, len(packed), PIECE_SIZE_MAX))
+    return in_pieces(pack_commands(entries, 0)) if entries else ()
 
 
 def _read_pieces(value: object) -> Entries:

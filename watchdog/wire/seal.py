@@ -202,13 +202,7 @@ class DatagramSession:
 
     def open(self, datagram: bytes, number: int) -> OpenedDatagram:
         """Decrypt datagram `number`. Raises ProtocolError if authentication fails."""
-        head, sealed = datagram[: _HEAD.size], datagram[_HEAD.size :]
-        try:
-            plain = self._opening.decrypt(_NONCE.pack(number), sealed, head)
-        except InvalidTag:
-            raise ProtocolError(
-                UNKNOWN, "datagram encrypted with another key, or damaged"
-            ) from None
+        plain = self._decrypt(datagram, _NONCE.pack(number))
         (acknowledged,) = _ACKNOWLEDGED.unpack_from(plain)
         return OpenedDatagram(acknowledged, plain[_ACKNOWLEDGED.size :])
 
@@ -221,15 +215,16 @@ class DatagramSession:
 
     def open_probe(self, datagram: bytes) -> LinkProbe:
         """Decrypt a link probe, whose size `probe_tag` has checked. Raises ProtocolError."""
-        head, sealed = datagram[: _HEAD.size], datagram[_HEAD.size :]
-        number = _HEAD.unpack(head)[-1]
-        try:
-            plain = self._opening.decrypt(_PROBE_NONCE.pack(PROBE_VERSION, number), sealed, head)
-        except InvalidTag:
-            raise ProtocolError(
-                UNKNOWN, "datagram encrypted with another key, or damaged"
-            ) from None
+        number = _HEAD.unpack_from(datagram)[-1]
+        plain = self._decrypt(datagram, _PROBE_NONCE.pack(PROBE_VERSION, number))
         return LinkProbe(number // 2, number % 2, _RECEIVED.unpack(plain))
+
+    def _decrypt(self, datagram: bytes, nonce: bytes) -> bytes:
+        try:
+            return self._opening.decrypt(nonce, datagram[_HEAD.size :], datagram[: _HEAD.size])
+        except InvalidTag:
+            what = "datagram encrypted with another key, or damaged"
+            raise ProtocolError(UNKNOWN, what) from None
 
 
 def probe_tag(datagram: bytes) -> bytes | None:

@@ -52,7 +52,8 @@ class Uplink:
         if up != self._is_reported_up:
             self._is_reported_up, self._since_ns = up, now.boot_ns
 
-    def _due_ns(self) -> int | None:
+    def next_ns(self) -> int | None:
+        """Return the BOOTTIME at which a debounced link state change takes effect, if any."""
         if self._since_ns is None or self._is_reported_up == self.is_up:
             return None
         return self._since_ns + (self._back_ns if self._is_reported_up else self._lost_ns)
@@ -60,13 +61,9 @@ class Uplink:
     def tick(self, now: Instant) -> None:
         if self._is_reported_up == self.is_up:
             return
-        due_ns = self._due_ns()
+        due_ns = self.next_ns()
         if due_ns is not None and now.boot_ns >= due_ns:
             self.is_up = self._is_reported_up
-
-    def next_ns(self) -> int | None:
-        """Return the BOOTTIME at which a debounced link state change takes effect, if any."""
-        return self._due_ns()
 
 
 BACK_NS: Final = 1 * SECOND

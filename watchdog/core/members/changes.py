@@ -338,14 +338,9 @@ class MemberLists:
     def update_alarms(self) -> None:
         parts, roster = self._parts, self._parts.roster
         is_out = roster.role in (MemberRole.LEAVING, MemberRole.REMOVED)
-        if roster.role is MemberRole.REMOVED:
-            parts.out.alarm(NOT_A_MEMBER, REMOVED_TEXT)
-        else:
-            parts.out.clear_alarm(NOT_A_MEMBER)
-        if roster.membership.is_stored and not (is_out or parts.bootstrap.matches_config_file):
-            parts.out.alarm(FILE_OUTDATED, OUTDATED_TEXT)
-        else:
-            parts.out.clear_alarm(FILE_OUTDATED)
+        parts.out.set_alarm(NOT_A_MEMBER, REMOVED_TEXT if roster.role is MemberRole.REMOVED else "")
+        is_current = not roster.membership.is_stored or parts.bootstrap.matches_config_file
+        parts.out.set_alarm(FILE_OUTDATED, "" if is_out or is_current else OUTDATED_TEXT)
         self._vote_removal.update_alarm()
 
 

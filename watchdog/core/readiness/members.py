@@ -249,7 +249,7 @@ def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
     if why and impact < Impact.VOTE:
         text = f"{name} cannot vote: {why}"
         yield Problem(name, FailoverCode.CANNOT_VOTE, Impact.VOTE, text, remedy)
-    elif impact or row["eligible"] or row["heir"] or row["role"] == "witness":
+    elif impact or row["eligible"] or row["can_succeed"] or row["role"] == "witness":
         return
     elif code is ReasonCode.VETOED:  # it yields only while a healthier node is alive
         text = f"{name} would take over only as a last resort: {reason}"
@@ -313,7 +313,7 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
             remedy,
             SEVERITIES.get(code, Severity.PROBLEM),
             explains=(FailoverCode.CANNOT_ESCALATE,) if is_repeated else (),
-            allows_switchover=code in ONLY_FAILOVER and (row["eligible"] or row["heir"]),
+            allows_switchover=code in ONLY_FAILOVER and (row["eligible"] or row["can_succeed"]),
         )
 
 

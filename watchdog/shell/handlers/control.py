@@ -404,7 +404,9 @@ class ControlHandler:
         if problem := self._unknown_node_error(verb.to):
             return bad(problem)
         body = normalize(self._status())
-        able = [row["name"] for row in self._core()["nodes"] if row["eligible"] or row["heir"]]
+        able = [
+            row["name"] for row in self._core()["nodes"] if row["eligible"] or row["can_succeed"]
+        ]
         try:
             target = switchover.choose(body, verb.to, able, force=verb.force)
         except switchover.SwitchoverError as error:

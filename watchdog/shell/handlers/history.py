@@ -14,7 +14,7 @@ from typing import Final
 
 from ipc.messages import History, Reply, bad, ok
 from watchdog.core.members.membership import unknown_node_error
-from watchdog.core.messages import HistoryReply, HistoryRequest, Message
+from watchdog.core.messages import HistoryReply, HistoryRequest, Message, in_pieces
 from watchdog.core.status import CoreStatus
 from watchdog.log.history_format import (
     LOCAL_PAGE_SIZE,
@@ -39,8 +39,6 @@ PageCallback = Callable[[HistoryPage | str], None]
 """A callback that receives a compressed page of history entries, or an error message."""
 ANSWER_S: Final = 0.6
 """Timeout for all nodes' replies, so that a hung node does not keep the operator waiting."""
-PIECE: Final = 1024
-"""A history page is sent to a peer in pieces of this many bytes."""
 FAULT_MAX: Final = 200
 SILENT: Final = "it did not answer in time"
 
@@ -184,8 +182,7 @@ class HistoryHandler:
         self._answering.discard(peer)
         error = page[:FAULT_MAX] if isinstance(page, str) else ""
         lines, before = (b"", 0) if isinstance(page, str) else page
-        pieces = tuple(lines[start : start + PIECE] for start in range(0, len(lines), PIECE))
-        self._send(peer, HistoryReply(rid, clock.wall_ms(), before, pieces, error))
+        self._send(peer, HistoryReply(rid, clock.wall_ms(), before, in_pieces(lines), error))
 
 
 def _current(core: CoreStatus) -> dict[str, object]:

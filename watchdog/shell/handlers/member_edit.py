@@ -300,4 +300,4 @@ def _successor(entries: MemberEntries, core: CoreStatus) -> str | None:
 
 
 def _may_take_over(row: Mapping[str, Any]) -> bool:
-    return bool(row["reachable"] and (row["eligible"] or row.get("heir")))
+    return bool(row["reachable"] and (row["eligible"] or row.get("can_succeed")))

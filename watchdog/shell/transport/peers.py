@@ -70,7 +70,7 @@ from watchdog.shell.transport.sockets import (
 )
 from watchdog.timing.instant import MS, SECOND
 from watchdog.wire import codec
-from watchdog.wire.codec import Packed, ProtocolError, pack
+from watchdog.wire.codec import ProtocolError
 from watchdog.wire.transports import Transport
 
 USER_TIMEOUT_MIN_MS: Final = 1000
@@ -599,14 +599,13 @@ class MessageRouter:
         self._datagrams = datagrams
         self._paths = paths
         self._now_ns = now_ns
-        self._last: tuple[Message | None, Packed] = (None, Packed(b"", b""))
 
     def send(self, peer: str, message: Message) -> None:
         """Send `message` to `peer`, or drop and count it if neither UDP nor TCP is usable."""
         if peer not in self._paths:
             return  # the peer has left the cluster
         path, now_ns = self._paths.to(peer), self._now_ns()
-        payload = self._packed(message).numbered(path.selector.next_seq())
+        payload = codec.encode(message, path.selector.next_seq())
         choice = path.choose(message, now_ns)
         is_sent = choice.udp and self._datagrams.send(path, payload, now_ns)
         if choice.tcp or not is_sent:
@@ -615,10 +614,3 @@ class MessageRouter:
     def close(self, peer: str, why: str) -> None:
         if peer in self._paths:
             self._peers.close(peer, why)
-
-    def _packed(self, message: Message) -> Packed:
-        last, packed = self._last
-        if last is not message:
-            packed = pack(message)
-            self._last = (message, packed)
-        return packed

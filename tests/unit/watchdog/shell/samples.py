@@ -61,7 +61,7 @@ def core_status() -> dict[str, Any]:
                 "vetoed": False,
                 "config_differs": [],
                 "alarms": [],
-                "heir": False,
+                "can_succeed": False,
                 "rank": (1, 0, 3 - number, -number),
                 "digests": {},
                 "findings": (),

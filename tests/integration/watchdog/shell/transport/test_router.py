@@ -5,6 +5,7 @@ import asyncio
 from tests.integration.links import TestNode, linked, nodes, now_ns, until
 from watchdog.core.messages import Beacon, Grant, Message, Release, StateRequest, Tenure
 from watchdog.timing.instant import SECOND, Instant
+from watchdog.wire import codec
 
 TURNS = 20
 
@@ -147,10 +148,11 @@ def test_a_message_is_encoded_once_for_all_peers() -> None:
             alpha.routes.send("beta", StateRequest(1, 1))
             selector = [alpha.paths.to(peer).selector for peer in ("beta", "gamma")]
             before = [each.next_seq() for each in selector]
-            for peer in ("beta", "gamma"):
-                alpha.routes.send(peer, ask)
-            packed = alpha.routes._last
-            assert packed[0] is ask
+            alpha.routes.send("beta", ask)
+            cached = codec._memory.packed[Beacon]
+            alpha.routes.send("gamma", ask)
+            assert cached[0] is ask
+            assert codec._memory.packed[Beacon] is cached
             assert [each.next_seq() for each in selector] == [number + 2 for number in before]
             await until(lambda: beta.core.said("alpha", ask) and gamma.core.said("alpha", ask))
 

@@ -146,7 +146,7 @@ def test_only_a_leaving_coordinator_needs_a_successor() -> None:
     """A PostgreSQL standby qualifies although it is eligible only after the handover."""
     assert removing("beta").body["successor"] is None
     assert removing("alpha").body["successor"] == "beta"
-    assert removing("alpha", {"eligible": False, "heir": True}).body["successor"] == "beta"
+    assert removing("alpha", {"eligible": False, "can_succeed": True}).body["successor"] == "beta"
     with pytest.raises(EditError, match="no member that stays can take over"):
         removing("alpha", {"eligible": False})
 
