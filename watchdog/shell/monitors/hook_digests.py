@@ -57,7 +57,8 @@ class HookDigests:
                 thread = threading.Thread(
                     target=self._work, args=(loop,), name="hooks", daemon=True
                 )
-                thread.start()
+                with contextlib.suppress(RuntimeError):  # at the task limit, skip this poll
+                    thread.start()
             await asyncio.sleep(POLL_S)
 
     def poll(self) -> HooksSeen:

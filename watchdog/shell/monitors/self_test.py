@@ -207,7 +207,11 @@ class SelfTest:
         loop = asyncio.get_running_loop()
         result: asyncio.Future[DiskSample] = loop.create_future()
         arguments = (loop, result, not self._is_coordinator())
-        threading.Thread(target=self._work, args=arguments, name="self-test", daemon=True).start()
+        thread = threading.Thread(target=self._work, args=arguments, name="self-test", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:  # at the task limit, skip this test: an exception would move the VIPs
+            return
         retries = 0  # counted rather than timed, so that a stopped process is not a hung disk
         while not (await asyncio.wait({result}, timeout=RETRY_S))[0]:
             retries += 1
