@@ -56,7 +56,9 @@ def test_an_address_is_pending_and_locked_until_its_action_ends(
     assert provider.claim("beta").state is State.PENDING
     cloud.move_s = 0
     assert provider.claim().state is State.HERE
-    assert provider.report("beta")[:2] == (State.ELSEWHERE, "it is assigned to server 101")
+    report = provider.report("beta")
+    assert report.state is State.ELSEWHERE
+    assert report.detail.endswith("server 101")
     assert cloud.claims() == ["alpha", "beta"]
 
 

@@ -305,7 +305,7 @@ def test_a_restored_old_copy_is_noticed_by_the_peers(testbed: SecurityTestbed) -
         testbed.start(SUBJECT)
         until("charlie is told", lambda: "STATE_ROLLED_BACK" in alarms(testbed, SUBJECT), 5.0)
         until("charlie is back", lambda: remembers(testbed, SUBJECT) and testbed.is_whole(SUBJECT))
-        assert "an old copy was put back" in testbed.log(SUBJECT)
+        assert "STATE_ROLLED_BACK" in testbed.log(SUBJECT)
         assert testbed.stop(SUBJECT) == 0
 
 

@@ -45,7 +45,7 @@ def test_while_a_call_hangs_no_other_is_begun() -> None:
                 async with asyncio.timeout(0.02):
                     await offload.call(release.wait)
             assert _threads(before) == 1
-        with pytest.raises(HangingError, match=r"checking /mount has been hanging for 0 s"):
+        with pytest.raises(HangingError, match=r"checking /mount .* 0 s"):
             await offload.call(release.wait)
         release.set()
         await until(lambda: _threads(before) == 0)

@@ -10,7 +10,7 @@ from watchdog.child.packets import ReadyChecked, Warned
 from watchdog.child.resource_api import KEEPER
 from watchdog.core import events
 from watchdog.core.failover import Workloads, assess, voting_quorum
-from watchdog.status.failover import RESET_REMEDY, headline
+from watchdog.status.failover import RESET_REMEDY, headline, main_problem
 from watchdog.status.postgresql import ConfirmingMembers, NodeProblem
 
 THREE = "nodes 3"
@@ -56,6 +56,12 @@ class SelfTestedCluster:
 
     def line(self, workloads=NO_WORKLOADS) -> str:
         return headline(self.verdict(workloads))
+
+    def cause(self, workloads=NO_WORKLOADS):
+        """Return the state, with the node and the code of the main problem."""
+        verdict = self.verdict(workloads)
+        problem = main_problem(verdict)
+        return verdict["state"], problem["node"], problem["code"]
 
     def successor(self):
         self.do("crash a; tick 6s")
@@ -116,7 +122,9 @@ def test_the_verdict_predicts_the_failover(shape, fault, line) -> None:
 
 def test_the_standby_of_a_manual_pair_takes_over_by_the_command_that_it_prints() -> None:
     cluster = SelfTestedCluster(PAIR)
-    assert cluster.line() == "manual: b takes over by itself, unless a fails silently"
+    assert cluster.cause() == ("manual", None, "operator_needed")
+    assert cluster.verdict()["candidates"] == ["b"]
+    assert "--without a` on b" in main_problem(cluster.verdict())["remedy"]
     assert [cluster.status(name)["two_node"]["deciding_vote"] for name in "ab"] == ["a", "a"]
     assert cluster.status("b")["two_node"]["takeover_command"] is None
     assert cluster.successor() is None
@@ -200,20 +208,23 @@ def test_the_verdict_agrees_with_a_switchover_after_a_check_has_recovered() -> N
 def test_a_broken_hook_is_reported_also_by_an_old_peer(old, detail) -> None:
     cluster = SelfTestedCluster(WITNESSED, old)
     cluster.post("b", ReadyChecked(0, ok=False, reason="hook /up: is missing"))
-    assert cluster.line() == f"NOT READY: b cannot take over: {detail}"
+    assert cluster.cause() == ("not_ready", "b", "cannot_escalate")
+    assert cluster.line().endswith(f": {detail}")
 
 
 def test_a_broken_link_is_found_if_only_one_of_its_ends_reports_it() -> None:
     cluster = SelfTestedCluster(THREE, old="c")
     assert cluster.line() == "ready (b, c)"
     cluster.do("cut b c; tick 2s")
-    assert cluster.line() == "NOT READY: b and c cannot reach each other"
+    assert cluster.cause() == ("not_ready", None, "link_down")
+    assert "b and c" in cluster.line()
 
 
 def test_an_arp_cache_blocks_every_candidate_but_costs_no_vote() -> None:
     cluster = SelfTestedCluster(THREE)
     cluster.post("a", Warned("arp_cache", "a switch answers"))
-    assert cluster.line().startswith("NOT READY: a switch answers for a VIP from its cache")
+    assert cluster.cause() == ("not_ready", "a", "arp_cache")
+    assert "a VIP" in cluster.line(), "the alarm names no address"
     assert voting_quorum(cluster.status("b"))["have"] == 3
 
 
@@ -230,42 +241,51 @@ def test_a_dead_runner_loses_its_vote_only_with_fencing() -> None:
     cluster = SelfTestedCluster(THREE)
     cluster.finds("c", "runner_down")
     assert cluster.line() == "ready (b)"
-    assert cluster.line(Workloads(has_fence=True)).startswith("NOT READY: c cannot manage")
+    assert cluster.cause(Workloads(has_fence=True)) == ("not_ready", "c", "runner_down")
 
 
 def test_a_failover_needs_the_keeper_of_the_witness() -> None:
     cluster = SelfTestedCluster(WITNESSED)
     cluster.finds("c", "keeper_down")
-    assert cluster.line() == "NOT READY: c cannot take part in a PostgreSQL failover: why"
+    assert cluster.cause() == ("not_ready", "c", "keeper_down")
+    assert cluster.line().endswith(": why")
     assert voting_quorum(cluster.status("b"))["have"] == 3
 
 
 def test_a_joint_member_list_needs_both_quorums() -> None:
     status = SelfTestedCluster(THREE).status("a")
     status["votes"].append({"a": 1, "b": 1})
-    assert headline(assess(status, NO_WORKLOADS)) == NO_QUORUM
+    verdict = assess(status, NO_WORKLOADS)
+    assert (verdict["state"], main_problem(verdict)["code"]) == ("unavailable", "no_quorum")
+    assert headline(verdict).endswith("without a")
 
 
 @pytest.mark.parametrize(
-    ("node", "code", "confirming", "line"),
+    ("node", "code", "confirming", "candidates"),
     [
-        ("b", "login_refused", 0, "ready (c)"),
-        ("b", "slot_missing", 0, "ready (b, c)"),
-        ("b", "keeper_down", 0, "NOT READY: PostgreSQL on b: cause"),
-        ("a", "disk_full", 0, "ready (b, c)"),
-        ("a", "synchronous_blocks_failover", 0, "NOT READY: PostgreSQL on a: cause"),
-        ("b", "server_down", 1, "NOT READY: PostgreSQL on b: cause"),
-        ("b", "server_down", 2, "ready (c)"),
-        ("b", "not_streaming", 1, "ready (c)"),
+        ("b", "login_refused", 0, "c"),
+        ("b", "slot_missing", 0, "bc"),
+        ("b", "keeper_down", 0, ""),
+        ("a", "disk_full", 0, "bc"),
+        ("a", "synchronous_blocks_failover", 0, ""),
+        ("b", "server_down", 1, ""),
+        ("b", "server_down", 2, "c"),
+        ("b", "not_streaming", 1, "c"),
     ],
 )
-def test_postgresql_problems_count_by_their_effect(node, code, confirming, line) -> None:
+def test_postgresql_problems_count_by_their_effect(node, code, confirming, candidates) -> None:
     cluster = SelfTestedCluster(THREE)
     cluster.follow_postgresql()
     workloads = Workloads(promotes=True, confirming=ConfirmingMembers(confirming, ("b", "c")))
     assert cluster.line(workloads) == "ready (b, c)"
     problems = [NodeProblem(node, code, "cause", "remedy")]
-    assert cluster.line(workloads._replace(postgresql=problems)) == line
+    workloads = workloads._replace(postgresql=problems)
+    if candidates:
+        verdict = cluster.verdict(workloads)
+        assert (verdict["state"], verdict["candidates"]) == ("ready", [*candidates])
+    else:
+        assert cluster.cause(workloads) == ("not_ready", node, f"postgresql_{code}")
+        assert cluster.line(workloads).endswith(f"{node}: cause")
 
 
 @pytest.mark.parametrize("code", ["not_streaming", "replication_login_failed"])
@@ -275,8 +295,9 @@ def test_a_candidate_needs_a_standby_to_confirm_its_commits(code) -> None:
     workloads = Workloads(promotes=True, confirming=ConfirmingMembers(1, ("b", "c"), awaited=1))
     assert cluster.line(workloads) == "ready (b, c)"
     problems = [NodeProblem("b", code, "cause", "remedy")]
-    line = cluster.line(workloads._replace(postgresql=problems))
-    assert line == "NOT READY: PostgreSQL on b: cause"
+    workloads = workloads._replace(postgresql=problems)
+    assert cluster.cause(workloads) == ("not_ready", "b", f"postgresql_{code}")
+    assert cluster.line(workloads).endswith(": cause")
 
 
 def test_a_standby_reports_a_second_reason_for_being_ineligible() -> None:
@@ -327,7 +348,8 @@ def test_the_verdict_is_unknown_until_the_only_candidate_has_run_its_check() -> 
 def test_a_node_that_is_not_ready_still_takes_over_as_a_last_resort() -> None:
     cluster = SelfTestedCluster(WITNESSED)
     cluster.do("veto b gateway; tick 3s")
-    assert cluster.line() == "NOT READY: b would take over only as a last resort: gateway"
+    assert cluster.cause() == ("not_ready", "b", "last_resort")
+    assert cluster.line().endswith(": gateway")
     assert cluster.successor() == "b"
 
 

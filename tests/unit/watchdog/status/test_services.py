@@ -55,4 +55,5 @@ def test_a_service_that_has_failed_on_every_node_is_one_outage() -> None:
     status = with_app(state="stopped", nodes={"alpha": banned, "beta": banned})
     (outage,) = without_consequences(problems(status))
     assert (outage.severity, outage.impact.name) == ("outage", "FAILOVER")
-    assert outage.text.endswith("has failed on every node (alpha, beta): no port")
+    assert (outage.node, outage.code) == (None, "service_failed")
+    assert outage.text.endswith("(alpha, beta): no port")

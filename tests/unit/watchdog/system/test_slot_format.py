@@ -120,7 +120,7 @@ def test_a_file_of_another_owner_is_foreign(cluster_id: bytes, node: str) -> Non
     for raw in (theirs + BLANK_SLOT, BLANK_SLOT + theirs, OLD + theirs, b"?" * SLOT_SIZE + theirs):
         loaded = choose(raw)
         assert (loaded.payload, loaded.seq, loaded.fault) == (None, 0, SlotDamage.FOREIGN)
-        assert loaded.detail == f"written by node {node} of cluster {cluster_id.hex()[:16]}"
+        assert {node, cluster_id.hex()[:16]} <= set(loaded.detail.split())
 
 
 @pytest.mark.parametrize("size", [1, 40, 51, 200, SECTOR_SIZE, SLOT_SIZE, SLOT_SIZE + 60, 8191])

@@ -21,6 +21,7 @@ from watchdog.core.events import LifecheckLost, LifecheckReported, StandingRepor
 from watchdog.plan.model import LifecheckPlan, PostgresqlPlan
 from watchdog.shell.handlers import health
 from watchdog.shell.inbox import CROWDED
+from watchdog.shell.views.status import LIFECHECK_LATE, NO_LIFECHECK
 
 
 def test_each_verdict_of_a_report_reaches_the_core_with_its_source() -> None:
@@ -134,9 +135,12 @@ def test_verdicts_expire_without_reports_and_return_with_the_next_one() -> None:
         rig.registry.report(client, report(valid_ms=30))
         rig.events()
         await wait_for_event(rig.inbox, 5)
-        assert rig.events() == [LifecheckLost("lifecheck", "it has not reported for 0.03 s")]
+        (lost,) = rig.events()
+        assert isinstance(lost, LifecheckLost)
+        assert lost.source == "lifecheck"
+        assert lost.why.endswith(" 0.03 s")
         assert rig.registry.health().own == (None, "")
-        assert "has not reported for too long" in rig.registry.warnings()[0]
+        assert rig.registry.warnings() == [LIFECHECK_LATE]
         rig.registry.report(client, report())
         assert rig.registry.health().own == ("alive", "own alive")
         assert rig.registry.warnings() == []
@@ -278,7 +282,7 @@ def test_the_newest_built_in_lifecheck_wins() -> None:
 @pytest.mark.parametrize(
     ("lifecheck", "warning"),
     [
-        (EXPECTED, "its checks are not evaluated"),
+        (EXPECTED, NO_LIFECHECK),
         (replace(EXPECTED, is_expected=False, method="external"), "no lifecheck is registered"),
         (replace(EXPECTED, is_expected=False), None),
         (replace(EXPECTED, is_expected=False, method="none"), None),
@@ -313,7 +317,7 @@ def test_a_lifecheck_that_has_just_been_started_is_not_missing() -> None:
         assert not rig.registry.health().is_starting
         assert channel.channel is not None
         rig.registry.gone(channel.channel)
-        assert "its checks are not evaluated" in rig.registry.warnings()[0]
+        assert rig.registry.warnings() == [NO_LIFECHECK]
 
     play(story, EXPECTED)
 

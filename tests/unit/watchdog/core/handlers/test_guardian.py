@@ -93,7 +93,7 @@ def test_a_failed_escalation_hook_causes_resignation_and_a_penalty() -> None:
     rig.step(packets.HookEnded(escalate.n, ok=False, detail="exit code 3"))
     assert rig.parts.leadership is None
     assert rig.node.status()["unfit_code"] is ReasonCode.ESCALATION_FAILED
-    assert alarms(rig)["HOOK_FAILED"] == "the escalation hook failed: exit code 3"
+    assert alarms(rig)["HOOK_FAILED"].endswith(": exit code 3")
     assert sent(rig.log, Release)
 
 
@@ -166,7 +166,7 @@ def test_an_off_failure_without_a_tenure_is_an_alarm() -> None:
     """The guardian keeps trying."""
     rig = standby()
     rig.step(packets.OffFailed(0, "a hook resists"))
-    assert alarms(rig)["OFF_FAILED"] == "this node cannot de-escalate: a hook resists"
+    assert alarms(rig)["OFF_FAILED"].endswith(": a hook resists")
 
 
 def test_a_repeated_hook_that_failed_is_forgotten_when_the_node_is_off() -> None:

@@ -56,6 +56,7 @@ def test_a_promotion_during_a_pause_still_demotes_a_stray_first() -> None:
 def test_an_uncontained_service_raises_an_alarm_only_without_fencing() -> None:
     reasons = {"web": "", "vm": "its agent starts a virtual machine"}
     alarms = summary.containment_alarm(reasons, has_fencing=False)
-    assert alarms["SERVICE_UNCONTAINED"].startswith("vm could run on two nodes")
+    assert alarms["SERVICE_UNCONTAINED"].startswith("vm ")
+    assert reasons["vm"] in alarms["SERVICE_UNCONTAINED"]
     assert not summary.containment_alarm(reasons, has_fencing=True)
     assert not summary.containment_alarm({"web": ""}, has_fencing=False)
