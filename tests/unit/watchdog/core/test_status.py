@@ -15,6 +15,7 @@ from watchdog.child.packets import Escalate
 from watchdog.core import events as ev
 from watchdog.core.messages import Release, Tenure, Vote
 from watchdog.core.status import TWO_NODE_MISMATCH
+from watchdog.status.external import AWAITED
 from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS, Instant
 
@@ -250,3 +251,37 @@ def test_the_hardware_watchdog_is_armed_only_while_the_node_holds_the_vips() -> 
     assert rig.node.status()["watchdog"] == "ready"
     rig.advance(3000)
     assert rig.node.status()["watchdog"] == "armed"
+
+
+@pytest.mark.parametrize(
+    ("event", "is_serving", "expected"),
+    [
+        (ev.Ticked(), False, "BACKUP"),
+        (ev.Ticked(), True, "MASTER"),
+        (ev.VipLinksChanged(1, is_missing=False, why="no carrier"), False, "FAULT"),
+        (ev.LifecheckReported("a", ev.Verdict.DEAD, "refused"), False, "FAULT"),
+        (ev.LifecheckReported("a", ev.Verdict.DEAD, "refused"), True, "MASTER"),
+        (ev.CommandReceived(1, ev.Command.STOP), True, "STOP"),
+    ],
+)
+def test_notify_scripts_get_the_state_in_the_terms_of_keepalived(
+    event, is_serving, expected
+) -> None:
+    rig = standby()
+    rig.step(event)
+    assert rig.node.notify_state(is_serving=is_serving).state == packets.NotifyState[expected]
+
+
+def test_a_coordinator_that_awaits_an_external_address_is_not_ready_for_its_peers() -> None:
+    rig = standby()
+    rig.hear("b", beacon())
+    rig.hear("b", hello("b", state="COORDINATOR"))
+    assert rig.node.status()["coordinator_ready"]
+    rig.hear("b", hello("b", state="COORDINATOR", facts=((AWAITED, b"{}"),)))
+    assert not rig.node.status()["coordinator_ready"]
+
+
+def test_an_unhealthy_survivor_of_a_pair_reports_that_it_cannot_take_over() -> None:
+    pair = Pair("gateway")
+    pair.do("verdict b b dead; crash a; tick 2s")
+    assert "not ready to take over" in pair.node("b").status()["two_node"]["waiting"]

@@ -676,3 +676,10 @@ def test_in_a_pause_a_node_with_a_failed_check_leads_if_no_better_one_can() -> N
         rig.said_by = {name: {"vetoed": True} for name in "bc"}
         rig.advance(BEACON_MS)
         assert (rig.parts.eligibility.ineligibility_reason(rig.now) or NO_REASON).text == unfit
+
+
+def test_form_is_refused_in_a_new_pair_until_both_nodes_have_met() -> None:
+    rig = Rig(settings(names="ab"), amnesiac=True)
+    (reply,) = all_of(rig.step(ev.CommandReceived(1, ev.Command.FORM)), fx.CommandReply)
+    assert not reply.ok
+    assert "quorumdog form --without b" in reply.text

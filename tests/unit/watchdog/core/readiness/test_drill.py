@@ -53,3 +53,89 @@ def test_only_web_ports_receive_a_request() -> None:
 def test_a_check_must_pass_and_not_merely_be_undecided(verdict, pending, is_doubtful) -> None:
     body = normalize({"lifecheck": {"checks": [{"verdict": verdict, "pending": pending}]}})
     assert bool(drill.doubtful_check(body)) is is_doubtful
+
+
+def reply(*problems, **fields):
+    """Return a status in which b is the coordinator, and a could take over."""
+    nodes = [{"name": name, "eligible": True, "reachable": True} for name in "ab"]
+    failover = {"successors": ["a"], "problems": [*problems]}
+    return normalize(BODY | {"nodes": nodes, "failover": failover} | fields)
+
+
+def reached(*targets):
+    return drill.by_endpoint(BODY, {"a": {"results": {f"ok {x}": "1" for x in targets}}})
+
+
+@pytest.mark.parametrize(
+    ("fields", "targets", "words"),
+    [
+        ({"coordinator_ready": False}, ["a"], "no coordinator is ready"),
+        ({}, ["a", "b"], "b is the coordinator"),
+        ({}, [], "no standby"),
+        ({"nodes": [{"name": "b", "eligible": False}]}, ["a"], "could not take the service back"),
+        ({"planned_work": [{"kind": "drain", "node": "b"}]}, ["a"], "b is drained"),
+    ],
+)
+def test_a_drill_that_could_not_go_and_return_is_refused(fields, targets, words) -> None:
+    assert words in drill.refusal(reply(**fields), targets)["text"]
+
+
+def test_a_drained_standby_and_a_distant_switchover_do_not_interfere() -> None:
+    work = [{"kind": "drain", "node": "c"}, {"kind": "switchover", "left_s": 3600.0}]
+    assert drill.interference(reply(planned_work=work), "b") is None
+
+
+def test_a_lost_role_is_explained_by_the_hook_then_a_new_problem_then_the_move() -> None:
+    disk, hook = (
+        {"node": "a", "code": code, "text": code, "severity": "problem"}
+        for code in ("disk_hung", "hook_failed")
+    )
+    moved = reply(disk, last_move={"from": "a", "reason": "lease lost"})
+    assert drill.stepped_down(reply(), reply(disk, hook), "a")["text"] == "hook_failed"
+    assert drill.stepped_down(reply(), moved, "a")["text"] == "disk_hung"
+    assert drill.stepped_down(reply(disk), moved, "a")["text"].endswith(": lease lost")
+
+
+def test_an_early_answer_of_the_address_does_not_shorten_the_outage_of_a_server() -> None:
+    body = reply(vips=[{"probes": [{"target": "address", "outage_s": 0.1}]}])
+    assert drill.outage_s(body, reached("address"), 2.0) == 0.1
+    assert drill.outage_s(body, reached("address", "80"), 2.0) == 2.0
+
+
+@pytest.mark.parametrize(
+    ("target", "error", "port", "remedy"),
+    [
+        ("router", "does not answer", None, "stale neighbour entry"),
+        ("address", "does not answer", None, "check the network"),
+        ("25", "refuses connections", 25, "--ignore-port 25"),
+        ("https://[fd00::1]/", "has an expired certificate", 443, "current certificate"),
+    ],
+)
+def test_the_remedy_for_a_lost_endpoint_fits_its_kind(target, error, port, remedy) -> None:
+    found = drill.describe_loss("b", drill.Endpoint("fd00::1", target), error, port)
+    assert "fd00::1" in found["text"]
+    assert remedy in found["remedy"]
+
+
+def test_the_evidence_names_who_verified_what() -> None:
+    body = reply(external=[{"address": "192.0.2.1", "state": "here"}])
+    assert drill.evidence(body, reached("router", "80", "address"), None) == [
+        "verified on b: takeover",
+        "verified by the provider: 192.0.2.1",
+        "verified from a: fd00::1, port 80 at fd00::1, the router's path to fd00::1",
+    ]
+
+
+@pytest.mark.parametrize(("target", "words"), [("80", "logins"), ("address", "no TCP port")])
+def test_with_a_working_router_only_the_server_remains_unverified(target, words) -> None:
+    answers = reached("router", target)
+    (gap,) = drill.gaps(BODY, answers, answers, {})
+    assert words in gap
+
+
+def test_routed_and_surplus_vips_are_reported_as_not_verified() -> None:
+    probes = [{"detail": drill.describe_outcome("routed")}]
+    vips = [{"address": f"fd00::{x}/128", "probes": probes} for x in range(drill.VIPS_MAX + 1)]
+    gaps = " ".join(drill.gaps(reply(vips=vips), {}, {}, {}))
+    assert f"beyond the first {drill.VIPS_MAX} VIPs" in gaps
+    assert "the route to the VIP" in gaps

@@ -1,0 +1,99 @@
+"""Single readiness rules, applied to a sample status in which alpha leads and beta stands by."""
+
+import pytest
+
+from tests.unit.watchdog.shell.samples import core_status
+from watchdog.core import failover
+from watchdog.core.readiness import external, network, probes, workloads
+from watchdog.core.readiness.evidence import Evidence, Workloads
+from watchdog.status import facts
+from watchdog.status.external import TOPIC, AddressRow, Holder, encode
+from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
+from watchdog.status.postgresql import RESTORED, NodeProblem
+
+
+def evidence(*published, **fields):
+    core = core_status()
+    for row, own in zip(core["nodes"], published, strict=False):
+        row["facts"] = own
+    return Evidence(core, core["nodes"], Workloads(**fields))
+
+
+def probed(vips, results):
+    common = {"id": f"7 {probes.vips_digest(vips)}", "interfaces": {"eth0": "1"}}
+    both = ({"offer": {}}, {"results": results})
+    return evidence(*({probes.TOPIC: facts.encode(common | x)} for x in both), vips=vips)
+
+
+@pytest.mark.parametrize("last", ["", "alpha", "beta"])
+def test_a_failing_provider_suggests_a_return_only_to_another_last_holder(last) -> None:
+    row = AddressRow(failure="misconfigured", is_leading=True, holder=Holder(1, last))
+    found = next(external.problems(evidence({TOPIC: encode({"ip": row})})))
+    assert (found.code, found.severity) == (FailoverCode.EXTERNAL_ABSENT, Severity.OUTAGE)
+    assert (f"quorumdog switchover {last}" in found.remedy) is (last == "beta")
+
+
+def test_only_a_reachable_coordinator_defines_the_addresses_that_a_standby_needs() -> None:
+    cluster = evidence({TOPIC: encode({"ip": AddressRow()})})
+    assert [x[:2] for x in external.problems(cluster)] == [("beta", FailoverCode.VIPS_MISSING)]
+    cluster.coordinator["reachable"] = False
+    assert not [*external.problems(cluster)]
+
+
+@pytest.mark.parametrize(("router", "remedy"), [("10.0.0.1", "switches"), ("10.0.0.2", "ip route")])
+def test_a_silent_router_is_blamed_on_the_routes_if_they_differ(router, remedy) -> None:
+    links = (
+        {"vip": "10.0.0.100", "routers": ["10.0.0.1"], "answering": ["10.0.0.1"]},
+        {"vip": "10.0.0.100", "routers": [router], "silent": [router]},
+    )
+    (found,) = network.problems(evidence(*(network.encode([x], is_partial=False) for x in links)))
+    assert found[:2] == ("beta", FailoverCode.ROUTER_SILENT)
+    assert remedy in found.remedy
+
+
+@pytest.mark.parametrize("cut_off", [0, 1])
+def test_in_gateway_mode_the_node_without_a_gateway_is_blamed_for_a_silent_vip(cut_off) -> None:
+    cluster = probed(["10.0.0.100"], {"silent address": "1"})
+    cluster.core["two_node"] = {"mode": "gateway"}
+    cluster.rows[cut_off]["alarms"] = ["GATEWAY_SILENT"]
+    (found,) = probes.problems(cluster)
+    assert found.node == cluster.rows[cut_off]["name"]
+    assert "the router there" in found.text
+
+
+def test_each_of_many_vips_gets_only_its_share_of_the_probe_rows() -> None:
+    vips = [f"10.0.1.{host}" for host in range(256)]
+    cluster = probed(vips, {f"ok {port}": "1" for port in range(1, 20)})
+    assert len(probes.status_rows(cluster.core, vips)[0]) == probes.ROWS_MAX // len(vips)
+
+
+@pytest.mark.parametrize(("node", "impact"), [("alpha", Impact.FAILOVER), ("beta", Impact.LEAD)])
+def test_a_restored_server_blocks_every_failover_only_on_the_coordinator(node, impact) -> None:
+    (found,) = workloads.problems(evidence(postgresql=[NodeProblem(node, RESTORED, "why", "")]))
+    assert found.impact is impact
+
+
+def test_an_outage_survives_the_truncation_of_a_long_list_of_problems() -> None:
+    notes = [
+        Problem(None, f"code_{x}", Impact.NONE, str(x), "", Severity.NOTE)
+        for x in range(failover.PROBLEMS_MAX)
+    ]
+    outage = Problem(None, "last", Impact.NONE, "down", "", Severity.OUTAGE)
+    listed = failover.assess(core_status(), Workloads(), [*notes, outage])["problems"]
+    assert len(listed) == failover.PROBLEMS_MAX
+    assert outage.encoded() in listed
+
+
+def test_a_removed_node_does_not_judge_the_members() -> None:
+    core = core_status() | {"coordinator": None}
+    core["nodes"][1]["reachable"] = False
+    removed = Problem("alpha", FailoverCode.NOT_A_MEMBER, Impact.FAILOVER, "removed", "")
+    verdict = failover.assess(core, Workloads(), [removed])
+    assert (verdict["state"], verdict["problems"]) == ("unknown", [removed.encoded()])
+
+
+def test_three_nodes_with_an_indispensable_coordinator_are_not_sent_to_two_node() -> None:
+    core = core_status() | {"votes": [{"alpha": 3, "beta": 1, "gamma": 1}]}
+    (found,) = failover.assess(core, Workloads())["problems"]
+    assert found["code"] == FailoverCode.NO_QUORUM
+    assert "two_node" not in found["remedy"]
