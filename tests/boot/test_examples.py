@@ -72,7 +72,10 @@ def test_an_external_lifecheck_moves_the_vip_and_its_absence_is_reported(boot_ex
 
 def test_redis_keeps_its_data_and_accepts_writes_after_a_failover(boot_example):
     reader = boot_example("redis", "abc")
+    # The election prefers a, so the existing data is on b.
+    reader.run("b", "systemctl start redis-server && redis-cli set existing kept")
     reader.follow_to_failover()
+    assert reader.run("a", "redis-cli get existing") == "kept\n"
     assert int(reader.run("a", "redis-cli get visits")) >= 42
 
 

@@ -97,6 +97,10 @@ class ServicePlan:
         return next((what for what, agents in BEYOND_KILL.items() if name in agents), "")
 
     @property
+    def is_redis(self) -> bool:
+        return self.target.endswith("/redis")
+
+    @property
     def lag_unit(self) -> str:
         """The unit of the service's replication lag; "" if that cannot be measured."""
         is_replicated = self.kind == "ocf" and self.where == "promoted"

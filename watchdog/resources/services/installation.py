@@ -345,18 +345,17 @@ async def local_only(service: ServicePlan, address: str) -> str:
     The fault would otherwise appear only after a promotion: replication works regardless, because
     the replica opens that connection itself.
     """
-    is_redis = service.target.endswith("/redis")
-    option, default = ("port", "6379") if is_redis else ("replication_port", "3306")
+    option, default = ("port", "6379") if service.is_redis else ("replication_port", "3306")
     port = service.params.get(option, default)
     with suppress(OSError, ValueError):  # includes TimeoutError; the monitor reports a dead server
         bound = [ip_address(one) for one, number in tcp_sockets.listeners() if str(number) == port]
         if not bound or ip_address(address).is_loopback:
             return ""
         if all(one.is_loopback for one in bound):
-            setting = "bind" if is_redis else "bind-address"
+            setting = "bind" if service.is_redis else "bind-address"
             return f"listens only on localhost; set `{setting}` as on the primary, and restart it"
         async with asyncio.timeout(PERIOD_S):
-            if is_redis and await RedisServer(service).denies_clients_at(address):
+            if service.is_redis and await RedisServer(service).denies_clients_at(address):
                 return "denies remote clients; set a password, or `protected-mode no`"
     return ""
 

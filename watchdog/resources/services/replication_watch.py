@@ -228,6 +228,7 @@ REPLICA: Final = re.compile(
 )
 OFFSET: Final = re.compile(r"^master_repl_offset:(\d{1,19})\r$", re.MULTILINE)
 READ_OFFSET: Final = re.compile(r"^slave_read_repl_offset:(\d{1,19})\r$", re.MULTILINE)
+HAS_KEYS: Final = re.compile(r"^(?:db\d+:keys=|loading:1)", re.MULTILINE)
 BLOCKED: Final = re.compile(r" flags=\w*b")
 STREAM: Final = re.compile(r"^master_replid:([0-9a-f]{16})", re.MULTILINE)
 
@@ -242,7 +243,7 @@ class RedisServer:
         self._password = b""
 
     async def sample(self) -> ReplicationSample:
-        info = await self._ask("INFO replication")
+        info = await self._ask("INFO")
         offset, stream = OFFSET.search(info), STREAM.search(info)
         if not (offset and stream):
             raise OSError("Redis reports no replication offset")
@@ -261,7 +262,12 @@ class RedisServer:
         ):
             received, why = {key: int(read[1])}, "it is paused by CLIENT PAUSE"
         return ReplicationSample(
-            received, position, is_known=True, why=why, is_receiving=not is_down
+            received,
+            position,
+            is_known=True,
+            why=why,
+            is_receiving=not is_down,
+            is_empty=not HAS_KEYS.search(info),
         )
 
     async def block_writes(self) -> None:
@@ -370,8 +376,8 @@ class ReplicationWatch:
         wake: Callable[[], None],
     ) -> None:
         self._service, self._planner, self._log, self._wake = service, planner, log, wake
-        is_redis = service.plan.target.endswith("/redis")
-        self._server = RedisServer(service.plan) if is_redis else MariadbServer(service.plan)
+        plan = service.plan
+        self._server = RedisServer(plan) if plan.is_redis else MariadbServer(plan)
         self._lock = asyncio.Lock()
         self._due = asyncio.Event()
         self._meter = LagMeter()

@@ -290,7 +290,8 @@ def _rank(row: list[Any]) -> DataRank:
 
 
 def _sample(row: list[Any]) -> ReplicationSample:
-    sample = ReplicationSample(*_typed(ReplicationSample(), [*row, False]))  # `is_diverged`
+    padded = [*row, False, False]  # `is_diverged` and `is_empty` are optional
+    sample = ReplicationSample(*_typed(ReplicationSample(), padded))
     counts: tuple[Any, ...] = (
         *sample.received.values(),
         *sample.applied.values(),

@@ -275,6 +275,8 @@ class PromotionChoice:
         self._since_ms = 0
         self._has_quorum = False
         self._absent: Mapping[str, int] = {}
+        self._unread: list[str] = []
+        """The other data nodes that are silent, lack this service, or cannot query its server."""
         self._unranked: set[str] = set()
         """The peers that run version 0.2.0, and so do not report how recent their data is."""
         self._unranked_starts: dict[str, int] = {}
@@ -315,6 +317,10 @@ class PromotionChoice:
             source = peers[coordinator].sample
             self.source_position = (source.received or self.source_position) if source else {}
         self.instances, self._absent = {self._me: own, **peers}, absent
+        others = {*absent, *(peer.name for peer in election.peers if not peer.is_witness)}
+        # Versions before 0.4.0 never send a sample, so they cannot be waited for.
+        answering = {x for x, one in peers.items() if not one.sample or one.sample.is_known}
+        self._unread = sorted(others - answering)
         is_behind = not is_current or own.rank.generation < own.rank.newest
         self.unseen = election.pair_peer if is_behind and election.pair_peer in absent else ""
         promoted = coordinator if state in ("promoting", "promoted") else ""
@@ -382,7 +388,25 @@ class PromotionChoice:
         return best if self._quality(best) > self._quality(node) else ""
 
     def _ahead_of(self, node: str) -> str:
-        return self._further_than(node) or self._scored_above(node)
+        return self._further_than(node) or self._scored_above(node) or self._has_keys_unlike(node)
+
+    def _may_lack_first_data(self, node: str) -> bool:
+        """Return True if Redis was never promoted, and is not known to have keys on `node`.
+
+        Before the first promotion all ranks are equal, although one server may have data from
+        before it was managed. An empty primary would erase that data.
+        """
+        sample = self.instances[node].sample
+        if self.tracker.rank.newest or not sample or not self.service.plan.is_redis:
+            return False
+        return sample.is_empty or not sample.is_known
+
+    def _has_keys_unlike(self, node: str) -> str:
+        """Return a node whose existing data a first promotion of `node` could erase, or ""."""
+        if not self._may_lack_first_data(node):
+            return ""
+        reporting = (name for name, one in self.instances.items() if one.sample)
+        return next((name for name in reporting if not self._may_lack_first_data(name)), "")
 
     def _comparable_with(self, node: str) -> dict[str, ReplicationSample]:
         """Return the replication positions that can be compared with that of `node`, by node.
@@ -475,6 +499,9 @@ class PromotionChoice:
             limit = "" if is_stale or self.unseen else f" up to {ABSENT_MS // 1000} s"
             nodes = ", ".join(missing)
             return f"waiting{limit} for {nodes}, which {how} newer data of {self._name}"
+        if self._may_lack_first_data(self._me) and self._unread:
+            nodes = ", ".join(self._unread)
+            return f"waiting until {self._name} answers on {nodes}, where it may have existing data"
         is_scored = rank.has_scores and not rank.is_source
         for node, one in self.instances.items():
             if node == self._me or rank.is_live or self._quality(node) < self._quality(self._me):

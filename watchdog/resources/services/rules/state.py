@@ -49,6 +49,8 @@ class ReplicationSample(NamedTuple):
     is_diverged: bool = False
     """True if the server's history differs from that of its primary. `lag` is then not a meaningful
     amount."""
+    is_empty: bool = False
+    """True if Redis has no keys. It is never set for MariaDB."""
 
     @property
     def backlog(self) -> int:
