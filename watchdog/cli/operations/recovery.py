@@ -229,4 +229,6 @@ def accept_command(*, file: str, node: str | None, settings: tuple[str, ...]) ->
     lost = [name for name in difference.dropped if dict(state.members).get(name) == 0]
     if lost:
         click.echo(DROPPED_WARNING.format(names=", ".join(lost)))
-    click.echo(f"accepted from the next start on; {NEXT.format(unit=unit_of(Path(file)))}")
+    click.echo(
+        f"accepted from the next start on; {NEXT.format(unit=unit_of(Path(file).absolute()))}"
+    )
