@@ -97,3 +97,30 @@ def test_three_nodes_with_an_indispensable_coordinator_are_not_sent_to_two_node(
     (found,) = failover.assess(core, Workloads())["problems"]
     assert found["code"] == FailoverCode.NO_QUORUM
     assert "two_node" not in found["remedy"]
+
+
+@pytest.mark.parametrize(
+    ("leader", "standby", "codes"),
+    [
+        ({"mtu": 1500}, {"vip": "10.0.9.100", "mtu": 1280}, []),
+        ({"discards": ["10.9.0.0/16"]}, {"discards": ["10.9.0.0/16"]}, []),
+        (
+            {"routes": {"10.0.0.0/24": "direct"}, "silent": ["b"], "answering": ["c"]},
+            {"address": "b", "rp_filter": True, "detours": {"10.0.0.0/24": "eth1"}},
+            [FailoverCode.ROUTE_DIFFERS],
+        ),
+    ],
+)
+def test_only_the_cause_of_a_difference_on_the_same_link_is_reported(
+    leader, standby, codes
+) -> None:
+    links = ({"vip": "10.0.0.100"} | one for one in (leader, standby))
+    cluster = evidence(*(network.encode([x], is_partial=False) for x in links))
+    assert [one.code for one in network.problems(cluster)] == codes
+
+
+def test_an_incomplete_comparison_is_noted_only_while_there_is_a_coordinator() -> None:
+    cluster = evidence({}, network.encode([{"vip": "10.0.0.100"}], is_partial=True))
+    assert [x[:2] for x in network.problems(cluster)] == [("beta", FailoverCode.NETWORK_UNVERIFIED)]
+    cluster.core["coordinator"] = None
+    assert not [*network.problems(cluster)]
