@@ -139,3 +139,46 @@ def test_routed_and_surplus_vips_are_reported_as_not_verified() -> None:
     gaps = " ".join(drill.gaps(reply(vips=vips), {}, {}, {}))
     assert f"beyond the first {drill.VIPS_MAX} VIPs" in gaps
     assert "the route to the VIP" in gaps
+
+
+@pytest.mark.parametrize(("kind", "remedy"), [("pause", "resume"), ("switchover", "--cancel")])
+def test_a_pause_or_an_imminent_switchover_prevents_a_drill(kind, remedy) -> None:
+    body = reply(planned_work=[{"kind": kind, "left_s": 60.0}])
+    assert remedy in drill.refusal(body, ["a"])["remedy"]
+
+
+def test_a_healthy_standby_is_visited_and_a_drained_one_is_left_out() -> None:
+    body = reply(nodes=[*reply()["nodes"], {"name": "c", "drained": True}])
+    assert drill.standbys(body, ()) == (["a"], ["c, which is drained"])
+    assert drill.refusal(body, ["a"]) is None
+
+
+def test_a_stored_remedy_is_ascii_and_does_not_refer_to_status() -> None:
+    assert drill.lasting_remedy("mount /caf\u00e9") == "mount /caf?"
+    assert drill.lasting_remedy("see `quorumdog status`") == ""
+
+
+def test_only_a_service_failure_since_the_move_counts() -> None:
+    before, after = (
+        reply(services={"list": [{"name": "web", "nodes": {"b": {"fail_count": count}}}]})
+        for count in (1, 2)
+    )
+    assert drill.failed_service(before, before, "b") == ""
+    assert drill.failed_service(before, after, "b") == "service web failed on b"
+
+
+def test_the_service_returns_to_a_proven_node_and_never_to_a_failed_one() -> None:
+    assert drill.fallbacks(reply(), ["a"], ()) == ["a", "b"]
+    assert drill.fallbacks(reply(), ["a"], {"a"}) == ["b"]
+
+
+def test_one_unconfirmed_probe_makes_the_result_pending() -> None:
+    assert not drill.is_pending(reply())
+    assert drill.is_pending(reply(vips=[{"probes": [{"pending": False}, {"pending": True}]}]))
+
+
+def test_without_a_vip_only_the_takeover_is_verified() -> None:
+    body = reply(vips=[])
+    assert drill.evidence(body, {}, None) == ["verified on b: takeover"]
+    (gap,) = drill.gaps(body, {}, {}, {})
+    assert "no VIP is configured" in gap

@@ -124,3 +124,24 @@ def test_an_incomplete_comparison_is_noted_only_while_there_is_a_coordinator() -
     assert [x[:2] for x in network.problems(cluster)] == [("beta", FailoverCode.NETWORK_UNVERIFIED)]
     cluster.core["coordinator"] = None
     assert not [*network.problems(cluster)]
+
+
+@pytest.mark.parametrize("detours", [{}, {"0.0.0.0/0": "eth1"}])
+def test_strict_rp_filter_with_a_default_route_elsewhere_is_reported_once(detours) -> None:
+    leader = {"vip": "10.0.0.100", "routes": {"0.0.0.0/0": "10.0.0.1" if detours else "elsewhere"}}
+    standby = leader | {"rp_filter": True, "routes": {"0.0.0.0/0": "elsewhere"}, "detours": detours}
+    cluster = evidence(*(network.encode([x], is_partial=False) for x in (leader, standby)))
+    (found,) = network.problems(cluster)
+    assert (found.code, bool(found.impact)) == (FailoverCode.ROUTE_DIFFERS, bool(detours))
+
+
+def test_links_that_exceed_one_topic_continue_in_the_next() -> None:
+    links = [{"vip": f"10.0.{x}.1", "arp_off": "x" * (facts.SIZE_MAX // 2)} for x in range(2)]
+    encoded = network.encode(links, is_partial=False)
+    assert [*map(bool, encoded.values())] == [True, True, False]
+    assert [*network.links_of(encoded)] == ["10.0.0.1", "10.0.1.1"]
+
+
+def test_probe_results_that_fit_are_all_sent() -> None:
+    results = {probes.ProbeKey(0, "80"): "ok", probes.ProbeKey(1, "80"): "refused"}
+    assert probes.unpack(probes.pack(results, facts.SIZE_MAX), 2) == results
