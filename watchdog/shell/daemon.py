@@ -425,13 +425,14 @@ class NodeDaemon:
         if self._containment.failed_tasks:
             return view_after_error(self._plan, core, process, move)
         try:
-            preferences = status.node_preferences(
-                self._plan,
-                payloads | {local: resources.keeper_payload},
-                runner_payloads | {local: resources.runner_payload},
+            of_keepers = payloads | {local: resources.keeper_payload}
+            of_runners = runner_payloads | {local: resources.runner_payload}
+            process = replace(
+                process,
+                preferences=status.node_preferences(self._plan, of_keepers, of_runners),
+                recovered=status.recovered_nodes(of_runners),
+                stopped_replicas=status.stopped_replicas(of_runners),
             )
-            recovered = status.recovered_nodes(runner_payloads | {local: resources.runner_payload})
-            process = replace(process, preferences=preferences, recovered=recovered)
             return view(self._plan, core, process, move)
         except Exception:  # noqa: BLE001 a bug in a prediction must not move the VIPs
             self._containment.log_error()

@@ -25,9 +25,10 @@ from watchdog.cli.common.local import (
 from watchdog.cli.common.output import has_reader
 from watchdog.cli.monitoring.status_text import screen, show
 from watchdog.status import health
-from watchdog.status.failover import FailoverCode
+from watchdog.status.failover import FailoverCode, FailoverState
 from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
+from watchdog.status.reply import StatusReply
 
 REFRESH_S: Final = 1.0
 CLEAR: Final = "\x1b[H\x1b[2J"
@@ -95,7 +96,9 @@ Condition = Callable[[Nodes], bool]
     is_flag=True,
     help="The coordinator has its VIPs and services up, and its escalation hook has succeeded.",
 )
-@click.option("--healthy", is_flag=True, help="`quorumdog status` would exit with 0.")
+@click.option(
+    "--healthy", is_flag=True, help="`status` exits with 0, and the failover is not unknown."
+)
 @click.option(
     "--timeout",
     "timeout_s",
@@ -208,13 +211,27 @@ def _subscribe(
 
 
 def _worst_problem(where: DaemonOptions) -> str:
-    """Return why `quorumdog status` would not exit with 0; "" if it would."""
+    """Ask the daemon for its status, and return why `--healthy` must wait; "" if it need not."""
     daemon = find(**where)
     try:
         body = normalize(call(daemon.socket, "status", key=daemon.key))
     except (UnreachableError, RefusedError) as error:
         return str(error)
-    return health.problems(body)[0]["text"] if health.exit_code(body) else ""
+    return why_unhealthy(body)
+
+
+def why_unhealthy(body: StatusReply) -> str:
+    """Return the worst problem, or what a starting standby still lacks; otherwise "".
+
+    `status` exits with 0 while the only standby starts, so that monitoring stays quiet. A script
+    that goes on to stop the coordinator must wait for that standby.
+    """
+    if health.exit_code(body):
+        return health.problems(body)[0]["text"]
+    failover = body["failover"]
+    if failover and failover["state"] == FailoverState.UNKNOWN:
+        return next((one["text"] for one in failover["problems"]), "a standby is starting")
+    return ""
 
 
 def _missing_address(where: DaemonOptions) -> str:

@@ -30,6 +30,8 @@ class Workloads(NamedTuple):
     postgresql_warnings: Sequence[NodeProblem] = ()
     externals: Mapping[str, str] = {}
     """Maps the key under which nodes report an external (cloud) address to that address."""
+    stopped_replicas: Mapping[str, str] = {}
+    """Maps a node to a replicated service that has a primary, but does not run on that node."""
 
 
 class Evidence(NamedTuple):

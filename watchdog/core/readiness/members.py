@@ -250,7 +250,10 @@ def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
         text = f"{name} cannot vote: {why}"
         yield Problem(name, FailoverCode.CANNOT_VOTE, Impact.VOTE, text, remedy)
     elif impact or row["eligible"] or row["can_succeed"] or row["role"] == "witness":
-        return
+        # A node that has just returned reports itself eligible until it has learned of the primary.
+        if not impact and (service := workloads.stopped_replicas.get(name)):
+            text, note = f"{service} is not running on {name} yet", Severity.NOTE
+            yield Problem(name, FailoverCode.STARTING, Impact.LEAD, text, "", note)
     elif code is ReasonCode.VETOED:  # it yields only while a healthier node is alive
         text = f"{name} would take over only as a last resort: {reason}"
         yield Problem(name, FailoverCode.LAST_RESORT, Impact.LEAD, text, remedy)

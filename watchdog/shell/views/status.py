@@ -227,6 +227,7 @@ class ProcessState:
     """The encoded state of each reachable peer's service runner; "" if it has none."""
     preferences: Mapping[str, Sequence[int]] = field(default_factory=dict)
     recovered: Sequence[str] = ()
+    stopped_replicas: Mapping[str, str] = field(default_factory=dict)
     keeper_payload: str = ""
     """The encoded state that the local PostgreSQL manager has published."""
     primary_payload: str = ""
@@ -249,6 +250,7 @@ def view(
         externals={one.key: one.address for one in plan.externals},
         preferences=process.preferences,
         recovered=process.recovered,
+        stopped_replicas=process.stopped_replicas,
         postgresql_warnings=[
             one
             for payload in (process.keeper_payload, *process.payloads)
@@ -608,6 +610,21 @@ def node_preferences(
             runner = runner_payload.read(runner_payloads.get(member.name, ""))
             found[member.name] = runner.preference if runner else ()
     return found
+
+
+def stopped_replicas(runner_payloads: Mapping[str, str]) -> dict[str, str]:
+    """Return, by node, a service that is promoted elsewhere but does not run on that node."""
+    rows = [
+        (node, name, state)
+        for node, payload in runner_payloads.items()
+        for name, state in services.states_in_payload(payload).items()
+    ]
+    promoted = {name for _, name, state in rows if state == "promoted"}
+    return {
+        node: name
+        for node, name, state in rows
+        if name in promoted and state not in ("promoted", "running")
+    }
 
 
 def recovered_nodes(runner_payloads: Mapping[str, str]) -> list[str]:

@@ -10,6 +10,7 @@ import pytest
 
 from tests.integration.plans import changed, plan_for
 from tests.unit.watchdog.core.test_failover import FIVE, THREE, WITNESSED, SelfTestedCluster
+from watchdog.cli.monitoring.status import why_unhealthy
 from watchdog.core import events
 from watchdog.core.readiness import drill, network
 from watchdog.core.readiness import probes as probe_facts
@@ -25,6 +26,7 @@ from watchdog.shell.views.status import (
     node_preferences,
     recovered_nodes,
     role_fact,
+    stopped_replicas,
     validated,
     view,
 )
@@ -313,6 +315,30 @@ def test_a_failed_service_blocks_its_node_until_it_runs_again(row, state):
     cluster.post("b", events.AlarmReported("SERVICE_FAILED", "web has failed here"))
     body = agreed(cluster, recovered=recovered_nodes({"b": ServicesPayload({"web": row}).text}))
     assert body["failover"]["state"] == state
+
+
+@pytest.mark.parametrize(
+    ("on_a", "on_b", "state"),
+    [
+        ("promoted", "running", "ready"),
+        ("promoted", "stopped", "unknown"),
+        ("promoted", "starting", "unknown"),
+        ("running", "stopped", "ready"),
+    ],
+)
+def test_a_node_that_reports_itself_eligible_is_not_ready_without_its_replica(on_a, on_b, state):
+    states = {"a": on_a, "b": on_b}
+    payloads = {node: ServicesPayload({"db": ServiceRow(x)}).text for node, x in states.items()}
+    body = agreed(SelfTestedCluster(WITNESSED), stopped_replicas=stopped_replicas(payloads))
+    assert body["failover"]["state"] == state
+
+
+@pytest.mark.parametrize(
+    ("stopped", "why"), [({}, ""), ({"b": "db"}, "db is not running on b yet")]
+)
+def test_a_wait_for_health_lasts_until_the_failover_can_be_judged(stopped, why):
+    body = agreed(SelfTestedCluster(WITNESSED), stopped_replicas=stopped)
+    assert (health.exit_code(body), why_unhealthy(body)) == (0, why)
 
 
 KINDS = {
