@@ -97,7 +97,7 @@ Condition = Callable[[Nodes], bool]
     help="The coordinator has its VIPs and services up, and its escalation hook has succeeded.",
 )
 @click.option(
-    "--healthy", is_flag=True, help="`status` exits with 0, and the failover is not unknown."
+    "--healthy", is_flag=True, help="`status` exits with 0, and failover readiness is known."
 )
 @click.option(
     "--timeout",
