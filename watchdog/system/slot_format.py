@@ -85,8 +85,11 @@ def encode(seq: int, payload: bytes, cluster_id: bytes, node: str) -> bytes:
     return whole.ljust(SLOT_SIZE, b"\0")
 
 
-def choose(raw: bytes, cluster_id: bytes, node: str) -> SlotContents:
-    """Return the newest valid record in the file contents `raw`, and any damage. Never raises."""
+def choose(raw: bytes, cluster_id: bytes | None, node: str) -> SlotContents:
+    """Return the newest valid record in the file contents `raw`, and any damage. Never raises.
+
+    If `cluster_id` is None, a record of any cluster is valid.
+    """
     if not any(raw):
         return SlotContents(None, 0, 0, SlotDamage.BLANK, "nothing was ever written")
     read = [_read(index, raw, cluster_id, node) for index in range(SLOTS)]
@@ -115,7 +118,7 @@ def _damage(raw: bytes, read: list[_Slot]) -> Iterator[str]:
             yield f"slot {slot.index} is blank but should hold a record"
 
 
-def _read(index: int, raw: bytes, cluster_id: bytes, node: str) -> _Slot:
+def _read(index: int, raw: bytes, cluster_id: bytes | None, node: str) -> _Slot:
     """Decode copy number `index` of the record, and verify its checksum and its owner."""
     slot = raw[offset(index) : offset(index + 1)]
     if not any(slot):
@@ -129,7 +132,7 @@ def _read(index: int, raw: bytes, cluster_id: bytes, node: str) -> _Slot:
     if sha256(slot[:end]) != slot[end : end + _SUM_SIZE]:
         return _damaged(index, "the checksum does not match")
     name = slot[_HEAD.size : _HEAD.size + name_size].decode("ascii", "replace")
-    if owner != cluster_id or name != node:
+    if cluster_id not in (None, owner) or name != node:
         detail = f"written by node {name} of cluster {owner.hex()[:16]}"
         return _Slot(index, SlotDamage.FOREIGN, detail=detail)
     return _Slot(index, None, seq, slot[_HEAD.size + name_size : end])

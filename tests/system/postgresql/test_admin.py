@@ -6,14 +6,18 @@ import shutil
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
 from tests.system.postgresql.servers import PATIENCE_S, Servers
+from watchdog.guardian.programs.helpers import KEEPER_STATE
 from watchdog.resources.postgresql import markers, monitor, postmaster
 from watchdog.resources.postgresql.admin.rejoin import NEW, OLD
 from watchdog.resources.postgresql.files import control_of
+from watchdog.resources.postgresql.keeper import KeeperStateFile
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
+from watchdog.resources.postgresql.rules.server import KeeperRecord, PrimaryRecord
 from watchdog.resources.postgresql.rules.synchronous import COMMITS_WAIT
 
 pytestmark = pytest.mark.root
@@ -50,6 +54,20 @@ def test_a_killed_primary_becomes_a_standby_again(make_servers: Make) -> None:
     assert servers.work("start", "a", "b") == ""
     servers.wait("a", ROWS, "1")
     assert servers.ask("a", "show cluster_name") == "a"
+
+
+def test_an_unseen_server_becomes_a_standby_once_its_database_has_a_primary(make_servers):
+    servers = make_servers()
+    servers.stop("a", "immediate")
+    data = servers.data("a")
+    ours = PrimaryRecord(1, control_of(data).system, 1, "a")
+    with Path(servers.folder, KEEPER_STATE).open("w+b") as opened:
+        file = KeeperStateFile(opened.fileno(), bytes(32), "a")
+        file.load()
+        for record in (None, ours._replace(system=1), ours):
+            file.save(KeeperRecord(record))
+            assert servers.work("adopt", "a") == ""
+            assert (data / STANDBY_SIGNAL).exists() == (record == ours)
 
 
 @pytest.mark.parametrize("is_in_time", [True, False], ids=["read", "missed"])

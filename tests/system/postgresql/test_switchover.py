@@ -3,12 +3,15 @@
 The standbys are asynchronous, so only the order of the steps protects the last rows.
 """
 
+from contextlib import closing
+
 import pytest
 
 from harness.safety import expect_rows
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_cluster import insert, rows, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
+from watchdog.resources.postgresql.admin.installation import ADOPTION_FILE, AdoptionFile
 
 pytestmark = pytest.mark.root
 
@@ -40,12 +43,17 @@ def test_a_switchover_and_an_orderly_stop_lose_no_row() -> None:
         expect_rows(confirmed | {100, 101}, rows(databases))
 
 
-def test_a_primary_that_is_replaced_during_a_pause_restarts_as_a_standby() -> None:
+@pytest.mark.parametrize("is_adopted", [True, False], ids=["adopted", "killed_before_adoption"])
+def test_a_primary_that_is_replaced_during_a_pause_restarts_as_a_standby(is_adopted: bool) -> None:
     """A pause does not prevent the failover from a node that is cut off."""
     with site("auto") as (cluster, databases):
         first = cluster.names[0]
         assert quorumdog(cluster, first, "pause", "--for", "10m").returncode == 0
         databases.fleet.kill(first)
+        if not is_adopted:  # as if the first "adopt" job had been too slow to see it running
+            path = cluster.folder / first / "data" / ADOPTION_FILE
+            with closing(AdoptionFile.open(str(path), 30)) as file:
+                file.update(data="", node="")
         cluster.pause(1)
         signal_file = databases.data(first) / "standby.signal"
         assert not signal_file.exists()

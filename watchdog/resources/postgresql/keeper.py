@@ -22,6 +22,7 @@ from watchdog.resources.postgresql.rules.pair import TakeoverTimes
 from watchdog.resources.postgresql.rules.readiness import UNPREPARED
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import (
+    RECORD_KEY,
     KeeperRecord,
     PrimaryRecord,
     Provenance,
@@ -35,9 +36,6 @@ from watchdog.status import postgresql
 from watchdog.system.slot_file import SlotFile
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
-
-RECORD_KEY: Final = "line"
-"""The key of `KeeperRecord.record` in the state file. The other keys are the field names."""
 
 
 class KeeperStateFile:

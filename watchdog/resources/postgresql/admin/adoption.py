@@ -86,13 +86,19 @@ def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
 def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     """Disable the server's automatic starts. Raises AdminError, OSError.
 
-    Each change is recorded before it is made. A server that quorumdog has never seen running is
-    left alone, because it may be the cluster's only server.
+    Each change is recorded before it is made. A stopped server that no job has seen running may be
+    the cluster's only server, so it is left alone until a primary of its database is recorded. The
+    keeper does not wait for the first job, but it stores that record before the server gets the
+    VIPs, and before a pause lifts the start lock.
     """
     found = postmaster.find(instance.data)
     if found is None:
-        if state.changes.data and not markers.is_being_restored(instance.data):
-            lifecycle.mark_standby(instance.data)
+        if not markers.is_being_restored(instance.data):
+            primary = None if state.changes.data else state.recorded_primary(node)
+            if primary and primary.system == files.control_of(instance.data).system:
+                state.update(data=str(instance.data), node=node)
+            if state.changes.data:
+                lifecycle.mark_standby(instance.data)
         if state.changes.unit and lifecycle.SYSTEMD.exists():
             lifecycle.forget_failure(state.changes.unit)
         return

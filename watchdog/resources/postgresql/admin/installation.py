@@ -24,10 +24,13 @@ from watchdog.resources.postgresql.admin import commands, durable
 from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, as_root
 from watchdog.resources.postgresql.remote_login import session_options
 from watchdog.resources.postgresql.rules import settings
+from watchdog.resources.postgresql.rules.server import RECORD_KEY, PrimaryRecord
+from watchdog.system import private_file, slot_format
 from watchdog.system.file_checks import open_own
 
 ADOPTION_FILE: Final = "guardian.server"
 """The name of the `AdoptionFile`, in quorumdog's `data_dir`."""
+KEEPER_FILE: Final = "guardian.keeper"
 SIZE_MAX: Final = 1 << 20
 POLL_S: Final = 0.1
 
@@ -105,6 +108,15 @@ class AdoptionFile:
         """Store the postmaster's command line and environment. Raises OSError."""
         with as_root(), os.fdopen(open_own(self._start_path)) as file:
             _store(file.fileno(), start._asdict())
+
+    def recorded_primary(self, node: str) -> PrimaryRecord | None:
+        """Return the primary in the keeper's state file, beside this one. Raises OSError."""
+        path, raw = Path(self._path).with_name(KEEPER_FILE), b""
+        with as_root(), suppress(FileNotFoundError):
+            raw = private_file.read(path, slot_format.FILE_SIZE)
+        payload = slot_format.choose(raw, None, node).payload
+        fields = json.loads(payload)[RECORD_KEY] if payload else None
+        return PrimaryRecord(*fields) if fields else None
 
     def close(self) -> None:
         os.close(self._fd)

@@ -226,6 +226,10 @@ class Provenance(NamedTuple):
     detected; 0 if none was."""
 
 
+RECORD_KEY: Final = "line"
+"""The key of `KeeperRecord.record` in the state file. The other keys are the field names."""
+
+
 class KeeperRecord(NamedTuple):
     """The state that the keeper writes to disk, atomically. Field names are keys in the file."""
 
