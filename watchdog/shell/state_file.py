@@ -179,10 +179,13 @@ class Storage:
         """Queue `record` for writing; a Saved or SaveFailed event with ID `ticket` follows."""
         if self._worker is None:
             loop = asyncio.get_running_loop()
-            self._worker = threading.Thread(
-                target=self._work, args=(loop,), name="storage", daemon=True
-            )
-            self._worker.start()
+            worker = threading.Thread(target=self._work, args=(loop,), name="storage", daemon=True)
+            try:
+                worker.start()
+            except RuntimeError as error:  # at a task or memory limit
+                loop.call_soon(self._inbox.put_local, SaveFailed(ticket, f"{self._path}: {error}"))
+                return
+            self._worker = worker
         self._queue.put_nowait((ticket, record))
 
     def stop(self, timeout_s: float) -> None:
@@ -268,8 +271,13 @@ class MaintenanceFile:
 
     def save(self, entries: Entries) -> None:
         if self._worker is None:
-            self._worker = threading.Thread(target=self._run, name="commands", daemon=True)
-            self._worker.start()
+            worker = threading.Thread(target=self._run, name="commands", daemon=True)
+            try:
+                worker.start()
+            except RuntimeError as error:  # a task or memory limit must not crash the node
+                self.error = self._describe(COMMANDS_FILE_NAME, error)
+                return
+            self._worker = worker
         while True:
             try:
                 self._queue.put_nowait(entries)

@@ -8,6 +8,9 @@ import errno
 import os
 import random
 import socket
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import combinations
 from pathlib import Path
 
@@ -481,3 +484,38 @@ def test_the_file_for_release_0_2_keeps_drains_but_not_service_stops(tmp_path):
     (tmp_path / COMMANDS_FILE_NAME).unlink()
     assert [path.name for path in tmp_path.iterdir()] == [FILE_NAME_0_2]
     assert found(tmp_path) == [DRAIN.stamp]
+
+
+@contextmanager
+def task_limit() -> Iterator[None]:
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("no thread")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        yield
+
+
+def test_a_save_at_the_task_limit_is_reported_as_failed() -> None:
+    inbox = FakeInbox()
+    store = Storage(HERE, CLUSTER_ID, "alpha", inbox, FakeDisk())
+    store.load()
+
+    async def story() -> None:
+        with task_limit():
+            store.save(7, record(1))
+        await until(lambda: bool(inbox.events))
+
+    asyncio.run(story())
+    store.stop(5)
+    assert inbox.events == [SaveFailed(7, f"{HERE / FILE_NAME}: no thread")]
+
+
+def test_a_command_at_the_task_limit_is_a_warning_and_the_next_is_stored(tmp_path: Path) -> None:
+    file = at(tmp_path)
+    with task_limit():
+        file.save((DRAIN,))
+    assert file.error == f"{tmp_path / COMMANDS_FILE_NAME}: no thread"
+    file.save((NEWER,))
+    file.stop(5)
+    assert (found(tmp_path), file.error) == ([NEWER.stamp], "")
