@@ -21,6 +21,7 @@ import click
 
 from ipc import client
 from watchdog import authkey
+from watchdog.cli.common import clusters
 from watchdog.cli.common.arguments import DAEMON_PARAMS, FILE_HELP, SET_HELP, Duration, HintingGroup
 from watchdog.cli.common.configured import loaded_or_exit, refuse
 from watchdog.cli.common.local import (
@@ -318,14 +319,29 @@ def command() -> None:
 
 
 @command.command()
-@click.argument("file", default=KEY_FILE)
-def gen(*, file: str) -> None:
+@click.argument("file", required=False)
+@click.option("--config", hidden=True)  # set by --cluster
+def gen(*, file: str | None, config: str | None) -> None:
     """Write 32 random bytes to FILE (default /etc/quorumdog/authkey), with mode 0600.
 
-    Copy it to every node. An existing file is never overwritten.
+    Copy it to every node. An existing file is never overwritten. With --cluster, the default is
+    that cluster's authkey_file.
     """
+    if file is None:
+        file = _configured_key_file(config) if config else KEY_FILE
     write_key(Path(file))
     click.echo(f"wrote {file}; copy it to every node, with mode 0600, over a secure channel")
+
+
+def _configured_key_file(config: str) -> str:
+    found = clusters.read(Path(config))
+    file = found.option("cluster", "authkey_file")
+    if file is None and not found.problem:
+        return KEY_FILE
+    if not (isinstance(file, str) and file.startswith("/")):
+        problem = found.problem or f"authkey_file in {config} is not an absolute path"
+        fail(REFUSED_CODE, problem, "name the key file: quorumdog key gen FILE")
+    return file
 
 
 command.add_command(rotate)

@@ -2,7 +2,11 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.unit.watchdog.cli.runs import run
+from watchdog.cli.common import clusters
+from watchdog.cli.operations import key as key_command
 
 
 def test_key_is_32_random_bytes_for_the_owner_alone(tmp_path: Path) -> None:
@@ -44,3 +48,25 @@ def test_a_directory_is_rejected_as_the_key_file(tmp_path: Path) -> None:
     result = run("key", "gen", str(tmp_path))
     assert result.exit_code == 1
     assert f"name the file in it: {tmp_path}/authkey" in result.output
+
+
+@pytest.mark.parametrize(
+    ("option", "arguments", "expected"),
+    [
+        ('authkey_file = "/keys/web"', [], ["/keys/web"]),
+        ('authkey_file = "/keys/web"', ["other"], ["other"]),
+        ('authkey_file = "credential:key"', [], []),
+        ("", [], ["/etc/quorumdog/authkey"]),
+        ("authkey_file = broken", [], []),
+    ],
+)
+def test_the_key_of_a_named_cluster_goes_to_its_authkey_file(
+    tmp_path, monkeypatch, option, arguments, expected
+):
+    config, written = tmp_path / "quorumdog.conf", []
+    config.write_text(f"[cluster]\n{option}\n")
+    monkeypatch.setattr(clusters, "find", {"web": config}.get)
+    monkeypatch.setattr(key_command, "write_key", written.append)
+    result = run("key", "gen", "--cluster", "web", *arguments)
+    assert list(map(str, written)) == expected
+    assert ("key gen FILE" in result.output) == (result.exit_code == 1) == (not expected)
