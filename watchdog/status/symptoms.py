@@ -248,6 +248,8 @@ def _of_node(body: StatusReply, row: NodeStatus) -> Iterator[Problem]:
     texts = {alarm["name"]: alarm["text"] for alarm in body["alarms"] if is_local}
     for alarm in dict.fromkeys((*row["alarms"], *texts)):
         text, remedy = attributed(name, texts.get(alarm, f"this node has the alarm {alarm}"))
+        if alarm == "LEFT_OUT":  # its text begins with the list of the nodes without a vote
+            text = text.removeprefix(f"on {name}, ")
         code = ALARM_CODES.get(alarm, alarm.lower())
         yield Problem(name, code, Impact.NONE, text, remedy or see_log)
     for beat in body["lifecheck"]["heartbeat"]:

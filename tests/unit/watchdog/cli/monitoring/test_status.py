@@ -188,6 +188,12 @@ def test_a_new_node_of_a_pair_is_offered_to_start_alone_only_with_a_network(upli
     assert ("form --without" in text) is not bool(uplink)
 
 
+def test_the_remaining_node_is_not_listed_among_those_without_a_vote() -> None:
+    said = body(alarms=[["LEFT_OUT", "x, y: no vote, since then; replace them"]])
+    assert "x, y: no vote" in render(said)
+    assert "alpha, x, y" not in render(said)
+
+
 def test_a_cleared_alarm_is_shown_as_past() -> None:
     """Upgrades wait for exit code 0, but operators still want to know what happened."""
     past = {"name": "VIP_WAS_GONE", "text": "put back"}
