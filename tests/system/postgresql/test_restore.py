@@ -1,13 +1,14 @@
-"""Point-in-time recovery with pgBackRest, as in docs/postgresql-restore.md."""
+"""Point-in-time recovery, as in docs/postgresql-restore.md."""
 
 import pytest
 
 from harness.cluster import run_cluster
 from harness.databases import Databases
-from harness.postgresql import make_directory
+from harness.postgresql import make_directory, postgresql
 from harness.safety import expect_safe
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_cluster import TABLE, all_follow
+from tests.system.versions import major_version
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import postmaster
 
@@ -15,6 +16,58 @@ pytestmark = pytest.mark.root
 WAIT_S = 120
 COUNT = "select count(*) from rows"
 KEPT = "100"
+PGBACKREST_UNTIL = 15
+"""The last version of PostgreSQL that the pgBackRest of Debian 12 supports."""
+
+
+class PgBackRest:
+    """Gives the commands that archive, back up and restore the server in `home`."""
+
+    def __init__(self, repository):
+        self._paths = [f"--{name}-path={repository}" for name in ("repo1", "lock", "log")]
+        self.archive_command = " ".join(self._command("{home}", "archive-push", "%p"))
+
+    def _command(self, home, *words):
+        stanza = "--stanza=main", f"--pg1-path={home}/pg"
+        return "pgbackrest", "--no-config", *stanza, *self._paths, *words
+
+    def prepare(self, home):
+        return self._command(home, "stanza-create", f"--pg1-socket-path={home}/sockets")
+
+    def back_up(self, home):
+        socket = f"--pg1-socket-path={home}/sockets"
+        return self._command(home, "backup", "--start-fast", "--compress-type=none", socket)
+
+    def restore(self, home):
+        target = "--type=name", "--target=good", "--target-timeline=current"
+        return self._command(home, "restore", "--delta", *target, "--target-action=promote")
+
+
+class BaseBackup:
+    """The same with pg_basebackup and cp, as in the PostgreSQL manual."""
+
+    def __init__(self, repository):
+        self._base, self._wal = repository / "base", repository / "wal"
+        self.archive_command = f"cp %p {self._wal}/%f.$$ && mv {self._wal}/%f.$$ {self._wal}/%f"
+
+    def prepare(self, _):
+        return "mkdir", str(self._wal)
+
+    def back_up(self, home):
+        return postgresql("pg_basebackup"), f"-h{home}/sockets", f"-D{self._base}", "-cfast"
+
+    def restore(self, home):
+        settings = (
+            f"restore_command = 'cp {self._wal}/%f %p'\n"
+            "recovery_target_name = 'good'\n"
+            "recovery_target_timeline = 'current'\n"
+            "recovery_target_action = 'promote'\n"
+        )
+        script = (
+            f"cd {home}/pg; find . -mindepth 1 -delete; cp -a {self._base}/. .; "
+            'printf %s "$0" >>postgresql.auto.conf; touch recovery.signal'
+        )
+        return "sh", "-ec", script, settings
 
 
 class Site:
@@ -22,27 +75,19 @@ class Site:
 
     def __init__(self, cluster):
         self.cluster = cluster
-        self._repository = cluster.home("gamma") / "backups"
-        make_directory(self._repository)
-        push = " ".join(self._command("{home}", "archive-push", "%p"))
-        settings = f"archive_mode = on\narchive_command = '{push}'\n"
+        repository = cluster.home("gamma") / "backups"
+        make_directory(repository)
+        self._tool = (PgBackRest if major_version() <= PGBACKREST_UNTIL else BaseBackup)(repository)
+        settings = f"archive_mode = on\narchive_command = '{self._tool.archive_command}'\n"
         self.databases = Databases(cluster, witnesses=1, settings=settings)
-
-    def _command(self, home, *words):
-        paths = (f"--{name}-path={self._repository}" for name in ("repo1", "lock", "log"))
-        return "pgbackrest", "--no-config", "--stanza=main", f"--pg1-path={home}/pg", *paths, *words
-
-    def pgbackrest(self, name, *words):
-        self.databases.run(name, *self._command(self.cluster.home(name), *words))
 
     def create(self):
         cluster, databases = self.cluster, self.databases
         databases.create()
-        socket = f"--pg1-socket-path={cluster.home('alpha')}/sockets"
-        self.pgbackrest("alpha", "stanza-create", socket)
+        databases.run("alpha", *self._tool.prepare(cluster.home("alpha")))
         cluster.cluster.start_all()
         cluster.wait("the votes of all", lambda: all_follow(cluster), WAIT_S)
-        self.pgbackrest("alpha", "backup", "--start-fast", "--compress-type=none", socket)
+        databases.run("alpha", *self._tool.back_up(cluster.home("alpha")))
         databases.query(VIP, f"create table rows as select generate_series(1, {KEPT}) n")
         databases.query(VIP, "select pg_create_restore_point('good')")
         databases.query(VIP, "delete from rows")
@@ -56,8 +101,7 @@ class Site:
         own = configuration.read_text()
         if self.is_running(name):
             self.databases.instance(name).stop()
-        target = "--type=name", "--target=good", "--target-timeline=current"
-        self.pgbackrest(name, "restore", "--delta", *target, "--target-action=promote")
+        self.databases.run(name, *self._tool.restore(self.cluster.home(name)))
         configuration.write_text(own)
 
     def is_running(self, name):
