@@ -217,8 +217,28 @@ rpm: ## build ./quorumdog-*.rpm from the same files
 	@sh packaging/prerequisites.sh $(PYTHON) venv rpm
 	@sh packaging/rpm.sh $(PYTHON)
 
-cover: $(STAMP) ## branch coverage of core, wire and the rest
-	@sh packaging/prerequisites.sh $(PYTHON) check agents $(if $(ROOT),network)
-	$(VENV)/bin/coverage run -m pytest -q tests/unit tests/wire tests/compatibility tests/scenarios tests/integration
+# Every Python process of this environment is traced (tests/tracing.py).
+TRACED := $(VENV)/traced
+# The system tests of the programs that no unit or integration test can run in its own process.
+TRACED_TESTS := \
+	$(patsubst %,tests/system/guardian/test_%.py,helpers plan_change provider_call scripts) \
+	$(patsubst %,tests/system/postgresql/test_%.py,admin clone drift prepare readiness rejoin) \
+	$(patsubst %,tests/system/services/test_%.py,commands promotion reload worker) \
+	tests/system/operations/test_reload.py
+
+cover: $(STAMP) ## branch coverage of core, wire and, as root, the rest
+	@sh packaging/prerequisites.sh $(PYTHON) check agents $(if $(ROOT),network system)
+	$(VENV)/bin/coverage run -m pytest -q -m "not slow" tests/unit tests/wire tests/compatibility tests/scenarios $(ARGS)
+	$(VENV)/bin/coverage run --append -m pytest -q tests/integration $(ARGS)
 	$(VENV)/bin/coverage report --include='watchdog/core/*,watchdog/wire/*' --fail-under=100
-	$(VENV)/bin/coverage report --fail-under=90
+ifneq ($(ROOT),)
+	@rm -rf $(TRACED)
+	@$(MAKE) --no-print-directory VENV=$(TRACED) $(TRACED)/.complete
+	@mkdir -m 1777 $(TRACED)/arcs
+	@cd $(TRACED)/lib/*/site-packages && echo 'import tests.tracing; tests.tracing.start()' >tracing.pth
+	$(TRACED)/bin/python -m pytest -q $(TRACED_TESTS) $(ARGS)
+	$(PY) -m tests.tracing $(TRACED)/arcs
+	$(VENV)/bin/coverage report --precision=1 --fail-under=90
+else
+	@echo "skipped because it needs root: the overall coverage, which includes system tests"
+endif
