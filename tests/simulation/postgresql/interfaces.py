@@ -174,13 +174,17 @@ class SimulatedDiskProbe:
             self._state.disk = DiskState(server.instance is not None, stalled_ms, sync_ms)
 
 
-class NoArchive:
-    """Has the interface of the keeper's `ArchiveProbe`, for a server without `restore_command`."""
+class SimulatedArchiveProbe:
+    """Has the interface of the keeper's `ArchiveProbe`, for an archive that supplies no WAL."""
 
     was_suspended = False
 
     async def suspend(self, session: SimulatedSession, _: object) -> None:
         await session.round_trip()
+
+    async def blocks_replay(self, session: SimulatedSession) -> bool:
+        instance = session.server.instance
+        return instance is not None and instance.hangs_in_archive
 
 
 class SimulatedReplication:

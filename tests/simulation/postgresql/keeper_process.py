@@ -7,7 +7,7 @@ from typing import Any, Final
 from ipc.requests import parse_verb
 from tests.simulation.postgresql.event_loop import SimulatedLoop, local_machine
 from tests.simulation.postgresql.interfaces import (
-    NoArchive,
+    SimulatedArchiveProbe,
     SimulatedDiskProbe,
     SimulatedPath,
     SimulatedReplication,
@@ -117,7 +117,12 @@ class KeeperProcess:
             marks = machine.postgres.data.setup is not None
             monitor = ServerMonitor(DATA, USER, registration, setup_of if marks else None)
             controller = ServerController(
-                DATA, USER, SimulatedReplication(), registration, machine.jobs, NoArchive()
+                DATA,
+                USER,
+                SimulatedReplication(),
+                registration,
+                machine.jobs,
+                SimulatedArchiveProbe(),
             )
             background.append(SimulatedDiskProbe(state))
             members = [member.name for member in machine.file.members if not member.witness]

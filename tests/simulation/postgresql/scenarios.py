@@ -263,6 +263,14 @@ def query_blocks_the_successor(world, alpha, beta, _):
 
 
 @scenario()
+def archive_blocks_the_promotion_of_all_standbys(world, alpha, beta, gamma):
+    """Each is restarted in turn, without waiting for the time limit of its promotion."""
+    beta.instance.hangs_in_archive = gamma.instance.hangs_in_archive = True
+    alpha.machine.lose_power()
+    world.expect_commits(2 * FAILOVER_NS)
+
+
+@scenario()
 def queries_block_all_standbys(world, alpha, beta, gamma):
     """One must be promoted, and the other must confirm its commits."""
     beta.instance.query_until_ns = gamma.instance.query_until_ns = HOUR_NS

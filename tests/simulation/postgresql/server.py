@@ -70,6 +70,8 @@ class Instance:
     query_until_ns: int = 0
     """A query that conflicts with the next WAL record runs until then."""
     promotion_requested_ns: int | None = None
+    hangs_in_archive: bool = False
+    """A promotion cannot complete before the server has been restarted."""
     stop_at_ns: int | None = None
     """When the checkpoint of a fast shutdown is complete."""
     is_started_by_hand: bool = False
@@ -379,6 +381,8 @@ class PostgresServer:
 
     def _wait_for_wal(self, run: Instance) -> str | None:
         now = self._heap.now
+        if run.promotion_requested_ns is not None and run.hangs_in_archive:
+            return None
         if run.promotion_requested_ns is not None or not self.data.has_standby_signal:
             self.stop_receiver()
             if run.replayed >= self.data.readable_end(run.target):

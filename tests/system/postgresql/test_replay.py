@@ -12,7 +12,7 @@ from harness.safety import expect_safe
 from tests.system.postgresql.test_cluster import lose, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import postmaster
-from watchdog.resources.postgresql.controller import RELOADS_SINCE
+from watchdog.resources.postgresql.controller import HANGS_IN_ARCHIVE, RELOADS_SINCE
 
 pytestmark = pytest.mark.root
 ANY_ONE = "ANY 1 (alpha, beta, gamma)"
@@ -152,20 +152,43 @@ def test_the_primary_comes_back_if_its_successor_fails_after_the_shutdown():
         wait_for_standbys(cluster, databases, "alpha")
 
 
+def make_archive_hang(cluster, databases):
+    """Return the standbys' new `restore_command`, and the file whose removal releases it."""
+    flag = cluster.cluster.folder / "archive-hangs"
+    restore = f"while [ -e {flag} ]; do sleep 1; done; exit 1"
+    for name in ("beta", "gamma"):
+        databases.query(databases.address(name), f"alter system set restore_command = '{restore}'")
+        databases.fleet.kill(name)
+        wait_for(cluster, databases, name, "show restore_command", restore)
+    wait_for_insert(cluster, databases, 1)
+    wait_for_standbys(cluster, databases, "alpha")
+    flag.touch()
+    return restore, flag
+
+
+def test_standbys_that_only_a_restart_frees_from_the_archive_do_not_run_into_the_time_limit():
+    """Each expired limit would extend the next one, as if the disks were slow."""
+    with site("auto", ANY_ONE) as (cluster, databases):
+        make_archive_hang(cluster, databases)
+        for name in ("beta", "gamma"):
+            configure(cluster, databases, name, "restart_after_crash", "off")
+        end_streaming = "select count(pg_terminate_backend(pid)) from pg_stat_replication"
+        wait_for(cluster, databases, "alpha", end_streaming, "0")
+        is_idle = f"select coalesce(wait_event, '') like 'Recovery%' {STARTUP}"
+        for name in ("beta", "gamma"):
+            wait_for(cluster, databases, name, is_idle, "f")
+        lose(cluster, databases, "alpha")
+        cluster.cluster.interrupt.wait("a primary", lambda: databases.primaries() - {"alpha"}, 120)
+        wait_for_insert(cluster, databases, 2)
+        log = cluster.log("beta") + cluster.log("gamma")
+        assert HANGS_IN_ARCHIVE in log
+        assert 'order="promote the server" why="not done within' not in log
+
+
 def test_an_archive_that_hangs_does_not_prevent_a_failover():
     """One standby must be promoted and the other must follow it, both without the archive."""
     with site("auto", ANY_ONE) as (cluster, databases):
-        flag = cluster.cluster.folder / "archive-hangs"
-        restore = f"while [ -e {flag} ]; do sleep 1; done; exit 1"
-        for name in ("beta", "gamma"):
-            databases.query(
-                databases.address(name), f"alter system set restore_command = '{restore}'"
-            )
-            databases.fleet.kill(name)
-            wait_for(cluster, databases, name, "show restore_command", restore)
-        wait_for_insert(cluster, databases, 1)
-        wait_for_standbys(cluster, databases, "alpha")
-        flag.touch()
+        restore, flag = make_archive_hang(cluster, databases)
         lose(cluster, databases, "alpha")
         cluster.cluster.interrupt.wait("a primary", lambda: databases.primaries() - {"alpha"}, 120)
         wait_for_insert(cluster, databases, 2)

@@ -304,6 +304,18 @@ def test_a_slow_archive_is_a_problem_until_it_responds(pair, monkeypatch) -> Non
     )
 
 
+@pytest.mark.parametrize("command", ["sleep 600", "exit 127"])
+def test_an_archive_that_hangs_or_fails_fatally_is_a_problem(pair, monkeypatch, command) -> None:
+    monkeypatch.setattr(wal, "ARCHIVE_SLOW_S", 0.5)
+    monkeypatch.setattr(wal, "ARCHIVE_HUNG_S", 1.0)
+    keeper = pair.keepers["a"]
+    pair.restart("a", restore_command=command)
+    probe = ArchiveProbe(str(pair.servers.data("a")), "postgres", keeper.replication, log=None)
+    for expected in ([], ["archive_unresponsive"]):
+        asyncio.run(probe.probe(keeper.server))
+        assert keeper.codes == expected
+
+
 def test_a_stalled_logical_client_does_not_hold_up_a_shutdown(pair) -> None:
     servers = pair.servers
     servers.ask("a", "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")

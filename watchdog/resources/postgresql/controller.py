@@ -45,6 +45,8 @@ from watchdog.system import procfs
 
 RECOVERY_POLL_S: Final = 0.005
 TERMINATE_EVERY_S: Final = 0.05
+ARCHIVE_EVERY_S: Final = 1.0
+HANGS_IN_ARCHIVE: Final = "it hangs in restore_command, and is restarted without the archive"
 """How often a promotion looks for sessions that hold it up. Searching more often would compete with
 the promotion for CPU time."""
 REPLAY_S: Final = 1.0
@@ -161,12 +163,21 @@ async def restart_replay(session: PgSession) -> None:
         await session.ended()
 
 
-async def promote(session: PgSession) -> None:
-    """Promote the standby and wait for it. A promotion overrides paused or delayed replay."""
+async def promote(session: PgSession, archive: "ArchiveProbe") -> None:
+    """Promote the standby and wait for it. A promotion overrides paused or delayed replay.
+
+    Raises OSError if it hangs in the archive. That is no TimeoutError, which would suggest a slow
+    disk and so extend the time limit of the next standby's promotion.
+    """
     if await session.ask(IN_RECOVERY) == ("t",):
         await session.ask("SELECT pg_promote(false)")
     loop, due = asyncio.get_running_loop(), 0.0
+    archive_due = loop.time() + ARCHIVE_EVERY_S
     while await session.ask(IN_RECOVERY) == ("t",):
+        if loop.time() >= archive_due:
+            if await archive.blocks_replay(session):
+                raise OSError(HANGS_IN_ARCHIVE)
+            archive_due = loop.time() + ARCHIVE_EVERY_S
         if loop.time() >= due:
             await session.ask(TERMINATE_CONFLICTS)
             await session.ask(TERMINATE_SLOT_SYNC)
@@ -222,6 +233,8 @@ class ArchiveProbe:
         """When a failover suspended `restore_command`; None once the archive has responded."""
         self.was_suspended = False
         """A failover has suspended the command, so a promotion must call `await_response` first."""
+        self._hung_calls: set[int] = set()
+        """The pids of replay's calls that were running when the last probe began, if it hung."""
         self._is_due = asyncio.Event()
 
     async def run(self) -> None:
@@ -254,10 +267,12 @@ class ArchiveProbe:
             with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
                 command, suspended, is_alone = await session.ask(COMMAND)
                 self._command, suspended_at = command, self._suspended_at
+                calls = await restore_calls(session) if command and is_alone == "t" else set()
                 took_s = (
                     await _time_command(session, command) if is_alone == "t" else wal.ARCHIVE_HUNG_S
                 )
                 await session.ask(UNLOCK)
+                self._hung_calls = calls if took_s >= wal.ARCHIVE_HUNG_S else set()
                 self._failures = self._failures + 1 if took_s > wal.ARCHIVE_SLOW_S else 0
                 problems = [wal.ARCHIVE_UNRESPONSIVE] * (self._failures >= FAILURES_MIN)
                 self._state.set_problems("archive", problems)
@@ -301,6 +316,16 @@ class ArchiveProbe:
             await wait_for_reload(session, self._data)
         return is_stuck
 
+    async def blocks_replay(self, session: PgSession) -> bool:
+        """Return True if replay waits for a call of `restore_command` that outlasted a hung probe.
+
+        A long call alone proves nothing, because it may be fetching a segment over a slow link.
+        """
+        calls = await restore_calls(session)
+        if calls - self._hung_calls:
+            self._is_due.set()
+        return bool(calls & self._hung_calls)
+
     async def _responds(self) -> bool:
         state, loop = self._state, asyncio.get_running_loop()
         may_lack_wal = not 0 < state.reached <= state.flushed
@@ -325,10 +350,12 @@ async def _time_command(session: PgSession, command: str | None) -> float:
     if not command:
         return 0.0
     call = shlex.quote(wal.expand_command(command, {"f": wal.ABSENT_FILE, "p": TARGET}))
-    # A status above 125 stops the server, so it counts as a hang. A failing COPY would log `call`.
+    # A status above 125 stops the server, so it counts as a hang: the program then waits for the
+    # `sleep`. It must not fail instead, because a failing COPY would log `call`.
+    limit = f"{wal.ARCHIVE_HUNG_S:g}"
     program = (
-        f"(PATH=$PATH:/usr/bin:/bin; timeout -s KILL {wal.ARCHIVE_HUNG_S:g} sh -c {call}; "
-        f"[ $? -le 125 ] || sleep {wal.ARCHIVE_HUNG_S:g}; rm -f {TARGET}) >/dev/null 2>&1"
+        f"(PATH=$PATH:/usr/bin:/bin; sleep {limit} & timeout -s KILL {limit} sh -c {call}; "
+        f"[ $? -gt 125 ] || kill -s KILL $!; wait; rm -f {TARGET}) >/dev/null 2>&1"
     )
     loop = asyncio.get_running_loop()
     start = loop.time()
@@ -696,4 +723,4 @@ class ServerController:
         if names is not None and (names,) != await session.ask("SHOW synchronous_standby_names"):
             await self._replication.configure(session, {"synchronous_standby_names": names})
         await self._replication.prepare_promotion(session)
-        await promote(session)
+        await promote(session, self._archive)

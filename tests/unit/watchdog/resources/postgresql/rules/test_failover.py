@@ -301,6 +301,26 @@ def test_another_standby_is_tried_when_a_promotion_keeps_failing(position):
     assert cluster.nodes["c"].server.position == position
 
 
+@pytest.mark.parametrize("position", [100, 120])
+def test_a_failover_completes_if_every_standby_must_be_restarted_first(position):
+    """Both hang in the WAL archive until then."""
+    cluster = settled()
+    obey, hanging = cluster.obey, {"b", "c"}
+
+    def fail_once(node, action):
+        if node.name not in hanging or not isinstance(action, Promote):
+            return obey(node, action)
+        hanging.remove(node.name)
+        node.validator.begun(action)
+        return node.validator.failed(action, "it hangs in restore_command")
+
+    cluster.obey = fail_once
+    cluster.change("b", position=position)
+    cluster.lose("a")
+    assert cluster.nodes[cluster.settle()].server.position == position
+    assert not hanging
+
+
 def test_the_application_name_of_a_server_is_remembered_while_it_is_down():
     """Only c has confirmed the last commits, under the name that all standbys share."""
     cluster = Cluster()
