@@ -271,6 +271,9 @@ class Machine:
 
     def perform(self, action: act.Action) -> None:
         match action:
+            # The frequent cases come first, because each one that is tried costs CPU time.
+            case act.CheckMachine():
+                self._check()
             case act.SendToNode(packet):
                 self._send(packet)
                 if isinstance(packet, Welcome):
@@ -324,8 +327,6 @@ class Machine:
                     why="this node could not release its VIPs and resources in time",
                 )
                 self._warn_if("self_fence_failed", machine_reset.self_fence(how))
-            case act.CheckMachine():
-                self._check()
             case act.CheckHooks(rid):
                 why = self._hooks.problem() or self._vips.problem()
                 route = "" if why else next(self._routes.problems(self._plan.held_vips), "")

@@ -473,6 +473,7 @@ class NodeDaemon:
         self._report_notify_state()
         self._resetter.observe(event)
         self._serving.observe(event)
+        self._reloads.observe(event)
         self._prober.observe(event, self._summary())
         if isinstance(event, MessageReceived):
             self._moves.observe(event.peer, event.message)

@@ -189,6 +189,9 @@ class EffectExecutor:
 
     def perform(self, effect: effects.Effect) -> None:
         match effect:
+            # The frequent cases come first, because each one that is tried costs CPU time.
+            case effects.Send():
+                self._peers.send(effect.peer, effect.message)
             case (
                 packets.Deescalate()
                 | packets.OpenRound()
@@ -208,8 +211,6 @@ class EffectExecutor:
                 self._storage.save(ticket, record)
             case effects.SaveMaintenance(work):
                 self._work.save(work)
-            case effects.Send(peer, message):
-                self._peers.send(peer, message)
             case effects.UseMembers(membership):
                 self._use_members(membership)
             case effects.CloseLink(peer, why):

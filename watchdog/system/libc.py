@@ -36,7 +36,7 @@ def timerfd_create() -> int:
 def timerfd_settime(fd: int, at_ns: int) -> None:
     """Set the timer to the absolute time `at_ns`; 0 disarms it."""
     spec = _TimerSpec(0, 0, at_ns // 1_000_000_000, at_ns % 1_000_000_000)
-    result = _LIBC.timerfd_settime(fd, TFD_TIMER_ABSTIME, ctypes.byref(spec), None)
+    result = _LIBC.timerfd_settime(fd, TFD_TIMER_ABSTIME, spec, None)
     _checked(result, "timerfd_settime")
 
 

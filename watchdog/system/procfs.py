@@ -239,7 +239,10 @@ class StealMeter:
     """Reports scheduling delays of at least `stall_ns`, each with the recent CPU steal time."""
 
     def __init__(
-        self, stall_ns: int, now_ns: int, read: Callable[[], dict[bytes, int]] = read_steal
+        self,
+        stall_ns: int,
+        now_ns: int,
+        read: Callable[[], bytes] = lambda: read(CPU_STAT, CPU_STAT_SIZE_MAX),
     ) -> None:
         self._stall_ns = stall_ns
         self._read = read
@@ -250,10 +253,12 @@ class StealMeter:
         """Return (delay, steal time) in ms for a timer that fired `late_ns` late; None if on time.
 
         Call this at every wake-up. Steal time is counted from the previous reading of /proc/stat,
-        which is refreshed once a second.
+        which is refreshed once a second but parsed only after a delay.
         """
         is_late = late_ns >= self._stall_ns
         if not is_late and now_ns - self._before_ns < STEAL_REFRESH_NS:
             return None
         before, self._before, self._before_ns = self._before, self._read(), now_ns
-        return (late_ns // MS, most_steal_ms(before, self._before)) if is_late else None
+        if not is_late:
+            return None
+        return late_ns // MS, most_steal_ms(parse_steal(before), parse_steal(self._before))

@@ -267,7 +267,8 @@ class AddressSocket:
     def _dump(self, found: list[Address], wanted: Collection[bytes] = ()) -> bool:
         """Append the addresses of one dump to `found`. Return True if the dump was interrupted."""
         is_torn = False
-        for message in self._listed():
+        is_ipv4 = set(map(len, wanted)) == {IP_SIZES[socket.AF_INET]}
+        for message in self._listed(socket.AF_INET if is_ipv4 else socket.AF_UNSPEC):
             is_torn = is_torn or bool(message.flags & NLM_F_DUMP_INTR)
             address = _address_of(message, wanted)
             if address:

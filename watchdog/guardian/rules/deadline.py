@@ -344,12 +344,17 @@ class Deadline:
 
     def _handle(self, event: act.Input) -> None:
         match event:
+            # The frequent cases come first, because each one that is tried costs CPU time.
             case act.TimerFired() | act.TimerLate():
                 pass
             case act.FromNode(packet):
                 self._handle_packet(packet)
             case act.GateArmed():
                 self._on_gate_armed(event)
+            case act.MachineChecked(present, absent):
+                self._claims.on_machine_checked(present, absent)
+            case act.VipClaimed(detail):
+                self._claims.on_vip_claimed(detail)
             case act.LedgerSaved(ok, why):
                 self._claims.on_ledger_saved(ok=ok, why=why)
             case act.VipsAdded():
@@ -385,16 +390,12 @@ class Deadline:
                 self._answer("probe", rid, ProbeFinished(rid, answered, detail))
             case act.ProbeAnswered(answer):
                 self._send(answer)
-            case act.VipClaimed(detail):
-                self._claims.on_vip_claimed(detail)
             case act.CacheTested(vip):
                 self._on_cache_tested(vip)
             case act.TicketOpened():
                 self._claims.on_ticket_opened(event)
             case act.GateChecked(ok, why):
                 self._on_gate_checked(ok=ok, why=why)
-            case act.MachineChecked(present, absent):
-                self._claims.on_machine_checked(present, absent)
             case act.AddressRemoved():
                 self._claims.on_address_removed()
             case act.InterfaceChanged(how, was_down):

@@ -289,6 +289,8 @@ class ControlHandler:
 
     async def _verb(self, client: Client, verb: Verb) -> Reply:
         match verb:
+            case Report():
+                return self._lifecheck.report(client, verb)
             case Ping():
                 return ok({"node": self._plan.node.name, "pid": os.getpid()})
             case Status():
@@ -306,8 +308,6 @@ class ControlHandler:
                 return await self._change_members(client, verb)
             case Inform():
                 return self._lifecheck.inform(client, verb)
-            case Report():
-                return self._lifecheck.report(client, verb)
             case Answer():
                 return self._lifecheck.answer(client, verb)
             case Form():

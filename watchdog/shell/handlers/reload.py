@@ -18,8 +18,9 @@ from typing import Any, Final
 from ipc.messages import Client, Reload, Reply, bad, ok
 from watchdog import authkey
 from watchdog.core import key_rotation
-from watchdog.core.events import AlarmReported
+from watchdog.core.events import AlarmReported, Event, HooksSeen, MessageReceived, Reconfigured
 from watchdog.core.key_rotation import Key, KeyRing
+from watchdog.core.messages import Hello
 from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import DRY_RUN, KEY_SAVED, RELOAD, FileFindings, PlanFeed
@@ -105,6 +106,8 @@ class ReloadHandler:
         self._log = log
         self._waiting: dict[asyncio.Future[dict[str, Any]], tuple[bool, int]] = {}
         self._logged: dict[str, list[str]] = {}
+        self._hellos: dict[str, Hello] = {}
+        self._may_have_changed = True
         self.last: dict[str, Any] | None = None
         """The outcome of the last reload, or None if there has been none."""
         self.has_gate = False
@@ -143,7 +146,19 @@ class ReloadHandler:
     async def run(self) -> None:
         while True:
             await asyncio.sleep(POLL_S)
-            self._log_differences()
+            if self._may_have_changed:
+                self._may_have_changed = False
+                self._log_differences()
+
+    def observe(self, event: Event) -> None:
+        """Have the next poll compare the configurations if `event` may have changed one."""
+        if isinstance(event, MessageReceived):
+            message = event.message
+            if isinstance(message, Hello) and message is not self._hellos.get(event.peer):
+                self._hellos[event.peer] = message
+                self._may_have_changed = True
+        elif isinstance(event, (Reconfigured, HooksSeen)):
+            self._may_have_changed = True
 
     def warnings(self) -> Iterator[str]:
         if self.last is None:
@@ -186,9 +201,12 @@ class ReloadHandler:
 
     def _tables(self) -> dict[str, list[str]]:
         """Return the configuration tables in which each reachable peer differs from this node."""
+        rows = self._core()["nodes"]
+        # A peer may become reachable again without sending anything new.
+        self._may_have_changed |= not all(row["reachable"] and row["digests"] for row in rows)
         return {
             row["name"]: [name for name in row["config_differs"] if not name.startswith(HOOK)]
-            for row in self._core()["nodes"]
+            for row in rows
             if row["reachable"] and "config_differs" in row
         }
 

@@ -241,6 +241,7 @@ class HostNetworkMonitor:
         self._summary = summary
         self._to_guardian = to_guardian
         self._changed = asyncio.Event()
+        self._hellos: dict[str, Hello] = {}
         self._heard: dict[str, object] = {}
         self._peers: dict[str, dict[str, LinkFact]] = {}
         self._misses: dict[ProbeNeighbour, int] = {}
@@ -253,8 +254,9 @@ class HostNetworkMonitor:
         self._published: dict[str, bytes] = {}
 
     def observe(self, peer: str, message: Message) -> None:
-        if not isinstance(message, Hello):
+        if not isinstance(message, Hello) or message is self._hellos.get(peer):
             return
+        self._hellos[peer] = message
         published = {topic: data for topic, data in message.facts if topic in network.TOPICS}
         self._has_led |= message.leader == self._plan().node.name
         if self._heard.get(peer) != (heard := (message.leader, published)):

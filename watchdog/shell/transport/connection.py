@@ -478,9 +478,10 @@ class Connection(asyncio.BufferedProtocol):
 
     def _limit_frame(self) -> None:
         """Keep a timeout running while a frame is incomplete; more bytes do not restart it."""
-        if not self._splitter.pending:
+        is_incomplete = self._splitter.pending > 0
+        if not is_incomplete and self._timer is not None:
             self._set_timer(0, CloseReason(""))
-        elif self._timer is None:
+        elif is_incomplete and self._timer is None:
             self._set_timer(
                 FRAME_TIMEOUT_S, CloseReason("a frame was not finished", RefusalKind.PROTOCOL)
             )

@@ -340,23 +340,23 @@ class Peers:
             return
         if link.resend and isinstance(message, RESENT) and not link.resend.accept(payload):
             return
-        if isinstance(message, HistoryRequest | HistoryReply):
-            self.on_history(link.name, message)
-            return
-        if isinstance(message, CheckRequest | CheckReply):
-            self.on_checks(link.name, message)
-            return
-        if isinstance(message, TickleRequest | TickleReply):
-            self.on_tickles(link.name, message)
-            return
-        if isinstance(message, KeyState | KeyOffer):
-            self.on_keys(connection, message)
-            return
         if isinstance(message, Hello):
             self.on_keys(connection, message)
             link.has_history = message.history
             link.sets_checks = message.sets_checks
             link.tickles = message.tickles
+        elif isinstance(message, HistoryRequest | HistoryReply):
+            self.on_history(link.name, message)
+            return
+        elif isinstance(message, CheckRequest | CheckReply):
+            self.on_checks(link.name, message)
+            return
+        elif isinstance(message, TickleRequest | TickleReply):
+            self.on_tickles(link.name, message)
+            return
+        elif isinstance(message, KeyState | KeyOffer):
+            self.on_keys(connection, message)
+            return
         self._inbox.put_peer(MessageReceived(link.name, connection.inc, message))
 
     def ended(self, connection: Connection, end: CloseReason) -> None:

@@ -14,7 +14,7 @@ from watchdog.core.events import Stalled, Ticked
 from watchdog.core.messages import MaintenanceEntry, Message, StateRequest
 from watchdog.log.writer import LogWriter
 from watchdog.shell.election_loop import EffectExecutor, LoopLagMonitor
-from watchdog.system.procfs import StealMeter
+from watchdog.system.procfs import TICK_MS, StealMeter
 from watchdog.timing.instant import MS, Instant
 
 WILL = packets.ArmExitRelease(b"sealed", (("10.0.0.12", 9000),))
@@ -171,7 +171,7 @@ def test_a_late_tick_is_reported_logged_and_counted() -> None:
     reader, writer = os.pipe()
     log = LogWriter("alpha", "node", fd=writer)
     instants = iter([10 * MS, 100 * MS, 700 * MS])
-    stolen = iter([{b"cpu0": 0}, {b"cpu0": 40}, {b"cpu0": 340}])
+    stolen = (b"cpu0 0 0 0 0 0 0 0 %d" % (ms // TICK_MS) for ms in (0, 40, 340))
     ticks = LoopLagMonitor(
         StealMeter(50 * MS, 0, lambda: next(stolen)), log, lambda: next(instants)
     )

@@ -46,7 +46,7 @@ def test_the_largest_steal_time_counts_and_a_new_cpu_has_none() -> None:
 
 def test_a_delay_is_reported_with_the_steal_time_since_the_last_reading() -> None:
     """The last reading is at most a second old; otherwise hours of steal time would add up."""
-    readings = iter([{b"cpu0": 0}, {b"cpu0": 5000}, {b"cpu0": 5280}])
+    readings = (b"cpu0 0 0 0 0 0 0 0 %d" % (ms // procfs.TICK_MS) for ms in (0, 5000, 5280))
     meter = StealMeter(50 * MS, 0, lambda: next(readings))
     assert meter.sample(500 * MS, 49 * MS) is None
     assert meter.sample(2 * SECOND, 0) is None, "this one read a new figure"

@@ -3,9 +3,14 @@
 import asyncio
 from typing import Any
 
+import pytest
+
 from ipc.messages import Client, Reload, bad
 from tests.integration.lifecheck_node import FakeLog
+from tests.unit.watchdog.core.support import hello
 from tests.unit.watchdog.shell import samples
+from watchdog.core.events import HooksSeen, MessageReceived
+from watchdog.shell.handlers import reload
 from watchdog.shell.handlers.reload import EARLIER, ReloadHandler
 from watchdog.timing import clock
 
@@ -62,3 +67,41 @@ def test_under_an_earlier_guardian_the_request_is_refused() -> None:
     """After an upgrade of the package it starts new node processes, but gives them no feed."""
     handler = ReloadHandler(None, samples.plan, samples.core_status, FakeLog())
     assert asyncio.run(handler.ask(ROOT, Reload())) == bad(EARLIER)
+
+
+def test_configurations_are_compared_after_a_change_and_until_all_peers_are_back(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(reload, "POLL_S", 0)
+    row = {"name": "beta", "reachable": True, "digests": {"vip": b"1"}, "config_differs": []}
+    log, readings = FakeLog(), []
+
+    def core() -> Any:
+        readings.append(row)
+        return {"nodes": [row]}
+
+    handler = ReloadHandler(None, samples.plan, core, log)
+    received = MessageReceived("beta", b"", hello())
+
+    async def comparisons_after(event: Any) -> int:
+        readings.clear()
+        handler.observe(event)
+        for _ in range(5):
+            await asyncio.sleep(0)
+        return len(readings)
+
+    async def story() -> None:
+        async with asyncio.TaskGroup() as tasks:
+            task = tasks.create_task(handler.run())
+            assert await comparisons_after(received) == 1
+            assert await comparisons_after(received) == 0
+            assert await comparisons_after(MessageReceived("beta", b"", hello(seq=9))) == 1
+            assert await comparisons_after(received) == 1
+            row.update(reachable=False, config_differs=["vip"])
+            assert await comparisons_after(HooksSeen(())) > 1
+            row.update(reachable=True)
+            assert await comparisons_after(received) == 1
+            task.cancel()
+
+    asyncio.run(story())
+    assert log.lines == [("config_differs", {"peer": "beta", "tables": "vip"})]
