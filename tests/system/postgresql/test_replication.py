@@ -6,6 +6,7 @@ import shutil
 import signal
 import socket
 import subprocess
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
@@ -19,6 +20,7 @@ from watchdog.resources.postgresql import controller, session
 from watchdog.resources.postgresql.controller import ArchiveProbe
 from watchdog.resources.postgresql.rules import conninfo, streaming, wal
 from watchdog.resources.postgresql.rules.server import position_of
+from watchdog.resources.postgresql.session import PgSession
 from watchdog.resources.postgresql.tasks import logins, settings_reconciler
 
 pytestmark = pytest.mark.root
@@ -314,6 +316,31 @@ def test_an_archive_that_hangs_or_fails_fatally_is_a_problem(pair, monkeypatch, 
     for expected in ([], ["archive_unresponsive"]):
         asyncio.run(probe.probe(keeper.server))
         assert keeper.codes == expected
+
+
+@pytest.mark.parametrize(("step", "is_blocked"), [(":", True), ("echo >>%p", False)])
+def test_a_long_call_blocks_replay_only_if_its_segment_does_not_grow(
+    pair, monkeypatch, step, is_blocked
+) -> None:
+    """The probe hangs in both cases, as it does if the archive serves one client at a time."""
+    monkeypatch.setattr(wal, "ARCHIVE_HUNG_S", 1.0)
+    busy, data, keeper = pair.servers.folder / "busy", pair.servers.data("b"), pair.keepers["b"]
+    fetch = f"while [ -e '{busy}' ]; do touch %p; {step}; sleep 0.1; done"
+    pair.restart("b", restore_command=f"case %f in 0*.history) ;; *) {fetch} ;; esac; exit 1")
+    pair.servers.wait("b", "SELECT status FROM pg_stat_wal_receiver", "streaming")
+    probe = ArchiveProbe(str(data), "postgres", keeper.replication, log=None)
+
+    async def verdict():
+        with closing(await PgSession.log_in(keeper.server, "postgres")) as session:
+            assert not await probe.blocks_replay(session)
+            await probe.probe(keeper.server)
+            return await probe.blocks_replay(session)
+
+    busy.touch()
+    pair.servers.ask("a", "SELECT pg_terminate_backend(pid) FROM pg_stat_replication")
+    pair.until("a call", (data / "pg_wal/RECOVERYXLOG").exists)
+    assert asyncio.run(verdict()) == is_blocked
+    busy.unlink()
 
 
 def test_a_stalled_logical_client_does_not_hold_up_a_shutdown(pair) -> None:

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from watchdog.log.writer import LogWriter
-from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql import files, markers, postmaster
 from watchdog.resources.postgresql.monitor import IS_CONFLICT, ServerMonitor, in_thread, query_state
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import AdminRequests, PostmasterRegistration
@@ -44,9 +44,9 @@ from watchdog.resources.postgresql.session import (
 from watchdog.system import procfs
 
 RECOVERY_POLL_S: Final = 0.005
-TERMINATE_EVERY_S: Final = 0.05
 ARCHIVE_EVERY_S: Final = 1.0
 HANGS_IN_ARCHIVE: Final = "it hangs in restore_command, and is restarted without the archive"
+TERMINATE_EVERY_S: Final = 0.05
 """How often a promotion looks for sessions that hold it up. Searching more often would compete with
 the promotion for CPU time."""
 REPLAY_S: Final = 1.0
@@ -166,8 +166,8 @@ async def restart_replay(session: PgSession) -> None:
 async def promote(session: PgSession, archive: "ArchiveProbe") -> None:
     """Promote the standby and wait for it. A promotion overrides paused or delayed replay.
 
-    Raises OSError if it hangs in the archive. That is no TimeoutError, which would suggest a slow
-    disk and so extend the time limit of the next standby's promotion.
+    Raises OSError if it hangs in the archive. A TimeoutError would suggest a slow disk, and so
+    extend the time limit of the next standby's promotion.
     """
     if await session.ask(IN_RECOVERY) == ("t",):
         await session.ask("SELECT pg_promote(false)")
@@ -268,11 +268,14 @@ class ArchiveProbe:
                 command, suspended, is_alone = await session.ask(COMMAND)
                 self._command, suspended_at = command, self._suspended_at
                 calls = await restore_calls(session) if command and is_alone == "t" else set()
+                fetched = await in_thread(_fetched_size, self._data)
                 took_s = (
                     await _time_command(session, command) if is_alone == "t" else wal.ARCHIVE_HUNG_S
                 )
                 await session.ask(UNLOCK)
-                self._hung_calls = calls if took_s >= wal.ARCHIVE_HUNG_S else set()
+                # The probe may only have been queued behind a call that makes progress.
+                is_stalled = fetched == await in_thread(_fetched_size, self._data)
+                self._hung_calls = calls if is_stalled and took_s >= wal.ARCHIVE_HUNG_S else set()
                 self._failures = self._failures + 1 if took_s > wal.ARCHIVE_SLOW_S else 0
                 problems = [wal.ARCHIVE_UNRESPONSIVE] * (self._failures >= FAILURES_MIN)
                 self._state.set_problems("archive", problems)
@@ -322,6 +325,8 @@ class ArchiveProbe:
         A long call alone proves nothing, because it may be fetching a segment over a slow link.
         """
         calls = await restore_calls(session)
+        if not calls or not await in_thread(Path.exists, self._data / markers.STANDBY_SIGNAL):
+            return False  # once that file is gone, the child is `recovery_end_command`
         if calls - self._hung_calls:
             self._is_due.set()
         return bool(calls & self._hung_calls)
@@ -344,6 +349,14 @@ class ArchiveProbe:
         edit = partial(wal.with_suspension, is_suspended=is_suspended)
         async with self._replication.locked(session):
             await rewrite_auto_conf(session, edit, always_reloads=True)
+
+
+def _fetched_size(data: Path) -> int:
+    """Return how much of a WAL segment `restore_command` has written for replay."""
+    try:
+        return (data / "pg_wal/RECOVERYXLOG").stat().st_size
+    except FileNotFoundError:
+        return 0
 
 
 async def _time_command(session: PgSession, command: str | None) -> float:
