@@ -20,6 +20,15 @@ def major_version() -> int:
     return int(re.findall(r"\d+", output)[0])
 
 
+def is_supported(item: pytest.Item) -> bool:
+    """Return False if the server is too old for a test, or was built without what it needs."""
+    if item.get_closest_marker("postgresql_icu"):
+        libraries = subprocess.check_output(["ldd", postgresql("postgres")], text=True)
+        if "libicui18n" not in libraries:
+            return False
+    return all(mark.args[0] <= major_version() for mark in item.iter_markers("postgresql_min"))
+
+
 class VersionSelector:
     """A pytest plug-in. It deselects rather than skips, because a skip fails a run as root."""
 
@@ -35,11 +44,7 @@ class VersionSelector:
     def pytest_collection_modifyitems(
         self, config: pytest.Config, items: list[pytest.Item]
     ) -> None:
-        """Deselect the tests that need a newer server."""
-        too_new = [
-            item
-            for item in items
-            if any(mark.args[0] > major_version() for mark in item.iter_markers("postgresql_min"))
-        ]
-        config.hook.pytest_deselected(items=too_new)
-        items[:] = [item for item in items if item not in too_new]
+        """Deselect the tests that need another server."""
+        unsupported = [item for item in items if not is_supported(item)]
+        config.hook.pytest_deselected(items=unsupported)
+        items[:] = [item for item in items if item not in unsupported]

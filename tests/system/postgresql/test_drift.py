@@ -169,10 +169,9 @@ def test_a_missing_locale_and_another_collation_version_are_faults(pair):
 
 @pytest.mark.postgresql_short
 @pytest.mark.parametrize(
-    "provider", ["libc", pytest.param("icu", marks=pytest.mark.postgresql_min(15))]
+    "provider", ["libc", pytest.param("icu", marks=pytest.mark.postgresql_icu)]
 )
 def test_another_library_version_is_a_fault_once_an_index_depends_on_it(pair, provider):
-    """The tested build of PostgreSQL 13 has no ICU."""
     create = f"create collation {provider} (provider = {provider}, locale = 'de_DE', version = '1')"
     pair.write(create, "create database words template template0")
     pair.expect()
