@@ -84,7 +84,9 @@ class Site:
             stored = self.pair.log(primary).rpartition("event=line_stored")[2].partition("\n")[0]
             has_caught_up = f'line="{primary}, ' in stored and "alone=false" in stored
             codes = {one["code"] for body in bodies for one in body["postgresql_problems"]}
-            return has_caught_up and codes <= {"synchronous_blocks_commits"}
+            # After `set_names("")` that problem means that a promotion would restore the old list.
+            allowed = {"synchronous_blocks_commits"} if self.names else set()
+            return has_caught_up and codes <= allowed
 
         self.pair.wait("a standby that has caught up", is_ready, WAIT_S)
         self.pair.wait("the VIP", self.pair.holding, WAIT_S)
