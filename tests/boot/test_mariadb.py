@@ -21,8 +21,8 @@ read_only = ON
 rpl_semi_sync_slave_enabled = ON
 rpl_semi_sync_master_timeout = 4294967295
 rpl_semi_sync_slave_kill_conn_timeout = 1
-init_rpl_role = SLAVE
 """
+MORE_SETTINGS = {"mariadb": "init_rpl_role = SLAVE\n", "mysql": ""}
 SCHEMA = """
 FLUSH PRIVILEGES;
 CREATE USER repl@'%' IDENTIFIED BY 'secret';
@@ -51,7 +51,7 @@ def machines(request, tmp_path: Path, stage: Path) -> Iterator[dict[str, Systemd
     with connected(tmp_path, stage) as found:
         for number, machine in enumerate(found.values(), 1):
             settings = machine.root / "etc/mysql/mariadb.conf.d/90-replication.cnf"
-            settings.write_text(SETTINGS.format(number=number))
+            settings.write_text(SETTINGS.format(number=number) + MORE_SETTINGS[request.param])
             (machine.root / "etc/schema.sql").write_text(SCHEMA)
             machine.run("install", "-d", "-o", "mysql", "/var/log/mysql", "/var/lib/mysql")
             bootstrap = "mariadbd --user=mysql --bootstrap --skip-log-bin </etc/schema.sql"
