@@ -109,14 +109,18 @@ def test_the_pooler_returns_when_postgresql_cannot_hand_over() -> None:
     with site(POSTGRESQL + PGBOUNCER, pooler.FENCE_OPTION) as (cluster, databases):
         first, *standbys = cluster.names
         commit_through_pooler(databases, 1)
-        known = len(steps(cluster))
-        with ExitStack() as frozen:
-            for address in map(cluster.address, standbys):
-                pid = int(databases.query(address, "select pid from pg_stat_wal_receiver"))
-                os.kill(pid, signal.SIGSTOP)
-                frozen.callback(thaw, pid)
-            assert quorumdog(cluster, first, "switchover", "--wait").returncode == 1
-        commit_through_pooler(databases, 2)
-        cluster.wait("the start is recorded", lambda: "started" in steps(cluster)[-1], WAIT_S)
+        # If the server writes WAL just after the freeze, it is not even shut down.
+        for row in (2, 3, 4):
+            known = len(steps(cluster))
+            with ExitStack() as frozen:
+                for address in map(cluster.address, standbys):
+                    pid = int(databases.query(address, "select pid from pg_stat_wal_receiver"))
+                    os.kill(pid, signal.SIGSTOP)
+                    frozen.callback(thaw, pid)
+                assert quorumdog(cluster, first, "switchover", "--wait").returncode == 1
+            commit_through_pooler(databases, row)
+            cluster.wait("the start is recorded", lambda: "started" in steps(cluster)[-1], WAIT_S)
+            if f"{first} promoted" in steps(cluster)[known:]:
+                break
         assert steps(cluster)[known:] == [f"{first} stopped pgbouncer server_up", *takeover(first)]
         assert databases.name_at(POOLED) == first
