@@ -221,17 +221,17 @@ def _worst_problem(where: DaemonOptions) -> str:
 
 
 def why_unhealthy(body: StatusReply) -> str:
-    """Return the worst problem, or what a starting standby still lacks; otherwise "".
+    """Return the worst problem, or what is not known yet; otherwise "".
 
-    `status` exits with 0 while the only standby starts, so that monitoring stays quiet. A script
-    that goes on to stop the coordinator must wait for that standby.
+    `status` exits with 0 while the only standby starts or a failed probe is repeated, so that
+    monitoring stays quiet. A script that goes on to rely on the cluster must wait for both.
     """
     if health.exit_code(body):
         return health.problems(body)[0]["text"]
     failover = body["failover"]
     if failover and failover["state"] == FailoverState.UNKNOWN:
         return next((one["text"] for one in failover["problems"]), "a standby is starting")
-    return ""
+    return "a probe of the VIPs has no result yet" if health.has_pending_probe(body) else ""
 
 
 def _missing_address(where: DaemonOptions) -> str:

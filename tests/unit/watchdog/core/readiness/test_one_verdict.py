@@ -341,6 +341,14 @@ def test_a_wait_for_health_lasts_until_the_failover_can_be_judged(stopped, why):
     assert (health.exit_code(body), why_unhealthy(body)) == (0, why)
 
 
+@pytest.mark.parametrize("is_pending", [False, True])
+def test_a_wait_for_health_lasts_until_the_probes_of_the_vips_have_a_result(is_pending):
+    """A dead service counts as an outage only after several seconds."""
+    body = agreed(SelfTestedCluster(WITNESSED))
+    body["vips"] = normalize({"vips": [{"probes": [{"pending": is_pending}]}]})["vips"]
+    assert (health.exit_code(body), bool(why_unhealthy(body))) == (0, is_pending)
+
+
 KINDS = {
     role.ROLE: role.RoleFact,
     role.CHECKS: role.ChecksFact,
