@@ -147,6 +147,23 @@ def test_logins_that_only_a_failover_would_need_are_tested(pair) -> None:
     assert standby.codes == []
 
 
+def test_a_login_that_failed_just_before_the_password_was_stored_is_no_problem(
+    pair, monkeypatch
+) -> None:
+    """It would be reported after `prepare --standby` has returned, and refuse a switchover."""
+    pair.connect(f"host=127.0.0.2 {LOGIN}")
+    primary = pair.keepers["a"]
+    pair.until("a missing password", lambda: "no password" in str(primary.state.problems))
+
+    async def fail_during_the_change(*_):
+        (pair.servers.data("a") / conninfo.PASSFILE).touch()
+        raise OSError("password authentication failed")
+
+    monkeypatch.setattr(logins.RouteFinder, "find", fail_during_the_change)
+    asyncio.run(primary.probe.probe())
+    assert primary.codes == []
+
+
 def test_commits_continue_with_standby_names_that_are_not_node_names(pair) -> None:
     pair.set("a", synchronous_standby_names="west")
     pair.set("a", primary_conninfo="user=postgres application_name=east")

@@ -363,8 +363,11 @@ class LoginProbe:
         findings: Findings = {}
         members = [node for node in replication.servers if node != local.node]
         tries = (self._try_member(server, local, node, direct, findings) for node in members)
+        changed_ns = await in_thread(_password_changed_ns, self._data)
         await asyncio.gather(*tries)
-        self._report(findings if state.primary == primary and not state.is_paused else {})
+        is_current = changed_ns == await in_thread(_password_changed_ns, self._data)
+        is_current &= state.primary == primary
+        self._report(findings if is_current and not state.is_paused else {})
 
     async def _adopt_connection(
         self, server: Postmaster, local: LocalState
@@ -513,6 +516,14 @@ class LoginProbe:
         state.set_problems(SOURCE, [problem for problem in lasting if problem not in mild])
         advice = (f"{one.cause}. A rejoin would need a full copy: {one.remedy}" for one in mild[:1])
         state.set_advice(SOURCE, advice)
+
+
+def _password_changed_ns(data: Path) -> int:
+    """Return when the password file was last written; 0 if there is none."""
+    try:
+        return (data / conninfo.PASSFILE).stat().st_mtime_ns
+    except FileNotFoundError:
+        return 0
 
 
 async def _try_rewind(
