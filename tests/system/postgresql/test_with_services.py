@@ -17,6 +17,7 @@ from tests.system.operator_actions import configure, is_back, quorumdog
 from watchdog.cli.demo.lab import VIP
 
 pytestmark = pytest.mark.root
+START_TIME = "select pg_postmaster_start_time()"
 POSTGRESQL = '[postgresql]\ndata = "{home}/disk/pg"\n'
 PGBOUNCER = '[service.pgbouncer]\nagent = "{home}/agent"\npid_file = "{home}/pgbouncer.pid"\n'
 POOLED = f"{VIP} port={pooler.PORT}"
@@ -111,7 +112,7 @@ def test_the_pooler_returns_when_postgresql_cannot_hand_over() -> None:
         commit_through_pooler(databases, 1)
         # If the server writes WAL just after the freeze, it is not even shut down.
         for row in (2, 3, 4):
-            known = len(steps(cluster))
+            known, started = len(steps(cluster)), databases.query(VIP, START_TIME)
             with ExitStack() as frozen:
                 for address in map(cluster.address, standbys):
                     pid = int(databases.query(address, "select pid from pg_stat_wal_receiver"))
@@ -120,7 +121,7 @@ def test_the_pooler_returns_when_postgresql_cannot_hand_over() -> None:
                 assert quorumdog(cluster, first, "switchover", "--wait").returncode == 1
             commit_through_pooler(databases, row)
             cluster.wait("the start is recorded", lambda: "started" in steps(cluster)[-1], WAIT_S)
-            if f"{first} promoted" in steps(cluster)[known:]:
+            if databases.query(VIP, START_TIME) != started:
                 break
         assert steps(cluster)[known:] == [f"{first} stopped pgbouncer server_up", *takeover(first)]
         assert databases.name_at(POOLED) == first
