@@ -28,9 +28,8 @@ def status(machine: Systemd) -> dict:
 
 
 def wait_healthy(*machines: Systemd) -> None:
-    """Until `status` exits with 0 on each."""
-    asking = "sh", "-c", "quorumdog status >/dev/null; echo $?"
-    machines[0].wait("all is well", lambda: all(one.run(*asking) == "0\n" for one in machines))
+    for machine in machines:
+        machine.run("quorumdog", "wait", "--healthy")
 
 
 def wait_outside(machine: Systemd) -> None:

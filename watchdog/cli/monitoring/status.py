@@ -223,14 +223,22 @@ def _worst_problem(where: DaemonOptions) -> str:
 def why_unhealthy(body: StatusReply) -> str:
     """Return the worst problem, or what is not known yet; otherwise "".
 
-    `status` exits with 0 while the only standby starts or a failed probe is repeated, so that
-    monitoring stays quiet. A script that goes on to rely on the cluster must wait for both.
+    `status` exits with 0 while the only standby starts, a new member receives its vote, or a failed
+    probe is repeated, so that monitoring stays quiet. A script that goes on to rely on the cluster
+    must wait for all of them.
     """
     if health.exit_code(body):
         return health.problems(body)[0]["text"]
     failover = body["failover"]
     if failover and failover["state"] == FailoverState.UNKNOWN:
         return next((one["text"] for one in failover["problems"]), "a standby is starting")
+    if membership := body["membership"]:
+        if membership["changing"]:
+            return "the change of the members is not complete"
+        reachable = {row["name"] for row in body["nodes"] if row["reachable"]}
+        for entry in membership["seats"]:
+            if entry["joining"] and entry["name"] in reachable:
+                return f"{entry['name']} is joining, and has no vote yet"
     return "a probe of the VIPs has no result yet" if health.has_pending_probe(body) else ""
 
 

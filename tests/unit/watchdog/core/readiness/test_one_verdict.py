@@ -349,6 +349,21 @@ def test_a_wait_for_health_lasts_until_the_probes_of_the_vips_have_a_result(is_p
     assert (health.exit_code(body), bool(why_unhealthy(body))) == (0, is_pending)
 
 
+@pytest.mark.parametrize(
+    ("is_changing", "is_joining", "why"),
+    [
+        (False, True, "b is joining, and has no vote yet"),
+        (True, False, "the change of the members is not complete"),
+        (False, False, ""),
+    ],
+)
+def test_a_wait_for_health_lasts_until_a_new_member_has_its_vote(is_changing, is_joining, why):
+    body = agreed(SelfTestedCluster(WITNESSED))
+    body["membership"]["changing"] = is_changing
+    body["membership"]["seats"][1]["joining"] = is_joining
+    assert (health.exit_code(body), why_unhealthy(body)) == (0, why)
+
+
 KINDS = {
     role.ROLE: role.RoleFact,
     role.CHECKS: role.ChecksFact,
