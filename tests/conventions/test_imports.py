@@ -131,7 +131,6 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.guardian.network.gate",  # the preflight runs the daemon's self-test
             "watchdog.guardian.programs.children.account_for",
             "watchdog.guardian.programs.providers.ProviderCall",  # `check` tests the providers
-            "watchdog.guardian.programs.helpers.KEEPER_STATE",  # `clone` reads the primary record
             "watchdog.guardian.programs.users",
             "watchdog.guardian.resources.service_groups",  # `service test` lets a unit start
             "watchdog.guardian.directories",  # `run` must not use those of another daemon

@@ -21,6 +21,8 @@ SLOTS: Final = 2
 FILE_SIZE: Final = SLOTS * SLOT_SIZE
 RECORD_SIZE_MAX: Final = 3_900
 """A record of this many bytes fits into a slot beside the header, any name and the checksum."""
+KEEPER_STATE: Final = "guardian.keeper"
+"""The file of this format in `data_dir` that records which node was the PostgreSQL primary last."""
 
 _MAGIC: Final = b"QDSLOT"
 _VERSION: Final = 1

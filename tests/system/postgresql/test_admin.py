@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from tests.system.postgresql.servers import PATIENCE_S, Servers
-from watchdog.guardian.programs.helpers import KEEPER_STATE
 from watchdog.resources.postgresql import markers, monitor, postmaster
 from watchdog.resources.postgresql.admin.rejoin import NEW, OLD
 from watchdog.resources.postgresql.files import control_of
@@ -19,6 +18,7 @@ from watchdog.resources.postgresql.keeper import KeeperStateFile
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
 from watchdog.resources.postgresql.rules.server import KeeperRecord, PrimaryRecord
 from watchdog.resources.postgresql.rules.synchronous import COMMITS_WAIT
+from watchdog.system.slot_format import KEEPER_STATE
 
 pytestmark = pytest.mark.root
 Make = Callable[..., Servers]

@@ -20,7 +20,6 @@ from watchdog.config import CONFIG_FILE
 from watchdog.config.errors import ConfigError
 from watchdog.config.load import LoadedConfig
 from watchdog.config.plan import resolve
-from watchdog.guardian.programs.helpers import KEEPER_STATE
 from watchdog.plan.model import Plan, PostgresqlPlan, parse_plan
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.keeper import KeeperStateFile
@@ -28,6 +27,7 @@ from watchdog.resources.postgresql.rules.server import KeeperRecord
 from watchdog.resources.postgresql.session import PG_ERRORS
 from watchdog.status.parse import normalize
 from watchdog.status.reply import StatusReply
+from watchdog.system.slot_format import KEEPER_STATE
 
 CONFIG_CODE: Final = 2
 OPTIONS: Final = (

@@ -47,6 +47,7 @@ from watchdog.guardian.rules.supervisors import (
 )
 from watchdog.plan.model import Plan
 from watchdog.system.file_checks import open_own
+from watchdog.system.slot_format import KEEPER_STATE
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND, Instant
 
@@ -67,8 +68,6 @@ PLAN_FD: Final = 3
 GUARD_FD: Final = 4
 HISTORY_FD: Final = 5
 MEMORY_FD: Final = 6
-KEEPER_STATE: Final = "guardian.keeper"
-"""File in the data directory where the keeper records which node was primary last."""
 RUNNER_STATE: Final = "guardian.services"
 PACKETS_MAX: Final = 100
 """Rate limit per helper, in packets per second."""

@@ -30,7 +30,6 @@ from watchdog.system.file_checks import open_own
 
 ADOPTION_FILE: Final = "guardian.server"
 """The name of the `AdoptionFile`, in quorumdog's `data_dir`."""
-KEEPER_FILE: Final = "guardian.keeper"
 SIZE_MAX: Final = 1 << 20
 POLL_S: Final = 0.1
 
@@ -111,7 +110,7 @@ class AdoptionFile:
 
     def recorded_primary(self, node: str) -> PrimaryRecord | None:
         """Return the primary in the keeper's state file, beside this one. Raises OSError."""
-        path, raw = Path(self._path).with_name(KEEPER_FILE), b""
+        path, raw = Path(self._path).with_name(slot_format.KEEPER_STATE), b""
         with as_root(), suppress(FileNotFoundError):
             raw = private_file.read(path, slot_format.FILE_SIZE)
         payload = slot_format.choose(raw, None, node).payload
