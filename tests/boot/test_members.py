@@ -29,7 +29,7 @@ def status(machine: Systemd) -> dict:
 
 def wait_healthy(*machines: Systemd) -> None:
     for machine in machines:
-        machine.run("quorumdog", "wait", "--healthy")
+        machine.run("quorumdog", "wait", "--healthy", "--timeout", "100s")
 
 
 def wait_outside(machine: Systemd) -> None:
