@@ -1,6 +1,6 @@
 """Stores the public names and the files of the checked-out release in `releases/VERSION`.
 
-Run `python -m tests.compatibility.capture` as root on the release commit, and commit the result.
+Run `python -m tests.compatibility.capture` as root on the release commit (see CONTRIBUTING.md).
 It takes about a minute. The fixtures of a release never change afterwards.
 """
 
