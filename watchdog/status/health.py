@@ -154,11 +154,6 @@ def problems(body: StatusReply) -> list[FailoverProblem]:
     return sorted(found, key=lambda one: _ORDER.get(one["severity"], len(_ORDER)))
 
 
-def has_pending_probe(body: StatusReply) -> bool:
-    """Return whether any periodic probe of a VIP has a result that is not confirmed yet."""
-    return any(row["pending"] for vip in body["vips"] for row in vip["probes"])
-
-
 def exit_code(body: StatusReply) -> int:
     """Return 2 without a quorum, 1 if there is an outage or a problem, and otherwise 0."""
     if not body["quorum"]["ok"]:

@@ -97,7 +97,10 @@ Condition = Callable[[Nodes], bool]
     help="The coordinator has its VIPs and services up, and its escalation hook has succeeded.",
 )
 @click.option(
-    "--healthy", is_flag=True, help="`status` exits with 0, and failover readiness is known."
+    "--healthy",
+    is_flag=True,
+    help="`status` exits with 0, failover readiness is known, and no membership change or probe "
+    "of a VIP is pending.",
 )
 @click.option(
     "--timeout",
@@ -234,12 +237,25 @@ def why_unhealthy(body: StatusReply) -> str:
         return next((one["text"] for one in failover["problems"]), "a standby is starting")
     if membership := body["membership"]:
         if membership["changing"]:
-            return "the change of the members is not complete"
+            return "a membership change is in progress"
         reachable = {row["name"] for row in body["nodes"] if row["reachable"]}
         for entry in membership["seats"]:
             if entry["joining"] and entry["name"] in reachable:
                 return f"{entry['name']} is joining, and has no vote yet"
-    return "a probe of the VIPs has no result yet" if health.has_pending_probe(body) else ""
+    return _pending_probe(body)
+
+
+def _pending_probe(body: StatusReply) -> str:
+    """Describe an unconfirmed probe of a VIP that could still become a problem; "" if none could.
+
+    A service that works for one node is never a problem, because a firewall may exclude the others.
+    """
+    for vip in body["vips"]:
+        working = {row["target"] for row in vip["probes"] if row["ok"]} - {"address"}
+        for row in vip["probes"]:
+            if row["pending"] and row["target"] not in working:
+                return f"{row['node']} is still probing {vip['address']} (target: {row['target']})"
+    return ""
 
 
 def _missing_address(where: DaemonOptions) -> str:

@@ -246,6 +246,11 @@ def addresses(body: StatusReply) -> list[str]:
     return [vip["address"].partition("/")[0] for vip in body["vips"]]
 
 
+def is_pending(body: StatusReply) -> bool:
+    """Return whether any periodic probe of a VIP has a result that is not confirmed yet."""
+    return any(row["pending"] for vip in body["vips"] for row in vip["probes"])
+
+
 def outage_s(body: StatusReply, baseline: Answers, move_s: float) -> float:
     """Return the outage that the probes measured during a move, or else its duration `move_s`.
 

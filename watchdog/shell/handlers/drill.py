@@ -20,7 +20,7 @@ from watchdog.core.readiness.probes import MOVE_FIRST
 from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.shell.inbox import Inbox
-from watchdog.status import facts, health, services, switchover
+from watchdog.status import facts, services, switchover
 from watchdog.status.drill import (
     DRILL,
     SELF_REPORT,
@@ -208,7 +208,7 @@ class DrillRun:
         ports = [x for x in (own["ports"] if own else ()) if x not in self._request.ignore_ports]
         self._ports = rules.targets_for(self._body, ports)
         until_s = _now_s() + STARTUP_S
-        while health.has_pending_probe(await self._poll()) and _now_s() < until_s:
+        while rules.is_pending(await self._poll()) and _now_s() < until_s:
             self._check_interruption()
         if refusal := rules.outage(self._body):
             raise DrillError(refusal, DrillResult.REFUSED)
@@ -359,7 +359,7 @@ class DrillRun:
                 self._gaps = [*rules.gaps(body, self._baseline, answers, own)]
                 return own
             limit_s = max(STARTUP_S, min(own["hold_s"], HOLD_MAX_S) if own and own["doubt"] else 0)
-            if health.has_pending_probe(body) and not self._lost:
+            if rules.is_pending(body) and not self._lost:
                 limit_s += STARTUP_S
             if not body["coordinator_ready"]:
                 limit_s += self._move_timeout_s
@@ -395,7 +395,7 @@ class DrillRun:
             return rules.describe_loss(name, endpoint, error, self._ports.get(endpoint.target))
         if own and own["doubt"]:
             return failure(name, own["doubt"], f"repair the checked service on {name}")
-        if health.has_pending_probe(body):
+        if rules.is_pending(body):
             return failure(name, f"the probes of the VIPs on {name} have no result", SEE_STATUS)
         if not body["coordinator_ready"]:
             return failure(name, f"{name} has not started everything", SEE_STATUS)

@@ -3,7 +3,6 @@
 import pytest
 
 from watchdog.core.readiness import drill
-from watchdog.status import health
 from watchdog.status.parse import normalize
 
 BODY = normalize({"coordinator": "b", "vips": [{"address": "fd00::1/64"}]})
@@ -174,10 +173,8 @@ def test_the_service_returns_to_a_proven_node_and_never_to_a_failed_one() -> Non
 
 
 def test_one_unconfirmed_probe_makes_the_result_pending() -> None:
-    assert not health.has_pending_probe(reply())
-    assert health.has_pending_probe(
-        reply(vips=[{"probes": [{"pending": False}, {"pending": True}]}])
-    )
+    assert not drill.is_pending(reply())
+    assert drill.is_pending(reply(vips=[{"probes": [{"pending": False}, {"pending": True}]}]))
 
 
 def test_without_a_vip_only_the_takeover_is_verified() -> None:

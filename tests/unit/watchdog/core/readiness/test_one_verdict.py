@@ -350,10 +350,29 @@ def test_a_wait_for_health_lasts_until_the_probes_of_the_vips_have_a_result(is_p
 
 
 @pytest.mark.parametrize(
+    ("pending", "working", "why"),
+    [
+        ("80", "80", ""),
+        ("80", "443", "b is still probing 10.0.0.100/24 (target: 80)"),
+        ("address", "address", "b is still probing 10.0.0.100/24 (target: address)"),
+    ],
+)
+def test_a_wait_for_health_skips_a_service_that_works_for_another_node(pending, working, why):
+    """A standby that a firewall excludes needs minutes to confirm that for many VIPs."""
+    body = agreed(SelfTestedCluster(WITNESSED))
+    rows = [
+        {"node": "b", "target": pending, "pending": True},
+        {"node": "c", "target": working, "ok": True},
+    ]
+    body["vips"] = normalize({"vips": [{"address": "10.0.0.100/24", "probes": rows}]})["vips"]
+    assert why_unhealthy(body) == why
+
+
+@pytest.mark.parametrize(
     ("is_changing", "is_joining", "why"),
     [
         (False, True, "b is joining, and has no vote yet"),
-        (True, False, "the change of the members is not complete"),
+        (True, False, "a membership change is in progress"),
         (False, False, ""),
     ],
 )
