@@ -7,21 +7,22 @@ protocol needs a new version with its own directory.
 """
 
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from tests.wire import samples
 from tests.wire.samples import (
     AUTHKEY,
     CLUSTER_ID,
     FULL,
-    GROWN,
     INC,
     NONCE,
     OTHER_INC,
     RECORD,
     RECORD_WITH_LIST,
 )
-from watchdog.core.messages import PROTOCOL, Beacon
+from watchdog.core.messages import PROTOCOL, Beacon, Hello
 from watchdog.system import slot_format
 from watchdog.wire.codec import encode, pack_frame
 from watchdog.wire.record import pack_record
@@ -29,6 +30,10 @@ from watchdog.wire.seal import DatagramSession, seal_exit_release
 
 FROZEN: Final = Path(__file__).parent / "frozen"
 BEACON: Final = next(message for message in FULL if isinstance(message, Beacon))
+HELLO: Final = next(message for message in FULL if isinstance(message, Hello))
+GROWN: Final = samples.GROWN | {
+    "Hello-facts": replace(HELLO, facts=(("role", b'{"vip_count":1}'), ("served", b"{}")))
+}
 
 
 def current() -> dict[str, bytes]:

@@ -5,12 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.freeze import BEACON, FROZEN, current, freeze, main
+from tests.compatibility.freeze import BEACON, FROZEN, GROWN, current, freeze, main
 from tests.wire.samples import (
     AUTHKEY,
     CLUSTER_ID,
     FULL,
-    GROWN,
     INC,
     OTHER_INC,
     RECORD,
