@@ -11,12 +11,18 @@ from contextlib import suppress
 from pathlib import Path
 
 from harness.cluster import run_cluster
+from harness.pair import add_cable, run_pair, wait_settled
 from harness.processes import put_script
 from ipc import client
 from tests.system.interfaces import health
+from tests.system.network.test_external import cloud_cluster
 from tests.system.postgresql.test_cluster import site
+from tests.system.services import test_promotion
 from tests.system.services.managed import managed, table
+from watchdog.cli.demo.lab import INTERFACE, VIP
 from watchdog.guardian import directories
+from watchdog.guardian.resources import service_groups
+from watchdog.resources.postgresql import markers
 
 TIMEOUT_S = 120
 CHECKS = """
@@ -41,6 +47,22 @@ restart = ["/bin/true"]
 tcp = "127.0.0.1:8780"
 on_fail = "priority:-1"
 """
+ADDRESSES = f"""
+address = "203.0.113.10"
+[vip.main]
+address = "{VIP}/24"
+interface = "{INTERFACE}"
+label = "{INTERFACE}:main"
+routes = ["blackhole 198.51.100.0/24 metric 7", "192.0.2.0/24 src {VIP} table 100 mtu 1400"]
+[notify.VI_1]
+notify = "{{shared}}/notify"
+notify_master = ["{{shared}}/notify", "master"]
+[check.command]
+command = ["/bin/true"]
+user = "root"
+"""
+"""It begins with the rest of the `[external.web]` table of `cloud_cluster`."""
+SERVED = "data/last-served"
 VARIABLE_KEYS = re.compile(r".*\.(fields|refusals)")
 """Objects whose keys depend on what has happened."""
 
@@ -80,6 +102,20 @@ class Observation:
         documents = text.splitlines() if words[0] == "history" else [text]
         self.outputs += [(" ".join(words), json.loads(document)) for document in documents]
 
+    def drill(self, *words, result):
+        """Repeat a drill until it has this result, and keep its report."""
+
+        def has_result():
+            options = ("--yes", "--json", "--hold", "1s", "--config", self.home / "quorumdog.conf")
+            report = json.loads(
+                _run(self.cluster, "alpha", "drill", *map(str, options), *words).stdout
+            )
+            print(report)
+            self.outputs.append(("drill", report))
+            return report["result"] == result
+
+        self.wait(f"a drill that has {result}", has_result)
+
     def status(self, label, node="alpha", condition=bool):
         """Keep the first status that meets the condition."""
 
@@ -104,8 +140,14 @@ class Observation:
         self.move_to("alpha")
 
     def keep_files(self):
-        """Keep the data directory, the guardian's note, the plan and the key."""
-        for file in (self.home / "data").iterdir():
+        """Keep the data directory, the records below /run, the plan and the key."""
+        groups = service_groups.PREFIX + directories.group_tag_of(str(self.home / "data"))
+        runner = Path(f"/proc/{self.cluster.guardian_pid('alpha')}/root/run/{groups}")
+        for file in (
+            *(self.home / "data").iterdir(),
+            runner / "definitions.json",
+            runner / "ranks",
+        ):
             if file.is_file() and file.suffix != ".lock":
                 self.files[file.name] = file.read_bytes()
         note = directories.run_record_path(str(self.home / "run"), str(self.home / "data"))
@@ -161,12 +203,15 @@ def checks():
 
 def postgresql():
     """A primary with two standbys, after two switchovers."""
-    with site("auto") as (cluster, _):
+    with site("auto") as (cluster, databases):
         seen = Observation(cluster)
         seen.record()
         seen.status("primary", condition=lambda body: (body["postgresql"] or {}).get("standbys"))
         seen.status("standby", "beta")
         seen.keep_files()
+        # Only `quorumdog postgresql prepare` writes this file, and the harness does not run that.
+        mark = markers.prepared_mark(databases.data("alpha"), "alpha")
+        seen.files[markers.PREPARED_FILE] = mark.encode()
         return seen
 
 
@@ -185,7 +230,62 @@ def services():
         return seen
 
 
-CLUSTERS = {function.__name__: function for function in (checks, postgresql, services)}
+def promotion():
+    """A service that runs on all nodes, and is promoted on the coordinator."""
+
+    def install(lab):
+        for name in lab.cluster.names:
+            put_script(lab.file(name, "db"), test_promotion.AGENT)
+
+    with managed(test_promotion.TABLE, before_start=install) as lab:
+        seen = Observation(lab.cluster)
+        seen.move_to("alpha")
+        seen.wait("the promotion", lambda: lab.row("alpha", "db").get("state") == "promoted")
+        seen.status("promoted", condition=lambda body: body["failover"]["state"] == "ready")
+        seen.json("service")
+        seen.keep_files()
+        return seen
+
+
+def drills():
+    """An external address, routes and notify scripts. One drill passes, and `alpha` fails one."""
+    with cloud_cluster(ADDRESSES) as (cluster, _):
+        seen = Observation(cluster)
+        put_script(cluster.folder / "notify", "sleep 0.3")  # only a running script is recorded
+        cluster.cluster.start_all()
+        seen.record()
+        seen.status(
+            "probed", condition=lambda body: any(x["ok"] for x in body["vips"][0]["probes"])
+        )
+        seen.drill(result="passed")
+        seen.status("witness", "gamma")
+        seen.move_to("beta")
+        seen.drill("--test", f"! ip -o address | grep -F ' {VIP}/'", result="failed")
+        seen.status("drill-failed", condition=lambda body: not body["failover"]["candidates"])
+        seen.wait("the stored failure", lambda: "cause" in (seen.home / SERVED).read_text())
+        for words in ("why", "history", "history --moves"):
+            seen.json(*words.split())
+        seen.keep_files()
+        return seen
+
+
+def pair():
+    """Two nodes with a second link, and an alarm that has cleared."""
+    with run_pair("manual", start=False) as cluster:
+        seen = Observation(cluster)
+        add_cable(cluster)
+        cluster.cluster.start_all()
+        seen.move_to("alpha")
+        wait_settled(cluster, TIMEOUT_S)
+        remove = ["ip", "address", "del", f"{VIP}/24", "dev", INTERFACE]
+        subprocess.run(cluster.lab.command("alpha", remove), check=True)
+        seen.status("alarm", condition=lambda body: body["alarms"])
+        seen.status("cleared", condition=lambda body: body["past_alarms"] and not body["alarms"])
+        seen.keep_files()
+        return seen
+
+
+CLUSTERS = {one.__name__: one for one in (checks, postgresql, services, promotion, drills, pair)}
 
 
 def json_types(outputs):

@@ -30,10 +30,14 @@ from watchdog.config.local.membership import read_addresses
 from watchdog.guardian import directories, ledger
 from watchdog.guardian.ledger import SERVER, LedgerFile, read_server, split_targets
 from watchdog.log import history_format
-from watchdog.plan.model import parse_plan
+from watchdog.plan.model import parse_plan, routes_from
+from watchdog.resources.postgresql import markers
 from watchdog.resources.postgresql.admin.installation import AdoptionFile
 from watchdog.resources.postgresql.keeper import KeeperStateFile
 from watchdog.resources.services.rules import payload
+from watchdog.resources.services.runner import DefinitionFile, RankFile
+from watchdog.scripts import notifier
+from watchdog.shell.monitors import serving
 from watchdog.status.parse import parse
 from watchdog.system import slot_format
 from watchdog.web import metrics
@@ -55,12 +59,19 @@ REQUESTS = [
     {"verb": "reload", "dry_run": True, "node": "beta", "file": "/etc/q.conf"},
     {"verb": "change_members", "add": {"d": "10.0.0.4"}, "witness": True, "tie_breaker": "a"},
     {"verb": "change_members", "remove": ["b"], "replace": {"c": "10.0.0.5"}, "dry_run": True},
+    {"verb": "change_members", "no_tie_breaker": True, "by": "root"},
     {"verb": "switchover", "to": "beta", "reason": "test", "dry_run": True},
+    {"verb": "switchover", "force": True},
+    {"verb": "drill", "nodes": ["beta"], "hold_ms": 5000, "ignore_ports": [80], "has_test": True},
+    {"verb": "drill", "dry_run": True},
+    {"verb": "drill", "id": 7, "cancel": True, "test": 2, "test_error": "failed"},
     {"verb": "plan_switchover", "to": "beta", "in_ms": 5000, "reason": "test", "by": "root"},
     {"verb": "plan_switchover", "cancel": True},
     {"verb": "drain", "node": "beta", "for_ms": 5000, "reason": "test", "by": "root"},
     {"verb": "drain", "node": "beta", "off": True},
+    {"verb": "drain", "node": "beta", "forever": True},
     {"verb": "pause", "forever": True},
+    {"verb": "pause", "for_ms": 5000, "reason": "test", "by": "root"},
     {"verb": "resume", "by": "root"},
     {"verb": "inform", "node": "beta", "verdict": "dead", "message": "test"},
     {"verb": "answer", "rid": 3, "ok": True, "body": {"a": 1}},
@@ -70,6 +81,7 @@ REQUESTS = [
     {"verb": "check_reset", "name": "port"},
     {"verb": "check_reset_all", "name": "port"},
     {"verb": "takeover", "accept_loss": True},
+    {"verb": "rejoin", "accept_loss": True},
     {
         "verb": "report",
         "own": {
@@ -147,7 +159,25 @@ def _vips(file):
     boot_id = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
     text = file.read_text()
     file.write_text(text.replace(json.loads(text)["boot"], boot_id))
-    return ledger.read_vips(str(file.parent))
+    routes = routes_from(json.loads(text).get("routes", ()))  # `remove_routes` would delete them
+    return ledger.read_vips(str(file.parent)), routes
+
+
+def _last_start(file):
+    record = file.with_name("guardian.server")
+    with record.open("r+b") as opened:
+        return AdoptionFile(str(record), opened.fileno()).last_start()
+
+
+def _definitions(file):
+    return DefinitionFile(str(file.parent), json.loads(file.read_bytes())["data_dir"]).read()
+
+
+def _ranks(file):
+    """The file only updates the ranks of the services that the state file has."""
+    services = parse_plan(file.with_name("plan.json").read_bytes()).node.services
+    blank = payload.ServicesPayload(ranks={one.name: payload.DataRank() for one in services})
+    return RankFile(str(file.parent)).restore(blank).ranks
 
 
 def _ledger(file):
@@ -160,17 +190,23 @@ def _ledger(file):
 
 READERS = {
     "addresses.json": lambda file: read_addresses(str(file.parent), _cluster_id(file).hex()),
+    "definitions.json": _definitions,
     "guardian.keeper": _postgresql_record,
     "guardian.ledger": _ledger,
     "guardian.note": _guardian_note,
+    "guardian.notify.VI_1": lambda file: [*notifier.RUNNING.iter_unpack(file.read_bytes())],
     "guardian.server": _server_changes,
+    "guardian.server.start": _last_start,
     "guardian.services": lambda file: payload.read(zlib.decompress(_payload(file)).decode()),
     "guardian.vips": _vips,
     "history": lambda file: history_format.read(file.read_bytes()),
     "keys": _key_ring,
+    "last-served": serving._load,
     "plan.json": lambda file: parse_plan(file.read_bytes()),
     "operator-commands": lambda file: unpack_commands(_payload(file), 0),
     "planned-work": lambda file: unpack_work(_payload(file), 0),
+    "quorumdog.prepared": lambda file: markers.read_prepared_mark(file.parent, NODE),
+    "ranks": _ranks,
     "state": lambda file: unpack_record(_payload(file)),
 }
 
