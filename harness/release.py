@@ -19,6 +19,7 @@ from watchdog.cli.demo.scenario import DemoCluster
 V0_1_0: Final = "1cc84ef"
 V0_2_0: Final = "9795431b"
 V0_3_0: Final = "e8f70936"
+V0_4_0: Final = "dc052164"
 PACKAGES: Final = ("watchdog", "ipc", "lifecheck")
 
 
@@ -33,6 +34,7 @@ class Release(NamedTuple):
 RELEASES: Final = {
     "0.2.0": Release(V0_2_0, b"watchdog.keeper", b"watchdog.runner"),
     "0.3.0": Release(V0_3_0),
+    "0.4.0": Release(V0_4_0),
 }
 """The releases that manage PostgreSQL and services, which 0.1.0 does not."""
 

@@ -1,7 +1,7 @@
-"""Stores the public names and the files of the checked-out release in `releases/VERSION`.
+"""Stores the public names, problem codes and files of the checkout in `releases/VERSION`.
 
 Run `python -m tests.compatibility.capture` as root on the release commit (see CONTRIBUTING.md).
-It takes about a minute. The fixtures of a release never change afterwards.
+It takes a few minutes. The fixtures of a release never change afterwards.
 """
 
 import enum
@@ -17,7 +17,7 @@ from random import Random
 
 import pytest
 
-from tests.compatibility import clusters, stored, surface
+from tests.compatibility import clusters, problems, stored, surface
 from tests.scenarios import machine
 from tests.scenarios.story import StoryError, run_story
 from tests.scenarios.test_scenarios import STORIES, commands_of
@@ -131,6 +131,7 @@ def main():
     (directory / "expected.json.xz").write_bytes(lzma.compress(json.dumps(expected).encode()))
     lines = (f"{kind}: {name}\n" for kind in names for name in sorted(names[kind]))
     (directory / "names.txt").write_text("".join(lines), encoding="utf-8")
+    (directory / "problems.txt").write_text("\n".join([*problems.lines(), ""]), encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from harness.release import V0_1_0, V0_2_0, V0_3_0, export
+from harness.release import V0_1_0, V0_2_0, V0_3_0, V0_4_0, export
 from tests.wire.samples import FULL, largest_store
 from watchdog.core.maintenance import WORK_MAX, entries_of, split_for_0_2
 from watchdog.core.members.membership import ONLINE_MEMBERS_MAX, MemberEntry, Membership
@@ -18,7 +18,7 @@ READ_HELLO = (
     "from watchdog.wire.codec import decode; print(len(getattr(decode(data, 'a'), 'work', ())))"
 )
 READ_FILE = "from watchdog.wire.work import unpack_work; print(len(unpack_work(data, 0)))"
-READ_COMMANDS = "import watchdog.wire.maintenance as m; print(len(m.unpack_commands(data, 0)))"
+READ_COMMANDS = "import watchdog.wire.{} as m; print(len(m.unpack_commands(data, 0)))"
 
 
 def count_entries(commit, code, data, directory):
@@ -28,7 +28,9 @@ def count_entries(commit, code, data, directory):
     return int(subprocess.check_output(argv, input=data, cwd=directory))
 
 
-@pytest.mark.parametrize(("commit", "count"), [(V0_1_0, 0), (V0_2_0, WORK_MAX), (V0_3_0, WORK_MAX)])
+@pytest.mark.parametrize(
+    ("commit", "count"), [(V0_1_0, 0), (V0_2_0, WORK_MAX), (V0_3_0, WORK_MAX), (V0_4_0, WORK_MAX)]
+)
 def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
     entries = tuple(MemberEntry(f"{n:063}", "fd00::1", 9000, 1) for n in range(ONLINE_MEMBERS_MAX))
     names = tuple(entry.name for entry in entries)
@@ -53,10 +55,12 @@ def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
     assert count_entries(commit, READ_HELLO, payload, tmp_path / "release") == count
 
 
-def test_release_0_3_reads_the_stored_commands_after_a_downgrade(tmp_path):
+@pytest.mark.parametrize(("commit", "module"), [(V0_3_0, "maintenance"), (V0_4_0, "record")])
+def test_a_release_reads_the_stored_commands_after_a_downgrade(commit, module, tmp_path):
     payload = pack_commands(largest_store(), 0)
     count = len(unpack_commands(payload, 0))
-    assert count_entries(V0_3_0, READ_COMMANDS, payload, tmp_path / "release") == count > WORK_MAX
+    code = READ_COMMANDS.format(module)
+    assert count_entries(commit, code, payload, tmp_path / "release") == count > WORK_MAX
 
 
 def test_release_0_2_reads_the_stored_maintenance_after_a_downgrade(tmp_path):

@@ -14,7 +14,8 @@ CLUSTERS = sorted(str(path.relative_to(stored.RELEASES)) for path in stored.RELE
 RECORDINGS = sorted(
     str(path.relative_to(stored.RELEASES)) for path in stored.RELEASES.rglob("recording*.xz")
 )
-NOT_IN_DATA_DIR = {"plan.json", "guardian.note"}
+COMPOSED_NAMES = {"plan.json", "guardian.note", "guardian.notify.VI_1", "guardian.server.start"}
+"""The fixtures whose name is not a literal in the product."""
 
 
 @pytest.fixture(params=CLUSTERS)
@@ -34,8 +35,14 @@ def test_every_stored_file_is_read_completely(cluster):
     )
 
 
-def test_the_files_in_the_data_directory_keep_their_names():
-    names = {*stored.READERS, "guardian.primary"} - NOT_IN_DATA_DIR
+def test_every_captured_file_has_a_reader(cluster):
+    directory, _ = cluster
+    read_elsewhere = {"authkey", "guardian.primary", "recording", "statuses.json"}
+    assert {file.name for file in directory.iterdir()} <= {*stored.READERS, *read_elsewhere}
+
+
+def test_the_stored_files_keep_their_names():
+    names = {*stored.READERS, "guardian.primary"} - COMPOSED_NAMES | {"/guardian.notify.", ".start"}
     none(f"no module names the file {name}" for name in names - surface.literals(product()))
 
 
@@ -103,3 +110,4 @@ def test_the_next_release_can_be_captured():
 
     assert capture.recordable()
     assert next(capture.scenario_recordings())
+    assert any("| hides=" in line for line in capture.problems.lines())

@@ -1,0 +1,99 @@
+"""Lists the problem codes that the checked-out code can produce, by vocabulary.
+
+Many codes are bare strings, so they are read from the calls that produce them. When a producer
+changes its form, adapt the function that reads it, never the stored list.
+"""
+
+import ast
+import importlib
+from functools import cache
+
+from tests.compatibility.surface import literals
+from tests.conventions.sources import dotted, product
+from watchdog.core import resources
+from watchdog.status.failover import FailoverCode
+from watchdog.status.postgresql import DRIFT_FAULTS
+from watchdog.status.reasons import ReasonCode
+
+
+def _modules(*paths):
+    return [module for module in product() if module.path.startswith(paths)]
+
+
+def _arguments(modules, *functions, position=0):
+    """The strings that these modules pass to functions whose names end in one of `functions`."""
+    for module in modules:
+        for call in module.nodes:
+            if (
+                isinstance(call, ast.Call)
+                and call.args[position:]
+                and dotted(call.func).endswith(functions)
+            ):
+                yield from _strings(module, call.args[position])
+
+
+def _strings(module, expression):
+    match expression:
+        case ast.Constant(value=str(text)):
+            yield text
+        case ast.IfExp(body=one, orelse=other):
+            yield from (*_strings(module, one), *_strings(module, other))
+        case ast.Name(id=name) if name.isupper():
+            yield getattr(importlib.import_module(module.name), name)
+
+
+def failover():
+    """The codes in `failover.problems`, except those named after an alarm or PostgreSQL problem."""
+    return {code.value for code in FailoverCode}
+
+
+def self_test():
+    """The subset of `failover` that a node's periodic self-test reports."""
+    (module,) = _modules("watchdog/shell/monitors/self_test.py")
+    names = (dotted(node) for node in module.nodes if isinstance(node, ast.Attribute))
+    return {FailoverCode[x.partition(".")[2]].value for x in names if x.startswith("FailoverCode.")}
+
+
+def reason():
+    """Why a node is ineligible or unreachable, or why the coordinator changed."""
+    return {code.value for code in ReasonCode if code}
+
+
+def node_alarm():
+    modules = _modules("watchdog/core/", "watchdog/shell/")
+    of_runner = set(resources.ALARMS) & literals(_modules("watchdog/resources/"))
+    return {*_arguments(modules, "out.alarm", "out.set_alarm", "AlarmReported"), *of_runner}
+
+
+def guardian_alarm():
+    """The guardian's alarms that it also sends to the node process."""
+    return set(_arguments(_modules("watchdog/guardian/"), "RaiseAlarm"))
+
+
+def logged_alarm():
+    """The guardian's alarms that appear only in the log and the history."""
+    return set(_arguments(_modules("watchdog/guardian/"), "log.alarm"))
+
+
+def postgresql():
+    """The problems of a server, without the differences that are never more than a warning."""
+    keeper = _modules("watchdog/resources/postgresql/")
+    return {
+        *_arguments(keeper, "ReadinessProblem"),
+        *_arguments(_modules("watchdog/resources/postgresql/tasks/logins.py"), "found"),
+        *_arguments(_modules("watchdog/shell/"), "NodeProblem", position=1),
+        *postgresql_drift(),
+    } - (postgresql_drift() - set(DRIFT_FAULTS))
+
+
+def postgresql_drift():
+    """The differences between servers, which the keeper may publish as warnings."""
+    drift = _modules("watchdog/resources/postgresql/rules/drift.py")
+    return set(_arguments(drift, "ReadinessProblem", "groups.setdefault"))
+
+
+@cache
+def produced():
+    """Map each vocabulary to its codes."""
+    functions = (failover, self_test, reason, node_alarm, guardian_alarm, logged_alarm)
+    return {one.__name__: one() for one in (*functions, postgresql, postgresql_drift)}

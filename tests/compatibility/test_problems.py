@@ -1,0 +1,77 @@
+"""Every problem code of a release still exists, with the same severity and the same effects."""
+
+import re
+
+import pytest
+
+from tests.compatibility import codes, problems, stored
+from tests.conventions.sources import none
+from tests.support import REPOSITORY
+
+VERSIONS = [one for one in stored.VERSIONS if one not in {"0.2.0", "0.3.0"}]
+"""The codes of earlier releases were not captured."""
+KINDS = [
+    (version, kind)
+    for version in VERSIONS
+    for kind in dict.fromkeys(name.split()[0] for name in problems.released(version).effects)
+]
+CHANGED: dict[str, dict[str, str]] = {}
+"""The fields that differ on purpose, by situation. "" stands for a field that is now empty.
+
+Each entry needs a line under "Changed behaviour" in CHANGELOG.md.
+"""
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_every_released_code_is_still_produced(version):
+    none(
+        f"lost since {version}, {vocabulary}: {code}"
+        for vocabulary, released in problems.released(version).vocabularies.items()
+        for code in sorted(released - codes.produced()[vocabulary])
+    )
+
+
+@pytest.mark.parametrize(("version", "kind"), KINDS)
+def test_every_released_code_keeps_its_severity_and_effects(version, kind):
+    """A situation may gain problems with new codes, and may hide more consequences."""
+    release = problems.released(version)
+    known = problems.listed_codes(release.vocabularies)
+
+    def changes(name, fields):
+        expected, current = fields | CHANGED.get(name, {}), problems.observed(name, known)
+        for code in expected.pop("hides", "").split():
+            if not problems.is_hidden(name, code):
+                yield f"{name}: no longer hides {code}"
+        for key in sorted(expected.keys() | current.keys()):
+            if (was := expected.get(key, "")) != (now := current.get(key, "")):
+                yield f"{name}: {key} was {was!r} in {version}, and is {now!r}"
+
+    none(
+        change
+        for name, fields in release.effects.items()
+        if name.split()[0] == kind
+        for change in changes(name, fields)
+    )
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_the_fixture_has_a_severity_for_every_code_that_status_can_list(version):
+    """A release with a new code needs a situation for it before it is captured."""
+    release = problems.released(version)
+    listed = (
+        one for fields in release.effects.values() for one in fields.get("problems", "").split()
+    )
+    missing = problems.listed_codes(release.vocabularies) - {one.split("/")[1] for one in listed}
+    assert missing == {"not_ready"}, "only this alarm has another code, cannot_escalate"
+
+
+def test_every_code_that_is_produced_is_documented():
+    """This also finds a misspelling in only one of several producers of a code."""
+    pages = (REPOSITORY / "docs").rglob("*.md")
+    words = {word for page in pages for word in re.findall(r"`(\w+)`", page.read_text("utf-8"))}
+    none(
+        f"no page in docs names the {vocabulary} code {code}"
+        for vocabulary, produced in codes.produced().items()
+        for code in sorted(produced)
+        if code not in words and code.upper() not in words
+    )
