@@ -40,6 +40,7 @@ PLACES: Final = {
     "service-notes": "services:payloads",
     "meta-data": "services:agent_meta_data",
     "agent-output": "services:agent_output",
+    "mariadb-replies": "services:mariadb_replies",
     "echoes": "kernel:echoes",
 }
 """By name: the module below tests.fuzz.targets, and the function that creates the target."""

@@ -1,5 +1,6 @@
 """Fuzzes what the service runner reads as root: peer payloads and agent output."""
 
+import re
 import zlib
 
 from ipc.framing import pack_request, parse_body
@@ -12,11 +13,13 @@ from watchdog.quorum import Weights
 from watchdog.resources.agents import calls, metadata
 from watchdog.resources.agents.calls import StatusText
 from watchdog.resources.agents.systemd import unit_cgroup, unit_properties
+from watchdog.resources.services import replication_watch
 from watchdog.resources.services.rules import payload, summary
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState
 from watchdog.system import slot_format
 
+SQL_STRING = re.compile(r"'(?:[^'\\]|''|\\.)*+'", re.DOTALL)
 NOTE = {
     "rows": {"app": ["running", 1, 2, "exit 1", 1_800_000_000_000, "7.1.1", "6.1.1"]},
     "orders": {"stop app": [5, "yes", "root", "upgrade"], "restart app": [6, "a", "root", ""]},
@@ -148,3 +151,20 @@ def agent_output():
 
     # Masking is linear, but the longest inputs have 12 kB and are interpreted three times.
     return Target("agent-output", make, judge, 90, 90, time_max_ns=40_000_000, share=0.5)
+
+
+def mariadb_replies():
+    """No value adds a column, or leaves its place in the statement that resumes the relay log."""
+    pool = (b"\t", b"\n", b"\r", b"\\", b"'", b"\0", b"\xff", b"//", b"\nRelay_Log_Pos: 5")
+    mutate = Mutator([pieces_sample(b"./relay.000002", rb"\w+")], pool)
+
+    def judge(data):
+        for plain, escaped in ((b"\\", rb"\\"), (b"\t", rb"\t"), (b"\n", rb"\n"), (b"\0", rb"\0")):
+            data = data.replace(plain, escaped)
+        status = replication_watch.columns_of(b"Relay_Log_Pos\tRelay_Log_File\n4\t%b\n" % data)
+        assert status.keys() == {"Relay_Log_Pos", "Relay_Log_File"}
+        statement = replication_watch.relay_options(status)
+        assert SQL_STRING.sub("?", statement) == "RELAY_LOG_FILE = ?, RELAY_LOG_POS = 4"
+        return VALID
+
+    return Target("mariadb-replies", mutate, judge, 90, 90, share=0.1)

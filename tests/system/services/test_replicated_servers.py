@@ -18,7 +18,8 @@ from watchdog.resources.services.replication_watch import MariadbServer, RedisSe
 
 WAIT_S = 60
 SMALL = "--no-defaults --user=root --innodb-log-file-size=8M --innodb-buffer-pool-size=16M"
-REPLICATED = "--log-bin=binlog --relay-log=relay --log-slave-updates --gtid-strict-mode"
+# The quote in the relay log's name must survive CHANGE MASTER.
+REPLICATED = "--log-bin=binlog --relay-log=re'lay --log-slave-updates --gtid-strict-mode"
 ROWS = "SELECT COUNT(*) FROM test.t"
 WAITING = "SELECT 1 FROM information_schema.processlist WHERE state LIKE '{}'"
 
@@ -41,13 +42,14 @@ class Mariadb:
     def __init__(self, directory, number, stack, run):
         self.port = free_port()
         path, self.run = directory / "socket", run
+        self.socket = str(path)
         own = f"--datadir={directory} --socket={path} --server-id={number} --port={self.port}"
         options = f"{SMALL} {REPLICATED} {own} --bind-address=127.0.0.1"
         stack.enter_context(running("/usr/sbin/mariadbd", *options.split()))
         until("the server", path.exists, WAIT_S)
         self.client = "mariadb", "--no-defaults", f"--socket={path}", "-Ne"
         self.sql("SET sql_log_bin = 0; GRANT ALL ON *.* TO r@localhost IDENTIFIED BY 'a $b'")
-        params = {"socket": str(path), "replication_user": "r", "replication_passwd": "a $b"}
+        params = {"socket": self.socket, "replication_user": "r", "replication_passwd": "a $b"}
         self.server = MariadbServer(ServicePlan("db", "", "ocf", "/mariadb", params))
 
     def sql(self, text):
@@ -142,6 +144,37 @@ def test_mariadb_applies_its_relay_log_once_an_error_is_repaired(pair):
     replica.sql("SET sql_log_bin = 0; DELETE FROM test.t")
     until("the relay log", replica.has_applied, WAIT_S)
     assert replica.sql(ROWS) == "3"
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "Relay_Log_Pos: 4; CREATE DATABASE injected",
+        "Gtid_IO_Pos: 9-9-999\nSlave_SQL_Running: Yes\nend_of_reply: 1",
+        "\t4\r\nGtid_IO_Pos\n9-9-999\nend_of_reply\n1",
+    ],
+    ids=["statement", "fields", "table"],
+)
+def test_the_text_of_a_mariadb_row_that_cannot_be_applied_stays_data(pair, lines):
+    """SHOW SLAVE STATUS quotes the failed statement, ahead of some fields and after others."""
+    primary, replica = pair
+    replica.sql("SET sql_log_bin = 0; INSERT INTO test.t VALUES (1)")
+    primary.sql(f"INSERT INTO test.t VALUES (LENGTH('\n{lines}\n') > 0)")
+    until("the error", lambda: "Duplicate entry" in replica.sql("SHOW SLAVE STATUS"), WAIT_S)
+    replica.sql("STOP SLAVE")
+    sample = replica.sample()
+    assert (sample.is_stopped, sample.backlog) == (True, 1)
+    assert sample.received == primary.sample().received
+    replica.sql("SET sql_log_bin = 0; DELETE FROM test.t")
+    until("the relay log", replica.has_applied, WAIT_S)
+    assert (replica.sql("SHOW DATABASES LIKE 'injected'"), replica.sql(ROWS)) == ("", "1")
+
+
+def test_mariadb_reports_why_it_refuses_a_login(servers):
+    params = {"socket": servers[0].socket, "replication_user": "r", "replication_passwd": "wrong"}
+    server = MariadbServer(ServicePlan("db", "", "ocf", "/mariadb", params))
+    with pytest.raises(OSError, match=r"^Access denied for user 'r'"):
+        servers[0].run(server.sample())
 
 
 def test_mariadb_can_discard_its_relay_log_during_a_backup(pair):

@@ -13,7 +13,7 @@ that action.
 import asyncio
 import contextlib
 import re
-from asyncio.subprocess import PIPE, STDOUT, Process
+from asyncio.subprocess import PIPE, Process
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -46,9 +46,8 @@ LOCK_WAIT_S: Final = 4
 RETRY_MS: Final = 5_000
 """The interval at which an SQL thread that stops with an error is started again."""
 MARIADB_REPLY_SIZE_MAX: Final = 1 << 20
-END: Final = b"end_of_reply: 1\n"
+END: Final = b"end_of_reply\n1\n"
 GTID: Final = re.compile(r"(\d{1,10}-\d{1,10})-(\d{1,20})")
-FIELD: Final = re.compile(r"^ *(\w+): (.*)$", re.MULTILINE)
 THREADS: Final = "FROM information_schema.processlist WHERE"
 APPLIERS: Final = "command IN ('Slave_SQL', 'Slave_worker')"
 CLIENTS: Final = "user NOT IN ('system user', 'event_scheduler') AND command <> 'Binlog Dump'"
@@ -111,9 +110,7 @@ class MariadbServer:
             self._retry_ms = clock.now_ms() + RETRY_MS
             if status["Slave_IO_Running"] == "No":
                 # In GTID mode, the first thread to start deletes the relay log (MDEV-4698).
-                file = status["Relay_Log_File"].replace("'", "''")
-                place = f"RELAY_LOG_FILE = '{file}', RELAY_LOG_POS = {status['Relay_Log_Pos']}"
-                await self._query(f"CHANGE MASTER TO MASTER_USE_GTID = no, {place}")
+                await self._query(f"CHANGE MASTER TO MASTER_USE_GTID = no, {relay_options(status)}")
             await self._query("START SLAVE SQL_THREAD")
         await self._query("STOP SLAVE IO_THREAD")
         if not (await self.sample()).backlog:
@@ -139,30 +136,34 @@ class MariadbServer:
     async def _query(self, statements: str) -> dict[str, str]:
         """Run SQL `statements`, and return the values of all result columns by name.
 
-        An error or a cancellation closes the session, which also releases its read lock.
+        Each statement may return one row. An error or a cancellation closes the session, which also
+        releases its read lock.
         """
         client = self._client = self._client or await self._connect()
         assert client.stdin is not None, "no input pipe"
         assert client.stdout is not None, "no output pipe"
+        assert client.stderr is not None, "no error pipe"
         reply = b""
         try:
             client.stdin.write(f"{statements}; SELECT 1 AS end_of_reply//\n".encode())
             reply = await client.stdout.readuntil(END)
-        except asyncio.IncompleteReadError as error:
-            line = error.partial.decode(errors="replace").strip().rpartition("\n")[2]
+        except asyncio.IncompleteReadError:
+            errors = await client.stderr.read(MARIADB_REPLY_SIZE_MAX)
+            line = outcomes.last_line(outcomes.decoded(errors))
             raise OSError(line.partition(": ")[2] or line or "its client has exited") from None
         except asyncio.LimitOverrunError:
             raise OSError("its reply is too long") from None
         finally:
             if not reply:
                 self.close()
-        return dict(FIELD.findall(reply.decode(errors="replace")))
+        return columns_of(reply.removesuffix(END))
 
     async def _connect(self) -> Process:
         params = self._params
         return await asyncio.create_subprocess_exec(
             *params.get("client_binary", "mysql").split()[:1],
-            *("--no-defaults", "--batch", "--vertical", "--unbuffered", "--skip-reconnect"),
+            *("--no-defaults", "--batch", "--unbuffered", "--skip-reconnect"),
+            "--binary-mode",  # disables client commands such as `system`
             "--delimiter=//",
             "--init-command=SET sql_mode = '', autocommit = 1",
             f"--socket={params.get('socket') or await asyncio.to_thread(_default_socket)}",
@@ -170,7 +171,7 @@ class MariadbServer:
             env=ENVIRONMENT | {"MYSQL_PWD": params.get("replication_passwd", "")},
             stdin=PIPE,
             stdout=PIPE,
-            stderr=STDOUT,
+            stderr=PIPE,
             limit=MARIADB_REPLY_SIZE_MAX,
         )
 
@@ -179,6 +180,31 @@ def _default_socket() -> str:
     """Return the MariaDB socket that the OCF agent uses by default. The path differs on Debian."""
     debian = "/var/run/mysqld/mysqld.sock"
     return debian if Path(debian).exists() else "/var/lib/mysql/mysql.sock"
+
+
+def columns_of(output: bytes) -> dict[str, str]:
+    """Parse results of one row each, as `mariadb --batch` prints them. Raises OSError.
+
+    SHOW SLAVE STATUS quotes the statements of applications. In this format they cannot forge a
+    column, because the client escapes tabs, newlines and backslashes, which `--vertical` does not.
+    The escapes are those of an SQL string, and are left in the values.
+    """
+    lines = [line.split("\t") for line in outcomes.decoded(output).split("\n")[:-1]]
+    found: dict[str, str] = {}
+    try:
+        for names, values in zip(lines[::2], lines[1::2], strict=True):
+            found.update(zip(names, values, strict=True))
+    except ValueError:
+        raise OSError("its reply is not a table") from None
+    return found
+
+
+def relay_options(status: Mapping[str, str]) -> str:
+    """Return the options of CHANGE MASTER that keep the relay log's position. Raises OSError."""
+    file, offset = status["Relay_Log_File"].replace("'", "''"), status["Relay_Log_Pos"]
+    if not offset.isdecimal():
+        raise OSError("its relay log position is not a number")
+    return f"RELAY_LOG_FILE = '{file}', RELAY_LOG_POS = {int(offset)}"
 
 
 def sample_of(status: Mapping[str, str]) -> ReplicationSample:
