@@ -231,6 +231,19 @@ def test_redis_with_a_password_holds_a_write_until_the_handover_ends(steps, repl
             asyncio.run(asyncio.wait_for(story(home), WAIT_S))
 
 
+def test_the_errors_of_a_client_do_not_make_redis_look_empty(tmp_path):
+    """INFO has a line for each error code, and lists the keys after them."""
+    path, codes = tmp_path / "redis.sock", (f"E{number:029}" for number in range(5000))
+    commands = "".join(f"EVAL 'return redis.error_reply(ARGV[1])' 0 '{x} y'\n" for x in codes)
+    with running("redis-server", "--port", "0", "--unixsocket", path, "--dir", tmp_path):
+        until("the server", path.exists, WAIT_S)
+        server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": str(tmp_path)}))
+        assert asyncio.run(server.sample()).is_empty
+        client = "redis-cli", "-s", path
+        subprocess.check_output(client, input=f"SET key 1\n{commands}", text=True)
+        assert not asyncio.run(server.sample()).is_empty
+
+
 def test_a_paused_redis_replica_has_a_backlog():
     def cli(home, *words):
         return subprocess.check_output(("redis-cli", "-s", f"{home}/redis.sock", *words), text=True)

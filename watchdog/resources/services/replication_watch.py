@@ -248,6 +248,9 @@ def _position(gtids: str) -> Position:
 PAUSE_MS: Final = 3_000
 """How long the writes stay blocked if this process does not renew the pause."""
 REDIS_REPLY_SIZE_MAX: Final = 65_536
+INFO: Final = "INFO replication\r\nINFO persistence\r\nINFO keyspace"
+"""Any client can add lines to the section `errorstats`, and so push the keys out of a full INFO's
+first `REDIS_REPLY_SIZE_MAX` bytes. Before version 7, one command returns only one section."""
 PASSWORD: Final = re.compile(rb"^[ \t]*requirepass[ \t]+(.*?)[ \t]*$", re.MULTILINE)
 REPLICA: Final = re.compile(
     r"^slave\d+:ip=([^,]+),port=\d+,state=online,offset=(\d{1,19})", re.MULTILINE
@@ -269,7 +272,7 @@ class RedisServer:
         self._password = b""
 
     async def sample(self) -> ReplicationSample:
-        info = await self._ask("INFO")
+        info = await self._ask(INFO)
         offset, stream = OFFSET.search(info), STREAM.search(info)
         if not (offset and stream):
             raise OSError("Redis reports no replication offset")
