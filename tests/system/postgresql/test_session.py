@@ -12,6 +12,7 @@ import pytest
 from harness.postgresql import postgresql
 from tests.system.postgresql.servers import PATIENCE_S, Servers
 from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.rules.cloning import CREATE_EXPORT, EXPORT_GRANTS, EXPORT_METHOD
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 
 pytestmark = pytest.mark.root
@@ -52,6 +53,17 @@ def test_a_function_in_public_does_not_shadow_the_catalog(servers: Servers) -> N
     servers.ask("a", f"create function {function}")
     assert servers.ask("a", "select concat('a', 'b')") == "shadowed"
     assert query(servers.data("a"), "select concat('a', 'b')") == "ab"
+
+
+def test_the_configuration_is_not_read_through_a_schema_of_an_ordinary_role(
+    servers: Servers,
+) -> None:
+    """Its owner could swap the function after this check, and so configure the new standby."""
+    grants = (f"grant {one} to cloner" for one in EXPORT_GRANTS)
+    servers.ask("a", ";".join(["create role cloner login", *CREATE_EXPORT, *grants]))
+    assert query(servers.data("a"), EXPORT_METHOD, "cloner") == "function"
+    servers.ask("a", "create role app; alter schema quorumdog owner to app")
+    assert query(servers.data("a"), EXPORT_METHOD, "cloner") is None
 
 
 def test_the_defaults_of_the_role_do_not_reach_the_session(servers: Servers) -> None:

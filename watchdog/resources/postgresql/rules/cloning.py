@@ -178,7 +178,9 @@ _BODY: Final = f"{_CODE}  RETURN result;\nEND"
 _FOUND: Final = """
 FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_roles o ON o.oid = proowner
 WHERE nspname = 'quorumdog' AND proname = 'configuration' AND o.rolsuper
+  AND nspowner IN (SELECT oid FROM pg_roles WHERE rolsuper)
 """
+"""SQL: the function, if only superusers control it. The schema's owner could swap it."""
 IS_EXPORT_CURRENT: Final = f"SELECT EXISTS (SELECT {_FOUND} AND prosrc = $code${_BODY}$code$)"
 CREATE_EXPORT: Final = (
     "CREATE SCHEMA IF NOT EXISTS quorumdog",
