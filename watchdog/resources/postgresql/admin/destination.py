@@ -209,7 +209,7 @@ def _text(file: Path, writes: Writes) -> str:
 def _entries(file: Path, writes: Writes, depth: int = 0) -> Iterator[tuple[str, str]]:
     if depth > DEPTH_MAX:
         raise AdminError(f"{file} includes itself; remove that line")
-    for line in _text(file, writes).splitlines():
+    for line in settings.split_lines(_text(file, writes)):
         for name, value in settings.read(line).items():
             path = Path(os.path.normpath(file.parent / value))
             if name == "include_dir":

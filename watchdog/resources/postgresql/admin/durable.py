@@ -27,7 +27,7 @@ def sync_tree(path: Path) -> None:
 def read(file: Path) -> str:
     """Read a file so that `write` can restore its exact bytes; "" if the file is missing."""
     try:
-        return file.read_text(encoding="utf-8", errors="surrogateescape")
+        return file.read_bytes().decode(errors="surrogateescape")
     except FileNotFoundError:
         return ""
 

@@ -96,7 +96,7 @@ def change_settings(instance: Installation, values: Mapping[str, str | None]) ->
 def override_settings(instance: Installation, values: Mapping[str, str]) -> None:
     """Write temporary settings for the next start to `postgresql.auto.conf`; drop earlier ones."""
     file = instance.data / AUTO_CONF
-    lines = [f"{line}\n" for line in durable.read(file).splitlines()]
+    lines = [f"{line}\n" for line in settings.split_lines(durable.read(file))]
     kept = [line for line in lines if not line.endswith(ONE_START)]
     if values or kept != lines:
         added = [f"{name} = '{value}'{ONE_START}" for name, value in values.items()]

@@ -37,11 +37,22 @@ def _plain(quoted: str) -> str:
     return _escaped.sub(lambda found: found[1] or "'", quoted)
 
 
+def split_lines(text: str) -> list[str]:
+    """Split a configuration file as PostgreSQL does. `str.splitlines` would split values too."""
+    return [line.removesuffix("\r") for line in text.removesuffix("\n").split("\n") if text]
+
+
 def changed(text: str, values: Mapping[str, str | None]) -> str:
-    """Return `text` with `values` set; None removes a setting. Other lines are preserved."""
+    """Return `text` with `values` set; None removes a setting. Other lines are preserved.
+
+    Like ALTER SYSTEM, this refuses a newline in a value, with ValueError.
+    """
+    for name, value in values.items():
+        if "\n" in (value or ""):
+            raise ValueError(f"{name} must not contain a newline")
     kept = [
         line
-        for line in text.splitlines()
+        for line in split_lines(text)
         if not ((found := _line.match(line)) and found[1].lower() in values)
     ]
     added = [

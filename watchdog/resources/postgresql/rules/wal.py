@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import position_of
+from watchdog.resources.postgresql.rules.settings import split_lines
 
 # --- the output of `pg_controldata` in the C locale
 
@@ -227,7 +228,7 @@ def expand_command(command: str, values: Mapping[str, str]) -> str:
 
 def with_suspension(auto_conf: str, *, is_suspended: bool) -> str:
     """Add or remove the line that suspends `restore_command`; the original setting is kept."""
-    lines = [line for line in auto_conf.splitlines() if line != _SUSPENSION]
+    lines = [line for line in split_lines(auto_conf) if line != _SUSPENSION]
     if is_suspended:
         lines.append(_SUSPENSION)
     return "".join(f"{line}\n" for line in lines)

@@ -7,6 +7,7 @@ import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play, standby_row
 from tests.unit.watchdog.resources.postgresql.rules.test_wal import pg_control
+from watchdog.resources.postgresql.admin import lifecycle
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 
@@ -42,3 +43,11 @@ def test_a_standby_is_on_a_newer_timeline_only_if_it_has_wal_of_it(has_segment, 
         poller.close()
 
     play(tmp_path, story)
+
+
+def test_an_edit_of_a_stopped_servers_settings_splits_no_value_into_lines(tmp_path: Path) -> None:
+    file, setting = tmp_path / "postgresql.auto.conf", b"cluster_name = 'a\rb\fc'\n"
+    file.write_bytes(setting)
+    lifecycle.set_archive_suspended(tmp_path, is_suspended=True)
+    lifecycle.set_archive_suspended(tmp_path, is_suspended=False)
+    assert file.read_bytes() == setting

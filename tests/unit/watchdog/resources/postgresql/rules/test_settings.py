@@ -5,7 +5,7 @@ The configured `synchronous_standby_names` survives every override.
 
 import pytest
 
-from watchdog.resources.postgresql.rules import settings
+from watchdog.resources.postgresql.rules import settings, wal
 from watchdog.resources.postgresql.rules.settings import (
     SAVED_STANDBY_NAMES,
     STANDBY_NAMES,
@@ -76,3 +76,16 @@ def test_a_change_replaces_one_setting_and_keeps_all_others() -> None:
     changed = settings.changed(TEXT, {"primary_conninfo": value})
     assert changed.count("primary_conninfo") == 1
     assert settings.read(changed) == {**settings.read(TEXT), "primary_conninfo": value}
+
+
+def test_a_value_cannot_add_a_line() -> None:
+    with pytest.raises(ValueError, match="primary_conninfo must not contain a newline"):
+        settings.changed(TEXT, {"primary_conninfo": "user=a\narchive_command = id #"})
+
+
+@pytest.mark.parametrize("character", ["\r", "\f", "\x1c", "\x85", "\u2028"])
+def test_a_later_edit_splits_no_value_into_lines(character: str) -> None:
+    """PostgreSQL ends a line only at a newline, so ALTER SYSTEM stores these characters."""
+    text = settings.changed("", {"primary_conninfo": f"user=a{character}port = 1 #"})
+    assert settings.changed(text, {"port": None}) == text
+    assert wal.with_suspension(text, is_suspended=False) == text
