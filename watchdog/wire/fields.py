@@ -162,7 +162,7 @@ def _is_address(value: object) -> bool:
         ipaddress.ip_address(value)
     except ValueError:
         return False
-    return True
+    return "%" not in value  # Python accepts any text as the zone of an IPv6 address
 
 
 def read_members(value: object) -> MemberEntries:

@@ -190,3 +190,10 @@ def test_a_pair_field_validates_both_elements() -> None:
 def test_a_refused_value_is_described_briefly(value: object, words: str) -> None:
     """A peer must not be able to fill the log with a value."""
     assert fields.describe(value) == words
+
+
+@pytest.mark.parametrize("zone", ["eth0", "$(id)", '"\nport = 1'])
+def test_the_address_of_a_member_has_no_zone(zone: str) -> None:
+    assert fields.read_members((("alpha", "fd00::1", 9000, 1, False, False),))
+    with pytest.raises(ValueError, match="IP address"):
+        fields.read_members((("alpha", f"fd00::1%{zone}", 9000, 1, False, False),))
