@@ -6,21 +6,22 @@ import shutil
 import signal
 import socket
 import subprocess
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
 from harness.postgresql import postgresql
 from harness.safety import expect_safe
 from tests.system.postgresql.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
-from tests.system.postgresql.servers import Servers
+from tests.system.postgresql.servers import Servers, wait
 from watchdog.resources.postgresql import controller, session
 from watchdog.resources.postgresql.controller import ArchiveProbe
 from watchdog.resources.postgresql.rules import conninfo, streaming, wal
 from watchdog.resources.postgresql.rules.server import position_of
-from watchdog.resources.postgresql.session import PgSession
+from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.tasks import logins, settings_reconciler
 
 pytestmark = pytest.mark.root
@@ -358,6 +359,83 @@ def test_a_long_call_blocks_replay_only_if_its_segment_does_not_grow(
     pair.until("a call", (data / "pg_wal/RECOVERYXLOG").exists)
     assert asyncio.run(verdict()) == is_blocked
     busy.unlink()
+
+
+def archive_ahead_of_standby(pair) -> ArchiveProbe:
+    """Stop `a`, whose table `archived` reaches `b` only through the archive. Return b's probe."""
+    servers, keeper = pair.servers, pair.keepers["b"]
+    servers.ask("a", "CREATE ROLE app LOGIN")
+    servers.wait("b", "SELECT count(*) FROM pg_roles WHERE rolname = 'app'", "1")
+    archive = servers.folder / "archive"
+    pair.restart("b", primary_conninfo="", restore_command=f"cp '{archive}/%f' %p")
+    servers.ask("a", "CREATE TABLE archived AS SELECT 1")
+    servers.stop("a")
+    log = SimpleNamespace(warning=lambda *_, **__: None)
+    probe = ArchiveProbe(str(servers.data("b")), "postgres", keeper.replication, log)
+    asyncio.run(keeper.in_session(probe.suspend))
+    shutil.copytree(servers.data("a") / "pg_wal", archive)
+    subprocess.run(["chown", "-R", "postgres", archive], check=True)
+    return probe
+
+
+async def promote_with(probe: ArchiveProbe, session: PgSession) -> None:
+    async with asyncio.TaskGroup() as tasks:
+        probing = tasks.create_task(probe.run())
+        await probe.await_response(session, is_promoting=True)
+        await controller.promote(session, probe)
+        probing.cancel()
+
+
+@pytest.mark.postgresql_min(14)
+def test_an_ordinary_role_cannot_pose_as_a_probe_that_hangs_in_the_archive(pair) -> None:
+    probe = archive_ahead_of_standby(pair)
+
+    async def fail_over(session, server):
+        with closing(await PgSession.log_in(server, "app")) as app:
+            await app.ask("SET application_name = 'quorumdog archive probe'")
+            await app.ask("SELECT pg_advisory_lock(hashtextextended('quorumdog archive probe', 0))")
+            await promote_with(probe, session)
+
+    asyncio.run(pair.keepers["b"].in_session(fail_over))
+    assert pair.servers.ask("b", "SELECT to_regclass('archived')") == "archived"
+
+
+@pytest.mark.postgresql_min(14)
+def test_a_probe_that_gets_no_connection_does_not_skip_the_archive(pair, monkeypatch) -> None:
+    probe, keeper = archive_ahead_of_standby(pair), pair.keepers["b"]
+    pair.restart("b", superuser_reserved_connections="0")
+
+    async def fail_over(session, server):
+        with ExitStack() as sessions, monkeypatch.context() as patch:
+            patch.setattr(wal, "ARCHIVE_HUNG_S", 1.0)
+            with suppress(PgRefusedError):
+                while True:
+                    sessions.enter_context(closing(await PgSession.log_in(server, "app")))
+            with pytest.raises(ExceptionGroup) as raised:
+                await promote_with(probe, session)
+            assert raised.group_contains(OSError, match="cannot test restore_command")
+        await promote_with(probe, session)
+
+    asyncio.run(keeper.in_session(fail_over))
+    assert pair.servers.ask("b", "SELECT to_regclass('archived')") == "archived"
+
+
+def test_a_probe_that_still_hangs_is_not_joined_by_another(pair) -> None:
+    """Probes that cannot be killed would use up the server's connections."""
+    calls, keeper = pair.servers.data("a") / "calls", pair.keepers["a"]
+    pair.restart("a", restore_command="echo >>calls; sleep 600")
+    probe = ArchiveProbe(str(pair.servers.data("a")), "postgres", keeper.replication, log=None)
+
+    async def abandon():
+        async with asyncio.TaskGroup() as tasks:
+            first = tasks.create_task(probe.probe(keeper.server))
+            await asyncio.to_thread(wait, "the call", calls.exists)
+            first.cancel()
+
+    asyncio.run(abandon())
+    for _ in range(controller.FAILURES_MIN):
+        asyncio.run(probe.probe(keeper.server))
+    assert (calls.read_text(), keeper.codes) == ("\n", ["archive_unresponsive"])
 
 
 def test_a_stalled_logical_client_does_not_hold_up_a_shutdown(pair) -> None:

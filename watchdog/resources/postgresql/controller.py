@@ -10,7 +10,9 @@ slow, and are then measured in *syncs*: the time that one fsync has recently tak
 
 Recovery also reads the WAL archive, which may have died with the primary. `ArchiveProbe` regularly
 times `restore_command`, suspends it in a failover, and enables it again if it responds. The server
-runs the command, so it has the environment that it would have in a failover.
+runs the command, so it has the environment that it would have in a failover. Skipping the archive
+can lose WAL, so only a call that does not return justifies it. A probe that cannot make its call
+proves nothing, because any client can cause that, for example by using up the connections.
 """
 
 import asyncio
@@ -196,6 +198,8 @@ PROBE_LIMIT_SYNCS: Final = 10
 FAILURES_MIN: Final = 2
 TARGET: Final = "pgsql_tmp.quorumdog-probe"
 """The probe's output file in the data directory. Backups skip names with this prefix."""
+PROBE_NAME: Final = "quorumdog archive probe"
+"""The `application_name` of a probe's session while it calls the command."""
 COMMAND: Final = f"""
 SELECT coalesce(
          nullif(current_setting('restore_command'), '{wal.SUSPENDED_RESTORE}'),
@@ -203,11 +207,13 @@ SELECT coalesce(
           WHERE lower(name) = 'restore_command' AND setting <> '{wal.SUSPENDED_RESTORE}'
           ORDER BY seqno DESC LIMIT 1)),
        current_setting('restore_command') = '{wal.SUSPENDED_RESTORE}',
-       pg_try_advisory_lock(hashtextextended('quorumdog archive probe', 0))
-"""  # noqa: S608 only a constant is inserted
+       NOT EXISTS (SELECT FROM pg_stat_activity
+                   WHERE application_name = '{PROBE_NAME}' AND usename = session_user)
+"""  # noqa: S608 only constants are inserted
 """SQL: the configured `restore_command`, whether it is suspended, and whether no other probe is
-running. The lock keeps probes that cannot be killed from using up the server's connections."""
-UNLOCK: Final = "SELECT pg_advisory_unlock_all()"
+running. Probes that cannot be killed would otherwise use up the server's connections. Any role can
+take a name or an advisory lock, so only the sessions of the keeper's own role count."""
+CANNOT_PROBE: Final = "cannot test restore_command; look for refused connections in the server log"
 SETTING: Final = "SHOW restore_command"
 RELOADS_SINCE: Final = 14
 """The first PostgreSQL version in which a reload changes `restore_command`."""
@@ -231,6 +237,8 @@ class ArchiveProbe:
         """The `restore_command` that was last probed or suspended."""
         self._suspended_at: float | None = None
         """When a failover suspended `restore_command`; None once the archive has responded."""
+        self._called_at: float | None = None
+        """When a probe made or found the first call since the archive's last response."""
         self.was_suspended = False
         """A failover has suspended the command, so a promotion must call `await_response` first."""
         self._hung_calls: set[int] = set()
@@ -269,10 +277,7 @@ class ArchiveProbe:
                 self._command, suspended_at = command, self._suspended_at
                 calls = await restore_calls(session) if command and is_alone == "t" else set()
                 fetched = await in_thread(_fetched_size, self._data)
-                took_s = (
-                    await _time_command(session, command) if is_alone == "t" else wal.ARCHIVE_HUNG_S
-                )
-                await session.ask(UNLOCK)
+                took_s = await self._call(session, command, is_alone=is_alone == "t")
                 # The probe may only have been queued behind a call that makes progress.
                 is_stalled = fetched == await in_thread(_fetched_size, self._data)
                 self._hung_calls = calls if is_stalled and took_s >= wal.ARCHIVE_HUNG_S else set()
@@ -286,6 +291,18 @@ class ArchiveProbe:
                 self._state.archive_sync_ms = int(1000 * CALLS_PER_SYNC * took_s)
                 if suspended == "t":
                     await self._set(session, is_suspended=False)
+
+    async def _call(self, session: PgSession, command: str | None, *, is_alone: bool) -> float:
+        """Return the archive's response time in seconds."""
+        self._called_at = self._called_at or asyncio.get_running_loop().time()
+        try:
+            took_s = await _time_command(session, command) if is_alone else wal.ARCHIVE_HUNG_S
+        except PgRefusedError:
+            self._called_at = None
+            raise
+        if took_s < wal.ARCHIVE_HUNG_S:
+            self._called_at = None
+        return took_s
 
     async def suspend(self, session: PgSession, server: Postmaster) -> None:
         """Keep the standby from calling the archive until a probe has shown that it responds."""
@@ -306,7 +323,7 @@ class ArchiveProbe:
 
         Return True if replay is stuck in a call of `restore_command`. If the archive responds and
         `is_promoting` is set, the command is re-enabled, so that the promotion replays all archived
-        WAL.
+        WAL. Raises OSError if the probe cannot call the command.
         """
         calls = await restore_calls(session)
         if not (calls or is_promoting):
@@ -337,8 +354,12 @@ class ArchiveProbe:
         limit_s = wal.response_timeout_s(
             self._usual_s.get(self._command), may_lack_wal=may_lack_wal
         )
+        call_due = loop.time() + wal.ARCHIVE_HUNG_S
         while self._suspended_at is not None:
-            if loop.time() > self._suspended_at + limit_s:
+            if self._called_at is None:
+                if loop.time() > call_due:
+                    raise OSError(CANNOT_PROBE)
+            elif loop.time() > max(self._suspended_at, self._called_at) + limit_s:
                 why = f"restore_command did not respond within {limit_s:.1f} s"
                 self._log.warning("archive_skipped", why=why)
                 return False
@@ -372,7 +393,10 @@ async def _time_command(session: PgSession, command: str | None) -> float:
     )
     loop = asyncio.get_running_loop()
     start = loop.time()
-    await session.ask(f"COPY (SELECT 1 WHERE false) TO PROGRAM {literal(program)}")
+    await session.ask(
+        f"SET LOCAL application_name = '{PROBE_NAME}'; "
+        f"COPY (SELECT 1 WHERE false) TO PROGRAM {literal(program)}"
+    )
     return loop.time() - start
 
 
