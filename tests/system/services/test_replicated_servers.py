@@ -12,7 +12,9 @@ from pathlib import Path
 import pytest
 
 from harness.deadlines import until
-from watchdog.plan.services import ServicePlan
+from watchdog.plan.services import MonitorPlan, ServicePlan
+from watchdog.resources.agents.agent_files import provide_tools
+from watchdog.resources.agents.calls import AgentContext, CloneEvent, call_for
 from watchdog.resources.services.installation import local_only
 from watchdog.resources.services.replication_watch import MariadbServer, RedisServer
 
@@ -21,12 +23,12 @@ SMALL = "--no-defaults --user=root --innodb-log-file-size=8M --innodb-buffer-poo
 # The quote in the relay log's name must survive CHANGE MASTER.
 REPLICATED = "--log-bin=binlog --relay-log=re'lay --log-slave-updates --gtid-strict-mode"
 ROWS = "SELECT COUNT(*) FROM test.t"
-WAITING = "SELECT 1 FROM information_schema.processlist WHERE state LIKE '{}'"
+WAITING = "SELECT id FROM information_schema.processlist WHERE state LIKE '{}'"
 
 
 @contextmanager
-def running(*argv):
-    with subprocess.Popen(argv) as process:
+def running(*argv, **options):
+    with subprocess.Popen(argv, **options) as process:
         try:
             yield process
         finally:
@@ -44,13 +46,28 @@ class Mariadb:
         path, self.run = directory / "socket", run
         self.socket = str(path)
         own = f"--datadir={directory} --socket={path} --server-id={number} --port={self.port}"
-        options = f"{SMALL} {REPLICATED} {own} --bind-address=127.0.0.1"
+        options = f"{SMALL} {REPLICATED} {own} --bind-address=127.0.0.1 --pid-file=pid"
         stack.enter_context(running("/usr/sbin/mariadbd", *options.split()))
         until("the server", path.exists, WAIT_S)
         self.client = "mariadb", "--no-defaults", f"--socket={path}", "-Ne"
         self.sql("SET sql_log_bin = 0; GRANT ALL ON *.* TO r@localhost IDENTIFIED BY 'a $b'")
         params = {"socket": self.socket, "replication_user": "r", "replication_passwd": "a $b"}
         self.server = MariadbServer(ServicePlan("db", "", "ocf", "/mariadb", params))
+        self.params = {"socket": self.socket, "config": __file__, "node_list": "b"}
+        self.params |= {"datadir": str(directory), "pid": f"{directory}/pid"}
+
+    @contextmanager
+    def agent(self, name, action, event=None):
+        """Run an action of the real OCF agent, as the service runner of node b does."""
+        target, params = f"/usr/lib/ocf/resource.d/heartbeat/{name}", self.params
+        plan = ServicePlan("db", "", "ocf", target, params, where="promoted", notify_timeout_ms=1)
+        with tempfile.TemporaryDirectory() as home:
+            provide_tools(Path(home))
+            context = AgentContext("b", {"a": "127.0.0.1", "b": "127.0.0.1"}, home)
+            call = call_for(plan, context, action, MonitorPlan(10, 1000, 1000), event)
+            argv, env = ("bash", *call.argv), {**call.env, "HA_RSCTMP": home}  # /bin/sh of RHEL
+            with running(*argv, env=env, stderr=subprocess.PIPE, text=True) as process:
+                yield process
 
     def sql(self, text):
         return subprocess.check_output((*self.client, text), text=True, timeout=WAIT_S).strip()
@@ -67,6 +84,9 @@ class Mariadb:
         with running(*self.client, statement) as client:
             until(state, lambda: self.sql(WAITING.format(state)), WAIT_S)
             yield client
+
+    def end_sleep(self):
+        self.sql(f"KILL {self.sql(WAITING.format('User sleep'))}")
 
     def backup(self):
         return self.session("FLUSH TABLES WITH READ LOCK; DO SLEEP(600)", "User sleep")
@@ -168,6 +188,49 @@ def test_the_text_of_a_mariadb_row_that_cannot_be_applied_stays_data(pair, lines
     replica.sql("SET sql_log_bin = 0; DELETE FROM test.t")
     until("the relay log", replica.has_applied, WAIT_S)
     assert (replica.sql("SHOW DATABASES LIKE 'injected'"), replica.sql(ROWS)) == ("", "1")
+
+
+@pytest.mark.parametrize("name", ["mariadb", "mysql"])
+def test_the_text_of_a_row_does_not_make_an_agent_discard_the_relay_log(pair, name):
+    """SHOW PROCESSLIST quotes the statement that the replica is applying."""
+    primary, replica = pair
+    with replica.backup():
+        primary.sql("INSERT INTO test.t VALUES (LENGTH('Has read all relay log'))")
+        primary.sql("INSERT INTO test.t VALUES (1); INSERT INTO test.t VALUES (2)")
+        until("the backlog", lambda: replica.sample().backlog == 3, WAIT_S)
+        until("the statement", lambda: "LENGTH" in replica.sql("SHOW PROCESSLIST"), WAIT_S)
+        with replica.agent(name, "notify", CloneEvent("post", "demote", "a")) as agent:
+            verdict = next(line for line in agent.stderr if "processing relay log" in line)
+            replica.end_sleep()
+            assert "Waiting" in verdict
+            assert agent.wait(WAIT_S) == 0
+    assert (replica.sql(ROWS), replica.sql("SHOW SLAVE STATUS")) == ("3", "")
+
+
+@pytest.mark.parametrize(("name", "reason"), [("mariadb", "failed (1062)"), ("mysql", "failed.")])
+def test_the_text_of_a_row_does_not_make_an_agent_run_a_command(pair, name, reason, tmp_path):
+    """The agents pass Last_Errno to `test` unquoted, and bash evaluates the subscript of -v.
+
+    The SQL thread keeps running after the error, because one of its workers waits for a lock.
+    """
+    primary, replica = pair
+    marker = tmp_path / "marker"
+    text = f"\n Last_Errno: -eq 0 -o -v x[$(>{marker})] -o 1\n"
+    primary.sql("CREATE OR REPLACE TABLE test.other (i INT)")
+    replica.sql(f"DO MASTER_GTID_WAIT('{primary.sql('SELECT @@gtid_binlog_pos')}')")
+    replica.sql("STOP SLAVE; SET GLOBAL slave_parallel_threads = 2; START SLAVE")
+    replica.sql("SET sql_log_bin = 0; INSERT INTO test.t VALUES (1)")
+    with replica.session("LOCK TABLE test.other READ; DO SLEEP(600)", "User sleep"):
+        primary.sql("SET gtid_domain_id = 7; INSERT INTO test.other VALUES (1)")
+        until("the lock", lambda: "lock" in replica.sample().why, WAIT_S)
+        primary.sql(f"INSERT INTO test.t VALUES (LENGTH('{text}') > 0)")
+        until("the error", lambda: "Duplicate entry" in replica.sql("SHOW SLAVE STATUS"), WAIT_S)
+        with replica.agent(name, "monitor") as agent:
+            _, errors = agent.communicate(timeout=WAIT_S)
+        replica.end_sleep()
+    replica.sql("STOP SLAVE; SET sql_log_bin = 0; DELETE FROM test.t")
+    assert not marker.exists()
+    assert f"replication has {reason}" in errors
 
 
 def test_mariadb_reports_why_it_refuses_a_login(servers):

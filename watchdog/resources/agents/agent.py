@@ -11,6 +11,7 @@ stopped again, even after a failed step or an interrupt.
 
 import asyncio
 import re
+import shutil
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -22,6 +23,7 @@ from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import agent_files, running
 from watchdog.resources.agents.agent_files import provide_tools
 from watchdog.resources.agents.calls import (
+    PATH,
     Action,
     AgentContext,
     AgentResult,
@@ -228,9 +230,12 @@ class Agent:
             except OSError as error:
                 why = f"cannot create {error.filename}: {error.strerror}"
                 return AgentResult(False, "failed", why)
-        exited = await self._run(
-            call_for(self.service, self.context, action, monitor, event, self.states)
-        )
+        call = call_for(self.service, self.context, action, monitor, event, self.states)
+        client = call.env.get("QUORUMDOG_SQL_CLIENT")
+        if client is not None and not shutil.which(client.partition(" -")[0], path=PATH):
+            # The filter would hide from the agent's validation that the client is missing.
+            call = replace(call, env={**call.env, "OCF_RESKEY_client_binary": client})
+        exited = await self._run(call)
         result = result_of(self.service, action, exited)
         self._monitored_ms = None
         if action != "monitor":

@@ -120,6 +120,7 @@ TOOLS: Final = (
     "crm_node",
     "crm_resource",
     "pacemakerd",
+    "sql_client",
 )
 OCF_STATE: Final = Path("/run/resource-agents")
 """OCF agents keep their files here, and expect the cluster manager to create it."""

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Stands in for the tools of Pacemaker that OCF agents call; the name of the link says for which.
+# Stands in for the tools of Pacemaker that OCF agents call, and for their MariaDB client; the name
+# of the link says for which.
 # It exchanges files with the service runner; agent_files.py describes them. The limits for names
 # and values are those of services/rules/ocf_exchange.py.
 set -euf
@@ -219,7 +220,31 @@ locate() {
     [ -z "$located" ] || echo "$located"
 }
 
+# The agents mariadb and mysql search the client's vertical output, which quotes the statements of
+# applications unescaped, and pass what they find to `test` and to shell arithmetic. So they get
+# only the states of the replication threads, and a status in which a value can begin no field.
+sql_client() {
+    is_status=''
+    for word; do
+        shift
+        case $word in
+        'SHOW PROCESSLIST\G')
+            word="SELECT user, state FROM information_schema.processlist WHERE user = 'system user'"
+            ;;
+        'SHOW '*' STATUS\G') word=${word%??} is_status=yes ;;
+        esac
+        set -- "$@" "$word"
+    done
+    # shellcheck disable=SC2086 # `client_binary` may include options
+    [ -n "$is_status" ] || exec $QUORUMDOG_SQL_CLIENT "$@"
+    # shellcheck disable=SC2086
+    $QUORUMDOG_SQL_CLIENT "$@" --batch --skip-raw --column-names | awk -F '\t' '
+        NR == 1 { split($0, names); next }
+        { gsub(/: /, " - "); for (i = 1; i <= NF; i++) print " " names[i] ": " $i }'
+}
+
 case "$tool $* " in
+sql_client*) sql_client "$@" ;;
 crm_attribute* | crm_master* | attrd_updater*) attribute "$@" ;;
 "crm_node -n " | "crm_node --name ") echo "$me" ;;
 "crm_node -i " | "crm_node --cluster-id ") lookup node "$me" && echo "$first" ;;
