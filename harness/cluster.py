@@ -19,7 +19,7 @@ from harness.hosts import NAMES, Hosts, create_hosts
 from harness.journal_reader import JournalReader
 from harness.safety import Check, SafetyViolation, guarded
 from watchdog.cli.demo import timeline
-from watchdog.cli.demo.lab import VIP, VIP6, Interrupt, TooLateError
+from watchdog.cli.demo.lab import VIP, Interrupt, TooLateError
 from watchdog.cli.demo.observer import Journal, ObserverSpec
 from watchdog.cli.demo.scenario import (
     NODE_MODULE,
@@ -27,12 +27,13 @@ from watchdog.cli.demo.scenario import (
     DemoServices,
     ObserverProcess,
     RunningNode,
+    lab_vips,
     runs,
 )
 from watchdog.guardian import directories
 from watchdog.log import history_writer
 
-VIPS: Final = (f"{VIP}/24", f"{VIP6}/64")
+VIPS: Final = lab_vips()
 LOG_LINES: Final = 40
 SLOW_ASK_MS: Final = 100
 """At the demo's rate, ASK_MS, the client takes as much CPU time as three idle nodes."""

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from watchdog.cli.demo.host import Feature, has
 from watchdog.cli.demo.lab import FIRST_HOST, NETNS_FOLDER, Lab, bridge_port, run
 
 SECOND_SUBNET: Final = "10.78.0"
@@ -46,7 +47,7 @@ class FaultLab(Lab):
     """
 
     def __init__(self, prefix: str, names: Sequence[str], *, keeps_cgroups: bool = False) -> None:
-        super().__init__(prefix, names)
+        super().__init__(prefix, names, has_ipv6=has(Feature.IPV6))
         self.keeps_cgroups = keeps_cgroups
         """Enter namespaces with nsenter, because `ip netns exec` mounts a /sys without cgroups."""
         self._has_cuts = False

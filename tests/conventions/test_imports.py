@@ -152,6 +152,8 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "ipc",
             "watchdog.cli.setup.installation",
             "watchdog.cli.setup.kernel",
+            "watchdog.guardian.programs.privileged",  # `host` tries what the daemon would open
+            "watchdog.guardian.resources.service_groups",
         ),
         ("click",),
     ),

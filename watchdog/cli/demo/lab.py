@@ -2,17 +2,19 @@
 
 The bridge has its own namespace, so the host's network is never touched and everything disappears
 with the namespaces. A partitioned node keeps its carrier: its frames are dropped at the bridge, as
-behind a broken switch. Namespace names have a prefix unique to the run. Needs root and `ip`.
+behind a broken switch. Namespace names have a prefix unique to the run.
 
 So that no namespace is left behind, the handler of Ctrl-C only sets a flag, which every wait in the
 demo polls many times per second. An exception raised by the handler could strike between creating a
 namespace and recording it for clean-up.
 """
 
+import os
 import signal
 import subprocess
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
@@ -125,7 +127,8 @@ class NodeNamespace:
 class Lab:
     """A virtual network of nodes; `build` creates the namespaces and `destroy` removes them."""
 
-    def __init__(self, prefix: str, names: Sequence[str]) -> None:
+    def __init__(self, prefix: str, names: Sequence[str], *, has_ipv6: bool) -> None:
+        self.has_ipv6 = has_ipv6
         self.network = f"{prefix}-net"
         self.places = {
             name: NodeNamespace(
@@ -144,11 +147,8 @@ class Lab:
         self._in_network(
             # Otherwise the bridge borrows a port's MAC address, and changes it when that is cut.
             "link add br0 address 02:00:00:00:00:01 type bridge forward_delay 0 mcast_snooping 0",
-            f"addr add {CLIENT_ADDRESS}/24 dev br0",
-            f"addr add {SUBNET6}1/64 dev br0 nodad",
-            "link set lo up",
-            "link set br0 up",
         )
+        self._configure(self.network, "br0", CLIENT_ADDRESS, f"{SUBNET6}1")
         for place in self.places.values():
             self._add(place)
 
@@ -158,13 +158,15 @@ class Lab:
         port = bridge_port(place.name)
         wire = f"link add {port} netns {self.network} type veth peer name {INTERFACE}"
         run(["ip", *wire.split(), "netns", place.namespace])
-        batch = (
-            f"addr add {place.address}/24 dev {INTERFACE}\n"
-            f"addr add {place.address6}/64 dev {INTERFACE} nodad\n"
-            f"link set lo up\nlink set {INTERFACE} up\n"
-        )
-        run(["ip", "-n", place.namespace, "-batch", "-"], batch)
+        self._configure(place.namespace, INTERFACE, place.address, place.address6)
         self._in_network(f"link set {port} master br0", f"link set {port} up")
+
+    def _configure(self, namespace: str, interface: str, address: str, address6: str) -> None:
+        batch = f"addr add {address}/24 dev {interface}\n"
+        if self.has_ipv6:
+            batch += f"addr add {address6}/64 dev {interface} nodad\n"
+        batch += f"link set lo up\nlink set {interface} up\n"
+        run(["ip", "-n", namespace, "-batch", "-"], batch)
 
     def _in_network(self, *commands: str) -> None:
         run(["ip", "-n", self.network, "-batch", "-"], "\n".join(commands) + "\n")
@@ -177,10 +179,8 @@ class Lab:
                 continue
             try:
                 for pid in pids(namespace):
-                    run(["kill", "-KILL", str(pid)])
-            except LabError:  # the process has already exited
-                pass
-            try:
+                    with suppress(ProcessLookupError):
+                        os.kill(pid, signal.SIGKILL)
                 run(["ip", "netns", "del", namespace])
             except LabError as error:
                 errors.append(str(error))

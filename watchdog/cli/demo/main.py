@@ -1,8 +1,9 @@
 """`quorumdog demo`: runs three real nodes locally, injects faults and measures the outages.
 
-As root, each node has its own network namespace and there is a real VIP. Otherwise the nodes share
-the loopback interface and run only hooks. The demo exits by itself and cleans up, also after
-Ctrl-C. The exit code is 0 only if the cluster survived every fault with at most one VIP holder.
+Each node has its own network namespace and there is a real VIP, if necessary in a user namespace.
+If the machine permits neither, the nodes share the loopback interface and run only hooks. The demo
+exits by itself and cleans up, also after Ctrl-C. The exit code is 0 only if the cluster survived
+every fault with at most one VIP holder.
 
 A temporary directory holds hooks and sockets. Its ancestors must be writable only by root and the
 current user, a socket path must fit in 107 bytes, and the node process's user must have access.
@@ -10,18 +11,20 @@ current user, a socket path must fit in 107 bytes, and the node process's user m
 
 import os
 import pwd
+import shlex
 import shutil
 import stat
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Final
 
 import click
 
-from watchdog.cli.demo import observer, scenario, timeline
+from watchdog.cli.demo import host, observer, scenario, timeline
+from watchdog.cli.demo.host import Feature
 from watchdog.cli.demo.lab import Interrupt, InterruptedDemoError, LabError, TooLateError
 from watchdog.cli.setup import installation
 from watchdog.cli.setup.kernel import best_scheduling
@@ -53,6 +56,7 @@ def is_usable(folder: str, *, is_shared: bool) -> bool:
     is_short = len(os.fsencode(folder)) <= SIZE_MAX
     return (
         is_short
+        and not os.statvfs(real).f_flag & os.ST_NOEXEC
         and os.access(real, os.W_OK | os.X_OK)
         and _are_trusted(ancestors, is_shared=is_shared)
     )
@@ -81,8 +85,6 @@ def _has_node_user() -> bool:
 NAMES: Final = ("alpha", "beta", "gamma")
 NOT_WELL: Final = 1
 INTERRUPTED: Final = 130
-SYSTEM_TOOLS: Final = ":/usr/sbin:/sbin"
-"""Directories of `ip` and `nft`, which are not in the PATH of an ordinary Debian user."""
 STAY_POLL_S: Final = 3600.0
 LINES_SHOWN: Final = 8
 
@@ -91,43 +93,68 @@ LINES_SHOWN: Final = 8
 @click.option("--keep", type=click.Path(file_okay=False), help="Keep observations and logs here.")
 @click.option("--stay", is_flag=True, help="No faults; keep the nodes running until Ctrl-C.")
 @click.option("--plant-two-holders", "plant", is_flag=True, help="Fake a second VIP holder.")
-@click.option("--loopback", "on_loopback", is_flag=True, help="Run without a VIP, as non-root.")
+@click.option("--loopback", "on_loopback", is_flag=True, help="Run on loopback, without a VIP.")
 @click.option("--enclosed", is_flag=True, hidden=True)
 def command(
     *, keep: str | None, stay: bool, plant: bool, on_loopback: bool, enclosed: bool
 ) -> None:
     """Run three real nodes on this machine, inject faults, and measure the outages.
 
+    It needs no privileges. The last line names anything that this machine does not permit.
+
     Exit code: 0 if the cluster survived every fault with at most one VIP holder, 1 if not, 130 if
     interrupted.
     """
     installation.require_system_calls()
-    os.environ["PATH"] = os.environ.get("PATH", "") + SYSTEM_TOOLS
-    is_local = on_loopback or os.geteuid() != 0
-    if is_local and not enclosed and not stay:
-        _reexec_in_namespace()
-    interrupt = Interrupt()
-    try:
-        # The root directory belongs to this user only if `loopback` has set up a chroot.
-        is_root_ours = enclosed and os.geteuid() != 0
-        with _run_directory(keep, "/" if is_root_ours else choose()) as folder:
-            sys.exit(
-                _run(folder, interrupt, stay=stay, plant=plant, local=is_local, enclosed=enclosed)
-            )
-    finally:
-        interrupt.release()
-
-
-def _reexec_in_namespace() -> None:
-    wrapper, _ = scenario.enclosure()
-    if wrapper:
+    host.extend_path()
+    parent = choose()
+    if not enclosed and (wrapper := _enclosure(on_loopback=on_loopback, stay=stay)):
+        # Only from outside of a user namespace can one see who owns a directory.
+        os.environ["TMPDIR"] = parent
         argv = [sys.executable, "-I", "-m", "watchdog", *sys.argv[1:], "--enclosed"]
         sys.stdout.flush()
         os.execvp(wrapper[0], [*wrapper, *argv])
+    is_local = on_loopback or bool(host.missing(host.FOR_LAB))
+    interrupt = Interrupt()
+    try:
+        with _run_directory(keep, parent) as folder:
+            code = _run(
+                folder, interrupt, stay=stay, plant=plant, local=is_local, enclosed=enclosed
+            )
+    finally:
+        interrupt.release()
+    if not interrupt.requested:
+        _report_left_out(on_loopback=on_loopback, enclosed=enclosed)
+    sys.exit(code)
+
+
+def _enclosure(*, on_loopback: bool, stay: bool) -> Sequence[str]:
+    """Return the command prefix behind which more of the demo can run, if there is one."""
+    if not on_loopback and not host.missing(host.FOR_LAB):
+        return ()
+    if not on_loopback and host.in_user_namespace() >= host.FOR_LAB:
+        return host.USER_NAMESPACE
+    if stay:  # on loopback, only the partition needs a private network
+        return ()
+    if host.has(Feature.NFTABLES):
+        return ("unshare", "--net")
+    return host.USER_NAMESPACE if Feature.NFTABLES in host.in_user_namespace() else ()
+
+
+def _report_left_out(*, on_loopback: bool, enclosed: bool) -> None:
+    needs = {"real-time scheduling": {Feature.REAL_TIME}}
+    if on_loopback or host.missing(host.FOR_LAB):
+        needs["the VIP"] = set() if on_loopback else {*host.FOR_LAB}
+        needs["the network partition"] = set() if enclosed else {Feature.NFTABLES}
+    else:
+        needs["the IPv6 VIP"] = {Feature.IPV6}
+    if parts := [part for part, features in needs.items() if host.missing(features)]:
+        remedy = host.remedy(host.missing(set().union(*needs.values())))
+        click.echo(f"Left out: {', '.join(parts)}. To include everything, {remedy}.")
 
 
 @contextmanager
-def _run_directory(keep: str | None, parent: str | None) -> Iterator[Path]:
+def _run_directory(keep: str | None, parent: str) -> Iterator[Path]:
     """Create a temporary directory for one run; on exit copy results to `keep` and remove it."""
     folder = Path(tempfile.mkdtemp(prefix="quorumdog-demo-", dir=parent))
     folder.chmod(0o755)  # the node process may run as another user
@@ -176,8 +203,7 @@ def _context(
 ) -> AbstractContextManager[scenario.DemoContext]:
     scheduling = best_scheduling()
     if local:
-        why = "not as root: " if os.geteuid() != 0 else ""
-        click.echo(f"{why}three nodes on 127.0.0.1 to .3, hooks only ({scheduling})")
+        click.echo(f"three nodes on 127.0.0.1 to .3, hooks only (scheduling: {scheduling})")
         return scenario.loopback_scene(
             folder, NAMES, scheduling, interrupt, _progress, enclosed=enclosed
         )
@@ -194,7 +220,8 @@ def _progress(text: str) -> None:
 def _stay(context: scenario.DemoContext) -> None:
     click.echo("\nThe nodes run until Ctrl-C. In another terminal:\n")
     for name in context.cluster.names:
-        click.echo(f"  {_quorumdog()} status --watch --config {context.cluster.config(name)}")
+        config = str(context.cluster.config(name))
+        click.echo(f"  {shlex.join([_quorumdog(), 'status', '--watch', '--config', config])}")
     sys.stdout.flush()
     while True:
         context.cluster.interrupt.pause(STAY_POLL_S)

@@ -164,7 +164,10 @@ def listen(receive_buffer: int = RECEIVE_BUFFER) -> socket.socket:
     It covers each namespace that has been given an ID (`ip netns set`) in the current one.
     """
     kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
-    kernel.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, receive_buffer)
+    try:
+        kernel.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, receive_buffer)
+    except PermissionError:  # in a user namespace; an overflow of the smaller buffer is reported
+        kernel.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
     kernel.setsockopt(_SOL_NETLINK, _LISTEN_ALL_NSID, 1)
     kernel.bind((0, GROUPS))
     kernel.setblocking(False)

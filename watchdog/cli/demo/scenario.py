@@ -8,29 +8,34 @@ Each fault is recorded in the journal, the file of observations from which the r
 The cluster must be healthy again before the next fault, so each outage has a single cause. Every
 wait has a timeout; if it expires, the demo stops and reports a problem.
 
-As root, each node has its own network namespace, there is a real VIP, and a client probes it.
+In `namespace_scene`, each node has its own network namespace, there is a real VIP, and a client
+probes it.
 
-Without root, the nodes use 127.0.0.1, 127.0.0.2 and so on, and there is no real VIP. A node counts
-as the VIP holder between the runs of its `escalation` and `de_escalation` hooks. The network
-partition needs a private namespace, and is skipped if the kernel allows no unprivileged ones.
+In `loopback_scene`, the nodes use 127.0.0.1, 127.0.0.2 and so on, and there is no real VIP. A node
+counts as the VIP holder between the runs of its `escalation` and `de_escalation` hooks. The network
+partition needs a private network namespace.
 """
 
 import json
 import os
+import random
 import secrets
-import shutil
+import shlex
 import signal
+import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
 from ipc.client import RefusedError, UnreachableError, call
+from watchdog.cli.demo import host
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6, Interrupt, Lab, LabError, run
 from watchdog.cli.demo.observer import Journal, ObserverSpec, now_ns
 from watchdog.status.health import exit_code
@@ -191,7 +196,8 @@ class DemoCluster:
         key.write_bytes(secrets.token_bytes(32))
         for name in self.names:
             home = self.folder / name
-            home.mkdir(mode=0o755)
+            home.mkdir()
+            home.chmod(0o755)  # whatever the umask: the node process may run as another user
             self.config(name).write_text(self.layout.text(key, home), encoding="utf-8")
 
     def config(self, name: str) -> Path:
@@ -428,7 +434,7 @@ def _wait_until_healthy(scene: DemoContext) -> None:
     scene.cluster.interrupt.pause(CALM_S)
 
 
-# --- the cluster with root privileges
+# --- the cluster in network namespaces
 
 ASK_MS: Final = 5
 END_S: Final = 5.0
@@ -458,6 +464,11 @@ class ObserverProcess:
             self._process.kill()
             self._process.wait()
         self._process.stdout.close()
+
+
+def lab_vips() -> tuple[str, ...]:
+    """Return a VIP with its prefix length for each IP version that this machine has."""
+    return (f"{VIP}/24", f"{VIP6}/64") if host.has(host.Feature.IPV6) else (f"{VIP}/24",)
 
 
 @contextmanager
@@ -497,12 +508,12 @@ def namespace_scene(
     prefix: str,
 ) -> Iterator[DemoContext]:
     journal = Journal(folder / "observations.jsonl")
-    addresses = (VIP, VIP6)
-    lab = Lab(prefix, names)
+    lab = Lab(prefix, names, has_ipv6=host.has(host.Feature.IPV6))
+    addresses = tuple(vip.partition("/")[0] for vip in lab_vips())
     with built(lab):
         layout = ClusterLayout(
             {name: place.address for name, place in lab.places.items()},
-            vips=(f"{VIP}/24", f"{VIP6}/64"),
+            vips=lab_vips(),
             scheduling=scheduling,
             has_service=True,
         )
@@ -529,42 +540,16 @@ def end(cluster: DemoCluster, journal: Journal) -> None:
         journal.write("problem", text=f"{name} did not stop in time and was killed")
 
 
-# --- the cluster without root privileges
+# --- the cluster on loopback
 
-TOOLS: Final = {
-    "unshare": "util-linux",
-    "mount": "mount",
-    "chroot": "coreutils",
-    "ip": "iproute2",
-    "nft": "nftables",
-}
-_OWN_ROOT: Final = """
-set -eu
-mount -t tmpfs -o mode=755 none /sys
-for entry in /* /.[!.]*; do
-    if [ "$entry" = /sys ]; then
-        continue
-    elif [ -L "$entry" ]; then
-        cp -P "$entry" /sys/
-    elif [ -d "$entry" ]; then
-        mkdir "/sys$entry"
-        mount --rbind "$entry" "/sys$entry"
-    fi
-done
-exec chroot /sys sh -c 'cd "$0" 2>/dev/null || true; exec "$@"' "$PWD" "$@"
-"""
-"""Shell script that runs its arguments in a chroot whose root directory belongs to the user.
-
-In a user namespace, /, /tmp and /home belong to an unmapped user, and the guardian refuses hooks
-below a directory that another user could modify. The new root is a tmpfs mounted over /sys, which
-the demo does not need.
-"""
-_HOOK: Final = """#!{python} -IS
-import json, os, time
+PORTS: Final = range(10_000, 20_000)
+"""Below the ephemeral ports, which an outgoing connection could take before a node listens."""
+_STAMP: Final = """
+import json, os, sys, time
 seen = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
-line = {{"t": seen, "kind": "stamp", "node": os.environ["QUORUMDOG_NODE"],
-        "event": os.environ["QUORUMDOG_EVENT"], "epoch": os.environ["QUORUMDOG_EPOCH"]}}
-with open({journal!r}, "ab", buffering=0) as file:
+line = {"t": seen, "kind": "stamp", "node": os.environ["QUORUMDOG_NODE"],
+        "event": os.environ["QUORUMDOG_EVENT"], "epoch": os.environ["QUORUMDOG_EPOCH"]}
+with open(sys.argv[1], "ab", buffering=0) as file:
     file.write((json.dumps(line) + "\\n").encode())
 """
 _TABLE: Final = """
@@ -579,27 +564,6 @@ table inet quorumdog {
 """
 
 
-def enclosure() -> tuple[list[str], str]:
-    """Find out how to run a command in a private network namespace, even without root.
-
-    Return the words to put before the command, and "". If it is impossible, return [] and the
-    reason.
-    """
-    missing = [package for tool, package in TOOLS.items() if shutil.which(tool) is None]
-    if missing:
-        return [], f"it needs more packages (sudo apt install {' '.join(missing)})"
-    command = ["unshare", "--net"]
-    if os.geteuid() != 0:
-        command = ["unshare", "--user", "--map-current-user", "--keep-caps", "--net", "--mount"]
-        command += ["sh", "-c", _OWN_ROOT, "sh"]
-    try:
-        run([*command, "nft", "add", "table", "inet", "trial"])
-        run([*command, "ip", "link", "set", "lo", "up"])
-    except LabError:
-        return [], "this system does not allow unprivileged network namespaces; run it as root"
-    return command, ""
-
-
 @contextmanager
 def loopback_scene(
     folder: Path,
@@ -612,6 +576,7 @@ def loopback_scene(
 ) -> Iterator[DemoContext]:
     journal = Journal(folder / "observations.jsonl")
     hook = _write_hook(folder, journal.path)
+    command = json.dumps([str(hook)])
     if enclosed:
         run(["ip", "link", "set", "lo", "up"])
         run(["nft", "-f", "-"], _TABLE)
@@ -619,7 +584,8 @@ def loopback_scene(
     layout = ClusterLayout(
         addresses,
         scheduling=scheduling,
-        tables=f'[hooks]\nescalation = "{hook}"\nde_escalation = "{hook}"',
+        port=_free_port(addresses.values()),
+        tables=f"[hooks]\nescalation = {command}\nde_escalation = {command}",
         has_service=True,
     )
     cluster = DemoCluster(folder, layout, None, interrupt)
@@ -634,9 +600,6 @@ def loopback_scene(
         subprocess.run([hook], env=env, check=True, timeout=10, start_new_session=True)
 
     journal.write("start", mode="loopback", vips=[], nodes=list(names))
-    if not enclosed:
-        _, why = enclosure()
-        journal.write("left_out", text=f"the partition was skipped: {why or 'not requested'}")
     cut = (lambda name: change("add", name)) if enclosed else None
     try:
         heal = partial(change, "delete")
@@ -646,8 +609,21 @@ def loopback_scene(
         services.end()
 
 
+def _free_port(addresses: Collection[str]) -> int:
+    """Return a port that is free on all `addresses`. Another demo may be starting, too."""
+    for port in random.SystemRandom().sample(PORTS, TRIES):
+        with suppress(OSError):
+            for address, kind in product(addresses, (socket.SOCK_STREAM, socket.SOCK_DGRAM)):
+                with socket.socket(type=kind) as trial:
+                    trial.bind((address, port))
+            return port
+    raise LabError(f"cannot listen on {', '.join(addresses)}; is the loopback interface up?")
+
+
 def _write_hook(folder: Path, journal: Path) -> Path:
+    """Write the hook as a shell script, because a `#!` line cannot have a path with a space."""
     hook = folder / "stamp"
-    hook.write_text(_HOOK.format(python=sys.executable, journal=str(journal)), encoding="utf-8")
+    command = shlex.join([sys.executable, "-IS", "-c", _STAMP, str(journal)])
+    hook.write_text(f"#!/bin/sh\nexec {command}\n", encoding="utf-8")
     hook.chmod(0o755)
     return hook

@@ -17,6 +17,7 @@ def main() -> None:
     # Renamed into place, so that the health check never reads an empty pidfile.
     fresh = Path(f"{pidfile}.new")
     fresh.write_text(f"{os.getpid()}\n", encoding="ascii")
+    fresh.chmod(0o644)  # the health check may run as another user
     fresh.replace(pidfile)
     while True:
         for service in select.select(services, [], [])[0]:

@@ -1,6 +1,6 @@
 """Computes the demo's results from its observations: which node held the VIP when, and outages.
 
-A holder is a node whose kernel has a VIP (observation kind `address`). Without root, it is a node
+A holder is a node whose kernel has a VIP (observation kind `address`). On loopback, it is a node
 whose escalation hook has run and whose de-escalation hook has not (kind `stamp`). An outage is the
 longest gap between two replies to the client or, without a client, the longest time without a
 holder. What the nodes report about themselves is never used. No I/O.
@@ -153,7 +153,6 @@ def render(observations: Sequence[Observation]) -> str:
     if any(one["kind"] == "asked" for one in observations):
         asked = sum(1 for one in observations if one["kind"] == "asked")
         lines.append(f"the client sent {asked} requests; {unanswered(observations)} unanswered")
-    lines += [str(one["text"]) for one in observations if one["kind"] == "left_out"]
     return "\n".join(lines)
 
 
