@@ -6,26 +6,30 @@ PYTHON ?= $(firstword $(foreach p,python3 python3.14 python3.13 python3.12 pytho
 VENV := .venv
 PY := $(VENV)/bin/python
 STAMP := $(VENV)/.complete
-ROOT := $(filter 0,$(shell id -u))
 HOURS ?= 100
 JOBS ?= 2
 WORKERS ?= 3
 INPUTS ?= 200000
 ARGS ?=
 MARKER ?=
+# Parts of `check` and `test` to omit, such as "mypy simulation".
+OMIT ?=
+# The tests that this machine does not permit (tests/needs.py).
+LEFT_OUT := $(VENV)/left-out
 # Otherwise every run of pytest compiles all tests again.
 unexport PYTHONDONTWRITEBYTECODE
 SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packaging/*/* .ci/* \
 	tests/*/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
 
-.PHONY: help setup demo test long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
+.PHONY: help setup demo test newcomers long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
 	bench delays cover install uninstall deb rpm packages soak
 .DEFAULT_GOAL := help
 # Targets run one at a time, even with -j. Only the parts of `check` and `test` run in parallel.
 ifeq ($(filter part-%,$(MAKECMDGOALS)),)
 .NOTPARALLEL:
 endif
-IN_PARALLEL := --no-print-directory --jobs --output-sync=target
+parts = $(if $(filter-out $(OMIT),$1),$(MAKE) --no-print-directory --jobs --output-sync=target \
+	$(addprefix part-,$(filter-out $(OMIT),$1)))
 
 help: ## list these commands
 	@sed -n 's/^\([a-z]*\):.*## /\1|/p' $(MAKEFILE_LIST) | awk -F'|' '{printf "make %-10s %s\n", $$1, $$2}'
@@ -52,16 +56,23 @@ setup: $(STAMP) ## virtual environment, editable install, git hook that runs `ma
 		chmod +x $$hook; }
 
 demo: $(STAMP) ## three real nodes, faults, measured outages (ARGS=--stay keeps them running)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network)
+	@sh packaging/prerequisites.sh --optional $(PYTHON) network
 	@$(VENV)/bin/quorumdog demo $(ARGS)
 
 # The parts that only compute run together. Each part with real timeouts has the machine for itself.
 test: $(STAMP) ## `check`, integration tests, scenarios, a simulation, a real cluster for each guarantee
-	@sh packaging/prerequisites.sh $(PYTHON) check $(if $(ROOT),network)
-	@$(MAKE) $(IN_PARALLEL) part-ruff
-	@$(MAKE) $(IN_PARALLEL) $(CHECK_PARTS) part-scenarios part-simulation
+	@sh packaging/prerequisites.sh --optional $(PYTHON) check network
+	@rm -f $(LEFT_OUT)
+	+@$(call parts,ruff)
+	+@$(call parts,$(CHECK_PARTS) scenarios simulation)
 	@$(MAKE) --no-print-directory part-integration
 	@$(MAKE) --no-print-directory part-promises
+	@$(PY) -m tests.needs report $(LEFT_OUT)
+
+newcomers: $(STAMP) ## `demo` and `test` in new clones, as an ordinary user and as in a container (as root)
+	@sh packaging/prerequisites.sh $(PYTHON) check network
+	$(PY) -m tests.newcomer user OMIT="$(OMIT)"
+	$(PY) -m tests.newcomer container OMIT="$(OMIT)"
 
 all: test long ## `test`, then `long`
 
@@ -84,17 +95,21 @@ FAST := tests/conventions tests/unit tests/wire tests/compatibility tests/scenar
 HUNG := -o faulthandler_exit_on_timeout=true
 
 check: $(STAMP) ## formatter, linters, types; unit, wire, compatibility and convention tests
-	@sh packaging/prerequisites.sh $(PYTHON) check $(if $(ROOT),network)
-	@$(MAKE) $(IN_PARALLEL) part-ruff
-	@$(MAKE) $(IN_PARALLEL) $(CHECK_PARTS)
+	@sh packaging/prerequisites.sh --optional $(PYTHON) check network
+	@rm -f $(LEFT_OUT)
+	+@$(call parts,ruff)
+	+@$(call parts,$(CHECK_PARTS))
+	@$(PY) -m tests.needs report $(LEFT_OUT)
 
 # The parts split the tests by directory, because each xdist worker would collect all of them.
-CHECK_PARTS := part-mypy part-shellcheck part-conventions part-unit-1 part-unit-2
+CHECK_PARTS := mypy shellcheck conventions unit-1 unit-2
 UNIT_1 := $(addprefix tests/unit/watchdog/,core resources)
 # The seed of the test order is in the command line, so a failed part can be repeated.
 # Nothing uses the global generator of `random`, so it is not reseeded for each test.
 PYTEST = $(PY) -m pytest -q -p no:logging --randomly-seed=$(strip $(shell od -An -N2 -tu2 /dev/urandom)) \
-	--randomly-dont-reset-seed -m "not slow" $(HUNG) $(ARGS)
+	--randomly-dont-reset-seed -m "not slow" --left-out=$(LEFT_OUT) $(HUNG) $(ARGS)
+# Runs a command, and then in a user namespace those of its tests that can run only there.
+WHERE_PERMITTED := $(PY) -m tests.needs run $(LEFT_OUT)
 
 part-ruff::
 	$(VENV)/bin/ruff format --check .
@@ -104,7 +119,7 @@ part-mypy::
 	$(VENV)/bin/mypy
 
 part-shellcheck::
-	shellcheck -x $(SHELL_FILES)
+	@! command -v shellcheck >/dev/null || shellcheck -x $(SHELL_FILES)
 
 # One process, because the conventions and the compatibility tests share the parsed source tree.
 part-conventions::
@@ -117,7 +132,7 @@ part-unit-2::
 	$(PYTEST) tests/unit $(addprefix --ignore=,$(UNIT_1))
 
 part-integration::
-	$(PYTEST) -n $(WORKERS) --dist worksteal tests/integration
+	$(WHERE_PERMITTED) $(PYTEST) -n $(WORKERS) --dist worksteal tests/integration
 
 part-scenarios::
 	$(PYTEST) tests/scenarios
@@ -127,11 +142,7 @@ part-simulation::
 	nice -n 19 $(PY) -m tests.simulation --hours 1 --jobs $(JOBS)
 
 part-promises::
-ifneq ($(ROOT),)
-	$(PY) -m tests.system --lanes $(JOBS) -m promise
-else
-	@echo "skipped because they need root: the real clusters that test each guarantee in the README"
-endif
+	$(WHERE_PERMITTED) $(PY) -m tests.system --lanes $(JOBS) -m promise --left-out=$(LEFT_OUT)
 
 slow: $(STAMP) ## the tests that take more than a second of CPU time, or need real agents
 	@sh packaging/prerequisites.sh $(PYTHON) agents
@@ -154,15 +165,15 @@ golden: $(STAMP) ## rewrite the scenarios' output: review the diff, explain it i
 	GOLDEN=rewrite $(PY) -m pytest -q -p no:randomly tests/scenarios
 
 system: $(VENV)/.providers ## real processes in network namespaces (as root; MARKER=postgresql selects some)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system bgp)
+	@sh packaging/prerequisites.sh $(PYTHON) network system bgp
 	$(PY) -m tests.system -m "$(MARKER)" $(ARGS)
 
 boot: $(VENV)/.providers ## the unit under a real systemd, in namespaces (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system agents services deb packages)
+	@sh packaging/prerequisites.sh $(PYTHON) network system agents services deb packages
 	$(PY) -m pytest -q -p no:randomly tests/boot $(ARGS)
 
 packages: $(STAMP) ## both packages and the Ansible role on clean Debian systems; emulated arm64 (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system deb rpm packages kernels)
+	@sh packaging/prerequisites.sh $(PYTHON) network system deb rpm packages kernels
 	$(PY) -m pytest -q -p no:randomly tests/packages $(ARGS)
 
 VERSIONS ?= 13 15 17 18
@@ -170,7 +181,7 @@ VERSIONS ?= 13 15 17 18
 CACHE := /var/cache/quorumdog-tests
 
 databases: $(STAMP) ## the PostgreSQL tests on VERSIONS="13 15 17 18" (as root; needs micromamba)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system)
+	@sh packaging/prerequisites.sh $(PYTHON) network system
 	@set -e; for version in $(VERSIONS); do \
 		echo "PostgreSQL $$version"; export POSTGRESQL=$(CACHE)/postgresql-$$version; \
 		sh tests/system/install_postgresql.sh $$POSTGRESQL $$version; \
@@ -185,16 +196,15 @@ kernels: $(STAMP) ## one node on the kernels of Debian 12 and 13, in virtual mac
 	$(PY) -m tests.kernels $(ARGS)
 
 nemesis: $(STAMP) ## inject every fault into clusters of real daemons (as root; ARGS="--faults 100")
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system \
-		$(if $(findstring --service,$(ARGS)),services))
+	@sh packaging/prerequisites.sh $(PYTHON) network system $(if $(findstring --service,$(ARGS)),services)
 	$(PY) -m tests.nemesis $(ARGS)
 
 soak: $(STAMP) ## every timing profile under tenfold CPU overload (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system)
+	@sh packaging/prerequisites.sh $(PYTHON) network system
 	$(PY) -m tests.soak $(ARGS)
 
 bench: $(STAMP) ## measure outages, idle cost and scaling; compare with goals and other products (as root)
-	@$(if $(ROOT),sh packaging/prerequisites.sh $(PYTHON) network system peers bgp)
+	@sh packaging/prerequisites.sh $(PYTHON) network system peers bgp
 	$(PY) -m bench $(ARGS)
 	@$(if $(ARGS),,! command -v micromamba >/dev/null || $(MAKE) delays)
 
@@ -227,11 +237,15 @@ TRACED_TESTS := \
 	tests/system/operations/test_reload.py
 
 cover: $(STAMP) ## branch coverage of core, wire and, as root, the rest
-	@sh packaging/prerequisites.sh $(PYTHON) check agents $(if $(ROOT),network system)
+	@sh packaging/prerequisites.sh $(PYTHON) check agents
 	$(VENV)/bin/coverage run -m pytest -q -m "not slow" tests/unit tests/wire tests/compatibility tests/scenarios $(ARGS)
 	$(VENV)/bin/coverage run --append -m pytest -q tests/integration $(ARGS)
 	$(VENV)/bin/coverage report --include='watchdog/core/*,watchdog/wire/*' --fail-under=100
-ifneq ($(ROOT),)
+	@if $(PY) -m tests.needs privileged; then $(MAKE) --no-print-directory part-traced; else \
+		echo "Left out: the overall coverage. To include it, run this as an unrestricted root."; fi
+
+part-traced::
+	@sh packaging/prerequisites.sh $(PYTHON) network system
 	@rm -rf $(TRACED)
 	@$(MAKE) --no-print-directory VENV=$(TRACED) $(TRACED)/.complete
 	@mkdir -m 1777 $(TRACED)/arcs
@@ -239,6 +253,3 @@ ifneq ($(ROOT),)
 	$(TRACED)/bin/python -m pytest -q $(TRACED_TESTS) $(ARGS)
 	$(PY) -m tests.tracing $(TRACED)/arcs
 	$(VENV)/bin/coverage report --precision=1 --fail-under=90
-else
-	@echo "skipped because it needs root: the overall coverage, which includes system tests"
-endif

@@ -6,7 +6,6 @@ Needs root. If one benchmark fails, the others still run.
 import argparse
 import asyncio
 import json
-import os
 import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -37,6 +36,7 @@ from bench.ha import measure as ha
 from bench.peers import measure as peers
 from bench.peers import table as peers_table
 from bench.peers.faults import FAULTS
+from watchdog.cli.demo import host
 from watchdog.cli.demo.lab import InterruptedDemoError, LabError, TooLateError
 from watchdog.config.timing import PROFILES
 
@@ -178,8 +178,8 @@ def _outages(profile: str, faults: Mapping[str, int], release: str) -> Part:
 def main() -> int:
     """Return 1 if two quorumdog nodes ever held the VIP, 2 if a benchmark failed, 130 on Ctrl-C."""
     chosen = options()
-    if os.geteuid() != 0:
-        print("make bench needs root: it makes network namespaces", file=sys.stderr)
+    if lacking := host.missing(host.FOR_LAB):
+        print(f"cannot create a network of namespaces; {host.remedy(lacking)}", file=sys.stderr)
         return 2
     try:
         codes = [_measure(chosen, name, part) for name, part in parts(chosen).items()]

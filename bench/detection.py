@@ -8,7 +8,6 @@ import argparse
 import asyncio
 import contextlib
 import json
-import os
 import resource
 import statistics
 import sys
@@ -31,6 +30,7 @@ from harness.process_lab import (
 )
 from lifecheck.processes.accelerators import NAMES
 from lifecheck.processes.matching import Matcher, ProcessRule
+from watchdog.cli.demo import host
 from watchdog.system import procfs
 from watchdog.timing import clock
 
@@ -270,8 +270,8 @@ def rest(results: dict[str, Any]) -> str:
 def main() -> int:
     """Return exit code 2 if nothing can be measured."""
     chosen = options()
-    if os.geteuid() != 0:
-        print("bench.detection needs root: the accelerators do", file=sys.stderr)
+    if lacking := host.missing({host.Feature.PROCESS_CONNECTOR, host.Feature.EXIT_TRACEPOINT}):
+        print(f"cannot use the accelerators; {host.remedy(lacking)}", file=sys.stderr)
         return 2
     before = machine.facts()
     print(head(), flush=True)

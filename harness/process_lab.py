@@ -31,7 +31,11 @@ SLEEP_S: Final = "300"
 PATIENCE_S: Final = 20.0
 _NUMBERS: Final = itertools.count()
 
-ACCELERATED: Final = pytest.mark.parametrize("names", [(), NAMES], ids=["plain", "accelerated"])
+ACCELERATED: Final = pytest.mark.parametrize(
+    "names",
+    [(), pytest.param(NAMES, marks=pytest.mark.needs(PROCESS_CONNECTOR, EXIT_TRACEPOINT))],
+    ids=["plain", "accelerated"],
+)
 
 NURSERY: Final = """
 import os, signal, sys
@@ -150,8 +154,6 @@ def accelerators(names: Sequence[str]) -> Accelerators:
     """Accelerators in the form in which the guardian passes them."""
     if not names:
         return Accelerators()
-    if os.geteuid() != 0:
-        pytest.skip("accelerators need root")
     connector = open_process_connector() if PROCESS_CONNECTOR in names else None
     perf = open_exit_tracepoint() if EXIT_TRACEPOINT in names else ()
     return Accelerators(names, connector, perf)

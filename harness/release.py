@@ -6,6 +6,7 @@ upgrade: running processes keep the old code, and new ones load the new.
 """
 
 import compileall
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -37,14 +38,28 @@ RELEASES: Final = {
     "0.4.0": Release(V0_4_0),
 }
 """The releases that manage PostgreSQL and services, which 0.1.0 does not."""
+GIT: Final = ("git", "-c", f"safe.directory={REPOSITORY}", "-C", str(REPOSITORY))
+
+
+def has_history() -> bool:
+    """Return whether `export` can work, which it cannot in an unpacked archive of the source."""
+    if not (REPOSITORY / ".git").exists() or not shutil.which("git"):
+        return False
+    return (
+        _is_shallow()
+        or subprocess.call([*GIT, "cat-file", "-e", V0_1_0], stderr=subprocess.DEVNULL) == 0
+    )
+
+
+def _is_shallow() -> bool:
+    return subprocess.check_output([*GIT, "rev-parse", "--is-shallow-repository"]) == b"true\n"
 
 
 def export(commit: str, directory: Path) -> None:
     """Unpack the product as it was at a commit. A shallow clone fetches its history first."""
-    git = ["git", "-c", f"safe.directory={REPOSITORY}", "-C", str(REPOSITORY)]
-    if subprocess.check_output([*git, "rev-parse", "--is-shallow-repository"]).strip() == b"true":
-        subprocess.run([*git, "fetch", "--quiet", "--unshallow"], check=True)
-    archive = subprocess.check_output([*git, "-c", "tar.umask=022", "archive", commit, *PACKAGES])
+    if _is_shallow():
+        subprocess.run([*GIT, "fetch", "--quiet", "--unshallow"], check=True)
+    archive = subprocess.check_output([*GIT, "-c", "tar.umask=022", "archive", commit, *PACKAGES])
     directory.mkdir(exist_ok=True)
     subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
 

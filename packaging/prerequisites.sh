@@ -1,9 +1,16 @@
 #!/bin/sh
-# Usage: prerequisites.sh PYTHON GROUP...   (the groups are listed in the `case` below)
-# Checks the system packages of each group. As root on a Debian-like system it installs missing
-# ones and prints their names. Otherwise it prints the command to run, and fails.
+# Usage: prerequisites.sh [--optional] PYTHON GROUP...   (the groups are listed in the `case` below)
+# Checks the system packages of each group. If it may install packages with apt, it installs missing
+# ones and prints their names. Otherwise it prints the command to run, and fails. With --optional,
+# it succeeds without them: the caller then reports what it has to leave out.
 set -eu
 
+PATH=$PATH:/usr/sbin:/sbin
+is_optional=
+if [ "$1" = --optional ]; then
+    is_optional=yes
+    shift
+fi
 python=$1
 shift
 missing=
@@ -155,18 +162,20 @@ for group in "$@"; do
     esac
 done
 
+give_up() { # give_up LINE...
+    [ -z "$is_optional" ] || exit 0
+    printf '%s\n' "$@" >&2
+    exit 1
+}
+
 if [ -n "$missing" ]; then
     # shellcheck disable=SC2086 # a list of words
     set -- $missing
-    if [ "$(id -u)" -ne 0 ]; then
-        echo "Missing system packages. Run this, then try again:" >&2
-        echo "    sudo apt install $*" >&2
-        exit 1
-    fi
-    if ! command -v apt-get >/dev/null 2>&1; then
-        echo "Missing on this system (names are Debian's): $*. Install them, then try again." >&2
-        exit 1
-    fi
+    command -v apt-get >/dev/null 2>&1 ||
+        give_up "Missing on this system (names are Debian's): $*. Install them, then try again."
+    [ -w /var/lib/dpkg ] ||
+        give_up "Missing system packages. Run this, then try again:" "    sudo apt install $*"
+    umask 022
     echo "Installing system packages: $*"
     export DEBIAN_FRONTEND=noninteractive
     policy=/usr/sbin/policy-rc.d
@@ -176,8 +185,8 @@ if [ -n "$missing" ]; then
         chmod 755 "$policy"
         trap 'rm -f "$policy"' EXIT
     fi
-    apt-get update -qq
-    apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+    { apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@" >/dev/null; } ||
+        give_up "apt could not install these packages: $*. Install them, then try again."
     case " $* " in *" pacemaker "*) set -- "$@" logd ;; esac # pacemaker installs logd
     case " $* " in *" bind9 "*) set -- "$@" named ;; esac
     case " $* " in *" etcd-server "*) set -- "$@" etcd ;; esac

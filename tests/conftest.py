@@ -1,43 +1,38 @@
-"""What every test run shares: hypothesis profiles, and the rule that root never skips.
-
-A skipped test is a test that nobody runs. As root every tool can be had, so a skip there is
-turned into a failure; without root a system test may skip, and says why.
-"""
+"""What every test run shares: hypothesis profiles, the selection by needs, and a final check."""
 
 import gc
-import os
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import settings
 
 from harness import leftovers
+from tests.needs import NeedsSelector
+from watchdog.cli.demo import host
 
 settings.register_profile("conventions", deadline=None, derandomize=True, max_examples=100)
 settings.load_profile("conventions")
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(
-    item: pytest.Item, call: pytest.CallInfo[None]
-) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Turn a skip into a failure when the run is root's."""
-    report = yield
-    if report.skipped and os.geteuid() == 0 and not hasattr(report, "wasxfail"):
-        report.outcome = "failed"
-        report.longrepr = f"{item.nodeid}: skipped although the run is root's: {report.longrepr}"
-    return report
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--left-out", type=Path, help="file that collects the tests that cannot run")
+    parser.addoption("--again", action="store_true", help="run only the tests in that file")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    host.extend_path()
+    config.pluginmanager.register(NeedsSelector(config))
 
 
 @pytest.fixture(scope="session", autouse=True)
 def _no_leftovers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Fail the run if it leaves namespaces, or cgroups of its fixtures or daemons."""
     yield
-    if os.geteuid() == 0:
-        tags = leftovers.tags_below(tmp_path_factory.getbasetemp())
-        left = [*leftovers.own_namespaces(), *leftovers.own_cgroups(), *leftovers.cgroups_of(tags)]
-        leftovers.remove_cgroups(tags)
-        assert not left, f"the tests have left {left}"
+    tags = leftovers.tags_below(tmp_path_factory.getbasetemp())
+    left = [*leftovers.own_namespaces(), *leftovers.own_cgroups(), *leftovers.cgroups_of(tags)]
+    leftovers.remove_cgroups(tags)
+    assert not left, f"the tests have left {left}"
 
 
 def pytest_collection() -> None:

@@ -8,7 +8,6 @@ import pytest
 from tests.boot.machines import CONFIGURATION, configure, connected
 from tests.system.manager import Systemd
 
-pytestmark = pytest.mark.root
 UNITS = {
     "app": "ExecStart=/bin/sleep 1234567\nExecReload=/bin/sleep 0.5\nExecStopPost=/bin/sleep 0.3",
     "user": "ExecStart=/bin/sleep infinity",

@@ -4,12 +4,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
 from tests.boot.machines import CONFIGURATION, LINK, VIP, configure, connected
 from tests.system.manager import UNIT, Systemd
 
-pytestmark = pytest.mark.root
 HEAD = "[Unit]\nDefaultDependencies=no\n"
 INSTALL = "[Install]\nWantedBy=multi-user.target\n"
 SERVER = (

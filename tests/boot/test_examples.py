@@ -12,7 +12,6 @@ from tests.packages.systems import create_default_cluster
 from tests.packages.test_rpm import output
 from tests.system.manager import INTERFACE
 
-pytestmark = pytest.mark.root
 DEVICE = "/dev/disk/by-id/wwn-CHANGE-ME"
 
 

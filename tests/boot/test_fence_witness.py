@@ -2,11 +2,8 @@
 
 from pathlib import Path
 
-import pytest
-
 from tests.boot.machines import CONFIGURATION, LINK, configure, connected
 
-pytestmark = pytest.mark.root
 FENCE = 'fence = ["/usr/bin/touch", "/run/fenced-{node}"]\n[nodes]'
 SERVICE = '[service.app]\nagent = "ocf:heartbeat:Dummy"\nshared_storage = true\n'
 

@@ -6,7 +6,6 @@ from tests.boot.examples import EXAMPLES
 from tests.boot.guide import steps
 from tests.boot.machines import connect
 
-pytestmark = pytest.mark.root
 README = EXAMPLES / "firewall-pair/README.md"
 OUTSIDE = {"a": "203.0.113.11", "b": "203.0.113.12", "d": "203.0.113.1"}
 CABLE = {"a": "192.168.99.1", "b": "192.168.99.2"}

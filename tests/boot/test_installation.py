@@ -17,7 +17,6 @@ from tests.packages.systems import INCLUDE, archive, put, unpack
 from tests.packages.test_rpm import distribution, output
 from tests.support import REPOSITORY
 
-pytestmark = pytest.mark.root
 PAGE = REPOSITORY / "docs/install.md"
 PROGRAMS = f"{INCLUDE},openssh-server,haproxy,make,python3-venv,dnf,ansible-core,podman,crun"
 QUICK_START = "Configure and start", "Try a failover"

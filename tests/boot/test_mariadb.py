@@ -8,7 +8,6 @@ import pytest
 from tests.boot.machines import ADDRESSES, CONFIGURATION, LINK, configure, connected
 from tests.system.manager import Systemd
 
-pytestmark = pytest.mark.root
 WAIT_S = 180
 SETTINGS = """
 [mariadbd]

@@ -11,7 +11,6 @@ from tests.boot.machines import ADDRESSES, CONFIGURATION, LINK, VIP, configure, 
 from tests.integration.watchdog.shell.transport.test_identity import Files, authority
 from tests.system.manager import ADDRESS, UNIT, Systemd, booted
 
-pytestmark = pytest.mark.root
 PKI = "".join(f'pki.{part} = "/etc/quorumdog/{part}"\n' for part in ("ca", "cert", "key"))
 
 

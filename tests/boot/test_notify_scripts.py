@@ -2,12 +2,9 @@
 
 import json
 
-import pytest
-
 from tests.boot.machines import CONFIGURATION, VIP, configure, connected
 from tests.system.manager import ADDRESS, UNIT, booted
 
-pytestmark = pytest.mark.root
 TABLES = """
 [notify.VI_1]
 notify_master = "/root/master.sh"

@@ -13,7 +13,6 @@ from harness.safety import expect_rows
 from tests.boot.guide import ADDRESSES, site, steps
 from tests.packages.systems import WITH_PATRONI, unpack
 
-pytestmark = pytest.mark.root
 SERVERS = "abc"
 PASSFILE = "/tmp/pgpass"  # as in Patroni's examples; a reboot deletes it
 LAYOUTS = {

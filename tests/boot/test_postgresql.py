@@ -13,7 +13,6 @@ from tests.boot.machines import ADDRESSES, CONFIGURATION, VIP, configure, connec
 from tests.system.manager import UNIT, Systemd
 from watchdog.resources.postgresql import markers
 
-pytestmark = pytest.mark.root
 # The machines are copies of this one, so they have its distribution's PostgreSQL.
 SERVERS = Path("/usr/lib/postgresql").glob("*/bin/postgres")
 VERSION = max((server.parents[1].name for server in SERVERS), key=float, default="")

@@ -17,7 +17,6 @@ from tests.boot.test_postgresql import (
 )
 from watchdog.resources.postgresql.admin.clone import NEW
 
-pytestmark = pytest.mark.root
 CLONE = "quorumdog", "postgresql", "clone", "--yes"
 SPACE = "/srv/space"
 COUNT = "select count(*) from rows"

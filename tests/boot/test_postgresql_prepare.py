@@ -2,13 +2,10 @@
 
 from pathlib import Path
 
-import pytest
-
 from tests.boot.machines import CONFIGURATION, configure, connected
 from tests.boot.test_postgresql import POSTGRESQL, SERVER, VERSION, ask, postmaster
 from tests.system.manager import UNIT
 
-pytestmark = pytest.mark.root
 SECRET = "/etc/quorumdog/secret"
 PREPARE = "quorumdog", "postgresql", "prepare", "--yes"
 

@@ -5,8 +5,6 @@ import os
 import ssl
 from contextlib import ExitStack
 
-import pytest
-
 from harness.clouds import TOKEN, aws_cloud, hetzner_cloud, serve
 from harness.hosts import create_hosts
 from harness.name_servers import name_server
@@ -15,7 +13,6 @@ from tests.system.manager import booted
 from tests.system.providers.calls import example_text
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, run
 
-pytestmark = pytest.mark.root
 COMMAND = "/opt/quorumdog/bin/quorumdog"
 TRUST = f"""
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=api -keyout /run/api.key -out /run/api.crt \\

@@ -12,7 +12,6 @@ from tests.system.manager import Systemd
 from tests.system.services.test_agents import disk
 
 __all__ = ["disk"]
-pytestmark = pytest.mark.root
 APP = """
 [Unit]
 DefaultDependencies=no

@@ -6,14 +6,11 @@ The machines cannot reboot the host: their systemd exits at the end of its shutd
 from contextlib import ExitStack
 from pathlib import Path
 
-import pytest
-
 from tests.boot.machines import CONFIGURATION, configure, connected
 from tests.boot.test_postgresql import POSTGRESQL, VERSION, install_server
 from tests.boot.test_services import main_pid
 from tests.system.manager import UNIT
 
-pytestmark = pytest.mark.root
 SLOW = """
 [Unit]
 DefaultDependencies=no

@@ -7,8 +7,6 @@ import pytest
 from tests.boot.guide import ADDRESSES, VIP, missing_lines, site, steps
 from tests.packages.systems import WITH_POSTGRESQL, create_default_cluster, unpack
 
-pytestmark = pytest.mark.root
-
 
 @pytest.fixture
 def reader(tmp_path, packages):

@@ -16,7 +16,6 @@ from tests.support import REPOSITORY
 from tests.system.manager import ADDRESS, INTERFACE, UNIT, VIP, Systemd, booted
 from watchdog.cli.setup.kernel import has_capability
 
-pytestmark = pytest.mark.root
 PACKAGING = REPOSITORY / "packaging"
 DROP_INS = sorted(path.name for path in (PACKAGING / "dropins").iterdir())
 WATCHDOG_S = 3.0

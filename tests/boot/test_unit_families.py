@@ -12,7 +12,6 @@ from tests.boot.machines import CONFIGURATION, LINK, configure, connected
 from tests.boot.test_administration import RELAXED, main_pid, shown
 from tests.boot.test_containment import HEAD, has_vip, state
 
-pytestmark = pytest.mark.root
 ONESHOT = "[Service]\nType=oneshot\nRemainAfterExit=yes\n"
 WRAPPER = f"{ONESHOT}ExecStart=/bin/true"
 DAEMON = "[Service]\nExecStart=/bin/sleep infinity"

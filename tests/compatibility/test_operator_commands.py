@@ -14,6 +14,8 @@ from watchdog.wire import codec
 from watchdog.wire.codec import FRAME_SIZE_MAX
 from watchdog.wire.record import pack_commands, pack_work, unpack_commands
 
+pytestmark = pytest.mark.needs("history")
+
 READ_HELLO = (
     "from watchdog.wire.codec import decode; print(len(getattr(decode(data, 'a'), 'work', ())))"
 )

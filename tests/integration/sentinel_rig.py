@@ -20,6 +20,7 @@ from typing import Any, Final, TypeVar
 
 from tests.integration.plans import changed, plan_for
 from watchdog.child.packets import ArmExitRelease
+from watchdog.cli.demo import host
 from watchdog.guardian import directories, sentinel
 from watchdog.guardian.network.addresses import Address, AddressSocket
 from watchdog.guardian.programs import processes
@@ -223,7 +224,7 @@ class SentinelRig:
             pipe.close()
         self._netlink.close()
         os.close(self.network)
-        if self._has_hooks:
+        if self._has_hooks and host.has(host.Feature.CGROUPS):
             group = self.hook_group
             wait_for("no hooks", lambda: "populated 0" in (group / "cgroup.events").read_text())
             group.rmdir()

@@ -28,6 +28,7 @@ from tests.nemesis.server_faults import WITH_SERVERS
 from tests.nemesis.services import command as services
 from tests.nemesis.stale_primary_faults import STALE_PRIMARY
 from tests.nemesis.testbed import PAIR, Topology
+from watchdog.cli.demo import host
 from watchdog.config.timing import PROFILES
 
 CATALOGUES: Final = (
@@ -45,8 +46,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run with these arguments. Returns the exit code, or raises SafetyViolation."""
     parser = _parser()
     options = parser.parse_args(arguments)
-    if os.geteuid() != 0:
-        parser.error("needs root: it makes network namespaces")
+    if lacking := host.missing(host.FOR_LAB):
+        parser.error(f"cannot create a network of namespaces; {host.remedy(lacking)}")
     if options.stage and not options.service:
         parser.error("--stage needs --service")
     if options.plant and not options.provider:

@@ -14,7 +14,6 @@ from tests.packages.systems import unpack
 from tests.support import REPOSITORY
 from tests.system.manager import booted
 
-pytestmark = pytest.mark.root
 RELAXED = CONFIGURATION.replace("[nodes]", 'timing = "relaxed"\n[nodes]')
 
 

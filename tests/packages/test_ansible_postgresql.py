@@ -7,7 +7,6 @@ import pytest
 from tests.packages.systems import WITH_POSTGRESQL, create_default_cluster, unpack
 from tests.packages.test_ansible import RELAXED, clean_machines
 
-pytestmark = pytest.mark.root
 POSTGRESQL = """
 [postgresql]
 data = "/var/lib/postgresql/15/main"

@@ -14,7 +14,6 @@ from tests.kernels.kernel import emulate
 from tests.packages.systems import archive, unpack
 from tests.support import REPOSITORY
 
-pytestmark = pytest.mark.root
 QEMU = (
     *("qemu-system-aarch64", "-machine", "virt", "-cpu", "cortex-a76"),
     *("-append", "console=ttyAMA0 loglevel=1 panic=1 cryptomgr.notests"),

@@ -9,7 +9,6 @@ import pytest
 from tests.packages.systems import SINGLE_NODE, put, unpack
 from tests.system.manager import ADDRESS, INTERFACE, UNIT, Systemd, booted
 
-pytestmark = pytest.mark.root
 RELEASES = ("bookworm", "trixie")
 SECOND = "10.78.0.101"
 

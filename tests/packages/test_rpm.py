@@ -12,7 +12,6 @@ from tests.packages.systems import SINGLE_NODE, put, unpack
 from tests.support import REPOSITORY
 from tests.system.manager import UNIT, booted
 
-pytestmark = pytest.mark.root
 DISTRIBUTION = """
 Name: distribution
 Version: 1

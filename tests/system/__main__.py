@@ -112,8 +112,7 @@ def main() -> int:
     own, options = parser.parse_known_args()
     if own.lanes < 1:
         parser.error("--lanes must be at least 1")
-    if os.geteuid() == 0:  # other users skip the tests
-        compile_packages(REPOSITORY)
+    compile_packages(REPOSITORY)
     with tempfile.TemporaryDirectory() as claims:
         shared = [str(FOLDER), str(NEMESIS), f"--claims={claims}"]
         return run([[*shared, f"--lane={lane}"] for lane in range(own.lanes)], options)

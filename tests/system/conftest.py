@@ -1,4 +1,4 @@
-"""System tests need root. As root none may be skipped; for other users all are, with a reason."""
+"""Options, plug-ins and shared fixtures of the system tests."""
 
 import hashlib
 import os
@@ -39,15 +39,6 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(VersionSelector())
     if claims := config.getoption("--claims", None):
         config.pluginmanager.register(FileQueue(claims, config.getoption("--lane")))
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Skip what needs root. If root skips, tests/conftest.py makes that a failure."""
-    if os.geteuid() == 0:
-        return
-    for item in items:
-        if "tests/system" in item.path.as_posix():
-            item.add_marker(pytest.mark.skip(reason="needs root: network namespaces"))
 
 
 @cache

@@ -5,8 +5,6 @@ import pytest
 from tests.compatibility import clusters, stored
 from tests.conventions.sources import none
 
-pytestmark = pytest.mark.root
-
 
 @pytest.mark.parametrize("name", clusters.CLUSTERS)
 def test_no_json_field_is_lost_or_changes_its_type(name):

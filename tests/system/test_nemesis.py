@@ -19,7 +19,6 @@ from tests.system.failover.test_split_brain import LIAR, start_with_the_bug
 from watchdog.cli.demo.lab import TooLateError
 from watchdog.cli.demo.observer import now_ns
 
-pytestmark = pytest.mark.root
 SEED = "20261121"
 
 

@@ -23,7 +23,6 @@ from tests.system.services.managed import managed, table
 from watchdog.cli.demo.lab import VIP
 
 pytestmark = [
-    pytest.mark.root,
     pytest.mark.parametrize("release", RELEASES.values(), ids=list(RELEASES)),
 ]
 TIMEOUT_S = 120.0

@@ -18,7 +18,6 @@ from tests.support import REPOSITORY
 from tests.system.operator_actions import is_back, quorumdog, restart
 from watchdog.guardian.rules.supervisors import EXIT_REFUSED
 
-pytestmark = pytest.mark.root
 PATIENCE_S = 90.0
 
 

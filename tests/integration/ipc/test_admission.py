@@ -17,6 +17,8 @@ from ipc.messages import Client, Reply, Request, ok
 from ipc.server import Limits, Server
 from tests.integration.ipc_serving import Answering, FakeCluster, RawClient, serving
 
+QUOTAS = 2 if os.geteuid() == 0 else 1
+"""A server that runs as root gives root both its own quota and that of the daemon's user."""
 NOBODY = 65534
 
 HOLD = """
@@ -65,7 +67,7 @@ def test_a_busy_connection_is_not_evicted(tmp_path: Path) -> None:
 
     async def story(server: Server) -> None:
         with ExitStack() as held:
-            busy = [held.enter_context(RawClient(path)) for _ in range(4)]
+            busy = [held.enter_context(RawClient(path)) for _ in range(QUOTAS * 2)]
             for client in busy:
                 client.send("q", b'{"verb":"form"}')
             await asyncio.sleep(0.1)
@@ -87,7 +89,7 @@ def test_registered_clients_leave_slots_for_single_requests(tmp_path: Path) -> N
 
     async def story(server: Server) -> None:
         with ExitStack() as held:
-            for _ in range(2 * 8 - 2 if os.geteuid() == 0 else 8 - 2):
+            for _ in range(QUOTAS * 8 - 2):
                 held.enter_context(await asyncio.to_thread(subscribe, path))
             with pytest.raises(RefusedError, match="too many registered clients"):
                 await asyncio.to_thread(subscribe, path)
@@ -136,7 +138,7 @@ def hold_connections(path: Path, count: int, uid: int) -> subprocess.Popen[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("uid", [0, NOBODY] if os.geteuid() == 0 else [0])
+@pytest.mark.parametrize("uid", [0, pytest.param(NOBODY, marks=pytest.mark.needs("other_users"))])
 def test_ten_thousand_connections_keep_no_other_client_out(tmp_path: Path, uid: int) -> None:
     """The registered lifecheck, a new one and `status` all work."""
     tmp_path.chmod(0o711)

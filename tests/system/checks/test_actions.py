@@ -20,7 +20,6 @@ from tests.system.observers import Scenario, scenario
 from tests.system.operator_actions import quorumdog
 from tests.system.programs import Nginx, put_redis_script, redis_fleet, redis_pid
 
-pytestmark = pytest.mark.root
 RESTARTS: Final = 2
 CHECKS: Final = f"""
 [check.redis]

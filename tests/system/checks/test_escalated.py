@@ -21,7 +21,6 @@ from tests.system.operator_actions import quorumdog
 from tests.system.programs import ask_redis, put_redis_script, redis_pid
 from watchdog.cli.demo.lab import VIP
 
-pytestmark = pytest.mark.root
 TABLES: Final = """
 [hooks]
 escalation = "{home}/up"

@@ -17,7 +17,6 @@ from tests.system.fleet import comes_back, moved_once, nothing_moves, row
 from tests.system.observers import Scenario, scenario
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, run
 
-pytestmark = pytest.mark.root
 TABLES: Final = f"""
 [check.gateway]
 ping = ["{CLIENT_ADDRESS}"]

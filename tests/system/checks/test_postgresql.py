@@ -18,7 +18,6 @@ from tests.system.fleet import check, moves, nothing_moves, served_by, started
 from tests.system.observers import Scenario, scenario
 from tests.system.programs import Postgresql
 
-pytestmark = pytest.mark.root
 CHECKS: Final = """
 [check.postgres]
 process = "{bin}/postgres -D {home}/pg"

@@ -10,12 +10,8 @@ import time
 from pathlib import Path
 from typing import Final
 
-import pytest
-
 from harness.deadlines import expect_in_time
 from tests.support import REPOSITORY
-
-pytestmark = pytest.mark.root
 
 PROGRAM: Final = """
 import asyncio, ctypes, json, os, sys, time

@@ -26,7 +26,6 @@ from harness.processes import binary
 from lifecheck.probes import Probe, ProbeOutcome
 from tests.integration.probing import look, probe
 
-pytestmark = pytest.mark.root
 Make = Callable[[], Probe]
 PATIENCE_S: Final = 30.0
 

@@ -18,7 +18,6 @@ from tests.system.observers import Scenario, scenario
 from tests.system.operator_actions import quorumdog
 from tests.system.programs import Nginx, redis_fleet, redis_locked
 
-pytestmark = pytest.mark.root
 CHECKS: Final = """
 [check.nginx]
 http = "http://127.0.0.1/health"

@@ -1,13 +1,9 @@
 """`check set --all` on real nodes."""
 
-import pytest
-
 from harness.cluster import run_cluster
 from tests.system.observers import scenario
 from tests.system.operations.test_reload import checks, reload, wait_checks
 from tests.system.operator_actions import quorumdog
-
-pytestmark = pytest.mark.root
 
 
 def test_a_check_changes_on_all_nodes_until_a_reload_or_a_reset() -> None:

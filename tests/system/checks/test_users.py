@@ -17,7 +17,6 @@ from tests.system.operator_actions import quorumdog
 from watchdog.config.checks import check_row
 from watchdog.config.partial import read_check
 
-pytestmark = pytest.mark.root
 NODE = "alpha"
 
 

@@ -23,7 +23,6 @@ from tests.system.observers import MS, HolderEvents, Scenario, scenario, timing
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.observer import inside, now_ns
 
-pytestmark = pytest.mark.root
 EXTERNAL = '[lifecheck]\nmethod = "external"\n'
 NONE = '[lifecheck]\nmethod = "none"\n'
 GONE_S = 3.0

@@ -2,13 +2,9 @@
 
 import shutil
 
-import pytest
-
 from harness.cluster import run_cluster
 from tests.system.operator_actions import configure, members_only
 from watchdog.cli.demo.lab import INTERFACE, run
-
-pytestmark = pytest.mark.root
 
 
 def test_the_original_reports_the_clone_and_rejoins_by_itself() -> None:

@@ -15,7 +15,6 @@ from harness.deadlines import expect_in_time
 from tests.system.observers import MS, SECOND, ExitReleaseListener, Scenario, scenario, timing
 from watchdog.cli.demo.observer import now_ns
 
-pytestmark = pytest.mark.root
 FREEZE_S: Final = 10.0
 
 
@@ -38,6 +37,7 @@ def _wait_logged_standby(run: Scenario) -> None:
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets")
 def test_a_killed_node_process_sends_an_exit_release_and_the_next_node_takes_over(
     three: SystemCluster,
 ) -> None:
@@ -105,6 +105,7 @@ def _cannot_hear(run: Scenario) -> Callable[[], None]:
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets", "nftables")
 @pytest.mark.parametrize("cut", [_cut_off, _cannot_be_heard, _cannot_hear])
 def test_an_isolated_coordinator_releases_by_the_hard_deadline_and_rejoins_quietly(
     three: SystemCluster, cut: Callable[[Scenario], Callable[[], None]]
@@ -123,6 +124,7 @@ def test_an_isolated_coordinator_releases_by_the_hard_deadline_and_rejoins_quiet
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets")
 def test_a_standby_that_is_cut_off_and_comes_back_changes_nothing(three: SystemCluster) -> None:
     """It cannot win an election alone, and the term of a refused request is not adopted."""
     with scenario(three) as run:
@@ -158,6 +160,7 @@ def test_a_node_with_a_pulled_cable_enters_network_trouble_and_rejoins_through_l
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets")
 def test_an_orderly_stop_hands_over_and_the_stopped_node_comes_back_as_standby(
     three: SystemCluster,
 ) -> None:

@@ -18,7 +18,6 @@ from tests.system.guardian.bench import is_alive
 from tests.system.observers import MS, SECOND, Scenario, scenario, timing
 from watchdog.cli.demo.observer import now_ns
 
-pytestmark = pytest.mark.root
 ALONE: Final = 'gate = "none"\n'
 BEYOND_HARD_NS: Final = 2 * SECOND
 """How long the address can exist after `hard`, by its own lifetime."""
@@ -58,6 +57,7 @@ def _sentinel_acted(run: Scenario) -> bool:
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets")
 def test_a_killed_guardian_leaves_no_vip_and_the_exit_release_triggers_an_election(
     cluster: SystemCluster,
 ) -> None:

@@ -1,12 +1,8 @@
 """Two of three nodes are lost permanently: recovery with one node, and the return of the others."""
 
-import pytest
-
 from harness.cluster import run_cluster
 from tests.system.observers import scenario
 from tests.system.operator_actions import quorumdog
-
-pytestmark = pytest.mark.root
 
 
 def test_one_survivor_continues_alone_and_later_all_three_vote_again() -> None:

@@ -1,11 +1,7 @@
 """`status` predicts the next failover, with the same answer on every node."""
 
-import pytest
-
 from harness.cluster import run_cluster
 from tests.system.operator_actions import quorumdog
-
-pytestmark = pytest.mark.root
 
 
 def test_latent_faults_are_reported_by_every_node_until_they_are_repaired() -> None:

@@ -4,15 +4,12 @@ import os
 import signal
 from contextlib import suppress
 
-import pytest
-
 from harness.cluster import own_pids, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.ipc_clients import unmoved
 from tests.system.observers import MS, scenario
 from watchdog.cli.demo.observer import now_ns
 
-pytestmark = pytest.mark.root
 INTERRUPTION_S = 3.0
 AFTERWARDS_S = 2.5
 """Long enough for the lease from before the interruption to expire."""

@@ -1,13 +1,10 @@
 """Real daemons whose every sync is slower than a gate ticket and a candidacy's timeout."""
 
-import pytest
-
 from harness.cluster import run_cluster
 from harness.deadlines import expect_in_time
 from harness.slow_disk import slow_disk
 from tests.system.operator_actions import quorumdog
 
-pytestmark = pytest.mark.root
 SYNC_MS = 700
 
 

@@ -18,7 +18,6 @@ from tests.system.network.test_loss import UDP, weather
 from tests.system.observers import scenario
 from watchdog.cli.demo.scenario import RunningNode
 
-pytestmark = pytest.mark.root
 LEADERS = ("alpha", "beta")
 LIAR = "gamma"
 
@@ -46,6 +45,7 @@ def _status_json(cluster: SystemCluster, name: str) -> dict[str, Any]:
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets", "nftables")
 @pytest.mark.parametrize("has_udp", [True, False], ids=["udp and tcp", "tcp alone"])
 def test_two_coordinators_that_meet_both_step_down_and_one_is_reelected(has_udp: bool) -> None:
     """The alarm is in the log and in the status of every node. No operator is needed."""

@@ -10,7 +10,6 @@ from tests.system.observers import MS, Scenario, scenario, timing
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.observer import now_ns
 
-pytestmark = pytest.mark.root
 WITNESS = "gamma"
 
 
@@ -52,6 +51,7 @@ def test_refusals_have_a_reason_and_change_nothing(witnessed: SystemCluster) -> 
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets")
 def test_a_switchover_can_be_requested_on_any_node_and_awaited(witnessed: SystemCluster) -> None:
     """With and without a target. The command ends when the new coordinator is known."""
     with scenario(witnessed) as run:

@@ -39,7 +39,6 @@ from tests.system.observers import MS, PATIENCE_S, scenario, timing
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.observer import inside
 
-pytestmark = pytest.mark.root
 MINUTE_S = 60.0
 HEARTBEATS = 9694
 """The port on which lifechecks of earlier versions sent heartbeats."""

@@ -1,6 +1,5 @@
 """Creates a bench for each test of the guardian, and removes it afterwards."""
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,8 +12,6 @@ from tests.system.guardian.bench import Bench
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
     """Two namespaces, and a guardian that is not started yet."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root: network namespaces")
     made = Bench(tmp_path)
     try:
         made.make()

@@ -23,7 +23,6 @@ from watchdog.child.packets import Deescalate, Off
 from watchdog.timing.clock import now
 from watchdog.timing.instant import Instant, elapsed_hi
 
-pytestmark = pytest.mark.root
 TIMEOUT_S = 1
 LATE_S = 0.25
 """How late this test may notice events on a busy machine."""

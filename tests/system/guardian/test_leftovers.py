@@ -2,12 +2,9 @@
 
 import fcntl
 
-import pytest
-
 from harness import leftovers
 from harness.cluster import run_cluster
 
-pytestmark = pytest.mark.root
 TABLES = """[hooks]
 escalation = "/bin/true"
 state_change = ["/bin/sh", "-c", "touch {home}/notified; sleep 600 & sleep 600"]

@@ -14,7 +14,6 @@ from watchdog.plan.model import ExternalPlan
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
-pytestmark = pytest.mark.root
 NODE = SimpleNamespace(cluster="test", name="alpha", address="127.0.0.1")
 ESCAPING = 'setsid sleep 600 & echo $! > "$QUORUMDOG_PARAM_FOLDER/pid"; wait'
 

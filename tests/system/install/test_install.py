@@ -4,7 +4,6 @@ Installing again is the upgrade, and keeps the configuration. Uninstalling keeps
 install runs in a mount namespace whose root is an overlay, so this machine does not change.
 """
 
-import os
 import shutil
 import stat
 import subprocess
@@ -19,10 +18,9 @@ from tests.conventions.test_docs import LINK
 from tests.support import REPOSITORY
 from tests.system.conftest import installing
 
-pytestmark = pytest.mark.root
 SECONDS_MAX = 240
 UNIT = "usr/lib/systemd/system/quorumdog.service"
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: an overlay as /")
+
 
 ON_AN_OVERLAY = """
 set -eu
@@ -232,7 +230,6 @@ def _on_the_overlay(overlay: Path, script: str) -> list[str]:
     return done.stdout.splitlines()
 
 
-@needs_root
 def test_a_real_install_creates_user_command_unit_and_directories(overlay: Path) -> None:
     """As an administrator does it: install, upgrade, and both ways to uninstall."""
     assert _on_the_overlay(overlay, REAL_INSTALL) == [
@@ -247,7 +244,6 @@ def test_a_real_install_creates_user_command_unit_and_directories(overlay: Path)
     ]
 
 
-@needs_root
 def test_the_debian_package_installs_upgrades_and_is_removed(overlay: Path, stage: Path) -> None:
     """Only for the Python of this machine, which takes seconds."""
     ask = ["/usr/bin/python3", "-c", "import sys; print('%d.%d' % sys.version_info[:2])"]
@@ -271,7 +267,6 @@ def test_the_debian_package_installs_upgrades_and_is_removed(overlay: Path, stag
     ]
 
 
-@needs_root
 def test_a_wheel_has_the_unit_and_says_how_to_install_it(overlay: Path) -> None:
     """pip installs no unit into the system, so `quorumdog init` must not mention one."""
     wheel = overlay / "upper/wheel"

@@ -11,7 +11,6 @@ import pytest
 
 from tests.support import REPOSITORY
 
-pytestmark = pytest.mark.root
 WAIT_S = 60
 SHELLS = {
     "bash": (

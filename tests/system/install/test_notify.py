@@ -10,15 +10,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
 from harness.cluster import VIPS, SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from ipc import client
 from tests.support import REPOSITORY
 from watchdog.cli.common.local import locate
 
-pytestmark = pytest.mark.root
 CLEAR = [sys.executable, "-I", str(REPOSITORY / "packaging" / "clear_vips.py")]
 WAIT_S = 30.0
 

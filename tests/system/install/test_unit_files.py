@@ -8,7 +8,6 @@ import pytest
 from tests.support import REPOSITORY
 from tests.system.manager import UNIT
 
-pytestmark = pytest.mark.root
 PACKAGING = REPOSITORY / "packaging"
 DROP_INS = sorted(path.name for path in (PACKAGING / "dropins").iterdir())
 

@@ -24,7 +24,6 @@ from tests.system.interfaces.health import (
 from tests.system.observers import scenario
 from tests.system.operator_actions import quorumdog
 
-pytestmark = pytest.mark.root
 CROWD: int = 1000
 LEASE_MS: int = 500
 """A lease of 900 ms that is renewed every 200 ms always has more than this left."""

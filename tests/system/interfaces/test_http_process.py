@@ -18,7 +18,6 @@ import pytest
 from harness.deadlines import expect_in_time, until
 from tests.integration.plans import plan_json
 
-pytestmark = pytest.mark.root
 MB: Final = 1000
 """In the unit of /proc."""
 RSS_MAX_KB: Final = 128 * MB

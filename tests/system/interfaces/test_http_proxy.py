@@ -19,7 +19,6 @@ from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import TooLateError
 from watchdog.cli.demo.observer import now_ns
 
-pytestmark = pytest.mark.root
 FRONT: int = 5000
 FRONT_BY_AGENT: int = 5001
 AGENT: int = 8781

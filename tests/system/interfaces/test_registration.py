@@ -19,7 +19,6 @@ from tests.system.ipc_clients import callers, events, line, unmoved, until
 from tests.system.observers import PATIENCE_S, scenario
 from tests.system.operator_actions import is_back, quorumdog, restart
 
-pytestmark = pytest.mark.root
 NONE = '[lifecheck]\nmethod = "none"\n'
 LOST, NEVER_SEEN = 8, 0
 REGISTERED_S = 0.2

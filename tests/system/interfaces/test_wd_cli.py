@@ -17,7 +17,6 @@ from tests.system.ipc_clients import PORT, callers, row, unmoved, until, wd_cli
 from tests.system.observers import PATIENCE_S, scenario
 from tests.system.operator_actions import configure, restart
 
-pytestmark = pytest.mark.root
 NONE = '[lifecheck]\nmethod = "none"\n'
 KEY = "correct horse battery"
 LOCKED = NONE + '[ipc]\nauthkey_file = "{home}/ipc.key"\n'

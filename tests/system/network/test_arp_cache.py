@@ -20,7 +20,6 @@ from watchdog.cli.demo.observer import inside
 from watchdog.guardian.network import arp
 from watchdog.guardian.network.link import BURST, Suspect, find_holders
 
-pytestmark = pytest.mark.root
 PACKED: Final = {
     VIP: socket.inet_pton(socket.AF_INET, VIP),
     VIP6: socket.inet_pton(socket.AF_INET6, VIP6),

@@ -10,7 +10,6 @@ from harness.safety import expect_safe
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.observer import now_ns
 
-pytestmark = pytest.mark.root
 GRACEFUL = {" no bgp default": " bgp graceful-restart\n no bgp default"}
 """A router that would keep a failed node's routes, if BIRD asked it to."""
 

@@ -15,7 +15,6 @@ from harness.cluster import VIPS, SystemCluster, run_cluster
 from tests.support import REPOSITORY
 from watchdog.cli.demo.lab import INTERFACE, VIP
 
-pytestmark = pytest.mark.root
 CLEAR = REPOSITORY / "packaging" / "clear_vips.py"
 WAIT_S = 20.0
 NAME = "alpha"

@@ -14,7 +14,6 @@ from harness.cluster import SystemCluster, run_cluster
 from tests.system.observers import Scenario, scenario
 from watchdog.cli.demo.lab import VIP, VIP6, LabError, run
 
-pytestmark = pytest.mark.root
 HELD_S = 0.5
 LENGTHS = {VIP: 32, VIP6: 128}
 

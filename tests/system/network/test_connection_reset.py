@@ -19,7 +19,6 @@ from watchdog.plan.model import VipPlan
 from watchdog.shell.connection_reset import BATCH, REPEAT_S
 from watchdog.system import tcp_sockets
 
-pytestmark = pytest.mark.root
 PATIENCE_S: Final = 30
 VIPS: Final = (VipPlan("four", VIP, 24, 4, INTERFACE), VipPlan("six", VIP6, 64, 6, INTERFACE))
 

@@ -9,14 +9,11 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-import pytest
-
 from harness.cluster import SystemCluster, run_cluster
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import VIP, run
 from watchdog.cli.demo.observer import inside
 
-pytestmark = pytest.mark.root
 PAGE = Path(__file__).parents[3] / "docs/reference/providers.md"
 TOKEN = "Bearer 0123456789abcdefghij"
 TABLES = """

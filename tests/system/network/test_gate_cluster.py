@@ -26,7 +26,6 @@ from watchdog.guardian.network import gate
 from watchdog.guardian.network.gate import NftSocket
 from watchdog.timing.instant import SECOND
 
-pytestmark = pytest.mark.root
 TICKS_NS: Final = 30 * MS
 """How late the kernel's clock can be: docs/internals/election.md."""
 ASK_S: Final = 0.01
@@ -159,6 +158,7 @@ def test_a_renewal_is_one_transaction(three: SystemCluster) -> None:
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets", "nftables", "ipv6")
 def test_a_frozen_node_is_silent_by_the_hard_deadline_and_before_its_successor_answers(
     three: SystemCluster,
 ) -> None:

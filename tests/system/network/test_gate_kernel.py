@@ -30,7 +30,6 @@ from watchdog.guardian.network import arp
 from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import VipPlan
 
-pytestmark = pytest.mark.root
 GRANT_MS = 500
 LATE_MS = 30
 """One tick of the kernel, and five more after which another CPU replaces a stolen one."""

@@ -22,7 +22,6 @@ from watchdog.guardian.network import gate
 from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import VipPlan
 
-pytestmark = pytest.mark.root
 FOREIGN = """
 table ip translated {
   chain pre {

@@ -5,15 +5,12 @@ import struct
 from pathlib import Path
 from typing import Final
 
-import pytest
-
 from harness.cluster import run_cluster
 from harness.deadlines import until
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import INTERFACE, run
 from watchdog.cli.demo.observer import inside
 
-pytestmark = pytest.mark.root
 GATEWAY: Final = "fe80::1"
 
 

@@ -23,8 +23,6 @@ from tests.system.observers import MS, PORT, scenario, timing
 from watchdog.cli.demo.lab import Lab, run
 from watchdog.cli.setup.kernel import best_scheduling
 
-pytestmark = pytest.mark.root
-
 PROFILES: Final = ("default", "fast", "extreme")
 LOSS_PERCENT: Final = 20
 LOSS_S: Final = 45.0

@@ -4,8 +4,6 @@ import json
 import subprocess
 import sys
 
-import pytest
-
 from harness.cluster import SystemCluster, run_cluster
 from harness.lab import SECOND_INTERFACE
 from harness.many_vips import many_vips
@@ -13,7 +11,6 @@ from tests.support import REPOSITORY
 from tests.system.operator_actions import quorumdog
 from watchdog.plan.model import VIPS_MAX
 
-pytestmark = pytest.mark.root
 FIRST = many_vips(200)
 HOOK = """[hooks]
 escalation = ["/bin/sh", "-c", "cat > {home}/event; echo $QUORUMDOG_VIPS > {home}/vips"]

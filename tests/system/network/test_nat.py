@@ -2,14 +2,11 @@
 
 from typing import Final
 
-import pytest
-
 from harness.cluster import diagnosed, open_cluster
 from harness.deadlines import until
 from harness.hosts import Hosts, create_hosts
 from watchdog.cli.demo.lab import INTERFACE, run
 
-pytestmark = pytest.mark.root
 PRIVATE: Final = "192.168.7.2"
 NAT: Final = """
 table ip nat {

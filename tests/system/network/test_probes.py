@@ -3,13 +3,10 @@
 import subprocess
 import sys
 
-import pytest
-
 from harness.cluster import SystemCluster, run_cluster
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import run
 
-pytestmark = pytest.mark.root
 WITNESS = "gamma"
 PUBLIC = """
 [vip.web]

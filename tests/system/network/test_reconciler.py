@@ -7,8 +7,6 @@ import pytest
 from harness.cluster import SystemCluster, run_cluster
 from watchdog.cli.demo.lab import INTERFACE, VIP, run
 
-pytestmark = pytest.mark.root
-
 
 @pytest.fixture
 def three() -> Iterator[SystemCluster]:
@@ -28,6 +26,7 @@ def alarms(cluster: SystemCluster, name: str) -> list[str]:
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets", "nftables")
 def test_a_removed_vip_is_added_again_and_an_extra_one_is_removed(
     three: SystemCluster,
 ) -> None:

@@ -2,13 +2,10 @@
 
 import subprocess
 
-import pytest
-
 from harness.cluster import run_cluster
 from tests.system.network.test_gate_cluster import nft
 from tests.system.operations.test_key_rotation import wait_for_alarms
 
-pytestmark = pytest.mark.root
 OWN_FILE = 'mount --bind "$0" /etc/nftables.conf && exec "$@"'
 
 

@@ -11,7 +11,6 @@ from harness.cluster import SystemCluster, run_cluster
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, run
 
-pytestmark = pytest.mark.root
 PAIR = ("alpha", "beta")
 WITNESS = "gamma"
 ALARM = "PEER_LINK_DOWN"

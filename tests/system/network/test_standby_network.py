@@ -1,11 +1,8 @@
 """A standby that clients could not find is reported, although its peers still reach it."""
 
-import pytest
-
 from harness.pair import run_pair, wait_settled
 from watchdog.cli.demo.lab import run
 
-pytestmark = pytest.mark.root
 FILTERS = """
 table arp mute {
     chain output { type filter hook output priority 0; arp operation reply drop; }

@@ -34,8 +34,6 @@ Ip = Callable[[str], None]
 @pytest.fixture
 def namespace() -> Iterator[str]:
     """A network namespace with ADDRESS on one end of a veth pair."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root for a network namespace")
     name = f"qd-uplink-{os.getpid()}"
     subprocess.run(["ip", "netns", "add", name], check=True)
     try:
@@ -44,7 +42,6 @@ def namespace() -> Iterator[str]:
         subprocess.run(["ip", "netns", "del", name], check=True)
 
 
-@pytest.mark.root
 def test_a_pulled_cable_and_a_removed_address_are_seen_and_so_is_their_return(
     namespace: str,
 ) -> None:

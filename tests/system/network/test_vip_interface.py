@@ -8,7 +8,6 @@ from harness.cluster import SystemCluster, run_cluster
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import run
 
-pytestmark = pytest.mark.root
 WITNESS = "gamma"
 MEMBERS = ("alpha", "beta")
 PUBLIC = '[vip.public]\naddress = "203.0.113.100/24"\ninterface = "public1"'
@@ -34,6 +33,7 @@ def plug(cluster: SystemCluster, name: str, how: str) -> None:
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets")
 def test_the_vip_moves_to_a_node_whose_interface_works(two_lans: SystemCluster) -> None:
     """Every reason is in the `status` of all nodes, and each exits with 1."""
     wait = two_lans.cluster.interrupt.wait

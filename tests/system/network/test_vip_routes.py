@@ -11,7 +11,6 @@ from tests.system.operations.test_reload import edit, reload
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import VIP, VIP6, run
 
-pytestmark = pytest.mark.root
 CLEAR_VIPS = Path(__file__).parents[3] / "packaging" / "clear_vips.py"
 PROBE_SOURCE = """
 import socket

@@ -1,14 +1,15 @@
 """`quorumdog demo` as a user runs it: it ends by itself, reports the truth, and leaves nothing.
 
 A planted second holder proves that the demo can fail, and SIGINT at five moments that it always
-cleans up. Normal users are simulated in a user namespace without root.
+cleans up. It also runs with the restrictions that newcomers have.
 """
 
 import json
 import os
-import re
+import shlex
 import shutil
 import signal
+import socket
 import stat
 import subprocess
 import sys
@@ -22,16 +23,21 @@ import pytest
 
 from harness.deadlines import expect_in_time
 from harness.safety import SafetyViolation
+from tests.integration.namespaces import private_network
+from tests.newcomer import NEWCOMERS, WITH_DOCKER_CAPABILITIES
 from tests.support import REPOSITORY
 from watchdog.cli.demo.observer import read_journal
+from watchdog.cli.demo.scenario import PORT
 from watchdog.cli.demo.timeline import holders, outages
 
-pytestmark = pytest.mark.root
 DEMO = [sys.executable, "-I", "-m", "watchdog", "demo"]
 PLANTED = "--plant-two-holders"
 SECONDS_MAX = 100
 AS_A_USER = ["unshare", "--user", "--map-user=1000", "--map-group=1000"]
-WITHOUT_NAMESPACES = 'ip link set lo up && echo 0 > /proc/sys/user/max_user_namespaces && exec "$@"'
+WITHOUT_NAMESPACES = """
+ip link set lo up && echo 0 > /proc/sys/user/max_user_namespaces &&
+exec setpriv --inh-caps=-all --ambient-caps=-all "$@"
+"""
 
 STRANGER = 12345
 AS_A_STRANGER = f"""
@@ -117,6 +123,7 @@ def test_the_demo_survives_its_faults_with_one_holder(folder: Path, tmp_path: Pa
     assert code == 0, printed
     seen = read_journal(tmp_path / "kept" / "observations.jsonl")
     assert holders(seen).most == 1
+    assert printed.endswith("the demo succeeded\n")
     assert "largest number of holders at any instant: 1" in printed
     found = outages(seen)
     assert len(found) == 5
@@ -135,13 +142,12 @@ def test_a_planted_second_holder_is_reported_and_fails_the_demo(folder: Path) ->
     assert "largest number of holders at any instant: 2" in printed
 
 
-def test_a_user_sees_the_partition_inside_a_private_network(folder: Path) -> None:
-    """Without root, where user namespaces are permitted."""
+def test_a_user_gets_a_real_vip_in_a_user_namespace(folder: Path) -> None:
     code, printed = play(folder, around=AS_A_USER)
     assert code == 0, printed
-    assert "not as root" in printed
+    assert "with a real VIP" in printed
     assert "network partition" in printed
-    assert "was skipped" not in printed
+    assert printed.splitlines()[-1].startswith("Left out: real-time scheduling. ")
 
 
 def _closed() -> list[str]:
@@ -151,23 +157,41 @@ def _closed() -> list[str]:
     return sorted(str(folder) for folder in ways if not folder.stat().st_mode & stat.S_IXOTH)
 
 
-def test_an_unprivileged_user_also_sees_the_partition(folder: Path, tmp_path: Path) -> None:
-    """In the user's namespace the directories of root belong to no known user."""
+def test_an_unprivileged_user_sees_the_partition_on_loopback(folder: Path, tmp_path: Path) -> None:
+    """The hooks must run, although root's directories belong to no user of the namespace."""
     os.chown(folder, STRANGER, STRANGER)
     around = ["unshare", "--mount", "sh", "-c", AS_A_STRANGER, str(tmp_path), " ".join(_closed())]
-    code, printed = play(folder, around=around)
+    code, printed = play(folder, "--loopback", around=around)
     assert code == 0, printed
-    assert "network partition" in printed
-    assert "was skipped" not in printed
+    assert "hooks only" in printed
+    assert "network partition (packets dropped)" in printed
 
 
-def test_without_namespaces_the_demo_reports_that_it_skips_the_partition(folder: Path) -> None:
-    """Without root, where they are not permitted. The planted holder is found there too."""
+def test_without_namespaces_the_demo_reports_what_it_leaves_out(folder: Path) -> None:
+    """The planted holder is found there too."""
     around = [*AS_A_USER, "--keep-caps", "--net", "sh", "-c", WITHOUT_NAMESPACES, "sh"]
     code, printed = play(folder, PLANTED, around=around)
     assert code == 1, printed
-    assert "the partition was skipped: this system does not allow unprivileged" in printed
+    assert "the VIP, the network partition. To include" in printed.splitlines()[-1]
     assert "2 SIMULTANEOUS HOLDERS: " in printed
+
+
+@pytest.mark.parametrize("has_user_namespaces", [True, False])
+def test_the_demo_runs_as_root_in_a_container_where_the_package_has_added_its_user(
+    folder: Path, tmp_path: Path, has_user_namespaces: bool
+) -> None:
+    """With the umask 077, and with the daemon's usual port in use."""
+    users = tmp_path / "passwd"
+    users.write_text(f"quorumdog:x:{STRANGER}:{STRANGER}::/:\n{Path('/etc/passwd').read_text()}")
+    users.chmod(0o644)
+    folder.chmod(0o755)
+    script = 'mount --bind "$0" /etc/passwd && umask 077 && exec "$@"'
+    limits = NEWCOMERS["container"].prefix if not has_user_namespaces else WITH_DOCKER_CAPABILITIES
+    with private_network(), socket.create_server(("0.0.0.0", PORT)):
+        code, printed = play(folder, around=["unshare", "-m", "sh", "-c", script, users, *limits])
+    assert code == 0, printed
+    assert ("with a real VIP" in printed) is has_user_namespaces
+    assert "privileged container" in printed.splitlines()[-1]
 
 
 # A moment is a line that the demo has printed, and the seconds that pass after it.
@@ -207,7 +231,7 @@ def test_the_stay_option_keeps_the_nodes_running_and_prints_a_working_command(fo
     assert demo.stdout is not None
     with demo.stdout:
         line = next(line for line in demo.stdout if " status --watch " in line)
-        command = re.sub("--watch", "--json", line).split()
+        command = shlex.split(line.replace("--watch", "--json"))
         shown = subprocess.run(command, capture_output=True, text=True, check=False, timeout=10)
         assert shown.returncode == 0, shown.stderr
         assert json.loads(shown.stdout)["quorum"]["ok"]

@@ -16,7 +16,6 @@ from tests.system.programs import Nginx
 from tests.system.services.test_agents import machines, page, ready
 from watchdog.cli.demo.lab import INTERFACE, VIP, run
 
-pytestmark = pytest.mark.root
 WEB = '[service.web]\nagent = "lsb:nginx"\nrestarts = 0\n'
 SQUATTER = "import socket; s = socket.create_server(('', 80)); print(flush=True); open(0).read()"
 

@@ -18,7 +18,6 @@ from watchdog.cli.demo.lab import run
 from watchdog.log.history_format import HistoryQuery
 from watchdog.log.history_writer import HistoryFile
 
-pytestmark = pytest.mark.root
 OUTAGE_S = 1.0
 """Far above what a killed node process costs, and far below the end of its lease."""
 

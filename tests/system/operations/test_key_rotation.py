@@ -18,7 +18,6 @@ from tests.system.operator_actions import VERB_S, is_back, quorumdog, restart
 from watchdog import authkey
 from watchdog.cli.demo.scenario import ASK_MS
 
-pytestmark = pytest.mark.root
 PATIENT = ("--timeout", "30")
 
 

@@ -17,7 +17,6 @@ from tests.system.operator_actions import configure, members_only, restart
 from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.scenario import ASK_MS
 
-pytestmark = pytest.mark.root
 PATIENCE_S = 60.0
 
 

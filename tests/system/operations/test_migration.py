@@ -8,14 +8,11 @@ import signal
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from harness.cluster import VIPS, SystemCluster, run_cluster
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import VIP, run
 from watchdog.cli.demo.scenario import RunningNode, children
 
-pytestmark = pytest.mark.root
 AS_NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
 HOOKS = """[hooks]
 de_escalation = "{shared}/backup.sh"

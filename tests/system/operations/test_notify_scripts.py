@@ -14,7 +14,6 @@ from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.scenario import RunningNode
 from watchdog.guardian.programs import processes
 
-pytestmark = pytest.mark.root
 PRIORITIES = {"alpha": 110, "beta": 100}
 COMMANDS = {
     "notify_master": "{shared}/record {home}/own master 'two words' $HOME",

@@ -12,8 +12,6 @@ from tests.system.observers import MS, SECOND, Scenario, scenario
 from tests.system.operator_actions import is_back, quorumdog, restart
 from watchdog.cli.demo.scenario import ASK_MS
 
-pytestmark = pytest.mark.root
-
 
 @pytest.fixture(scope="module")
 def served() -> Iterator[SystemCluster]:

@@ -22,7 +22,6 @@ from tests.system.observers import Scenario, scenario
 from tests.system.operator_actions import configure, is_back, quorumdog
 from watchdog.cli.demo.scenario import ASK_MS
 
-pytestmark = pytest.mark.root
 FLAG = '[check.flag]\nfile = "{home}/flag"\nevery = "1s"\nfails = 1\n'
 
 

@@ -1,13 +1,10 @@
 """`quorumdog reload` adds and removes VIPs of real nodes."""
 
-import pytest
-
 from harness.cluster import VIPS, SystemCluster, run_cluster
 from tests.system.operations.test_reload import edit, reload, undisturbed
 from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.scenario import ASK_MS
 
-pytestmark = pytest.mark.root
 ADDED = "192.0.2.77"
 
 

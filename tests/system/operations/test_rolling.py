@@ -15,7 +15,6 @@ from tests.system.observers import Scenario, scenario
 from tests.system.operator_actions import configure, is_back, members_only, restart
 from watchdog.cli.demo.scenario import ClusterLayout
 
-pytestmark = pytest.mark.root
 LONGER = '[timing]\nsoft = "1100ms"'
 
 
@@ -44,6 +43,7 @@ def _roll(run: Scenario, names: list[str], layout: ClusterLayout) -> None:
 
 
 @pytest.mark.promise
+@pytest.mark.needs("named_namespaces", "raw_sockets")
 def test_a_rolling_restart_moves_the_vip_once(three: SystemCluster) -> None:
     """Standbys first. The coordinator hands over, and returns as a standby."""
     with scenario(three) as run:

@@ -23,7 +23,6 @@ from tests.system.observers import Scenario, scenario
 from tests.system.operator_actions import configure, quorumdog
 from watchdog.cli.demo.lab import INTERFACE, VIP
 
-pytestmark = pytest.mark.root
 NOTE: Final = """#!/bin/sh
 { printf '{"environment": "'; env | tr '\\n' '|'; printf '", "event": '; cat; printf '}\\n'; } \\
     | tr -d '\\n' >> "$1"; echo >> "$1"

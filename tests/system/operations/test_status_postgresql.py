@@ -3,15 +3,12 @@
 import re
 from contextlib import ExitStack
 
-import pytest
-
 from harness.databases import Databases
 from harness.deadlines import until
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_cluster import TABLE
 from tests.system.services.managed import managed, table
 
-pytestmark = pytest.mark.root
 TABLES = TABLE % "auto" + table("app") + '[check.disk]\ncommand = "/bin/true"\n'
 
 

@@ -24,7 +24,6 @@ from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.scenario import ASK_MS
 from watchdog.shell.handlers.history import BUSY, SILENT
 
-pytestmark = pytest.mark.root
 WHY_HANGING_S: Final = 1.0
 """The same if one of the nodes hangs."""
 CLIENT_ERROR_MS: Final = 60

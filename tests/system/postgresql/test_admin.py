@@ -20,7 +20,6 @@ from watchdog.resources.postgresql.rules.server import KeeperRecord, PrimaryReco
 from watchdog.resources.postgresql.rules.synchronous import COMMITS_WAIT
 from watchdog.system.slot_format import KEEPER_STATE
 
-pytestmark = pytest.mark.root
 Make = Callable[..., Servers]
 ROWS = "select string_agg(n::text, ' ' order by n) from rows"
 

@@ -20,7 +20,6 @@ from watchdog.resources.postgresql.admin.clone import NEW, OLD, STAGE, tablespac
 from watchdog.resources.postgresql.remote_login import REWIND_FUNCTIONS
 from watchdog.resources.postgresql.rules.cloning import CREATE_EXPORT, EXPORT_GRANTS
 
-pytestmark = pytest.mark.root
 CONFIGURATION = """
 [cluster]
 name = "clone"

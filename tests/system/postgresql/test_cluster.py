@@ -18,7 +18,6 @@ from harness.safety import expect_rows, expect_safe, guarded
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import markers, postmaster
 
-pytestmark = pytest.mark.root
 TABLE = '[postgresql]\ndata = "{home}/pg"\nfailover = "%s"\n'
 
 

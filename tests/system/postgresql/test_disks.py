@@ -30,7 +30,6 @@ from watchdog.guardian.resources.database import SEARCH_GAP_NS, ProcessKiller
 from watchdog.resources.postgresql.rules.wal import ABSENT_FILE
 from watchdog.system import procfs
 
-pytestmark = pytest.mark.root
 AUTO = TABLE % "auto"
 
 

@@ -20,7 +20,6 @@ from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.tasks.drift_probe import DriftProbe
 from watchdog.status import postgresql
 
-pytestmark = pytest.mark.root
 LOCALE = "xx_XX.utf8"
 WARNINGS = ("postgresql_restart_pending", "postgresql_setting_differs")
 HBA = "pg_hba.conf"

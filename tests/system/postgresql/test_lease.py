@@ -18,7 +18,6 @@ from tests.system.observers import timing
 from tests.system.postgresql.test_cluster import site, wait_for_insert
 from watchdog.timing import clock
 
-pytestmark = pytest.mark.root
 PROGRAM = "copy (select 1) to program 'sleep 300 & exec sleep 300'"
 """A client that waits for a program of the server, which has started another one."""
 LOOK_MS = 500

@@ -22,7 +22,6 @@ from tests.system.postgresql.test_cluster import TABLE, all_follow
 from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.observer import inside, now_ns
 
-pytestmark = pytest.mark.root
 GUIDE = Path(__file__).parents[3] / "docs/postgresql-load-balancer.md"
 EXAMPLES = dict(re.findall(r"```(\w+)\n(.*?)```", GUIDE.read_text(), re.DOTALL))
 EXPECT = "http-check expect status 200"

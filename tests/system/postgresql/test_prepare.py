@@ -16,7 +16,6 @@ from watchdog.cli.demo.lab import LabError
 from watchdog.resources.postgresql import markers, postmaster
 from watchdog.resources.postgresql.rules import synchronous
 
-pytestmark = pytest.mark.root
 SECRET = "s3cret:with'odd\\characters"
 TABLE = """
 [postgresql]

@@ -5,7 +5,7 @@ import pytest
 from tests.system.postgresql.test_cluster import VIP, site
 from watchdog.cli.demo.lab import run
 
-pytestmark = [pytest.mark.root, pytest.mark.postgresql_short]
+pytestmark = pytest.mark.postgresql_short
 FIREWALL = f"""
 add table ip firewall
 add chain ip firewall input {{ type filter hook input priority 0; }}

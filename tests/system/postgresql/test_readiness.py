@@ -29,7 +29,6 @@ from watchdog.resources.postgresql.tasks.replication_stats import ReplicationSta
 from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
 
-pytestmark = pytest.mark.root
 VIP = "127.0.0.100"
 
 

@@ -13,7 +13,6 @@ from tests.system.versions import major_version
 from watchdog.cli.demo.lab import LabError
 from watchdog.resources.postgresql import files, postmaster
 
-pytestmark = pytest.mark.root
 CRASH = """
 import os
 from watchdog.resources.postgresql.admin import clone, durable, lifecycle, rejoin, source

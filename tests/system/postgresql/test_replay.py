@@ -14,7 +14,6 @@ from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.controller import HANGS_IN_ARCHIVE, RELOADS_SINCE
 
-pytestmark = pytest.mark.root
 ANY_ONE = "ANY 1 (alpha, beta, gamma)"
 STARTUP = "from pg_stat_activity where backend_type = 'startup'"
 

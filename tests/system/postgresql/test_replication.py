@@ -24,7 +24,6 @@ from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.tasks import logins, settings_reconciler
 
-pytestmark = pytest.mark.root
 SETTINGS = """
 wal_log_hints = on
 wal_level = logical

@@ -12,7 +12,6 @@ from tests.system.versions import major_version
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import postmaster
 
-pytestmark = pytest.mark.root
 WAIT_S = 120
 COUNT = "select count(*) from rows"
 KEPT = "100"

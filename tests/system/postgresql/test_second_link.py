@@ -1,13 +1,9 @@
 """A second link must not keep the VIP on a primary whose replication used the lost network."""
 
-import pytest
-
 from harness.postgresql import psql
 from tests.system.network.test_second_link import PAIR, WITNESS, set_second_addresses, wait_links_up
 from tests.system.postgresql.test_cluster import insert, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
-
-pytestmark = pytest.mark.root
 
 
 def test_a_primary_that_cannot_hand_over_through_the_second_link_is_failed_over() -> None:

@@ -15,7 +15,6 @@ from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.rules.cloning import CREATE_EXPORT, EXPORT_GRANTS, EXPORT_METHOD
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 
-pytestmark = pytest.mark.root
 LOGGING = "log_statement = 'all'\nlog_min_duration_statement = 0\ndebug_print_parse = on"
 
 

@@ -15,7 +15,6 @@ from tests.system.postgresql.test_cluster import site, wait_for_insert
 from watchdog.cli.demo.lab import VIP, LabError
 from watchdog.resources.postgresql import markers, postmaster
 
-pytestmark = pytest.mark.root
 IN_RECOVERY = "select pg_is_in_recovery()"
 
 

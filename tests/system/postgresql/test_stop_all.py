@@ -1,13 +1,9 @@
 """Stopping all daemons shuts the primary down cleanly, and the cluster returns by itself."""
 
-import pytest
-
 from harness.safety import expect_rows
 from tests.system.postgresql.test_cluster import insert, rows, site, wait_for_insert
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.rules.wal import SHUT_DOWN
-
-pytestmark = pytest.mark.root
 
 
 def test_stopping_the_standbys_first_writes_a_shutdown_checkpoint():

@@ -13,8 +13,6 @@ from tests.system.postgresql.test_cluster import insert, rows, site, wait_for_in
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql.admin.installation import ADOPTION_FILE, AdoptionFile
 
-pytestmark = pytest.mark.root
-
 
 @pytest.mark.postgresql_short
 def test_a_switchover_and_an_orderly_stop_lose_no_row() -> None:

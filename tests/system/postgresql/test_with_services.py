@@ -7,8 +7,6 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
-import pytest
-
 from harness.cluster import SystemCluster, run_cluster
 from harness.databases import Databases
 from harness.safety import guarded
@@ -16,7 +14,6 @@ from tests.nemesis import pooler
 from tests.system.operator_actions import configure, is_back, quorumdog
 from watchdog.cli.demo.lab import VIP
 
-pytestmark = pytest.mark.root
 START_TIME = "select pg_postmaster_start_time()"
 POSTGRESQL = '[postgresql]\ndata = "{home}/disk/pg"\n'
 PGBOUNCER = '[service.pgbouncer]\nagent = "{home}/agent"\npid_file = "{home}/pgbouncer.pid"\n'

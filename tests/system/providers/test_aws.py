@@ -23,8 +23,6 @@ from tests.system.providers.calls import (
 )
 from watchdog.providers.protocol import State
 
-pytestmark = pytest.mark.root
-
 
 @pytest.fixture(scope="module")
 def shared_cloud(hosts):

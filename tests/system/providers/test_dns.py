@@ -22,7 +22,6 @@ from watchdog.cli.demo.lab import CLIENT_ADDRESS
 from watchdog.cli.demo.observer import inside
 from watchdog.providers.protocol import State
 
-pytestmark = pytest.mark.root
 ON_BOTH = pytest.mark.parametrize("server", ["knot", "bind"], indirect=True)
 OPCODE_UPDATE = 5
 

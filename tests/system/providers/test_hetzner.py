@@ -28,7 +28,6 @@ from tests.system.providers.calls import (
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, run
 from watchdog.providers.protocol import State
 
-pytestmark = pytest.mark.root
 DROP_POST = """table ip partition { chain input {
     type filter hook input priority 0; meta l4proto tcp @th,256,32 0x504f5354 counter drop
 }; }"""

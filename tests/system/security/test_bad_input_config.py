@@ -12,8 +12,6 @@ import pytest
 from tests.system.security.testbed import NodeSettings, SecurityTestbed, opened
 from watchdog.cli.demo import lab as labs
 
-pytestmark = pytest.mark.root
-
 MEMBERS: Final = ("alpha", "bravo", "charlie")
 SUBJECT: Final = "alpha"
 

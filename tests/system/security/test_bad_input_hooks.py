@@ -21,8 +21,6 @@ from tests.system.security.testbed import NodeSettings, SecurityTestbed, make_fo
 from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.lab import TooLateError
 
-pytestmark = pytest.mark.root
-
 MEMBERS: Final = ("alpha", "bravo", "charlie")
 SUBJECT: Final = "alpha"
 TRIES_MAX: Final = 5

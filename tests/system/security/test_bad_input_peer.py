@@ -25,8 +25,6 @@ from watchdog.shell.transport.sockets import PER_ADDRESS_MAX
 from watchdog.wire import codec
 from watchdog.wire.seal import is_round
 
-pytestmark = pytest.mark.root
-
 MEMBERS: Final = ("alpha", "bravo", "charlie")
 LEGIT: Final = "charlie"
 """A member whose daemon is stopped. The attacker has its name and the key."""

@@ -26,8 +26,6 @@ from watchdog.cli.demo import lab as labs
 from watchdog.cli.demo.observer import inside
 from watchdog.cli.demo.scenario import PORT
 
-pytestmark = pytest.mark.root
-
 MEMBERS: Final = ("alpha", "bravo", "charlie")
 SUBJECT: Final = "charlie"
 NEWCOMER: Final = "delta"

@@ -22,8 +22,6 @@ from watchdog.cli.demo import lab as labs
 from watchdog.config.derived import cluster_id
 from watchdog.system import slot_format
 
-pytestmark = pytest.mark.root
-
 MEMBERS: Final = ("alpha", "bravo", "charlie")
 SUBJECT: Final = "charlie"
 """The node whose files are damaged. Alpha has the highest priority, so this one does not lead."""

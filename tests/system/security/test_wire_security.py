@@ -30,8 +30,6 @@ from tests.system.security.testbed import CLUSTER, NodeSettings, SecurityTestbed
 from watchdog.cli.demo.scenario import PORT
 from watchdog.core.messages import MaintenanceEntry
 
-pytestmark = pytest.mark.root
-
 MEMBERS: Final = ("alpha", "bravo", "charlie")
 OUTSIDER: Final = "mallory"
 

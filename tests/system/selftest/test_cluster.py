@@ -17,7 +17,6 @@ from tests.system.observers import scenario
 from watchdog.cli.demo.lab import LabError, TooLateError
 from watchdog.cli.demo.observer import inside
 
-pytestmark = pytest.mark.root
 PORT: Final = 7000
 WAIT_S: Final = 0.3
 PATIENCE_S: Final = 20.0

@@ -20,7 +20,6 @@ from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.scenario import RunningNode
 from watchdog.guardian.resources import service_groups
 
-pytestmark = pytest.mark.root
 MEMBERS = ("alpha", "beta")
 MACHINE = """
 mount -t tmpfs -o mode=755,noexec none /run

@@ -8,7 +8,6 @@ import pytest
 from harness.release import RELEASES, ReleasedNodes
 from tests.system.services.managed import managed, table
 
-pytestmark = pytest.mark.root
 WITNESS = "gamma"
 
 

@@ -19,7 +19,6 @@ from watchdog.resources.services.tracker import cgroup_of, is_alive
 from watchdog.timing import clock
 
 __all__ = ["bench"]
-pytestmark = pytest.mark.root
 STRAY_PROBE = AgentJob("monitor", is_stray_probe=True)
 
 

@@ -14,7 +14,6 @@ from watchdog.cli.demo.lab import VIP
 from watchdog.guardian.programs import processes
 from watchdog.guardian.resources import service_groups
 
-pytestmark = pytest.mark.root
 TABLES: Final = (
     table("data", "before_vip = true")
     + table(

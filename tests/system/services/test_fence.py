@@ -6,8 +6,6 @@ import pytest
 
 from tests.system.services.managed import Managed, managed, table
 
-pytestmark = pytest.mark.root
-
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[Managed]:

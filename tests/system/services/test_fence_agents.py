@@ -2,14 +2,11 @@
 
 import signal
 
-import pytest
-
 from harness.fence_devices import SimulatedDisk
 from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import Managed, table
 from tests.system.services.test_agents import MEMBERS, boot, machines, ready
 
-pytestmark = pytest.mark.root
 APP = table("app", "shared_storage = true")
 DUMMY = """
 fence = ["/usr/sbin/fence_dummy"]

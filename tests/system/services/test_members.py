@@ -2,12 +2,9 @@
 
 import subprocess
 
-import pytest
-
 from harness.processes import put_script
 from tests.system.services.managed import Managed, managed, table
 
-pytestmark = pytest.mark.root
 FENCE = 'echo "fence $QUORUMDOG_FENCE_ADDRESS" >> "$(dirname "$0")/events"; exec sleep 600'
 
 

@@ -5,8 +5,6 @@ import fcntl
 import subprocess
 import sys
 
-import pytest
-
 from harness.processes import put_script
 from tests.system.services.test_worker import DAEMON, START, Bench, bench
 from watchdog.resources.services.rules.state import AgentJob
@@ -14,7 +12,6 @@ from watchdog.resources.services.tracker import wait_for_exit
 from watchdog.resources.services.worker import is_script_running, is_upgrading
 
 __all__ = ["bench"]
-pytestmark = pytest.mark.root
 SCRIPT = f"""
 start() {{ {DAEMON}; touch up; }}
 case $1 in

@@ -4,12 +4,9 @@ import os
 import signal
 from pathlib import Path
 
-import pytest
-
 from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import Managed, managed, table
 
-pytestmark = pytest.mark.root
 RUNNER = b"watchdog.resources.services"
 
 

@@ -2,11 +2,8 @@
 
 import signal
 
-import pytest
-
 from tests.system.services.managed import managed, table
 
-pytestmark = pytest.mark.root
 TABLES = table("data") + table("app", 'after = ["data"]')
 
 

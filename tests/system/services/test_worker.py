@@ -21,7 +21,6 @@ from watchdog.resources.services.units import UnitDropIns
 from watchdog.resources.services.worker import ServiceWorker
 from watchdog.timing import clock
 
-pytestmark = pytest.mark.root
 START, STOP, LATE_STOP = AgentJob("start", 1), AgentJob("stop", 1), AgentJob("stop")
 DAEMON = "setsid sleep 600 > /dev/null 2>&1 & echo $! > pid"
 

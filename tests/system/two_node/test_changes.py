@@ -3,8 +3,6 @@
 import re
 import shutil
 
-import pytest
-
 from harness.cluster import SystemCluster, run_cluster
 from harness.pair import has_deciding_vote, mode_lines, power_off, wait_settled
 from harness.release import V0_2_0, V0_3_0, ReleasedNodes
@@ -19,7 +17,6 @@ from tests.system.two_node.operating import (
     wait_status,
 )
 
-pytestmark = pytest.mark.root
 MANUAL = mode_lines("manual")
 
 

@@ -5,8 +5,6 @@ import pytest
 from harness.pair import wait_settled
 from tests.system.two_node.powered import powered_pair
 
-pytestmark = pytest.mark.root
-
 
 @pytest.fixture(scope="module")
 def powered():

@@ -18,7 +18,6 @@ from watchdog.cli.demo.lab import INTERFACE, SUBNET, VIP, VIP6, bridge_port, run
 from watchdog.cli.demo.observer import inside
 from watchdog.guardian.network.arp import ETH_ARP, ETH_IP
 
-pytestmark = pytest.mark.root
 PATIENCE_S: Final = 60.0
 UNUSED_ADDRESS: Final = f"{SUBNET}.254"
 ARP_PER_SECOND_MAX: Final = 8

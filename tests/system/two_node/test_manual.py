@@ -22,8 +22,6 @@ from tests.system.two_node.operating import (
     wait_status,
 )
 
-pytestmark = pytest.mark.root
-
 
 @contextmanager
 def unmoved_after(cluster: SystemCluster, name: str, takeover: str) -> Iterator[None]:

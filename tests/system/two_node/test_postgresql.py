@@ -26,7 +26,6 @@ from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_cluster import rows
 from watchdog.cli.demo.lab import VIP
 
-pytestmark = pytest.mark.root
 TABLE = '[postgresql]\ndata = "{home}/pg"\n'
 FALLBACK = "synchronous_fallback = true\n"
 NAMES = "ANY 1 (alpha, beta)"

@@ -16,8 +16,6 @@ from tests.system.network.test_second_link import (
 )
 from watchdog.status.two_node import VIP_ANSWERS
 
-pytestmark = pytest.mark.root
-
 
 def set_cable(pair: SystemCluster, *, up: bool) -> None:
     for name in PAIR:

@@ -8,7 +8,6 @@ from tests.system.services.managed import table
 from tests.system.services.test_promotion import TABLE as DATABASE
 from tests.system.two_node.powered import powered_pair
 
-pytestmark = pytest.mark.root
 TABLES = table("app", "shared_storage = true", 'stop_timeout = "2s"') + DATABASE
 
 

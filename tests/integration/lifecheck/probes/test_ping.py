@@ -12,7 +12,7 @@ from lifecheck.probes.ping import EchoSocket
 from tests.integration.namespaces import private_network
 from tests.integration.probing import NO_PING_SOCKETS, cancelled, look, once, probe
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("raw_sockets", "ipv6")
 NOBODY = "203.0.113.1"
 """An address for documentation (RFC 5737). No machine answers for it."""
 
@@ -62,8 +62,8 @@ def test_probes_that_share_a_socket_get_their_own_answers(ping_sockets: PingSock
 
 def test_an_unreachable_target_is_reported_at_once(ping_sockets: PingSockets) -> None:
     """Without a route there is no need to wait for the timeout."""
-    broadcast = once(probe("ping", ping_sockets, addresses=["255.255.255.255"]))
-    assert broadcast == (False, "no permission for 255.255.255.255")
+    broadcast = once(probe("ping", ping_sockets, addresses=["127.255.255.255"]))
+    assert broadcast == (False, "no permission for 127.255.255.255")
     gone = once(probe("ping", ping_sockets, addresses=["fe80::1%nothing"]))
     assert not gone.ok
 
@@ -122,6 +122,7 @@ def test_each_nonce_has_its_own_answer() -> None:
         asyncio.run(story(line))
 
 
+@pytest.mark.needs("network_namespaces")
 def test_answers_from_before_the_ping_are_dropped() -> None:
     """A raw socket gets all answers for this machine. If it were full, ours would be lost."""
 

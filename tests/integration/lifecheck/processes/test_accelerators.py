@@ -51,12 +51,15 @@ def test_a_descriptor_of_the_wrong_kind_is_refused(name: str) -> None:
     asyncio.run(story())
 
 
-@pytest.mark.root
-@pytest.mark.parametrize("name", [PROCESS_CONNECTOR, EXIT_TRACEPOINT])
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=pytest.mark.needs(name))
+        for name in (PROCESS_CONNECTOR, EXIT_TRACEPOINT)
+    ],
+)
 def test_each_accelerator_works_alone(name: str) -> None:
     """Switching one off does not affect the others."""
-    if os.geteuid() != 0:
-        pytest.skip("accelerators need root")
 
     async def story() -> None:
         own = title()

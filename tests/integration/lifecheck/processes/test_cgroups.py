@@ -15,7 +15,7 @@ def test_a_cgroup_hierarchy_is_found() -> None:
         assert Path(root, "cgroup.procs").exists()
 
 
-@pytest.mark.root
+@pytest.mark.needs("cgroups")
 def test_a_unit_is_found_while_its_cgroup_has_a_process() -> None:
     """In any depth, with or without `.service`. A unit with an empty cgroup is not running."""
     unit = title()

@@ -14,7 +14,7 @@ from lifecheck.processes.accelerators import PROCESS_CONNECTOR, Accelerators, Co
 from tests.support import readable
 from watchdog.guardian.programs.privileged import open_process_connector
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("process_connector")
 
 FORKS = """
 import os, threading

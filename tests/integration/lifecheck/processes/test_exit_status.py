@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 
-from harness.process_lab import prefix, sleeper, state, title, until, watching
+from harness.process_lab import ACCELERATED, prefix, sleeper, state, title, until, watching
 from lifecheck.processes import counter
-from lifecheck.processes.accelerators import NAMES, PROCESS_CONNECTOR
+from lifecheck.processes.accelerators import PROCESS_CONNECTOR
 from lifecheck.processes.counter import describe_exit, reaped_status, zombie_status
 
 
@@ -33,7 +33,7 @@ def test_proc_has_a_non_zero_status_until_the_process_is_reaped(command, how):
     os.close(fd)
 
 
-@pytest.mark.parametrize("names", [(), pytest.param(NAMES, marks=pytest.mark.root)])
+@ACCELERATED
 def test_the_signal_is_logged_after_the_exit_is_reported(names):
     async def story():
         name = title()
@@ -56,7 +56,7 @@ def test_the_signal_is_logged_after_the_exit_is_reported(names):
     asyncio.run(story())
 
 
-@pytest.mark.root
+@pytest.mark.needs("process_connector")
 def test_the_process_connector_has_the_status_on_a_kernel_without_pidfd_info(monkeypatch):
     monkeypatch.setattr(counter, "_GET_INFO", 0)
 

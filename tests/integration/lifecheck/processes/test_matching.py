@@ -163,7 +163,7 @@ def test_all_given_options_must_match(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-@pytest.mark.root
+@pytest.mark.needs("cgroups")
 @ACCELERATED
 def test_a_unit_is_its_control_group(names: Names) -> None:
     """All processes in it and below it, with any name. The unit may start later and stop."""
@@ -186,14 +186,12 @@ def test_a_unit_is_its_control_group(names: Names) -> None:
     asyncio.run(story())
 
 
-@pytest.mark.root
+@pytest.mark.needs("other_users")
 def test_a_missing_permission_to_read_executables_is_reported(tmp_path: Path) -> None:
     """Only root and the same user can read them.
 
     The check must not just report that nothing runs.
     """
-    if os.geteuid() != 0:
-        pytest.skip("becomes somebody else")
     program = shutil.copy("/bin/sleep", tmp_path)
     with sleeper(title(), program):
         words = [sys.executable, "-c", LOOKS_AS_NOBODY, program]

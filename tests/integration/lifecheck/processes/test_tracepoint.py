@@ -41,7 +41,7 @@ def test_a_record_may_wrap_around_the_end_of_the_ring(at: int, tmp_path: Path) -
     made.close()
 
 
-@pytest.mark.root
+@pytest.mark.needs("exit_tracepoint")
 def test_an_exit_is_reported_by_one_of_the_rings() -> None:
     """The exit of a single thread is not reported."""
     fds = open_exit_tracepoint()

@@ -160,16 +160,14 @@ def test_a_process_whose_main_thread_has_exited_counts_as_alive(names: Names) ->
     asyncio.run(story())
 
 
+@pytest.mark.needs("sysctls", "other_users")
 @ACCELERATED
-@pytest.mark.root
 @pytest.mark.slow  # it resets the pid counter of the whole machine, so no test may run beside it
 def test_a_reused_pid_is_a_different_process(names: Names) -> None:
     """This may happen before the watch notices the death.
 
     The new process counts only if its own command line matches.
     """
-    if os.geteuid() != 0:
-        pytest.skip("ns_last_pid is root's")
 
     async def story() -> None:
         name, stranger = title(), title()
@@ -337,8 +335,8 @@ def test_a_process_restarted_by_a_supervisor_is_found_again(names: Names) -> Non
     asyncio.run(story())
 
 
+@pytest.mark.needs("process_connector", "exit_tracepoint")
 @pytest.mark.slow
-@pytest.mark.root
 def test_ten_thousand_processes_are_watched() -> None:
     """All are found by their command line.
 

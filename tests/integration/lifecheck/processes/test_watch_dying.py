@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from harness.process_lab import (
-    ACCELERATED,
     Stopped,
     prefix,
     read_line,
@@ -47,7 +46,7 @@ def cores(tmp_path: Path) -> Iterator[Path]:
         resource.setrlimit(resource.RLIMIT_CORE, before)
 
 
-@pytest.mark.root
+@pytest.mark.needs("process_connector", "exit_tracepoint")
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGSEGV], ids=["killed", "dumps core"])
 def test_a_slow_exit_is_reported_when_it_begins(signum: int, cores: Path) -> None:
     """A failover can begin at once. Services with a shared disk wait until `alive` is 0."""
@@ -68,8 +67,7 @@ def test_a_slow_exit_is_reported_when_it_begins(signum: int, cores: Path) -> Non
     asyncio.run(story())
 
 
-@pytest.mark.root
-@ACCELERATED
+@pytest.mark.parametrize("names", [(), (EXITING_POLL,)], ids=["plain", "accelerated"])
 def test_a_process_stalled_in_its_exit_counts_as_both_exiting_and_alive(
     names: tuple[str, ...],
     monkeypatch: pytest.MonkeyPatch,
@@ -81,7 +79,7 @@ def test_a_process_stalled_in_its_exit_counts_as_both_exiting_and_alive(
         name = title()
         with sleeper(name) as child:
             assert not procfs.is_exiting(child.pid)
-            async with watching(prefix(name), names=[EXITING_POLL] if names else ()) as watched:
+            async with watching(prefix(name), names=names) as watched:
                 await watched.until_alive(1)
                 watched.watch.rescan(0)  # measures how much memory it has
                 with Stopped(child.pid) as stopped:
@@ -109,7 +107,7 @@ def test_a_process_is_not_reported_as_exiting_before_it_exits() -> None:
     asyncio.run(story())
 
 
-@pytest.mark.root
+@pytest.mark.needs("process_connector", "exit_tracepoint")
 def test_a_slow_exit_is_reported_early_after_the_process_has_grown(tmp_path: Path) -> None:
     """The tracepoint is ignored while the process is small."""
 

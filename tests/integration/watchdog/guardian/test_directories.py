@@ -47,13 +47,12 @@ def test_a_file_in_place_of_the_directory_is_refused(tmp_path: Path) -> None:
         directories.prepare(str(file), directories.DATA_MODE, os.geteuid(), os.getegid())
 
 
+@pytest.mark.needs("other_users")
 def test_all_files_but_the_guardians_are_chowned_to_the_node_user(tmp_path: Path) -> None:
     """When the user of the service changes.
 
     Hard links may lead to any file, so they are left alone.
     """
-    if os.geteuid() != 0:
-        pytest.skip("needs root: changes owners")
     for name in ("node.state", "guardian.ledger", "linked"):
         (tmp_path / name).write_text("")
     os.link(tmp_path / "linked", tmp_path / "linked-too")
@@ -64,10 +63,9 @@ def test_all_files_but_the_guardians_are_chowned_to_the_node_user(tmp_path: Path
     assert owners["linked"] == 0
 
 
+@pytest.mark.needs("other_users")
 def test_the_group_of_the_socket_may_enter_its_directory(tmp_path: Path) -> None:
     """[ipc] group: new files get this group, although the node process is not in it."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root: changes owners")
     folder = tmp_path / "run"
     directories.prepare_run(str(folder), 65534, 65534, "games")
     games = grp.getgrnam("games").gr_gid
@@ -92,10 +90,9 @@ def test_an_unknown_group_is_refused_by_name(tmp_path: Path) -> None:
         directories.prepare_run(str(tmp_path), os.geteuid(), os.getegid(), "nosuch")
 
 
+@pytest.mark.needs("other_users")
 def test_state_files_written_as_root_are_given_to_the_node_user(tmp_path: Path) -> None:
     """The directory is right already, but the next node process could not read the file."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root: changes owners")
     os.chown(tmp_path, 65534, 65534)
     (tmp_path / "state").write_text("")
     directories.prepare(str(tmp_path), directories.DATA_MODE, 65534, 65534)
@@ -345,7 +342,7 @@ def test_an_invalid_record_is_ignored(tmp_path: Path, text: str) -> None:
     assert directories.read_run_record(str(tmp_path), str(tmp_path)) is None
 
 
-def test_a_record_written_by_another_user_is_ignored(tmp_path: Path) -> None:
+def test_a_missing_record_or_a_symbolic_link_is_ignored(tmp_path: Path) -> None:
     """The node process can write to this directory, but must not choose what is killed."""
     place = str(tmp_path)
     note = Path(directories.run_record_path(place, place))
@@ -353,12 +350,16 @@ def test_a_record_written_by_another_user_is_ignored(tmp_path: Path) -> None:
     (tmp_path / "true").write_text(f"{MARK} 0 0 0 0\n")
     note.symlink_to(tmp_path / "true")
     assert directories.read_run_record(place, place) is None
-    if os.geteuid() == 0:
-        note.unlink()
-        note.write_text(f"{MARK} 0 0 0 0\n")
-        assert directories.read_run_record(place, place) == (MARK, 0, 0, 0, 0)
-        os.chown(note, 65534, 65534)
-        assert directories.read_run_record(place, place) is None
+
+
+@pytest.mark.needs("other_users")
+def test_a_record_that_another_user_owns_is_ignored(tmp_path: Path) -> None:
+    place = str(tmp_path)
+    note = Path(directories.run_record_path(place, place))
+    note.write_text(f"{MARK} 0 0 0 0\n")
+    assert directories.read_run_record(place, place) == (MARK, 0, 0, 0, 0)
+    os.chown(note, 65534, 65534)
+    assert directories.read_run_record(place, place) is None
 
 
 def test_a_process_that_has_reused_the_pid_is_spared(tmp_path: Path) -> None:

@@ -232,7 +232,7 @@ def test_an_untrusted_vip_file_is_ignored(tmp_path: Path, old: str, new: str, mo
     assert ledger.read_vips(str(tmp_path)) is None
 
 
-@pytest.mark.root
+@pytest.mark.needs("network_namespaces")
 def test_a_former_vip_stays_if_a_node_or_another_cluster_has_it_now() -> None:
     """The list may be days old."""
     with private_network(), directories.reserve_vips(VIPS[:1])[0]:

@@ -85,10 +85,9 @@ def test_the_key_of_a_guardian_from_before_an_upgrade_is_closed() -> None:
     assert out.startswith("['--plan-fd', '3', '--guard-fd', '0'] gone")
 
 
+@pytest.mark.needs("raw_sockets", "ipv6")
 def test_only_sockets_that_the_plan_needs_are_opened() -> None:
     """A process without privileges must not get more than it needs."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root: raw sockets")
     assert "--icmp" not in become(plan("tcp", accelerators=ALL))[1]
     assert "--perf-fds" not in become(plan("tcp", accelerators=ALL))[1]
     code, out, err = become(plan("ping", "process", accelerators=["exiting_poll"]))
@@ -99,10 +98,9 @@ def test_only_sockets_that_the_plan_needs_are_opened() -> None:
     assert err == ""
 
 
+@pytest.mark.needs("other_users")
 def test_a_socket_that_cannot_be_opened_is_only_logged() -> None:
     """In a container without privileges lifecheck works too, but notices some things later."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root: to give up rights")
     bare = ("setpriv", "--bounding-set=-all", "--inh-caps=-all", "--")
     code, out, err = become(plan("ping", "process", accelerators=ALL), before=bare)
     assert code == 0
@@ -114,8 +112,6 @@ def test_a_socket_that_cannot_be_opened_is_only_logged() -> None:
 
 def test_accelerators_are_handed_over_where_this_machine_has_them() -> None:
     """Each one is passed, or reported as missing."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root: tracing")
     code, out, err = become(plan("process", accelerators=ALL))
     assert code == 0
     for argument, what in (("--connector-fd", "process_connector"), ("--perf-fds", "exit_trace")):

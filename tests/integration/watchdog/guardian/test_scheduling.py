@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from watchdog.guardian import scheduling
+from watchdog.system import capabilities
 
 MAIN = """
 import os
@@ -36,17 +37,16 @@ def test_normal_scheduling_leaves_policy_and_niceness_unchanged() -> None:
     assert run("normal") == [f"0 {nice}", "given", f"0 {nice}", f"{nice}"]
 
 
+@pytest.mark.needs("real_time")
 def test_the_scheduling_class_applies_to_guardian_and_node_but_not_to_hooks() -> None:
     """With reset-on-fork, children start with the normal class."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root: real-time scheduling")
     rt = run("rt")
     assert int(rt[0].split()[0]) == os.SCHED_RR | os.SCHED_RESET_ON_FORK
     assert rt[2].split()[0] == str(os.SCHED_RR)
     assert run("nice") == ["0 -20", "given", "0 -20", "0"]
 
 
-@pytest.mark.root
+@pytest.mark.needs("real_time")
 def test_a_node_starts_as_an_ordinary_process_and_then_all_its_threads_get_the_class() -> None:
     """The thread of the log exists before the first packet."""
     code = "import sys, threading; threading.Thread(target=sys.stdin.read).start(); print()"
@@ -61,28 +61,32 @@ def test_a_node_starts_as_an_ordinary_process_and_then_all_its_threads_get_the_c
         assert [*map(os.sched_getscheduler, threads)] == [os.SCHED_RR] * 2
 
 
+def without_sys_nice() -> list[str]:
+    """The prefix that takes CAP_SYS_NICE from a command, if it would have it."""
+    is_missing = capabilities.missing({"CAP_SYS_NICE": 23})
+    return [] if is_missing else ["setpriv", "--bounding-set=-sys_nice"]
+
+
 def test_without_the_capability_the_class_of_the_node_is_not_deferred() -> None:
     """LimitRTPRIO alone permits nothing for a process of another user."""
-    drop = ["setpriv", "--bounding-set=-sys_nice"] if os.geteuid() == 0 else []
     code = "from watchdog.guardian.scheduling import *; print(apply_to_starting_node(0, 'rt'))"
-    words = [*drop, "prlimit", "--nice=0", sys.executable, "-c", code]
+    words = [*without_sys_nice(), "prlimit", "--nice=0", sys.executable, "-c", code]
     assert subprocess.check_output(words, text=True) == "False\n"
 
 
 def test_a_class_that_is_not_permitted_is_refused_with_remedies() -> None:
     """The class is never changed silently."""
-    drop = ["setpriv", "--bounding-set=-sys_nice"] if os.geteuid() == 0 else []
     limit = ["prlimit", "--rtprio=0", "--nice=0"]
     for wanted in ("rt", "nice"):
         done = subprocess.run(
-            [*drop, *limit, sys.executable, "-c", MAIN.format(wanted)],
+            [*without_sys_nice(), *limit, sys.executable, "-c", MAIN.format(wanted)],
             capture_output=True, text=True, check=False,
         )  # fmt: skip
         assert "NotPermittedError" in done.stderr
         assert "LimitRTPRIO" in done.stderr
 
 
-@pytest.mark.root
+@pytest.mark.needs("real_time")
 def test_niceness_applies_to_the_session_unless_it_is_a_terminals() -> None:
     """Some kernels give each session the same share, whatever the niceness of its processes."""
     group = Path("/proc/self/autogroup")
@@ -108,7 +112,7 @@ def test_niceness_applies_to_the_session_unless_it_is_a_terminals() -> None:
     assert lifted("nice", leads=False) == lifted("rt", leads=False)
 
 
-@pytest.mark.root
+@pytest.mark.needs("real_time")
 def test_calls_that_spin_in_the_kernel_run_with_the_lowest_priority() -> None:
     """The process for which the kernel spins must be able to run."""
     code = (

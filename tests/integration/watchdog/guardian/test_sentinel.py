@@ -24,7 +24,7 @@ from watchdog.guardian import directories
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "ipv6")
 HARD_MS = 600
 LONG_MS = 60_000
 QUIET_S = 0.3
@@ -33,28 +33,21 @@ SLEEPER = ("/bin/sleep", "300")
 
 
 @pytest.fixture
-def root() -> None:
-    """Network namespaces need root."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root: a network of its own")
-
-
-@pytest.fixture
-def well(tmp_path: Path, root: None) -> Iterator[SentinelRig]:
+def well(tmp_path: Path) -> Iterator[SentinelRig]:
     """A guardian with VIPs and no hooks."""
     with rig(tmp_path) as made:
         yield made
 
 
 @pytest.fixture
-def hooked(tmp_path: Path, root: None) -> Iterator[SentinelRig]:
+def hooked(tmp_path: Path) -> Iterator[SentinelRig]:
     """A guardian with VIPs and an escalation hook."""
     with rig(tmp_path, escalation=True) as made:
         yield made
 
 
 @pytest.fixture
-def owing(tmp_path: Path, root: None) -> Iterator[SentinelRig]:
+def owing(tmp_path: Path) -> Iterator[SentinelRig]:
     """A guardian with VIPs and a de-escalation hook."""
     with rig(tmp_path, escalation=True, de_escalation=True) as made:
         yield made
@@ -219,6 +212,7 @@ def test_the_sentinel_removes_no_vip_while_it_watches_no_lease(well: SentinelRig
 # --- hooks
 
 
+@pytest.mark.needs("cgroups")
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
 def test_processes_in_the_hooks_cgroup_are_killed(hooked: SentinelRig, number: int) -> None:
     """If there is a cgroup, it alone shows which processes belong to hooks."""
@@ -365,9 +359,8 @@ def test_the_sentinel_ignores_signals_of_the_service_manager(well: SentinelRig) 
     assert os.getsid(well.pid) == well.pid
 
 
-def test_a_real_time_sentinel_has_a_higher_priority_than_the_guardian(
-    tmp_path: Path, root: None
-) -> None:
+@pytest.mark.needs("real_time", "locked_memory")
+def test_a_real_time_sentinel_has_a_higher_priority_than_the_guardian(tmp_path: Path) -> None:
     """Its memory is locked, too."""
     with rig(tmp_path, scheduling="rt") as made:
         assert os.sched_getscheduler(made.pid) == os.SCHED_RR

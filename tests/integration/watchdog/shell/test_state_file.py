@@ -327,18 +327,21 @@ def test_everything_but_a_regular_file_is_refused_with_its_kind(tmp_path: Path) 
         refused("a socket or a device")
 
 
-def test_a_file_that_others_may_write_or_own_is_refused(tmp_path: Path) -> None:
+def test_a_file_that_others_may_write_is_refused(tmp_path: Path) -> None:
     """Another user could make this node vote twice."""
     real(tmp_path).load()
     path = tmp_path / FILE_NAME
     path.chmod(0o660)
     with pytest.raises(StateFileError, match=f"mode 0660.*chmod 600 {path}"):
         real(tmp_path).load()
-    path.chmod(0o600)
-    if os.geteuid() == 0:
-        os.chown(path, 12345, -1)
-        with pytest.raises(StateFileError, match="belongs to uid 12345"):
-            real(tmp_path).load()
+
+
+@pytest.mark.needs("other_users")
+def test_a_file_that_another_user_owns_is_refused(tmp_path: Path) -> None:
+    real(tmp_path).load()
+    os.chown(tmp_path / FILE_NAME, 12345, -1)
+    with pytest.raises(StateFileError, match="belongs to uid 12345"):
+        real(tmp_path).load()
 
 
 def test_a_directory_that_is_not_there_is_refused(tmp_path: Path) -> None:

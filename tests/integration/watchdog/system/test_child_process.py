@@ -4,12 +4,12 @@ import asyncio
 import os
 import signal
 import socket
-from pathlib import Path
 
 import pytest
 
 from lifecheck.probes.command import ENVIRONMENT, OUTPUT_MAX, spawn
 from tests.integration.probing import children, descriptors, until
+from watchdog.system import procfs
 from watchdog.system.child_process import UNKNOWN_EXIT, ChildProcess
 
 
@@ -27,8 +27,8 @@ def _run(text: str) -> tuple[int, bytes]:
 
 
 def _alive(pid: int) -> bool:
-    stat = Path(f"/proc/{pid}/stat")
-    return stat.exists() and stat.read_text().rpartition(")")[2].split()[0] != "Z"
+    stat = procfs.stat(pid)
+    return stat is not None and stat.state != "Z"
 
 
 def test_the_exit_code_and_output_of_a_command_are_returned() -> None:

@@ -1,6 +1,5 @@
 """Diagnosis of executable files, checked against what the kernel does with them."""
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -171,7 +170,7 @@ def test_the_digest_covers_file_contents_and_excludes_system_files(tmp_path: Pat
     assert executables.mark(("/usr/bin/env", "x")) == executables.mark((f"{tmp_path}/none",)) == b""
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounts")
+@pytest.mark.needs("mounts")
 def test_a_noexec_mount_is_reported(tmp_path: Path) -> None:
     """With noexec the file looks executable, but the kernel says "Permission denied"."""
     mount = ["unshare", "--mount", "sh", "-c"]

@@ -71,7 +71,7 @@ def test_a_replaced_executable_keeps_its_path(tmp_path: Path) -> None:
         assert procfs.exe(child.pid) == str(program)
 
 
-@pytest.mark.root
+@pytest.mark.needs("mounts", "process_connector")
 def test_a_container_is_known_by_its_namespaces() -> None:
     """In a container the process connector sends no events, and must not be used."""
     code = "from watchdog.system import procfs; print(procfs.is_first_namespace())"
@@ -81,12 +81,12 @@ def test_a_container_is_known_by_its_namespaces() -> None:
     assert procfs.is_first_namespace()
 
 
-@pytest.mark.root
+@pytest.mark.needs("other_users")
 def test_hidepid_is_not_reported_on_an_ordinary_mount() -> None:
     assert not procfs.hides_others()
 
 
-@pytest.mark.root
+@pytest.mark.needs("mounts", "other_users")
 @pytest.mark.parametrize(("hidepid", "hides"), [(0, False), (1, True), (2, True)])
 def test_every_hidepid_mode_is_detected(hidepid: int, hides: bool) -> None:
     """A check that is DOWN because it cannot see processes must report that cause."""

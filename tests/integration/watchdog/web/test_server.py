@@ -441,7 +441,15 @@ def listening(address: str, port: int, log: WebLog) -> socket.socket:
     return asyncio.run(run())
 
 
-@pytest.mark.parametrize("address", ["127.0.0.1", "0.0.0.0", "::1", "::"])
+@pytest.mark.parametrize(
+    "address",
+    [
+        "127.0.0.1",
+        "0.0.0.0",
+        pytest.param("::1", marks=pytest.mark.needs("ipv6")),
+        pytest.param("::", marks=pytest.mark.needs("ipv6")),
+    ],
+)
 def test_any_own_address_can_be_listened_on(address: str) -> None:
     """`::` also accepts IPv4."""
     with listening(address, 0, WebLog("alpha")) as listener:

@@ -101,7 +101,7 @@ def test_a_cluster_is_found_by_name_without_its_file(start, tmp_path):
     assert clusters.find("one", tmp_path) == file
 
 
-@pytest.mark.root
+@pytest.mark.needs("mounts")
 def test_a_container_with_another_file_at_the_same_path_is_not_selected(start, tmp_path):
     """Its run directory is shared with the host, whose own daemon is stopped."""
     inner = tmp_path / "inner"

@@ -56,7 +56,12 @@ def test_a_low_hard_limit_of_open_files_causes_a_warning(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(
-    ("limit", "vips"), [(5, 0), (32, 0), pytest.param(128, 100, marks=pytest.mark.root)]
+    ("limit", "vips"),
+    [
+        (5, 0),
+        (32, 0),
+        pytest.param(128, 100, marks=pytest.mark.needs("network_namespaces", "raw_sockets")),
+    ],
 )
 def test_an_insufficient_hard_limit_is_refused_in_one_line(tmp_path, limit, vips) -> None:
     table = '[vip.v{0}]\naddress = "192.0.2.{0}/24"\ninterface = "absent0"\n'

@@ -1,7 +1,6 @@
 """`check` and `run` refuse the same machines, with the same messages."""
 
 import fcntl
-import os
 import socket
 from contextlib import ExitStack
 
@@ -13,7 +12,7 @@ from tests.unit.watchdog.cli.setup.test_data_files import write_state
 from watchdog.cli.common import clusters
 from watchdog.cli.daemon.make_plan import plan_or_exit
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="`check` tests these only for root")
+pytestmark = pytest.mark.needs("other_users")  # `check` tests these only for root
 PORT = free_port()
 
 

@@ -10,7 +10,7 @@ from tests.unit.watchdog.config.samples import GOOD, loaded
 from watchdog.config.local.addresses import interface_addresses
 from watchdog.config.local.network import interface_problems
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "ipv6")
 
 
 @pytest.fixture(autouse=True)
@@ -62,6 +62,7 @@ def test_an_alternative_interface_name_is_accepted(tmp_path: Path) -> None:
     assert "no interface missing0" in said(tmp_path, interface="missing0")
 
 
+@pytest.mark.needs("sysctls")
 def test_ipv6_that_is_switched_off_is_reported(tmp_path: Path) -> None:
     """An IPv6 VIP could not be added. IPv4 is not affected."""
     Path("/proc/sys/net/ipv6/conf/v0/disable_ipv6").write_text("1", encoding="ascii")

@@ -9,7 +9,7 @@ from tests.integration.namespaces import ip, private_cable
 from watchdog.guardian.network.vip import AddressMonitor
 from watchdog.plan.model import VipPlan
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces")
 
 VIP = VipPlan("v4", "10.77.0.100", 24, 4, "v0")
 PATIENCE_S = 5.0

@@ -20,7 +20,7 @@ from watchdog.guardian.rules import actions as act
 from watchdog.plan.model import VipPlan
 from watchdog.timing.instant import MS
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "nftables")
 VIPS = (VipPlan("a", "10.8.0.100", 24, 4, "lo"), VipPlan("b", "fd00::100", 64, 6, "lo"))
 PATIENCE_S = 10.0
 RENEWALS = 100

@@ -12,7 +12,7 @@ from watchdog.guardian.network import nft_codec
 from watchdog.guardian.network.gate import NftRefusedError, NftSocket
 from watchdog.system import netlink
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "nftables")
 TABLE = nft_codec.NftRequest(
     nft_codec.NEWTABLE, nft_codec.NLM_F_CREATE, nft_codec.INET, nft_codec.text(1, "t")
 )

@@ -12,7 +12,7 @@ from watchdog.guardian.network import gate, nft_codec, ruleset
 from watchdog.guardian.network.gate import NftSocket
 from watchdog.plan.model import VipPlan
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "nftables")
 VIPS = (VipPlan("a", "10.8.0.100", 24, 4, "lo"), VipPlan("b", "fd00::100", 64, 6, "lo"))
 WIRED = (VipPlan("a", "10.8.0.100", 24, 4, "v0"), VipPlan("b", "fd00::100", 64, 6, "v1"))
 NAME = "quorumdog_test"

@@ -8,7 +8,7 @@ from tests.integration.namespaces import ip, private_cable
 from watchdog.guardian.network import link
 
 
-@pytest.mark.root
+@pytest.mark.needs("network_namespaces", "ipv6", "sysctls")
 def test_the_reason_why_an_interface_has_no_ipv6_is_reported() -> None:
     """IPv6 is switched off, or the MTU is too small for it."""
     with private_cable():

@@ -13,7 +13,7 @@ from tests.integration.namespaces import ip, private_cable
 from watchdog.guardian.network import arp
 from watchdog.guardian.network.link import BURST, PacketSocket
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "raw_sockets")
 
 V4 = socket.inet_pton(socket.AF_INET, "10.77.0.100")
 V6 = socket.inet_pton(socket.AF_INET6, "fd77::100")
@@ -72,6 +72,7 @@ def test_the_current_hardware_address_is_announced(
         pass
 
 
+@pytest.mark.needs("ipv6", "sysctls")
 @pytest.mark.parametrize("name", ["v0", "public"])
 def test_the_router_flag_follows_the_forwarding_setting(
     neighbour: socket.socket, name: str

@@ -14,7 +14,7 @@ from watchdog.guardian.network.link import PacketSocket
 from watchdog.guardian.network.vip import VipSet, packed_of
 from watchdog.plan.model import VIPS_MAX, VipPlan
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "raw_sockets")
 V4 = tuple(VipPlan(f"v{n}", f"10.77.1.{n}", 16, 4, "v0") for n in range(VIPS_MAX))
 V6 = tuple(VipPlan(f"v{n}", f"fd77:{n + 1:x}::{n + 1:x}", 64, 6, "v0") for n in range(VIPS_MAX))
 STRANGER = bytes.fromhex("02aabbccddee")

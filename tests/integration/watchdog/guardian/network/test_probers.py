@@ -23,7 +23,7 @@ from watchdog.plan.model import VipPlan
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "raw_sockets")
 VIPS = tuple(VipPlan(f"v{n}", f"10.77.1.{n}", 16, 4, "v0") for n in range(1, 11))
 PACKED = [packed_of(vip) for vip in VIPS]
 PLAN = changed(replace(plan_for("a", ["a", "b"], 9000), vips=VIPS), gateway=("10.77.0.1",))

@@ -12,7 +12,7 @@ from watchdog.guardian.network.tcp_reset import RETRIES_MAX, WAITING_MAX, Tickle
 from watchdog.plan.model import VipPlan
 from watchdog.system.tcp_sockets import TcpEndpoints
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "raw_sockets")
 
 
 def connection(prefix: str) -> tuple[VipPlan, bytes]:
@@ -27,6 +27,7 @@ def _network() -> Iterator[None]:
         yield
 
 
+@pytest.mark.needs("ipv6")
 @pytest.mark.parametrize("prefix", ["fd77::", "fe80::"])
 def test_a_tickle_is_sent_as_soon_as_its_vip_is_usable(prefix: str) -> None:
     (vip, record), timers = connection(prefix), []
@@ -42,6 +43,7 @@ def test_a_tickle_is_sent_as_soon_as_its_vip_is_usable(prefix: str) -> None:
     assert timers == []
 
 
+@pytest.mark.needs("ipv6")
 def test_retries_use_one_timer_and_end_if_the_vip_stays_unusable() -> None:
     (vip, record), timers = connection("fd77::"), []
     sender = TickleSender(lambda: (vip,), lambda _, call: timers.append(call))

@@ -19,7 +19,7 @@ WHERE = "VIP v6 fd77::100/64 on v0"
 OFF = "IPv6 is switched off there (net.ipv6.conf.v0.disable_ipv6)"
 LIFETIME_S = 30
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "raw_sockets")
 
 
 @contextmanager
@@ -37,6 +37,7 @@ def switch_ipv6(off: int) -> None:
     Path("/proc/sys/net/ipv6/conf/v0/disable_ipv6").write_text(str(off), encoding="ascii")
 
 
+@pytest.mark.needs("ipv6", "sysctls")
 def test_problems_that_would_stop_a_failover_are_found_in_advance() -> None:
     """A missing interface, or one without IPv6."""
     with private_cable(), vips(V4, V6) as both:
@@ -47,6 +48,7 @@ def test_problems_that_would_stop_a_failover_are_found_in_advance() -> None:
         assert both.problem().startswith("VIP v4 10.77.0.100/24 on v0: there is no such interface")
 
 
+@pytest.mark.needs("ipv6", "sysctls")
 def test_a_vip_that_its_interface_cannot_have_is_left_out() -> None:
     """If all nodes refused to lead because of it, the other VIPs would be nowhere."""
     with private_cable(), vips(V4, V6) as both:
@@ -59,6 +61,7 @@ def test_a_vip_that_its_interface_cannot_have_is_left_out() -> None:
         assert both.present() == len(both.usable) == 2
 
 
+@pytest.mark.needs("ipv6", "sysctls")
 def test_when_no_vip_can_be_added_the_true_reason_is_given() -> None:
     """The kernel only says "permission denied", even to root."""
     with private_cable(), vips(V6) as one:

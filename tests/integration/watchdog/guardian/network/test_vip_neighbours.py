@@ -12,7 +12,7 @@ from watchdog.guardian.network.vip import VipSet
 from watchdog.guardian.rules.actions import VipsAdded
 from watchdog.plan.model import VipPlan
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "raw_sockets", "sysctls")
 
 VIP = VipPlan("v4", "10.77.0.100", 24, 4, "v0")
 VIP6 = VipPlan("v6", "fd77::100", 64, 6, "v0")
@@ -121,6 +121,7 @@ def test_a_rolled_back_escalation_removes_no_other_address(
     assert not holds("10.77.0.100/24")
 
 
+@pytest.mark.needs("ipv6")
 def test_the_route_of_an_own_ipv6_subnet_keeps_its_lifetime(
     vips: Callable[..., VipSet],
 ) -> None:
@@ -139,6 +140,7 @@ def test_the_route_of_an_own_ipv6_subnet_keeps_its_lifetime(
     assert holds("fd77::1/64")
 
 
+@pytest.mark.needs("ipv6")
 def test_a_link_local_vip_is_only_removed_from_its_own_interface(
     vips: Callable[..., VipSet],
 ) -> None:
@@ -157,6 +159,7 @@ def test_a_link_local_vip_is_only_removed_from_its_own_interface(
     assert " fe80::1/64 " in ip("-o address show dev v1")
 
 
+@pytest.mark.needs("ipv6")
 def test_one_gateway_address_may_be_on_two_networks(vips: Callable[..., VipSet]) -> None:
     """Each one is a VIP of its own."""
     held = vips(GATEWAY, GATEWAY._replace(name="other", interface="v1"))

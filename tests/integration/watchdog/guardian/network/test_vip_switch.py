@@ -10,7 +10,7 @@ from tests.system.guardian.bench import ip
 from watchdog.guardian.network.vip import VipSet
 from watchdog.plan.model import VipPlan
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces")
 OLD, NEW = VipPlan("old", "10.8.0.1", 32, 4, "lo"), VipPlan("new", "10.8.0.2", 32, 4, "lo")
 
 

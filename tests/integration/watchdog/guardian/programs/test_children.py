@@ -9,7 +9,7 @@ import pytest
 
 from watchdog.guardian.programs import children, users
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("other_users")
 
 STARTING = ("/bin/sh", "-c", f"echo >&{children.GUARD_FD}; exec cat <&{children.GUARD_FD}")
 """Stands for a node process that has not yet made itself undumpable."""
@@ -36,6 +36,7 @@ def error_of(account: users.Account, *command: str, stdin: int | None = None) ->
     ).stderr
 
 
+@pytest.mark.needs("locked_memory")
 def test_a_starting_node_process_cannot_be_inspected(account: users.Account, key: int) -> None:
     plan = children.SealedPlan(key, key)
     handles = children.InheritedDescriptors(plan, key, key, key, key)

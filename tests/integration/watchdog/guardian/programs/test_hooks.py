@@ -78,12 +78,11 @@ class Rig:
             self.hooks.poll()
 
 
+@pytest.mark.needs("cgroups")
 def test_a_child_that_has_not_joined_its_cgroup_yet_is_killed_and_waited_for(
     tmp_path: Path,
 ) -> None:
     """The cgroup is empty until the child's first instruction."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root: a cgroup")
     rig = Rig(f"test{os.getpid()}")
     assert rig.hooks.has_cgroup
     ran = tmp_path / "ran"
@@ -111,6 +110,7 @@ wait
 """
 
 
+@pytest.mark.needs("other_users", "cgroups")
 def test_a_fork_bomb_meets_the_limit_of_its_user_and_is_killed_as_a_whole(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -118,8 +118,6 @@ def test_a_fork_bomb_meets_the_limit_of_its_user_and_is_killed_as_a_whole(
 
     Without a pids controller only the user's limit counts.
     """
-    if os.geteuid() != 0:
-        pytest.skip("needs root: another user")
     monkeypatch.setitem(hook_start.PROCESSES_MAX, "state_change", 64)
     user = pwd.getpwnam("games")
     rig = Rig(f"test{os.getpid()}", user.pw_name)

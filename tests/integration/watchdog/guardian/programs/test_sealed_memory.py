@@ -16,6 +16,7 @@ def test_sealed_memory_can_be_read_and_not_changed() -> None:
     """The next node process gets the same plan."""
     fd = children.sealed("plan", b"x" * 100_000)
     assert os.read(fd, 1 << 20) == b"x" * 100_000
+    os.fchmod(fd, 0o600)  # the seals must protect it even from those whom the mode lets in
     again = os.open(f"/proc/self/fd/{fd}", os.O_RDWR)
     for change in (
         lambda: os.pwrite(again, b"y", 0),

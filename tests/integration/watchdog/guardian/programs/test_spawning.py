@@ -55,7 +55,7 @@ def test_a_program_that_cannot_be_started_is_an_error() -> None:
     assert os.sched_getscheduler(0) == before
 
 
-@pytest.mark.root
+@pytest.mark.needs("real_time")
 def test_a_child_of_a_real_time_process_is_demoted_after_exec() -> None:
     """The parent gets reset-on-fork back, so later children do not inherit the class."""
     pid = os.fork()
@@ -71,7 +71,7 @@ def test_a_child_of_a_real_time_process_is_demoted_after_exec() -> None:
     assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 0
 
 
-@pytest.mark.root
+@pytest.mark.needs("real_time", "other_users")
 def test_a_child_is_started_even_if_reset_on_fork_cannot_be_cleared() -> None:
     """Clearing it needs CAP_SYS_NICE; LimitRTPRIO only permits the class."""
     pid = os.fork()

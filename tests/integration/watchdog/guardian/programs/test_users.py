@@ -63,6 +63,7 @@ def test_a_default_user_stands_in_for_the_owner_of_a_missing_mount(tmp_path: Pat
         assert owner.name == "nobody"
 
 
+@pytest.mark.needs("user_name")
 def test_the_owner_of_a_path_can_be_given_an_extra_group(tmp_path: Path) -> None:
     """So the owner of a database can open our control socket."""
     owner = users.owner_of(str(tmp_path), "/")

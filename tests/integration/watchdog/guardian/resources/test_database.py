@@ -57,7 +57,7 @@ def running(folder: Path, group: Path | None = None) -> Iterator[Running]:
         server.close()
 
 
-@pytest.fixture(params=["tree", "cgroup"])
+@pytest.fixture(params=["tree", pytest.param("cgroup", marks=pytest.mark.needs("cgroups"))])
 def group(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path | None]:
     """The cgroup of the server; None: it is in that of the test."""
     if request.param == "tree":
@@ -65,10 +65,7 @@ def group(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path | Non
         return
     mount = find_cgroup_mount(Path("/proc/self/mountinfo").read_text())
     place = Path(mount) / f"quorumdog-test-{os.getpid()}"
-    try:
-        place.mkdir()
-    except OSError:
-        pytest.skip("cannot create a cgroup")
+    place.mkdir()
     yield place
     wait_for("an empty cgroup", lambda: not (place / "cgroup.procs").read_text())
     place.rmdir()

@@ -20,7 +20,7 @@ from watchdog.shell.monitors import host_network
 from watchdog.shell.monitors.host_network import HostNetworkMonitor
 from watchdog.shell.monitors.interfaces import Interfaces
 
-pytestmark = pytest.mark.root
+pytestmark = pytest.mark.needs("network_namespaces", "raw_sockets", "ipv6", "sysctls")
 VIPS = (VipPlan("four", "10.0.0.100", 24, 4, "v0"), VipPlan("six", "fd00::100", 64, 6, "v0"))
 TWO_SIDES = (*VIPS, VipPlan("outside", "10.1.0.100", 24, 4, "v1"))
 DEFAULT = "route add default via 10.0.0.1"

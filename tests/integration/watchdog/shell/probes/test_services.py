@@ -3,9 +3,11 @@
 import asyncio
 import socket
 import ssl
+from functools import partial
 
 import pytest
 
+from harness.deadlines import until
 from tests.integration.namespaces import ip, private_cable
 from tests.integration.watchdog.shell.transport.test_identity import NOW, YEAR, authority
 from watchdog.plan.model import VipPlan
@@ -88,7 +90,7 @@ def test_an_expired_certificate_fails_only_on_request(years, outcome, tmp_path) 
     assert asyncio.run(ask()) == (outcome, "ok")
 
 
-@pytest.mark.root
+@pytest.mark.needs("network_namespaces", "raw_sockets", "ipv6")
 @pytest.mark.parametrize(
     ("router", "own", "outcome"),
     [("fe80::1", "fe80::2", "ok"), ("fe80::9", "fe80::2", "not_sent"), ("fe80::9", "", "silent")],
@@ -98,6 +100,8 @@ def test_a_router_that_also_ignores_the_own_address_proves_nothing(router, own, 
     with private_cable():
         for address in ("fe80::1", "fe80::2", vip.address):
             ip(f"addr add {address}/64 dev v0 nodad")
+            # The kernel adds the local route in a worker thread.
+            until("the local route", partial(ip, f"-6 route show table local {address}"))
         assert asyncio.run(probe_router(vip, router, own)) == outcome
 
 

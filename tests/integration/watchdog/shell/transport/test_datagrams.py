@@ -363,6 +363,7 @@ def test_a_message_too_long_for_a_datagram_goes_by_tcp() -> None:
     play(story)
 
 
+@pytest.mark.needs("ipv6")
 def test_rounds_travel_by_ipv6_as_well() -> None:
     """Two nodes on ::1 with different ports. The address is written in another form."""
 

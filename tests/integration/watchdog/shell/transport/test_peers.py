@@ -343,6 +343,7 @@ def test_stats_describe_a_link() -> None:
     asyncio.run(story())
 
 
+@pytest.mark.needs("ipv6")
 def test_nodes_link_over_ipv6_however_the_address_is_written() -> None:
     """The file may have another form of the address than the kernel."""
 

@@ -198,7 +198,9 @@ def test_a_port_in_use_is_reported_with_a_remedy() -> None:
             bound_socket("127.0.0.1", port, kind)
 
 
-def test_an_address_that_is_not_here_yet_can_be_listened_on() -> None:
+@pytest.mark.parametrize(
+    "address", ["192.0.2.1", pytest.param("2001:db8::1", marks=pytest.mark.needs("ipv6"))]
+)
+def test_an_address_that_is_not_here_yet_can_be_listened_on(address) -> None:
     """The daemon may start before the network does."""
-    bound_socket("192.0.2.1", free_port(), socket.SOCK_STREAM).close()
-    bound_socket("2001:db8::1", free_port(), socket.SOCK_STREAM).close()
+    bound_socket(address, free_port(), socket.SOCK_STREAM).close()

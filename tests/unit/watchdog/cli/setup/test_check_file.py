@@ -233,13 +233,14 @@ def test_a_run_dir_that_is_a_file_and_a_missing_group_are_errors(tmp_path: Path)
     assert "the group no-such-group-here does not exist on this machine" in output
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="becomes another user for a moment")
+@pytest.mark.needs("other_users")
 def test_a_normal_user_sees_which_parts_were_not_checked() -> None:
     """The author of a file need not be root, but only the daemon may read the stored state."""
     with TemporaryDirectory() as place:
         folder = Path(place)
         folder.chmod(0o755)
         file = configured(folder)
+        Path(file).chmod(0o644)
         (folder / "data").mkdir(mode=0o700)
         write_state(folder / "data")
         os.seteuid(65534)
@@ -252,8 +253,9 @@ def test_a_normal_user_sees_which_parts_were_not_checked() -> None:
     assert f"not checked: the stored membership: uid 65534 may not read {place}/data" in output
 
 
-def test_interface_that_this_machine_lacks_is_a_warning(tmp_path: Path) -> None:
+def test_interface_that_this_machine_lacks_is_a_warning(tmp_path: Path, monkeypatch) -> None:
     """The problem is found now, not at the first election; a witness needs no interface."""
+    monkeypatch.setattr("watchdog.cli.setup.kernel.has_capability", lambda _: True)
     vip = '[vip.v]\naddress = "127.9.9.9/32"\ninterface = "nosuch0"\n'
     file = configured(tmp_path, vip)
     code, output = check(file, "--strict")

@@ -266,8 +266,6 @@ def test_a_failed_init_leaves_no_files(tmp_path: Path) -> None:
 @contextmanager
 def somebody() -> Iterator[None]:
     """Switch to a normal user for a while; needs root."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root: becomes another user")
     os.setresuid(12345, 12345, 0)
     try:
         yield
@@ -275,6 +273,7 @@ def somebody() -> Iterator[None]:
         os.setresuid(0, 0, 0)
 
 
+@pytest.mark.needs("other_users")
 def test_a_user_without_privileges_gets_the_command_for_root(tmp_path: Path) -> None:
     init(tmp_path / "first")  # imports all modules first: they may be in a home directory
     (tmp_path / "first" / "quorumdog.conf").unlink()

@@ -27,6 +27,7 @@ def ask(directory: Path, script: str, monkeypatch: pytest.MonkeyPatch) -> str:
     return asyncio.run(logins.query_peer(SERVER, login, login.replication, "SHOW port"))
 
 
+@pytest.mark.needs("user_name")
 def test_the_password_is_in_the_environment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -38,6 +39,7 @@ def test_the_password_is_in_the_environment(
     assert output.count("se cret") == 1
 
 
+@pytest.mark.needs("user_name")
 def test_the_tls_key_password_is_passed_in_a_private_temporary_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -50,6 +52,7 @@ def test_the_tls_key_password_is_passed_in_a_private_temporary_file(
     assert not Path(file[4:]).exists()
 
 
+@pytest.mark.needs("user_name")
 def test_a_refusal_carries_the_message_of_the_primary(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,0 +1,197 @@
+"""A pytest plug-in that leaves out the tests whose needs this machine does not meet, and says so.
+
+A test declares its needs with the marker `needs`: features of `watchdog.cli.demo.host` in lower
+case, or names from PROGRAMS and CONDITIONS. A test in one of the PRIVILEGED directories that
+declares nothing needs an unrestricted root. Any other skip is a failure, because nobody would
+notice it.
+
+`make test` consists of several runs of pytest. With `--left-out FILE`, each appends what it left
+out to that file, and the Makefile then uses these commands:
+
+    python -m tests.needs run FILE COMMAND...   run it; if a user namespace helps, also run it there
+    python -m tests.needs report FILE           print one line about what is still left out
+    python -m tests.needs privileged            exit with 0 if all system tests can run
+"""
+
+import json
+import os
+import pwd
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Generator, Iterable, Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import pytest
+
+from harness.release import has_history
+from tests.support import REPOSITORY
+from watchdog.cli.demo import host
+from watchdog.cli.demo.host import Feature
+
+FEATURES: Final = {feature.name.lower(): feature for feature in Feature}
+PROGRAMS: Final = {"shellcheck": "shellcheck"}
+"""The programs that a minimal Debian lacks, and their packages."""
+PRIVILEGED: Final = ("tests/system/", "tests/boot/", "tests/packages/")
+ROOT: Final = tuple(name for name in FEATURES if name != "exit_tracepoint")
+"""What an unrestricted root has on every supported kernel."""
+PROPERTY: Final = "unmet_needs"
+
+LeftOut = dict[str, list[str]]
+"""Test ID -> its unmet needs. Empty for a test that has run after all."""
+
+
+class Condition(NamedTuple):
+    """A need that concerns the user or the checkout. `name` and `remedy` are for the summary."""
+
+    is_met: Callable[[], bool]
+    name: str
+    remedy: str
+
+
+def _has_user_name() -> bool:
+    with suppress(KeyError):
+        return bool(pwd.getpwuid(os.geteuid()))
+    return False
+
+
+CONDITIONS: Final = {
+    "history": Condition(has_history, "the git history", "use a clone made with git"),
+    "user_name": Condition(_has_user_name, "a user name", "add this user to /etc/passwd"),
+}
+
+
+def needs_of(item: pytest.Item) -> list[str]:
+    markers = list(item.iter_markers("needs"))
+    if not markers and item.path.is_relative_to(REPOSITORY) and item.nodeid.startswith(PRIVILEGED):
+        return list(ROOT)
+    needs = [need for marker in markers for need in marker.args]
+    known = [*FEATURES, *PROGRAMS, *CONDITIONS]
+    if unknown := ", ".join(need for need in needs if need not in known):
+        raise pytest.UsageError(f"{item.nodeid} needs {unknown}; use any of {', '.join(known)}")
+    return needs
+
+
+@cache
+def is_met(need: str) -> bool:
+    if need in FEATURES:
+        return host.has(FEATURES[need])
+    return CONDITIONS[need].is_met() if need in CONDITIONS else bool(shutil.which(need))
+
+
+def unmet(needs: Iterable[str]) -> list[str]:
+    return [need for need in needs if not is_met(need)]
+
+
+def summary(left_out: LeftOut, linters: Sequence[str] = ()) -> str:
+    """Return one line about the tests and the `linters` that did not run, with the remedy."""
+    needs = {need for one in left_out.values() for need in one}
+    features = [feature for name, feature in FEATURES.items() if name in needs]
+    programs = [name for name in PROGRAMS if name in needs]
+    conditions = [condition for name, condition in CONDITIONS.items() if name in needs]
+    parts = list(linters)
+    if count := sum(map(bool, left_out.values())):
+        names = [*(one.value for one in features), *programs, *(one.name for one in conditions)]
+        parts.append(f"{count} {'test' if count == 1 else 'tests'}, for lack of {', '.join(names)}")
+    if not parts:
+        return "Left out: nothing."
+    packages = [PROGRAMS[name] for name in (*linters, *programs)]
+    steps = filter(None, [host.remedy(features, packages), *(one.remedy for one in conditions)])
+    return f"Left out: {'; '.join(parts)}. To include everything, {'; '.join(steps)}."
+
+
+def read(file: Path) -> LeftOut:
+    """Return the latest result of each test that any run has left out."""
+    lines = file.read_text(encoding="utf-8").splitlines() if file.exists() else []
+    return {test: needs for line in lines for test, needs in json.loads(line).items()}
+
+
+def _without_skip(report):
+    if report.skipped:
+        report.outcome = "failed"
+        report.longrepr = f"skipped without the marker `needs`: {report.longrepr}"
+    return report
+
+
+class NeedsSelector:
+    """The hooks. With xdist, a worker's findings reach the main process in the test reports."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._file: Path | None = config.getoption("--left-out")
+        self._is_again: bool = config.getoption("--again")
+        self._is_worker = hasattr(config, "workerinput")
+        self._left_out: LeftOut = {}
+
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        if self._is_again:
+            left_out = read(self._file)
+            items[:] = [item for item in items if left_out.get(item.nodeid)]
+        for item in items:
+            needs_of(item)  # a misspelled need fails on every machine, and before any test runs
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_setup(self, item: pytest.Item) -> None:
+        if lacking := unmet(needs_of(item)):
+            item.user_properties.append((PROPERTY, lacking))
+            pytest.skip(f"needs {', '.join(lacking)}")
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(
+        self, item: pytest.Item
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        report = yield
+        is_declared = PROPERTY in dict(item.user_properties) or hasattr(report, "wasxfail")
+        return report if is_declared else _without_skip(report)
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_make_collect_report(
+        self,
+    ) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+        return _without_skip((yield))
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        lacking = dict(report.user_properties).get(PROPERTY, [])
+        if lacking or self._is_again:
+            self._left_out[report.nodeid] = lacking
+
+    def pytest_unconfigure(self) -> None:
+        if self._is_worker or not self._left_out:
+            return
+        if self._file is None:
+            print(summary(self._left_out))
+            return
+        with self._file.open("ab", buffering=0) as file:  # one write, because runs overlap
+            file.write(f"{json.dumps(self._left_out)}\n".encode())
+
+
+def run(file: Path, command: list[str]) -> int:
+    """Run pytest's `command`. Run the tests that it leaves out in a user namespace, if any can."""
+    if code := subprocess.call(command):
+        return code
+    lacking = [needs for needs in read(file).values() if needs]
+    gained = {feature.name.lower() for feature in host.in_user_namespace()} if lacking else set()
+    if not any(map(gained.issuperset, lacking)):
+        return 0
+    print("Running the skipped tests in a user namespace", flush=True)
+    code = subprocess.call([*host.USER_NAMESPACE, *command, "--again"])
+    return 0 if code == pytest.ExitCode.NO_TESTS_COLLECTED else code  # they were another run's
+
+
+def main() -> None:
+    host.extend_path()
+    match sys.argv[1:]:
+        case ["run", file, *command] if command:
+            sys.exit(run(Path(file), command))
+        case ["report", file]:
+            print(summary(read(Path(file)), unmet(["shellcheck"])))
+        case ["privileged"]:
+            sys.exit(bool(unmet(ROOT)))
+        case _:
+            sys.exit(__doc__)
+
+
+if __name__ == "__main__":
+    main()

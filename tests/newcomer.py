@@ -1,0 +1,139 @@
+"""Runs `make demo` and `make test` in a new clone, as a newcomer without full privileges would.
+
+    python -m tests.newcomer user [OMIT=...]      the arguments after the first go to `make test`
+
+This needs an unrestricted root. The clone's path has a space, the umask is 077, and PATH lacks the
+sbin directories. Each command must succeed, and must leave out no more than its newcomer lacks.
+"""
+
+import ctypes
+import errno
+import os
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from tests.support import REPOSITORY
+
+UID: Final = 23456
+DOCKER_CAPABILITIES: Final = (
+    "-all,+audit_write,+chown,+dac_override,+fowner,+fsetid,+kill,+mknod,+net_bind_service,"
+    "+net_raw,+setfcap,+setgid,+setpcap,+setuid,+sys_chroot"
+)
+WITH_DOCKER_CAPABILITIES: Final = (
+    "setpriv",
+    f"--bounding-set={DOCKER_CAPABILITIES}",
+    "--inh-caps=-all",
+)
+READ_ONLY_KERNEL: Final = """
+mount --bind /proc/sys /proc/sys
+for place in /proc/sys $(findmnt --submounts --list --noheadings --output TARGET /sys); do
+    mount -o remount,bind,ro "$place"
+done
+exec "$@"
+"""
+
+
+class Newcomer(NamedTuple):
+    """`uid` owns the clone, and `prefix` restricts a command. `kept` must not be left out."""
+
+    uid: int
+    prefix: tuple[str, ...]
+    kept: str
+
+
+NEWCOMERS: Final = {
+    "user": Newcomer(
+        UID,
+        ("setpriv", f"--reuid={UID}", f"--regid={UID}", "--clear-groups"),
+        "VIP|partition|namespaces|netns|mounts|nftables|raw sockets|/proc/sys|shellcheck",
+    ),
+    "container": Newcomer(
+        0,
+        (
+            *(sys.executable, "-c", "from tests.newcomer import filtered; filtered()"),
+            *("unshare", "--pid", "--fork", "--kill-child", "--mount-proc"),
+            *("sh", "-ec", READ_ONLY_KERNEL, "sh"),
+            *WITH_DOCKER_CAPABILITIES,
+        ),
+        "raw sockets|switching users|shellcheck",
+    ),
+}
+"""`container` is root as in a default Docker container, on a kernel without IPv6."""
+
+CLONE_NEWUSER: Final = 0x10000000
+SCMP_ACT_ALLOW: Final = 0x7FFF0000
+SCMP_ACT_ERRNO: Final = 0x00050000
+SCMP_CMP_MASKED_EQ: Final = 7
+SCMP_FLTATR_CTL_NNP: Final = 3
+
+
+class Comparison(ctypes.Structure):
+    """`struct scmp_arg_cmp` of libseccomp, which apt depends on."""
+
+    _fields_ = (
+        ("argument", ctypes.c_uint),
+        ("operator", ctypes.c_int),
+        ("mask", ctypes.c_uint64),
+        ("value", ctypes.c_uint64),
+    )
+
+
+def filtered() -> None:
+    """Become the command in the arguments, without user namespaces and without IPv6."""
+    library = ctypes.CDLL("libseccomp.so.2")
+    library.seccomp_init.restype = ctypes.c_void_p
+    rules = ctypes.c_void_p(library.seccomp_init(SCMP_ACT_ALLOW))
+    for call, mask, value, error in (
+        (b"unshare", CLONE_NEWUSER, CLONE_NEWUSER, errno.EPERM),
+        (b"socket", 0xFFFFFFFF, socket.AF_INET6, errno.EAFNOSUPPORT),
+    ):
+        first = ctypes.byref(Comparison(0, SCMP_CMP_MASKED_EQ, mask, value))
+        number = library.seccomp_syscall_resolve_name(call)
+        assert library.seccomp_rule_add_array(rules, SCMP_ACT_ERRNO | error, number, 1, first) == 0
+    assert library.seccomp_attr_set(rules, SCMP_FLTATR_CTL_NNP, 0) == 0
+    assert library.seccomp_load(rules) == 0
+    os.execvp(sys.argv[1], sys.argv[1:])
+
+
+def make(newcomer: Newcomer, clone: Path, *arguments: str) -> None:
+    """Run make in the clone, and pass its output on. Exit unless it ends as it should."""
+    path = [one for one in os.get_exec_path() if not re.search("^/root/|/sbin$", one)]
+    environment = {name: text for name, text in os.environ.items() if not name.startswith("MAKE")}
+    settings = [f"HOME={clone.parent}", f"PATH={os.pathsep.join(path)}"]
+    command = [*newcomer.prefix, "env", f"--chdir={clone}", *settings, "make", *arguments]
+    began, line = time.monotonic(), ""
+    with subprocess.Popen(
+        command, cwd=REPOSITORY, env=environment, stdout=subprocess.PIPE, text=True, umask=0o077
+    ) as process:
+        for line in process.stdout:
+            print(line, end="", flush=True)
+    print(f"`make {arguments[0]}` took {time.monotonic() - began:.0f} s", flush=True)
+    if process.returncode != 0:
+        sys.exit(process.returncode)
+    if not line.startswith("Left out: "):
+        sys.exit("its last line does not say what it left out")
+    if found := re.search(newcomer.kept, line):
+        sys.exit(f"it left out too much: {found[0]}")
+
+
+def main() -> None:
+    if len(sys.argv) < 2 or sys.argv[1] not in NEWCOMERS:
+        sys.exit(f"usage: python -m tests.newcomer {'|'.join(NEWCOMERS)} [VARIABLE=VALUE...]")
+    newcomer = NEWCOMERS[sys.argv[1]]
+    with tempfile.TemporaryDirectory(prefix="quorumdog-newcomer-") as home:
+        clone = Path(home, "my projects", "quorumdog")
+        git = ["git", "-c", "safe.directory=*", "clone", "--quiet", "--no-hardlinks"]
+        subprocess.run([*git, REPOSITORY, clone], check=True, umask=0o077)
+        subprocess.run(["chown", "-R", f"{newcomer.uid}:{newcomer.uid}", home], check=True)
+        make(newcomer, clone, "demo")
+        make(newcomer, clone, "test", *sys.argv[2:])
+
+
+if __name__ == "__main__":
+    main()
