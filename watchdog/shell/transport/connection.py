@@ -146,7 +146,9 @@ class TlsClosedError(Exception):
     """The peer closed the TLS connection cleanly (close_notify)."""
 
 
-def classify_error(error: ssl.SSLError, first_byte: int | None, *, is_up: bool) -> TlsError:
+def classify_error(
+    error: ssl.SSLError, first_byte: int | None, *, is_up: bool, has_cipher: bool
+) -> TlsError:
     """Classify an OpenSSL error. `first_byte` is the first byte received from the peer."""
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in _OTHER_CA:
@@ -156,6 +158,8 @@ def classify_error(error: ssl.SSLError, first_byte: int | None, *, is_up: bool) 
             )
         return TlsError(RefusalKind.CERTIFICATE, f"certificate: {error.verify_message}")
     reason = error.reason or "unknown error"
+    if has_cipher and reason == "RECORD_LAYER_FAILURE":  # newer OpenSSL reports no finer reason
+        reason = "DECRYPTION_FAILED_OR_BAD_RECORD_MAC"
     known = _KINDS.get(reason)
     # OpenSSL also reports non-TLS data as a wrong version, so check for a TLS record.
     if known is not None and (is_up or first_byte in _TLS_RECORDS):
@@ -227,7 +231,10 @@ class TlsChannel:
         except ssl.SSLWantReadError:
             return
         except ssl.SSLError as error:
-            raise classify_error(error, self._first_byte, is_up=False) from error
+            has_cipher = self._tls.cipher() is not None
+            raise classify_error(
+                error, self._first_byte, is_up=False, has_cipher=has_cipher
+            ) from error
         if self._tls.selected_alpn_protocol() != ALPN:
             raise TlsError(RefusalKind.PROTOCOL, f"it does not speak {ALPN}")
         self.is_up = True
@@ -240,7 +247,9 @@ class TlsChannel:
             except ssl.SSLWantReadError:
                 break
             except ssl.SSLError as error:
-                raise classify_error(error, self._first_byte, is_up=True) from error
+                raise classify_error(
+                    error, self._first_byte, is_up=True, has_cipher=True
+                ) from error
             if not part:  # close_notify: data before it is still returned; the FIN follows
                 if not parts:
                     raise TlsClosedError
