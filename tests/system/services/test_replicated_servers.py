@@ -208,14 +208,22 @@ def test_the_text_of_a_row_does_not_make_an_agent_discard_the_relay_log(pair, na
 
 
 @pytest.mark.parametrize(("name", "reason"), [("mariadb", "failed (1062)"), ("mysql", "failed.")])
-def test_the_text_of_a_row_does_not_make_an_agent_run_a_command(pair, name, reason, tmp_path):
+@pytest.mark.parametrize(
+    "text",
+    [
+        "\n Last_Errno: -eq 0 -o -v x[$(>{})] -o 1\n",
+        " Last_IO_Errno:: -a -v x[$(>{})] Last_Errno:: z ",
+    ],
+    ids=["new line", "doubled colon"],
+)
+def test_the_text_of_a_row_does_not_make_an_agent_run_a_command(pair, name, reason, text, tmp_path):
     """The agents pass Last_Errno to `test` unquoted, and bash evaluates the subscript of -v.
 
     The SQL thread keeps running after the error, because one of its workers waits for a lock.
     """
     primary, replica = pair
     marker = tmp_path / "marker"
-    text = f"\n Last_Errno: -eq 0 -o -v x[$(>{marker})] -o 1\n"
+    text = text.format(marker)
     primary.sql("CREATE OR REPLACE TABLE test.other (i INT)")
     replica.sql(f"DO MASTER_GTID_WAIT('{primary.sql('SELECT @@gtid_binlog_pos')}')")
     replica.sql("STOP SLAVE; SET GLOBAL slave_parallel_threads = 2; START SLAVE")

@@ -2,7 +2,7 @@
 
 Parameters are passed unchanged in the environment. No shell parses them, and they never appear in
 arguments, which every user can see. OCF agents also get the variables that Pacemaker sets. Only
-`client_binary` of a replicated MariaDB or MySQL is replaced: the agent calls it through
+`client_binary` of MariaDB or MySQL is replaced: the agent calls it through
 `sql_client` in `pacemaker_tools.sh`, so that the text of a row cannot mislead the agent.
 
 A service is `stopped` only if its agent reports that. After a timeout, a signal or an unknown exit
@@ -197,7 +197,7 @@ def call_for(
         env |= _ocf(service.name, service.target) | _tools(context)
         env |= {f"OCF_RESKEY_CRM_meta_{key}": str(value) for key, value in meta.items()}
         env |= {f"OCF_RESKEY_{key}": value for key, value in service.params.items()}
-        if service.where == "promoted" and service.target.endswith(("/mariadb", "/mysql")):
+        if service.target.endswith(("/mariadb", "/mysql")):
             env["QUORUMDOG_SQL_CLIENT"] = service.params.get("client_binary", "mysql")
             env["OCF_RESKEY_client_binary"] = f"{context.directory}/tools/sql_client"
     else:

@@ -222,7 +222,7 @@ locate() {
 
 # The agents mariadb and mysql search the client's vertical output, which quotes the statements of
 # applications unescaped, and pass what they find to `test` and to shell arithmetic. So they get
-# only the states of the replication threads, and a status in which a value can begin no field.
+# only the states of the replication threads, and a status in which no value has the ": " of a field.
 sql_client() {
     is_status=''
     for word; do
@@ -240,7 +240,7 @@ sql_client() {
     # shellcheck disable=SC2086
     $QUORUMDOG_SQL_CLIENT "$@" --batch --skip-raw --column-names | awk -F '\t' '
         NR == 1 { split($0, names); next }
-        { gsub(/: /, " - "); for (i = 1; i <= NF; i++) print " " names[i] ": " $i }'
+        { gsub(/: /, ":_"); for (i = 1; i <= NF; i++) print " " names[i] ": " $i }'
 }
 
 case "$tool $* " in

@@ -39,13 +39,14 @@ def test_parameters_are_passed_unchanged(kind, variable, tmp_path) -> None:
 
 
 @pytest.mark.parametrize(("client", "shown"), [("sh -e", "/sql_client"), ("absent", "absent")])
+@pytest.mark.parametrize("where", ["promoted", "coordinator", "everywhere"])
 def test_the_mysql_agent_gets_the_filter_unless_it_must_report_a_missing_client(
-    client, shown, tmp_path
+    client, shown, where, tmp_path
 ) -> None:
     """It would otherwise take a replica that it cannot query for a primary."""
     (tmp_path / "mysql").symlink_to(script(tmp_path, 'echo "$OCF_RESKEY_client_binary"'))
     params = {"client_binary": client}
-    service = ServicePlan("db", "db", "ocf", f"{tmp_path}/mysql", params, where="promoted")
+    service = ServicePlan("db", "db", "ocf", f"{tmp_path}/mysql", params, where=where)
     agent = Agent(service, AgentContext("alpha", {"alpha": "10.0.0.1"}, str(tmp_path)))
     assert asyncio.run(agent.monitor()).text.endswith(shown)
 
