@@ -399,9 +399,22 @@ def test_an_ordinary_role_cannot_pose_as_a_probe_that_hangs_in_the_archive(pair)
     assert pair.servers.ask("b", "SELECT to_regclass('archived')") == "archived"
 
 
+async def crash(*_):
+    raise ConnectionResetError
+
+
 @pytest.mark.postgresql_min(14)
-def test_a_probe_that_gets_no_connection_does_not_skip_the_archive(pair, monkeypatch) -> None:
+@pytest.mark.parametrize("was_interrupted", [False, True])
+def test_a_probe_that_gets_no_connection_does_not_skip_the_archive(
+    pair, monkeypatch, was_interrupted
+) -> None:
+    """An earlier call that ended with its session is no evidence of a hang either."""
     probe, keeper = archive_ahead_of_standby(pair), pair.keepers["b"]
+    if was_interrupted:
+        with monkeypatch.context() as patch:
+            patch.setattr(controller, "_time_command", crash)
+            with pytest.raises(ConnectionResetError):
+                asyncio.run(probe.probe(keeper.server))
     pair.restart("b", superuser_reserved_connections="0")
 
     async def fail_over(session, server):
@@ -412,11 +425,24 @@ def test_a_probe_that_gets_no_connection_does_not_skip_the_archive(pair, monkeyp
                     sessions.enter_context(closing(await PgSession.log_in(server, "app")))
             with pytest.raises(ExceptionGroup) as raised:
                 await promote_with(probe, session)
-            assert raised.group_contains(OSError, match="cannot test restore_command")
+            assert raised.group_contains(OSError, match="cannot test restore_command: .*too many")
         await promote_with(probe, session)
 
     asyncio.run(keeper.in_session(fail_over))
     assert pair.servers.ask("b", "SELECT to_regclass('archived')") == "archived"
+
+
+def test_a_call_that_the_server_refuses_is_reported_before_a_failover(pair) -> None:
+    keeper = pair.keepers["a"]
+    pair.restart("a", restore_command="false")
+    pair.servers.ask("a", "CREATE ROLE limited LOGIN IN ROLE pg_read_all_settings")
+    pair.servers.ask("a", "GRANT SELECT ON pg_file_settings TO limited")
+    pair.servers.ask("a", "GRANT EXECUTE ON FUNCTION pg_show_all_file_settings TO limited")
+    probe = ArchiveProbe(str(pair.servers.data("a")), "limited", keeper.replication, log=None)
+    for _ in range(controller.FAILURES_MIN):
+        with pytest.raises(PgRefusedError, match="program"):
+            asyncio.run(probe.probe(keeper.server))
+    assert keeper.codes == ["archive_unresponsive"]
 
 
 def test_a_probe_that_still_hangs_is_not_joined_by_another(pair) -> None:

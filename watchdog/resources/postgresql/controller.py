@@ -213,7 +213,6 @@ SELECT coalesce(
 """SQL: the configured `restore_command`, whether it is suspended, and whether no other probe is
 running. Probes that cannot be killed would otherwise use up the server's connections. Any role can
 take a name or an advisory lock, so only the sessions of the keeper's own role count."""
-CANNOT_PROBE: Final = "cannot test restore_command; look for refused connections in the server log"
 SETTING: Final = "SHOW restore_command"
 RELOADS_SINCE: Final = 14
 """The first PostgreSQL version in which a reload changes `restore_command`."""
@@ -238,7 +237,11 @@ class ArchiveProbe:
         self._suspended_at: float | None = None
         """When a failover suspended `restore_command`; None once the archive has responded."""
         self._called_at: float | None = None
-        """When a probe made or found the first call since the archive's last response."""
+        """Since when the probes have made or found calls, none of which has responded or failed."""
+        self._error = "no reply"
+        """Why the last probe failed."""
+        self._skipped_for: float | None = None
+        """The `_suspended_at` of the last failover that gave up on the archive."""
         self.was_suspended = False
         """A failover has suspended the command, so a promotion must call `await_response` first."""
         self._hung_calls: set[int] = set()
@@ -271,6 +274,14 @@ class ArchiveProbe:
 
         Raises OSError, PgRefusedError, PgProtocolError, ValueError.
         """
+        try:
+            await self._probe(server)
+        except PG_ERRORS as error:
+            if not isinstance(error, TimeoutError):  # then its call may still hang
+                self._called_at, self._error = None, str(error)
+            raise
+
+    async def _probe(self, server: Postmaster) -> None:
         async with asyncio.timeout(PROBE_LIMIT_S + PROBE_LIMIT_SYNCS * self._state.sync_s):
             with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
                 command, suspended, is_alone = await session.ask(COMMAND)
@@ -281,9 +292,6 @@ class ArchiveProbe:
                 # The probe may only have been queued behind a call that makes progress.
                 is_stalled = fetched == await in_thread(_fetched_size, self._data)
                 self._hung_calls = calls if is_stalled and took_s >= wal.ARCHIVE_HUNG_S else set()
-                self._failures = self._failures + 1 if took_s > wal.ARCHIVE_SLOW_S else 0
-                problems = [wal.ARCHIVE_UNRESPONSIVE] * (self._failures >= FAILURES_MIN)
-                self._state.set_problems("archive", problems)
                 # A call that began before a failover proves nothing about the archive since then.
                 if took_s >= wal.ARCHIVE_HUNG_S or (suspended_at is None and self._suspended_at):
                     return
@@ -298,11 +306,17 @@ class ArchiveProbe:
         try:
             took_s = await _time_command(session, command) if is_alone else wal.ARCHIVE_HUNG_S
         except PgRefusedError:
-            self._called_at = None
+            self._count(has_failed=True)
             raise
+        self._count(has_failed=took_s > wal.ARCHIVE_SLOW_S)
         if took_s < wal.ARCHIVE_HUNG_S:
             self._called_at = None
         return took_s
+
+    def _count(self, *, has_failed: bool) -> None:
+        self._failures = self._failures + 1 if has_failed else 0
+        problems = [wal.ARCHIVE_UNRESPONSIVE] * (self._failures >= FAILURES_MIN)
+        self._state.set_problems("archive", problems)
 
     async def suspend(self, session: PgSession, server: Postmaster) -> None:
         """Keep the standby from calling the archive until a probe has shown that it responds."""
@@ -356,12 +370,15 @@ class ArchiveProbe:
         )
         call_due = loop.time() + wal.ARCHIVE_HUNG_S
         while self._suspended_at is not None:
+            if self._skipped_for == self._suspended_at:
+                return False  # `restart_replay` has since interrupted the probe, too
             if self._called_at is None:
                 if loop.time() > call_due:
-                    raise OSError(CANNOT_PROBE)
+                    raise OSError(f"cannot test restore_command: {self._error}")
             elif loop.time() > max(self._suspended_at, self._called_at) + limit_s:
                 why = f"restore_command did not respond within {limit_s:.1f} s"
                 self._log.warning("archive_skipped", why=why)
+                self._skipped_for = self._suspended_at
                 return False
             await asyncio.sleep(URGENT_POLL_S)
         return True

@@ -203,8 +203,8 @@ SUSPENDED_RESTORE: Final = "exit 1 # suspended by quorumdog until the archive re
 _SUSPENSION: Final = f"restore_command = '{SUSPENDED_RESTORE}'"
 ARCHIVE_UNRESPONSIVE: Final = ReadinessProblem(
     "archive_unresponsive",
-    f"restore_command takes more than {ARCHIVE_SLOW_S:g} s or exits with a status above 125, "
-    "which can delay a failover by a minute",
+    f"restore_command takes more than {ARCHIVE_SLOW_S:g} s, exits with a status above 125 or "
+    "cannot be called, which can delay a failover by a minute",
     "check the command and the WAL archive, or give the command a timeout",
 )
 
