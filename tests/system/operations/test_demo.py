@@ -194,6 +194,13 @@ def test_the_demo_runs_as_root_in_a_container_where_the_package_has_added_its_us
     assert "privileged container" in printed.splitlines()[-1]
 
 
+@pytest.mark.parametrize("keep", ["/run/kept", "/proc/kept"])
+def test_a_directory_in_which_nothing_would_be_kept_is_refused(folder: Path, keep: str) -> None:
+    code, printed = play(folder, "--keep", keep, around=AS_A_USER)
+    assert code == 2, printed
+    assert "choose another directory" in printed
+
+
 # A moment is a line that the demo has printed, and the seconds that pass after it.
 MOMENTS = {
     "at once": ("three nodes", 0.0),

@@ -109,11 +109,16 @@ def command(
     host.extend_path()
     parent = choose()
     if not enclosed and (wrapper := _enclosure(on_loopback=on_loopback, stay=stay)):
+        if keep and wrapper is host.USER_NAMESPACE and Path(keep).resolve().is_relative_to("/run"):
+            problem = "the demo's namespace has a /run of its own; choose another directory"
+            raise click.BadParameter(problem, param_hint="--keep")
         # Only from outside of a user namespace can one see who owns a directory.
         os.environ["TMPDIR"] = parent
         argv = [sys.executable, "-I", "-m", "watchdog", *sys.argv[1:], "--enclosed"]
         sys.stdout.flush()
         os.execvp(wrapper[0], [*wrapper, *argv])
+    if keep is not None:
+        _require_writable(Path(keep))
     is_local = on_loopback or bool(host.missing(host.FOR_LAB))
     interrupt = Interrupt()
     try:
@@ -126,6 +131,15 @@ def command(
     if not interrupt.requested:
         _report_left_out(on_loopback=on_loopback, enclosed=enclosed)
     sys.exit(code)
+
+
+def _require_writable(keep: Path) -> None:
+    try:
+        keep.mkdir(parents=True, exist_ok=True)
+        tempfile.TemporaryFile(dir=keep).close()
+    except OSError as error:
+        problem = f"cannot write to {keep} ({error.strerror}); choose another directory"
+        raise click.BadParameter(problem, param_hint="--keep") from None
 
 
 def _enclosure(*, on_loopback: bool, stay: bool) -> Sequence[str]:
