@@ -13,7 +13,7 @@ INPUTS ?= 200000
 ARGS ?=
 MARKER ?=
 # Parts of `check` and `test` to omit, such as "mypy simulation".
-OMIT ?=
+OMIT :=
 # The tests that this machine does not permit (tests/needs.py).
 LEFT_OUT := $(VENV)/left-out
 # Otherwise every run of pytest compiles all tests again.
@@ -65,9 +65,9 @@ test: $(STAMP) ## `check`, integration tests, scenarios, a simulation, a real cl
 	@rm -f $(LEFT_OUT)
 	+@$(call parts,ruff)
 	+@$(call parts,$(CHECK_PARTS) scenarios simulation)
-	@$(MAKE) --no-print-directory part-integration
-	@$(MAKE) --no-print-directory part-promises
-	@$(PY) -m tests.needs report $(LEFT_OUT)
+	@for part in $(filter-out $(OMIT),integration promises); do \
+		$(MAKE) --no-print-directory part-$$part || exit; done
+	@$(PY) -m tests.needs report $(LEFT_OUT) $(OMIT)
 
 newcomers: $(STAMP) ## `demo` and `test` in new clones, as an ordinary user and as in a container (as root)
 	@sh packaging/prerequisites.sh $(PYTHON) check network
@@ -99,7 +99,7 @@ check: $(STAMP) ## formatter, linters, types; unit, wire, compatibility and conv
 	@rm -f $(LEFT_OUT)
 	+@$(call parts,ruff)
 	+@$(call parts,$(CHECK_PARTS))
-	@$(PY) -m tests.needs report $(LEFT_OUT)
+	@$(PY) -m tests.needs report $(LEFT_OUT) $(OMIT)
 
 # The parts split the tests by directory, because each xdist worker would collect all of them.
 CHECK_PARTS := mypy shellcheck conventions unit-1 unit-2
@@ -236,15 +236,11 @@ TRACED_TESTS := \
 	$(patsubst %,tests/system/services/test_%.py,commands promotion reload worker) \
 	tests/system/operations/test_reload.py
 
-cover: $(STAMP) ## branch coverage of core, wire and, as root, the rest
+cover: $(STAMP) ## branch coverage of core and wire, then of the rest (as root)
 	@sh packaging/prerequisites.sh $(PYTHON) check agents
 	$(VENV)/bin/coverage run -m pytest -q -m "not slow" tests/unit tests/wire tests/compatibility tests/scenarios $(ARGS)
 	$(VENV)/bin/coverage run --append -m pytest -q tests/integration $(ARGS)
 	$(VENV)/bin/coverage report --include='watchdog/core/*,watchdog/wire/*' --fail-under=100
-	@if $(PY) -m tests.needs privileged; then $(MAKE) --no-print-directory part-traced; else \
-		echo "Left out: the overall coverage. To include it, run this as an unrestricted root."; fi
-
-part-traced::
 	@sh packaging/prerequisites.sh $(PYTHON) network system
 	@rm -rf $(TRACED)
 	@$(MAKE) --no-print-directory VENV=$(TRACED) $(TRACED)/.complete

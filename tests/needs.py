@@ -1,16 +1,15 @@
-"""A pytest plug-in that leaves out the tests whose needs this machine does not meet, and says so.
+"""A pytest plug-in that leaves out the tests whose needs this machine does not meet.
 
 A test declares its needs with the marker `needs`: features of `watchdog.cli.demo.host` in lower
-case, or names from PROGRAMS and CONDITIONS. A test in one of the PRIVILEGED directories that
-declares nothing needs an unrestricted root. Any other skip is a failure, because nobody would
-notice it.
+case, or names from PROGRAMS and CONDITIONS. Any other skip is a failure, because nobody would
+notice it. A test in one of the PRIVILEGED directories that declares nothing needs an unrestricted
+root. It is never left out: without one, the run is refused.
 
 `make test` consists of several runs of pytest. With `--left-out FILE`, each appends what it left
-out to that file, and the Makefile then uses these commands:
+out to that file, and the Makefile uses these commands:
 
     python -m tests.needs run FILE COMMAND...   run it; if a user namespace helps, also run it there
-    python -m tests.needs report FILE           print one line about what is still left out
-    python -m tests.needs privileged            exit with 0 if all system tests can run
+    python -m tests.needs report FILE PART...   print one line about these and the omitted parts
 """
 
 import json
@@ -28,7 +27,6 @@ from typing import Final, NamedTuple
 import pytest
 
 from harness.release import has_history
-from tests.support import REPOSITORY
 from watchdog.cli.demo import host
 from watchdog.cli.demo.host import Feature
 
@@ -36,7 +34,7 @@ FEATURES: Final = {feature.name.lower(): feature for feature in Feature}
 PROGRAMS: Final = {"shellcheck": "shellcheck"}
 """The programs that a minimal Debian lacks, and their packages."""
 PRIVILEGED: Final = ("tests/system/", "tests/boot/", "tests/packages/")
-ROOT: Final = tuple(name for name in FEATURES if name != "exit_tracepoint")
+ROOT: Final = frozenset(Feature) - {Feature.EXIT_TRACEPOINT}
 """What an unrestricted root has on every supported kernel."""
 PROPERTY: Final = "unmet_needs"
 
@@ -65,14 +63,15 @@ CONDITIONS: Final = {
 
 
 def needs_of(item: pytest.Item) -> list[str]:
-    markers = list(item.iter_markers("needs"))
-    if not markers and item.path.is_relative_to(REPOSITORY) and item.nodeid.startswith(PRIVILEGED):
-        return list(ROOT)
-    needs = [need for marker in markers for need in marker.args]
+    needs = [need for marker in item.iter_markers("needs") for need in marker.args]
     known = [*FEATURES, *PROGRAMS, *CONDITIONS]
     if unknown := ", ".join(need for need in needs if need not in known):
         raise pytest.UsageError(f"{item.nodeid} needs {unknown}; use any of {', '.join(known)}")
     return needs
+
+
+def needs_root(item: pytest.Item) -> bool:
+    return item.nodeid.startswith(PRIVILEGED) and not item.get_closest_marker("needs")
 
 
 @cache
@@ -86,27 +85,34 @@ def unmet(needs: Iterable[str]) -> list[str]:
     return [need for need in needs if not is_met(need)]
 
 
-def summary(left_out: LeftOut, linters: Sequence[str] = ()) -> str:
-    """Return one line about the tests and the `linters` that did not run, with the remedy."""
+def summary(left_out: LeftOut, linters: Sequence[str] = (), omitted: Sequence[str] = ()) -> str:
+    """Return one line about the tests, `linters` and parts that did not run, with the remedy."""
     needs = {need for one in left_out.values() for need in one}
     features = [feature for name, feature in FEATURES.items() if name in needs]
     programs = [name for name in PROGRAMS if name in needs]
     conditions = [condition for name, condition in CONDITIONS.items() if name in needs]
-    parts = list(linters)
+    parts = [", ".join(dict.fromkeys([*omitted, *linters]))] if omitted or linters else []
     if count := sum(map(bool, left_out.values())):
         names = [*(one.value for one in features), *programs, *(one.name for one in conditions)]
         parts.append(f"{count} {'test' if count == 1 else 'tests'}, for lack of {', '.join(names)}")
     if not parts:
         return "Left out: nothing."
-    packages = [PROGRAMS[name] for name in (*linters, *programs)]
-    steps = filter(None, [host.remedy(features, packages), *(one.remedy for one in conditions)])
-    return f"Left out: {'; '.join(parts)}. To include everything, {'; '.join(steps)}."
+    steps = [
+        "do not set OMIT" if omitted else "",
+        host.remedy(features, [PROGRAMS[name] for name in (*linters, *programs)]),
+        *(one.remedy for one in conditions),
+    ]
+    return f"Left out: {'; '.join(parts)}. To include everything, {'; '.join(filter(None, steps))}."
+
+
+def runs_in(file: Path) -> list[LeftOut]:
+    lines = file.read_text(encoding="utf-8").splitlines() if file.exists() else []
+    return list(map(json.loads, lines))
 
 
 def read(file: Path) -> LeftOut:
     """Return the latest result of each test that any run has left out."""
-    lines = file.read_text(encoding="utf-8").splitlines() if file.exists() else []
-    return {test: needs for line in lines for test, needs in json.loads(line).items()}
+    return {test: needs for one in runs_in(file) for test, needs in one.items()}
 
 
 def _without_skip(report):
@@ -128,9 +134,15 @@ class NeedsSelector:
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         if self._is_again:
             left_out = read(self._file)
-            items[:] = [item for item in items if left_out.get(item.nodeid)]
+            items[:] = [item for item in items if item.nodeid in left_out]
         for item in items:
             needs_of(item)  # a misspelled need fails on every machine, and before any test runs
+
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        is_run = not session.config.option.collectonly
+        if is_run and any(map(needs_root, session.items)) and (lacking := host.missing(ROOT)):
+            names = ", ".join(feature.value for feature in lacking)
+            raise pytest.UsageError(f"these tests need {names}; {host.remedy(lacking)}")
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
@@ -169,15 +181,15 @@ class NeedsSelector:
 
 def run(file: Path, command: list[str]) -> int:
     """Run pytest's `command`. Run the tests that it leaves out in a user namespace, if any can."""
+    earlier = len(runs_in(file))
     if code := subprocess.call(command):
         return code
-    lacking = [needs for needs in read(file).values() if needs]
+    lacking = [needs for one in runs_in(file)[earlier:] for needs in one.values()]
     gained = {feature.name.lower() for feature in host.in_user_namespace()} if lacking else set()
     if not any(map(gained.issuperset, lacking)):
         return 0
     print("Running the skipped tests in a user namespace", flush=True)
-    code = subprocess.call([*host.USER_NAMESPACE, *command, "--again"])
-    return 0 if code == pytest.ExitCode.NO_TESTS_COLLECTED else code  # they were another run's
+    return subprocess.call([*host.USER_NAMESPACE, *command, "--again"])
 
 
 def main() -> None:
@@ -185,10 +197,8 @@ def main() -> None:
     match sys.argv[1:]:
         case ["run", file, *command] if command:
             sys.exit(run(Path(file), command))
-        case ["report", file]:
-            print(summary(read(Path(file)), unmet(["shellcheck"])))
-        case ["privileged"]:
-            sys.exit(bool(unmet(ROOT)))
+        case ["report", file, *omitted]:
+            print(summary(read(Path(file)), unmet(["shellcheck"]), omitted))
         case _:
             sys.exit(__doc__)
 

@@ -117,7 +117,7 @@ def make(newcomer: Newcomer, clone: Path, *arguments: str) -> None:
     if process.returncode != 0:
         sys.exit(process.returncode)
     if not line.startswith("Left out: "):
-        sys.exit("its last line does not say what it left out")
+        sys.exit("its last line does not report what it left out")
     if found := re.search(newcomer.kept, line):
         sys.exit(f"it left out too much: {found[0]}")
 

@@ -77,11 +77,30 @@ def test_a_second_run_takes_only_the_tests_left_out_and_clears_those_that_it_ran
     assert needs.summary(needs.read(file)) == "Left out: nothing."
 
 
+def test_a_test_that_failed_in_the_second_run_fails_its_retry_too(play, tmp_path):
+    options, source = [f"--left-out={tmp_path}/left-out"], WITH_SHELLCHECK.replace("pass", "1 / 0")
+    play(source, *options)
+    (tmp_path / "shellcheck").touch()
+    (tmp_path / "shellcheck").chmod(0o755)
+    assert [play(source, *options, "--again")[0] for _ in range(2)] == [1, 1]
+
+
+def test_a_suite_that_needs_root_is_refused_instead_of_passing_without_a_test(play, tmp_path):
+    """Whoever runs this, the empty PATH makes `ip netns` unavailable."""
+    (tmp_path / "tests/boot").mkdir(parents=True)
+    (tmp_path / "tests/boot/test_unit.py").write_text("def test_unit(): pass\n")
+    code, output = play("")
+    assert code == pytest.ExitCode.USAGE_ERROR
+    assert "these tests need " in output
+
+
 def test_the_summary_names_each_need_and_each_remedy_once(monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", str(tmp_path))
     left_out = {"a": ["cgroups", "ipv6"], "b": ["real_time", "nftables"], "c": [], "d": ["ipv6"]}
-    assert needs.summary(left_out, ["shellcheck"]) == (
-        "Left out: shellcheck; 3 tests, for lack of nftables, IPv6, cgroups, real-time scheduling. "
-        "To include everything, run `sudo apt install nftables shellcheck util-linux`; "
+    assert needs.summary(left_out, ["shellcheck"], ["mypy"]) == (
+        "Left out: mypy, shellcheck; "
+        "3 tests, for lack of nftables, IPv6, cgroups, real-time scheduling. "
+        "To include everything, do not set OMIT; "
+        "run `sudo apt install nftables shellcheck util-linux`; "
         "enable IPv6; run it as root, on a host or in a privileged container."
     )

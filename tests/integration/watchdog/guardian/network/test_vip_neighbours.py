@@ -1,9 +1,9 @@
 """A VIP must not change other addresses and routes of its interface; with the real kernel."""
 
 import json
-import subprocess
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 
@@ -33,7 +33,8 @@ def _network() -> Iterator[None]:
 
 def setting(text: str) -> None:
     """Set a sysctl of this network."""
-    subprocess.run(["sysctl", "-qw", text], check=True)
+    name, _, value = text.partition("=")
+    Path("/proc/sys", *name.split(".")).write_text(value, encoding="ascii")
 
 
 def holds(address: str) -> bool:
