@@ -167,12 +167,12 @@ def test_an_unprivileged_user_sees_the_partition_on_loopback(folder: Path, tmp_p
     assert "network partition (packets dropped)" in printed
 
 
-def test_without_namespaces_the_demo_reports_what_it_leaves_out(folder: Path) -> None:
-    """The planted holder is found there too."""
+def test_without_namespaces_a_planted_second_holder_is_found_on_loopback(folder: Path) -> None:
     around = [*AS_A_USER, "--keep-caps", "--net", "sh", "-c", WITHOUT_NAMESPACES, "sh"]
     code, printed = play(folder, PLANTED, around=around)
     assert code == 1, printed
-    assert "the VIP, the network partition. To include" in printed.splitlines()[-1]
+    assert "hooks only" in printed
+    assert printed.endswith("FAILED: see above\n")
     assert "2 SIMULTANEOUS HOLDERS: " in printed
 
 
@@ -191,7 +191,9 @@ def test_the_demo_runs_as_root_in_a_container_where_the_package_has_added_its_us
         code, printed = play(folder, around=["unshare", "-m", "sh", "-c", script, users, *limits])
     assert code == 0, printed
     assert ("with a real VIP" in printed) is has_user_namespaces
-    assert "privileged container" in printed.splitlines()[-1]
+    left_out = printed.splitlines()[-1]
+    assert ("the VIP, the network partition" in left_out) is not has_user_namespaces
+    assert "privileged container" in left_out
 
 
 @pytest.mark.parametrize("keep", ["/run/kept", "/proc/kept"])

@@ -128,7 +128,7 @@ def command(
             )
     finally:
         interrupt.release()
-    if not interrupt.requested:
+    if code == 0 and not interrupt.requested:
         _report_left_out(on_loopback=on_loopback, enclosed=enclosed)
     sys.exit(code)
 
