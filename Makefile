@@ -110,6 +110,8 @@ PYTEST = $(PY) -m pytest -q -p no:logging --randomly-seed=$(strip $(shell od -An
 	--randomly-dont-reset-seed -m "not slow" --left-out=$(LEFT_OUT) $(HUNG) $(ARGS)
 # Runs a command, and then in a user namespace those of its tests that can run only there.
 WHERE_PERMITTED := $(PY) -m tests.needs run $(LEFT_OUT)
+# pytest names its temporary directory after LOGNAME, which may be long, missing or another user's.
+part-%: export LOGNAME := uid$(shell id -u)
 
 part-ruff::
 	$(VENV)/bin/ruff format --check .

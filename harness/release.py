@@ -70,7 +70,7 @@ def compile_packages(directory: Path) -> None:
     Unprivileged child processes cannot write it, and would compile their modules at each start.
     """
     for package in PACKAGES:
-        compileall.compile_dir(directory / package, quiet=1)
+        compileall.compile_dir(directory / package, quiet=2)
 
 
 def use_release(daemons: DemoCluster, commit: str) -> None:

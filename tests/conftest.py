@@ -1,6 +1,9 @@
 """What every test run shares: hypothesis profiles, the selection by needs, and a final check."""
 
 import gc
+import os
+import resource
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,7 +12,7 @@ from hypothesis import settings
 
 from harness import leftovers
 from tests.needs import NeedsSelector
-from watchdog.cli.demo import host
+from watchdog.cli.demo import host, main
 
 settings.register_profile("conventions", deadline=None, derandomize=True, max_examples=100)
 settings.load_profile("conventions")
@@ -22,6 +25,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     host.extend_path()
+    # The tests put hooks and sockets there. The user's TMPDIR may be noexec, or too long.
+    os.environ["TMPDIR"] = tempfile.tempdir = main.choose("/tmp")
+    # A login has a soft limit of 1024, and one test opens 1000 connections.
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, 4096)), hard))
     config.pluginmanager.register(NeedsSelector(config))
 
 

@@ -2,8 +2,9 @@
 
     python -m tests.newcomer user [OMIT=...]      the arguments after the first go to `make test`
 
-This needs an unrestricted root. The clone's path has a space, the umask is 077, and PATH lacks the
-sbin directories. Each command must succeed, and must leave out no more than its newcomer lacks.
+This needs an unrestricted root. The clone's path has a space, the umask is 077, PATH lacks the sbin
+directories, and the limit of open files is that of a login. Each command must succeed, and must
+leave out no more than its newcomer lacks.
 """
 
 import ctypes
@@ -106,7 +107,16 @@ def make(newcomer: Newcomer, clone: Path, *arguments: str) -> None:
     path = [one for one in os.get_exec_path() if not re.search("^/root/|/sbin$", one)]
     environment = {name: text for name, text in os.environ.items() if not name.startswith("MAKE")}
     settings = [f"HOME={clone.parent}", f"PATH={os.pathsep.join(path)}"]
-    command = [*newcomer.prefix, "env", f"--chdir={clone}", *settings, "make", *arguments]
+    command = [
+        *newcomer.prefix,
+        "prlimit",
+        "--nofile=1024:",
+        "env",
+        f"--chdir={clone}",
+        *settings,
+        "make",
+        *arguments,
+    ]
     began, line = time.monotonic(), ""
     with subprocess.Popen(
         command, cwd=REPOSITORY, env=environment, stdout=subprocess.PIPE, text=True, umask=0o077

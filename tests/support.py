@@ -1,6 +1,7 @@
 """Small things that many tests need; a Fake lives here when more than one test uses it."""
 
 import select
+import tempfile
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -35,5 +36,5 @@ def open_to_other_users(folder: Path) -> None:
     """Let every user enter one of pytest's temporary directories."""
     folder.chmod(0o755)
     for parent in folder.parents:
-        if parent.is_relative_to("/tmp") and parent != Path("/tmp"):
+        if Path(tempfile.gettempdir()) in parent.parents:
             parent.chmod(parent.stat().st_mode | 0o011)

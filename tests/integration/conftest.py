@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from tests.integration.virtual_time import VirtualClock
+from tests.unit.conftest import tmp_path  # noqa: F401 its short paths leave room for sockets
 
 
 @pytest.fixture(autouse=True)

@@ -222,7 +222,7 @@ locate() {
 
 # The agents mariadb and mysql search the client's vertical output, which quotes the statements of
 # applications unescaped, and pass what they find to `test` and to shell arithmetic. So they get
-# only the states of the replication threads, and a status in which no value has the ": " of a field.
+# only the states of the replication threads, and a status in which no value contains ": ".
 sql_client() {
     is_status=''
     for word; do

@@ -11,14 +11,14 @@ from watchdog.cli.demo import main
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """Provide a directory with a short path below /tmp, which has the sticky bit."""
-    with tempfile.TemporaryDirectory(prefix="qp-", dir="/tmp") as made:
+    """Provide a directory with a short path below /tmp or /var/tmp, which have the sticky bit."""
+    with tempfile.TemporaryDirectory(prefix="qp-", dir=main.choose("/tmp")) as made:
         yield Path(made)
 
 
 def test_a_directory_owned_by_the_user_is_chosen(folder: Path) -> None:
     """TMPDIR may be in a home directory that other users cannot enter."""
-    assert main.choose(str(folder)) == str(folder) or main.is_usable("/tmp", is_shared=True)
+    assert main.choose(str(folder)) in {str(folder), str(folder.parent)}
     assert main.is_usable(str(folder), is_shared=False)
     assert not main.is_usable(str(folder), is_shared=True)
     folder.chmod(0o755)
