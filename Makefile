@@ -111,7 +111,11 @@ PYTEST = $(PY) -m pytest -q -p no:logging --randomly-seed=$(strip $(shell od -An
 # Runs a command, and then in a user namespace those of its tests that can run only there.
 WHERE_PERMITTED := $(PY) -m tests.needs run $(LEFT_OUT)
 # pytest names its temporary directory after LOGNAME, which may be long, missing or another user's.
-part-%: export LOGNAME := uid$(shell id -u)
+# The caches are per user too, so that `make test` still works after `sudo make test`.
+ACCOUNT := uid$(shell id -u)
+part-%: export LOGNAME := $(ACCOUNT)
+part-%: export MYPY_CACHE_DIR := $(VENV)/cache-$(ACCOUNT)/mypy
+part-%: export RUFF_CACHE_DIR := $(VENV)/cache-$(ACCOUNT)/ruff
 
 part-ruff::
 	$(VENV)/bin/ruff format --check .
