@@ -432,6 +432,42 @@ def test_a_probe_that_gets_no_connection_does_not_skip_the_archive(
     assert pair.servers.ask("b", "SELECT to_regclass('archived')") == "archived"
 
 
+@pytest.mark.postgresql_min(14)
+def test_a_standby_that_turns_out_to_lack_wal_waits_for_the_archive_again(pair) -> None:
+    """The first wait was short, because the standby seemed to have all WAL."""
+    probe, keeper = archive_ahead_of_standby(pair), pair.keepers["b"]
+    probe._usual_s[probe._command] = 0.0
+    state = keeper.replication.state
+
+    async def fail_over(session, _):
+        probe._called_at = asyncio.get_running_loop().time()  # a slow call is running
+        state.reached = state.flushed = 1
+        assert not await probe._responds()
+        state.reached = 2
+        await promote_with(probe, session)
+
+    asyncio.run(keeper.in_session(fail_over))
+    assert pair.servers.ask("b", "SELECT to_regclass('archived')") == "archived"
+
+
+def test_the_probe_is_not_among_the_queries_that_are_terminated_for_replay(pair) -> None:
+    keeper = pair.keepers["b"]
+    called, answer = (pair.servers.data("b") / name for name in ("called", "answer"))
+    waits = f"[ %f = {wal.ABSENT_FILE} ] && touch called && until [ -e answer ]; do sleep 0.1; done"
+    pair.restart("b", restore_command=f"{waits}; false")
+    probe = ArchiveProbe(str(pair.servers.data("b")), "postgres", keeper.replication, log=None)
+
+    async def terminate(session, server):
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(probe.probe(server))
+            await asyncio.to_thread(wait, "the call", called.exists)
+            in_conflict = controller.TERMINATE_CONFLICTS.replace(controller.IS_CONFLICT, "true")
+            assert await session.ask(in_conflict) == ("0",)
+            answer.touch()
+
+    asyncio.run(keeper.in_session(terminate))
+
+
 def test_a_call_that_the_server_refuses_is_reported_before_a_failover(pair) -> None:
     keeper = pair.keepers["a"]
     pair.restart("a", restore_command="false")

@@ -72,7 +72,7 @@ releases also the promotion."""
 TERMINATE_CONFLICTS: Final = f"""
 SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND (xact_start IS NOT NULL OR backend_xmin IS NOT NULL)
-  AND NOT (application_name = 'quorumdog' AND usename = session_user)
+  AND NOT (application_name LIKE 'quorumdog%' AND usename = session_user)
   AND EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND {IS_CONFLICT})
 """  # noqa: S608 only a constant is inserted
 """SQL: terminates all open transactions if a query blocks replay. PostgreSQL does not show which
@@ -240,8 +240,8 @@ class ArchiveProbe:
         """Since when the probes have made or found calls, none of which has responded or failed."""
         self._error = "no reply"
         """Why the last probe failed."""
-        self._skipped_for: float | None = None
-        """The `_suspended_at` of the last failover that gave up on the archive."""
+        self._skipped: tuple[float, float] | None = None
+        """The `_suspended_at` and the time limit of the last wait that gave up on the archive."""
         self.was_suspended = False
         """A failover has suspended the command, so a promotion must call `await_response` first."""
         self._hung_calls: set[int] = set()
@@ -370,7 +370,7 @@ class ArchiveProbe:
         )
         call_due = loop.time() + wal.ARCHIVE_HUNG_S
         while self._suspended_at is not None:
-            if self._skipped_for == self._suspended_at:
+            if self._skipped == (self._suspended_at, limit_s):
                 return False  # `restart_replay` has since interrupted the probe, too
             if self._called_at is None:
                 if loop.time() > call_due:
@@ -378,7 +378,7 @@ class ArchiveProbe:
             elif loop.time() > max(self._suspended_at, self._called_at) + limit_s:
                 why = f"restore_command did not respond within {limit_s:.1f} s"
                 self._log.warning("archive_skipped", why=why)
-                self._skipped_for = self._suspended_at
+                self._skipped = self._suspended_at, limit_s
                 return False
             await asyncio.sleep(URGENT_POLL_S)
         return True

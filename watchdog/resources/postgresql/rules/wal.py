@@ -204,7 +204,7 @@ _SUSPENSION: Final = f"restore_command = '{SUSPENDED_RESTORE}'"
 ARCHIVE_UNRESPONSIVE: Final = ReadinessProblem(
     "archive_unresponsive",
     f"restore_command takes more than {ARCHIVE_SLOW_S:g} s, exits with a status above 125 or "
-    "cannot be called, which can delay a failover by a minute",
+    "is refused, which can delay a failover by a minute",
     "check the command and the WAL archive, or give the command a timeout",
 )
 
