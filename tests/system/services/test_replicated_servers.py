@@ -241,6 +241,16 @@ def test_the_text_of_a_row_does_not_make_an_agent_run_a_command(pair, name, reas
     assert f"replication has {reason}" in errors
 
 
+@pytest.mark.parametrize("name", ["mariadb", "mysql"])
+def test_the_text_of_a_statement_does_not_protect_its_session_from_a_demotion(pair, name):
+    primary = pair[0]
+    with primary.session("DO 'system user', SLEEP(600)", "User sleep") as client:
+        with primary.agent(name, "notify", CloneEvent("pre", "demote", "b")) as agent:
+            agent.communicate(timeout=WAIT_S)
+        primary.sql("SET GLOBAL read_only = OFF")
+        assert (agent.returncode, client.wait(WAIT_S)) == (0, 1)
+
+
 def test_mariadb_reports_why_it_refuses_a_login(servers):
     params = {"socket": servers[0].socket, "replication_user": "r", "replication_passwd": "wrong"}
     server = MariadbServer(ServicePlan("db", "", "ocf", "/mariadb", params))

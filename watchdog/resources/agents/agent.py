@@ -231,10 +231,13 @@ class Agent:
                 why = f"cannot create {error.filename}: {error.strerror}"
                 return AgentResult(False, "failed", why)
         call = call_for(self.service, self.context, action, monitor, event, self.states)
-        client = call.env.get("QUORUMDOG_SQL_CLIENT")
-        if client is not None and not shutil.which(client.partition(" -")[0], path=PATH):
-            # The filter would hide from the agent's validation that the client is missing.
-            call = replace(call, env={**call.env, "OCF_RESKEY_client_binary": client})
+        if (client := call.env.get("QUORUMDOG_SQL_CLIENT")) is not None:
+            program = next(iter(client.split()), "")
+            if not shutil.which(program, path=PATH):
+                # The filter would hide that from the agent's validation. The agent must not find
+                # the client under its real name either, and call it unfiltered.
+                missing = {"OCF_RESKEY_client_binary": f"{program}(missing)"}
+                call = replace(call, env={**call.env, **missing})
         exited = await self._run(call)
         result = result_of(self.service, action, exited)
         self._monitored_ms = None

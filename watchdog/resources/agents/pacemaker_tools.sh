@@ -222,7 +222,7 @@ locate() {
 
 # The agents mariadb and mysql search the client's vertical output, which quotes the statements of
 # applications unescaped, and pass what they find to `test` and to shell arithmetic. So they get
-# only the states of the replication threads, and a status in which no value contains ": ".
+# process lists without statements, and a status in which no value contains ": ".
 sql_client() {
     is_status=''
     for word; do
@@ -230,6 +230,10 @@ sql_client() {
         case $word in
         'SHOW PROCESSLIST\G')
             word="SELECT user, state FROM information_schema.processlist WHERE user = 'system user'"
+            ;;
+        'SHOW PROCESSLIST')
+            word='SELECT id, user, command FROM information_schema.processlist'
+            word="$word WHERE id <> CONNECTION_ID()"
             ;;
         'SHOW '*' STATUS\G') word=${word%??} is_status=yes ;;
         esac

@@ -38,7 +38,10 @@ def test_parameters_are_passed_unchanged(kind, variable, tmp_path) -> None:
     assert (tmp_path / "got").read_text() == value
 
 
-@pytest.mark.parametrize(("client", "shown"), [("sh -e", "/sql_client"), ("absent", "absent")])
+@pytest.mark.parametrize(
+    ("client", "shown"),
+    [("sh -e", "/sql_client"), (" sh  -e", "/sql_client"), ("absent", "absent(missing)")],
+)
 @pytest.mark.parametrize("where", ["promoted", "coordinator", "everywhere"])
 def test_the_mysql_agent_gets_the_filter_unless_it_must_report_a_missing_client(
     client, shown, where, tmp_path
