@@ -14,8 +14,12 @@ ARGS ?=
 MARKER ?=
 # Parts of `check` and `test` to omit, such as "mypy simulation".
 OMIT :=
-# The tests that this machine does not permit (tests/needs.py).
-LEFT_OUT := $(VENV)/left-out
+# Each user has a cache directory, so that `make test` still works after `sudo make test`.
+ACCOUNT := uid$(shell id -u)
+OWN_CACHE := .$(ACCOUNT)_cache
+# The tests that this machine does not permit (tests/needs.py). A commit may run `check` during `test`.
+LEFT_OUT ?= $(OWN_CACHE)/left-out
+test check: export LEFT_OUT = $(OWN_CACHE)/left-out-$@
 # Otherwise every run of pytest compiles all tests again.
 unexport PYTHONDONTWRITEBYTECODE
 SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packaging/*/* .ci/* \
@@ -111,11 +115,9 @@ PYTEST = $(PY) -m pytest -q -p no:logging --randomly-seed=$(strip $(shell od -An
 # Runs a command, and then in a user namespace those of its tests that can run only there.
 WHERE_PERMITTED := $(PY) -m tests.needs run $(LEFT_OUT)
 # pytest names its temporary directory after LOGNAME, which may be long, missing or another user's.
-# The caches are per user too, so that `make test` still works after `sudo make test`.
-ACCOUNT := uid$(shell id -u)
 part-%: export LOGNAME := $(ACCOUNT)
-part-%: export MYPY_CACHE_DIR := $(VENV)/cache-$(ACCOUNT)/mypy
-part-%: export RUFF_CACHE_DIR := $(VENV)/cache-$(ACCOUNT)/ruff
+part-%: export MYPY_CACHE_DIR := $(OWN_CACHE)/mypy
+part-%: export RUFF_CACHE_DIR := $(OWN_CACHE)/ruff
 
 part-ruff::
 	$(VENV)/bin/ruff format --check .

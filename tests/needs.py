@@ -175,6 +175,7 @@ class NeedsSelector:
         if self._file is None:
             print(summary(self._left_out))
             return
+        self._file.parent.mkdir(exist_ok=True)
         with self._file.open("ab", buffering=0) as file:  # one write, because runs overlap
             file.write(f"{json.dumps(self._left_out)}\n".encode())
 
