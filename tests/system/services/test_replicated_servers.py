@@ -244,6 +244,7 @@ def test_the_text_of_a_row_does_not_make_an_agent_run_a_command(pair, name, reas
 @pytest.mark.parametrize("name", ["mariadb", "mysql"])
 def test_the_text_of_a_statement_does_not_protect_its_session_from_a_demotion(pair, name):
     primary = pair[0]
+    primary.server.close()  # the agent would kill this session too, which the tests share
     with primary.session("DO 'system user', SLEEP(600)", "User sleep") as client:
         with primary.agent(name, "notify", CloneEvent("pre", "demote", "b")) as agent:
             agent.communicate(timeout=WAIT_S)
