@@ -35,6 +35,7 @@ SHARED = (
     "watchdog.child",
     "watchdog.log",
     "watchdog.masking",
+    "watchdog.observation",
     "watchdog.plan",
     "watchdog.providers.protocol",
     "watchdog.quorum",
@@ -53,8 +54,9 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "watchdog.authkey": ((), ()),
     "watchdog.quorum": ((), ()),
     "watchdog.masking": ((), ()),
+    "watchdog.observation": ((), ()),
     "watchdog.status": (("watchdog.masking", "watchdog.providers.protocol"), ()),
-    "watchdog.system": (("watchdog.timing",), ()),
+    "watchdog.system": (("watchdog.observation", "watchdog.timing"), ()),
     "watchdog.log": (("watchdog.plan", "watchdog.timing"), ()),
     "watchdog.plan": (("watchdog.timing",), ()),
     "watchdog.providers": (("watchdog.plan",), ("botocore", "dns", "hcloud")),
@@ -187,6 +189,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
 
 PURE = (
     "watchdog.masking",
+    "watchdog.observation",
     "watchdog.resources.agents.calls",
     "watchdog.resources.agents.metadata",
     "watchdog.resources.agents.fence_checks",
