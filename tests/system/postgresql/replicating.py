@@ -30,9 +30,7 @@ class SteppedKeeper:
         self.replication = Replication(name, {one: servers.address(one) for one in "ab"})
         self.state = self.replication.state
         log = SimpleNamespace(warning=lambda *_, **__: None)
-        self.tending = SettingsReconciler(
-            str(self._data), USER, self.replication, KEEP_MIB, None, log
-        )
+        self.tending = SettingsReconciler(str(self._data), USER, self.replication, KEEP_MIB, log)
         self.state.vips = [VIP]
         finder = RouteFinder(self.replication, hosts)
         self.probe = LoginProbe(str(self._data), USER, self.replication, finder, rejoin)

@@ -22,7 +22,7 @@ from watchdog.resources.postgresql.controller import ArchiveProbe
 from watchdog.resources.postgresql.rules import conninfo, streaming, wal
 from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
-from watchdog.resources.postgresql.tasks import logins, settings_reconciler
+from watchdog.resources.postgresql.tasks import logins
 
 SETTINGS = """
 wal_log_hints = on
@@ -533,7 +533,7 @@ def test_only_the_slot_of_an_absent_member_is_released(pair, monkeypatch) -> Non
 
 
 def test_a_standby_streams_without_a_slot_that_cannot_be_created(pair, monkeypatch) -> None:
-    monkeypatch.setattr(settings_reconciler, "SUSPEND_S", 0.1)
+    monkeypatch.setattr("watchdog.resources.postgresql.tasks.slots.SUSPEND_S", 0.1)
     servers = pair.servers
     use_slot(pair, max_replication_slots="1")
     servers.ask("b", "SELECT pg_create_physical_replication_slot('barman')")

@@ -22,14 +22,13 @@ from watchdog.resources.postgresql.rules.server import SetupState, describe_reco
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
+from watchdog.resources.postgresql.tasks.admission import MemberAdmission
+from watchdog.resources.postgresql.tasks.adopter import ServerAdopter
 from watchdog.resources.postgresql.tasks.disk_probe import DiskProbe
 from watchdog.resources.postgresql.tasks.drift_probe import DriftProbe
 from watchdog.resources.postgresql.tasks.logins import LoginProbe, RouteFinder
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
-from watchdog.resources.postgresql.tasks.settings_reconciler import (
-    MemberAdmission,
-    SettingsReconciler,
-)
+from watchdog.resources.postgresql.tasks.settings_reconciler import SettingsReconciler
 from watchdog.resources.process import ManagerContext, argument_parser, run_manager
 from watchdog.timing.instant import MS
 
@@ -77,9 +76,8 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         members = MemberAdmission(replication, role, hosts, log) if is_set_up else None
         background = [
             registration,
-            SettingsReconciler(
-                data, user, replication, node.postgresql.wal_keep_mib, admin, log, members
-            ),
+            ServerAdopter(data, replication, admin, log),
+            SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, log, members),
             LoginProbe(data, user, replication, finder, node.postgresql.rejoin),
             archive,
             DiskProbe(data, state),

@@ -7,8 +7,8 @@ import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.tasks import settings_reconciler
-from watchdog.resources.postgresql.tasks.settings_reconciler import SettingsReconciler
+from watchdog.resources.postgresql.tasks import adopter
+from watchdog.resources.postgresql.tasks.adopter import ServerAdopter
 
 
 class FakeAdminRequests:
@@ -38,7 +38,7 @@ class FakeLog:
         self.lines.append(f"{event} {why}")
 
 
-async def run_for(work: SettingsReconciler, seconds: float) -> None:
+async def run_for(work: ServerAdopter, seconds: float) -> None:
     """Let it work."""
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(seconds):
@@ -50,9 +50,7 @@ def test_a_running_server_is_adopted_once(tmp_path: Path) -> None:
 
     async def story(_: FakeServer) -> None:
         admin = FakeAdminRequests()
-        work = SettingsReconciler(
-            str(tmp_path), "postgres", Replication("a", {}), 1024, admin, FakeLog()
-        )
+        work = ServerAdopter(str(tmp_path), Replication("a", {}), admin, FakeLog())
         await run_for(work, 0.4)
         assert admin.ordered == ["adopt"]
 
@@ -63,10 +61,10 @@ def test_a_failure_is_logged_once_and_tried_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A server that is down gets its file as soon as that is possible."""
-    monkeypatch.setattr(settings_reconciler, "RETRY_S", 0.01)
+    monkeypatch.setattr(adopter, "RETRY_S", 0.01)
     admin, log = FakeAdminRequests(), FakeLog()
     admin.failures = 3
-    work = SettingsReconciler(str(tmp_path), "postgres", Replication("a", {}), 1024, admin, log)
+    work = ServerAdopter(str(tmp_path), Replication("a", {}), admin, log)
     asyncio.run(run_for(work, 0.2))
     assert admin.ordered == ["adopt"]
     assert log.lines == ["server_not_tended no rights"]

@@ -1,0 +1,72 @@
+"""Ensures that a stopped server starts as a standby, and that only quorumdog starts it."""
+
+import asyncio
+from pathlib import Path
+from typing import Final
+
+from watchdog.log.writer import LogWriter
+from watchdog.resources.postgresql import files, markers, postmaster
+from watchdog.resources.postgresql.monitor import in_thread
+from watchdog.resources.postgresql.registration import AdminRequests
+from watchdog.resources.postgresql.replication import Replication
+from watchdog.resources.postgresql.session import (
+    PG_ERRORS,
+)
+
+POLL_S: Final = 0.25
+RETRY_S: Final = 5.0
+
+
+class ServerAdopter:
+    def __init__(
+        self, data: str, replication: Replication, admin: AdminRequests, log: LogWriter
+    ) -> None:
+        self._data = Path(data)
+        self._replication = replication
+        self._state = replication.state
+        self._admin = admin
+        self._log = log
+        self._failure: str | None = None
+
+    async def run(self) -> None:
+        """After each start or stop of the server, run the root job that disables its autostart.
+
+        For a stopped server, this job ("adopt") also writes `standby.signal`.
+        """
+        adopted: tuple[int, str] | None = None
+        """The postmaster's pid (0 if down) and the ID of its `backup_label` at the last "adopt"
+        job."""
+        streamed = 0
+        """The last postmaster that was seen streaming."""
+        was_primary = True  # the previous keeper process may have unlocked it for a restart
+        while True:
+            pause_s = POLL_S
+            try:
+                found = await in_thread(postmaster.find, self._data)
+                pid = 0 if found is None else found.pid
+                present = (
+                    pid,
+                    await in_thread(files.backup_label_id, self._data) if pid else "",
+                )
+                if pid != streamed and self._replication.info.is_streaming:
+                    streamed = pid
+                    if await in_thread(files.unarchived_wal, self._data):
+                        adopted = None  # the "adopt" job archives a streaming standby's WAL
+                if pid:
+                    was_primary = not (self._data / markers.STANDBY_SIGNAL).exists()
+                # An operator may be working on a stopped server during a pause.
+                is_exempt = self._state.restart_epoch or (
+                    self._state.is_paused
+                    and not (was_primary or markers.is_start_locked(self._data))
+                )
+                is_due = present != adopted and not self._state.is_unprepared
+                if is_due and (pid or not (is_exempt or self._state.is_held)):
+                    await self._admin.run("adopt")
+                    adopted = present
+                self._failure = None
+            except PG_ERRORS as error:
+                pause_s = RETRY_S
+                if str(error) != self._failure:
+                    self._log.warning("server_not_tended", why=str(error))
+                self._failure = str(error)
+            await asyncio.sleep(pause_s)

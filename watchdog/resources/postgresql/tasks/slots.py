@@ -1,0 +1,202 @@
+"""Keeps a replication slot for each member that uses one, and reports harmful foreign slots."""
+
+import asyncio
+import json
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from watchdog.resources.postgresql.replication import CREATE_SLOT, Replication
+from watchdog.resources.postgresql.rules import (
+    streaming,
+)
+from watchdog.resources.postgresql.rules.conninfo import literal
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
+from watchdog.resources.postgresql.rules.streaming import (
+    LocalState,
+    MemberInfo,
+    ReplicationSlot,
+)
+from watchdog.resources.postgresql.session import (
+    PgRefusedError,
+    PgSession,
+)
+
+SLOTS: Final = """
+SELECT coalesce(json_agg(json_build_array(
+           slot_name, slot_type = 'physical', active,
+           coalesce(wal_status = 'lost', false) OR to_json(s) ->> 'invalidation_reason' IS NOT NULL,
+           coalesce(s.xmin, catalog_xmin) IS NOT NULL,
+           coalesce((CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
+                          ELSE pg_current_wal_lsn() END - restart_lsn) / 1048576, 0)::bigint,
+           (to_json(s) ->> 'failover')::bool IS TRUE, (to_json(s) ->> 'synced')::bool IS TRUE
+       ) ORDER BY slot_name), '[]'),
+       (SELECT setting FROM pg_settings WHERE name = 'wal_keep_size'),
+       (SELECT setting FROM pg_settings WHERE name = 'max_slot_wal_keep_size'),
+       current_setting('hot_standby_feedback')
+FROM pg_replication_slots s WHERE NOT temporary
+"""
+"""SQL: the replication slots, and the settings that limit them. Columns that older versions lack
+are read through `to_json`."""
+DROP_SLOT: Final = """
+SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+WHERE slot_name = {} AND NOT active
+"""
+SUSPEND_S: Final = 3.0
+"""How long a standby may fail to stream before it tries without its slot."""
+SYNC_S: Final = 60.0
+"""How long a failover slot may be missing on a standby before that is reported. PostgreSQL's slot
+synchronization worker sleeps for up to 30 s."""
+DEFAULT_LIMIT_MIB: Final = 1024
+PUBLISHED_MAX: Final = 100
+
+
+class SlotMaintainer:
+    """Maintains the local replication slots; if `is_bounded`, limits the WAL that they retain."""
+
+    def __init__(self, replication: Replication, *, is_bounded: bool) -> None:
+        self._replication = replication
+        self._is_bounded = is_bounded
+        self._since: dict[str, float] = {}
+        self._earlier: dict[str, float] = {}
+        self._period: object = None
+        self._has_feedback = False
+
+    def _duration_s(self, condition: str) -> float:
+        """Return the seconds for which every `maintain` call has seen the named `condition`."""
+        now = asyncio.get_running_loop().time()
+        return now - self._since.setdefault(condition, self._earlier.get(condition, now))
+
+    async def maintain(self, session: PgSession) -> None:
+        """Reconcile the slots once, and publish the server's state."""
+        replication, state = self._replication, self._replication.state
+        async with replication.locked(session) as local:
+            period = local.started_at, state.primary, state.is_paused
+            is_steady = period == self._period and not state.is_paused
+            self._earlier, self._since = self._since if is_steady else {}, {}
+            self._period = period
+            found, limit_mib = await self._read(session)
+            names = [slot.name for slot in found]
+            wanted = streaming.with_peer_slots(local, replication.servers, replication.peers, names)
+            problems = list(self._foreign_problems(wanted, found, limit_mib))
+            if not local.is_standby and state.primary == local.node:
+                wanted = await self._on_primary(session, wanted, found, limit_mib, problems)
+            elif upstream := replication.upstream(local):
+                primary = replication.peers.get(upstream, MemberInfo())
+                wanted = await self._on_standby(session, wanted, found, primary)
+                problems += self._sync_problems(local, found, primary)
+            await replication.change(session, local, wanted)
+            replication.publish(replication.info.describing(wanted))
+            state.set_problems("slots", problems)
+
+    async def _read(self, session: PgSession) -> tuple[list[ReplicationSlot], int | None]:
+        rows, kept, maximum, feedback = (value or "" for value in await session.ask(SLOTS))
+        self._has_feedback = feedback == "on"
+        found = [
+            slot if slot.is_active else slot._replace(idle_s=self._duration_s(f"idle {slot.name}"))
+            for slot in (ReplicationSlot(*row) for row in json.loads(rows))
+        ]
+        return found, int(kept) if self._is_bounded and int(maximum) <= int(kept) else None
+
+    async def _on_primary(
+        self,
+        session: PgSession,
+        local: LocalState,
+        found: Sequence[ReplicationSlot],
+        limit_mib: int | None,
+        problems: list[ReadinessProblem],
+    ) -> LocalState:
+        active = {slot.name for slot in found if slot.is_active}
+        for slot in found:
+            if streaming.obsolete_on_primary(local, slot, limit_mib):
+                await session.ask(DROP_SLOT.format(literal(slot.name)))
+        free = []
+        for name in sorted({*local.stored.slots.values()} - active):
+            try:
+                await session.ask(CREATE_SLOT.format(literal(name), "false"))
+                free.append(name)
+            except PgRefusedError as error:
+                cause = f"cannot create replication slot {name}: {error}"
+                remedy = "raise max_replication_slots"
+                problems.append(ReadinessProblem("slot_missing", cause, remedy))
+        listed = streaming.slot_names_in(local.settings[streaming.AWAITED_SLOTS])
+        kept = [name for name in listed if name not in {*local.stored.retired_slots} - active]
+        failover = [slot.name for slot in found if slot.is_failover and not slot.is_invalid]
+        problems += [
+            ReadinessProblem(
+                "logical_decoding_waits",
+                f"logical decoding waits for the inactive replication slot {name}",
+                f"start its standby, or remove it from {streaming.AWAITED_SLOTS}",
+            )
+            for name in sorted({*kept} - active)
+            if failover and self._duration_s(f"awaited {name}") >= streaming.ABANDONED_S
+        ]
+        self._replication.info = self._replication.info._replace(
+            free_slots=tuple(free),
+            failover_slots=tuple(failover[:PUBLISHED_MAX]),
+            awaited_slots=tuple(sorted({*kept, *local.stored.awaited_slots})),
+        )
+        return streaming.with_awaited_slots(local, kept, active)
+
+    async def _on_standby(
+        self,
+        session: PgSession,
+        local: LocalState,
+        found: Sequence[ReplicationSlot],
+        primary: MemberInfo,
+    ) -> LocalState:
+        info = self._replication.info._replace(free_slots=(), failover_slots=(), awaited_slots=())
+        self._replication.info = info
+        for slot in found:
+            if streaming.obsolete_on_standby(local, slot, primary):
+                await session.ask(DROP_SLOT.format(literal(slot.name)))
+        is_stuck = not local.is_streaming and self._duration_s("not streaming") >= SUSPEND_S
+        if is_stuck or not local.settings["primary_slot_name"]:
+            local = streaming.using_free_slot(local, primary)
+        if not primary.is_up:
+            return local
+        if primary.awaited_slots:
+            # The setting would name slots that do not exist on a standby.
+            local = local.after({streaming.AWAITED_SLOTS: ""})
+        return streaming.inheriting_awaited(local, primary)
+
+    def _foreign_problems(
+        self, local: LocalState, found: Sequence[ReplicationSlot], limit_mib: int | None
+    ) -> Iterator[ReadinessProblem]:
+        for slot in found:
+            is_copy = local.is_standby and slot.is_synced
+            if (
+                slot.idle_s < streaming.ABANDONED_S
+                or is_copy
+                or streaming.is_member_slot(local, slot)
+            ):
+                continue
+            is_large = slot.retained_mib > (limit_mib or DEFAULT_LIMIT_MIB)
+            if local.is_standby and slot.holds_xmin and self._has_feedback and not slot.is_invalid:
+                harm = "holds back VACUUM on the primary"
+            elif (limit_mib or local.is_standby) and is_large:
+                harm = "retains more WAL than wal_keep_size"
+            else:
+                continue
+            yield ReadinessProblem(
+                "slot_abandoned",
+                f"the inactive replication slot {slot.name} {harm}",
+                f"reconnect its client, or run pg_drop_replication_slot('{slot.name}') on "
+                f"{local.node}",
+            )
+
+    def _sync_problems(
+        self, local: LocalState, found: Sequence[ReplicationSlot], primary: MemberInfo
+    ) -> Iterator[ReadinessProblem]:
+        synced = {slot.name for slot in found if slot.is_synced and not slot.is_invalid}
+        is_on = local.settings["sync_replication_slots"] == "on"
+        is_configured = is_on and self._has_feedback and local.slot
+        for name in sorted({*primary.failover_slots} - synced):
+            patience_s = SYNC_S if is_configured else streaming.ABANDONED_S
+            if self._duration_s(f"unsynced {name}") >= patience_s:
+                yield ReadinessProblem(
+                    "failover_slot_not_synced",
+                    f"failover slot {name} would be lost in a failover to {local.node}",
+                    "let its consumer catch up, and look for slot synchronization in the server log"
+                    if is_configured
+                    else "set sync_replication_slots, hot_standby_feedback and primary_slot_name",
+                )
