@@ -1,7 +1,7 @@
 """What the PostgreSQL manager's background tasks know about the cluster, and share with peers.
 
-Only `disk` affects the choice of a primary. Published values travel in every heartbeat, so they
-must be small and change rarely. A node of version 0.2.0 publishes nothing.
+Only `disk` and `announced_lists` affect the choice of a primary. Published values travel in every
+heartbeat, so they must be small and change rarely. A node of version 0.2.0 publishes nothing.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -10,6 +10,7 @@ from typing import NamedTuple
 from watchdog.plan.model import MemberPlan
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import DiskState
+from watchdog.resources.postgresql.rules.synchronous import KnownLists
 
 
 class PairState(NamedTuple):
@@ -48,6 +49,9 @@ class ClusterState:
         """The members as listed in the configuration file. Unlike the election's member list, this
         includes the addresses of their second links."""
         self.pair = PairState()
+        self.announced_lists: frozenset[str] = frozenset()
+        """The old and new `synchronous_standby_names` while the local primary changes them."""
+        self.known_lists = KnownLists()
         self.flushed = 0
         """The last known WAL position of the local server."""
         self.reached = 0

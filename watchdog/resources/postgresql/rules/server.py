@@ -155,6 +155,8 @@ class ServerState(NamedTuple):
     disk: DiskState = DiskState()
     origin: DataOrigin = DataOrigin()
     setup: SetupState = SetupState.PREPARED
+    announced_lists: frozenset[str] = frozenset()
+    """Other values of `synchronous_standby_names` that a failover must allow for."""
 
     @property
     def extent(self) -> WalExtent:

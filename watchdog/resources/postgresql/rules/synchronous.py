@@ -106,6 +106,21 @@ def is_managed(text: str) -> bool:
     return text.startswith("Any ")
 
 
+def covering(lists: Iterable[str]) -> str:
+    """Return a list with which a failover finds the commits made under any of these `lists`."""
+    parsed = [read(text) for text in lists if text]
+    return managed(min(one.need for one in parsed), {name for one in parsed for name in one.names})
+
+
+class KnownLists(NamedTuple):
+    """What the keepers know of the local primary's standby list; None if nothing is certain."""
+
+    polled: str | None = None
+    """The configured `synchronous_standby_names` at the local keeper's last poll."""
+    stored: str | None = None
+    """The list that the local keeper and a quorum have on disk; in a pair, both nodes."""
+
+
 class StandbyList:
     """Keeps `synchronous_standby_names` in line with the members and the requested number.
 
@@ -204,6 +219,13 @@ class CommitPolicy(NamedTuple):
     def is_synchronous(self) -> bool:
         """True if an acknowledged commit is on the disk of a standby."""
         return self.waits and read(self.names).need > 0
+
+    def announcing(self, lists: Collection[str]) -> "CommitPolicy":
+        """Return a policy that also holds for commits under `lists`; see `StandbyList`."""
+        if not lists:
+            return self
+        possible = {self.names, *lists}
+        return self._replace(names=covering(possible), waits=self.waits and all(possible))
 
     def with_members(self, standbys: Mapping[str, str], senders: Collection[str]) -> "CommitPolicy":
         """Return a copy of this policy with the members' `application_name`s (`standbys`).
