@@ -10,6 +10,7 @@ HOURS ?= 100
 JOBS ?= 2
 WORKERS ?= 3
 INPUTS ?= 200000
+MUTANTS ?= 100
 ARGS ?=
 MARKER ?=
 # Parts of `check` and `test` to omit, such as "mypy simulation".
@@ -26,7 +27,7 @@ SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packagin
 	tests/*/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
 
 .PHONY: help setup demo test newcomers long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
-	bench delays cover install uninstall deb rpm packages soak
+	bench delays cover install uninstall deb rpm packages soak mutate
 .DEFAULT_GOAL := help
 # Targets run one at a time, even with -j. Only the parts of `check` and `test` run in parallel.
 ifeq ($(filter part-%,$(MAKECMDGOALS)),)
@@ -167,7 +168,10 @@ sim: $(STAMP) ## simulate: HOURS=100 cluster-hours, or SEEDS=20000, or SEED=123 
 
 planted: $(STAMP) ## plant each known bug; a checker, or a fuzzer, must find it
 	$(PY) -m pytest -q -n $(JOBS) --dist worksteal tests/simulation
-	$(PY) -m pytest -q -p no:randomly tests/fuzz
+	$(PY) -m pytest -q -p no:randomly tests/fuzz tests/mutation
+
+mutate: $(STAMP) ## test MUTANTS=100 (or all) mutants of the promotion rules; SEED=1 repeats, FILES=pair selects
+	$(PY) -m tests.mutation --mutants $(MUTANTS) $(if $(SEED),--seed $(SEED)) $(ARGS) $(FILES)
 
 golden: $(STAMP) ## rewrite the scenarios' output: review the diff, explain it in the commit
 	GOLDEN=rewrite $(PY) -m pytest -q -p no:randomly tests/scenarios
