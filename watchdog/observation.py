@@ -23,5 +23,16 @@ class Unknown(NamedTuple):
         return f"cannot read {self.subject}: {self.cause}"
 
 
+class UnknownError(OSError):
+    """Fails an action that needs a yes or a no."""
+
+    def __init__(self, unknown: Unknown) -> None:
+        super().__init__(0, unknown.cause)
+        self.unknown = unknown
+
+    def __str__(self) -> str:
+        return str(self.unknown)
+
+
 def unreadable(subject: object, error: OSError) -> Unknown:
     return Unknown(str(subject), error.strerror or str(error) or type(error).__name__)

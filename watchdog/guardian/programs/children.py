@@ -38,6 +38,7 @@ from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs import processes, spawning, users
 from watchdog.plan.feed import DRY_RUN, KEY_SAVED, PACKET, RELOAD, TAKEN
 from watchdog.system import capabilities
+from watchdog.system.postgresql_group import server_group
 
 SEALS: Final = fcntl.F_SEAL_WRITE | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_SEAL
 
@@ -326,7 +327,9 @@ def keeper_account(data: str, run_dir: str) -> users.Account | None:
     if os.geteuid() != 0 or not users.setpriv():
         return None
     account = users.owner_of(data, run_dir, users.POSTGRES)
-    return account if account and account.uid and not _unreadable(account) else None
+    if not (account and account.uid) or _unreadable(account):
+        return None
+    return account._replace(gid=server_group(data, account.uid, account.gid))
 
 
 def _unreadable(account: users.Account) -> str:

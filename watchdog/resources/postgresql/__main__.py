@@ -106,7 +106,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         return markers.setup_of(path, node.name, first_primary)
 
     inspect = setup_of if node.postgresql.password_file else None
-    monitor = ServerMonitor(data, user, registration, inspect) if data else None
+    monitor = ServerMonitor(data, user, registration, inspect, state) if data else None
     log.info("keeper_started", data=data, line=describe_record(stored.record))
     stats_source = _stats_source(plan, user, servers, state, log) if data else None
     keeper = Keeper(

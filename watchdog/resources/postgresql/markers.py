@@ -89,7 +89,8 @@ def confirm_standby_signal(data: Path, directory: int) -> bool:
 
 
 def is_start_locked(data: Path) -> bool:
-    with suppress(OSError):
+    """Raises OSError."""
+    with suppress(FileNotFoundError):
         return not (data / LAST_START).stat().st_mode & stat.S_IWUSR
     return False
 
@@ -177,31 +178,28 @@ primary, write labels with other methods."""
 def origin_of(data: Path, server: ServerState) -> DataOrigin:
     """Look for signs that `data` was restored from a backup, such as labels and signal files.
 
-    `server` is the result of the latest poll. If the directory is unreadable, no signs are
-    reported.
+    `server` is the result of the latest poll. Raises OSError.
     """
-    with suppress(OSError):
-        wal, was_primary = WalExtent(), False
-        if server.role is ServerRole.ABSENT:
-            wal, was_primary = _stopped(data)
-        timeline = wal.timeline or server.timeline
-        history = _text(data / "pg_wal" / history_name(timeline))
-        spans = parse_lineage(timeline, history)[1:]
-        # PostgreSQL renames the label when recovery begins.
-        label = _backup_start(data / files.BACKUP_LABEL)
-        backup = label or _backup_start(data / f"{files.BACKUP_LABEL}.old")
-        has_signal = server.role is not ServerRole.PRIMARY and (data / RECOVERY_SIGNAL).exists()
-        needs_recovery = has_signal or (label > 0 and not server.is_known)
-        is_unmarked = (needs_recovery or was_primary) and not _is_standby(data)
-        return DataOrigin(
-            backup,
-            needs_recovery,
-            is_restoring=needs_recovery and is_unmarked,
-            starts_as_primary=was_primary and is_unmarked,
-            is_incomplete=server.role is ServerRole.ABSENT and not (data / CONTROL_FILE).exists(),
-            wal=wal._replace(branches=tuple((span.timeline, span.begin) for span in spans)),
-        )
-    return DataOrigin()
+    wal, was_primary = WalExtent(), False
+    if server.role is ServerRole.ABSENT:
+        wal, was_primary = _stopped(data)
+    timeline = wal.timeline or server.timeline
+    history = _text(data / "pg_wal" / history_name(timeline))
+    spans = parse_lineage(timeline, history)[1:]
+    # PostgreSQL renames the label when recovery begins.
+    label = _backup_start(data / files.BACKUP_LABEL)
+    backup = label or _backup_start(data / f"{files.BACKUP_LABEL}.old")
+    has_signal = server.role is not ServerRole.PRIMARY and (data / RECOVERY_SIGNAL).exists()
+    needs_recovery = has_signal or (label > 0 and not server.is_known)
+    is_unmarked = (needs_recovery or was_primary) and not _is_standby(data)
+    return DataOrigin(
+        backup,
+        needs_recovery,
+        is_restoring=needs_recovery and is_unmarked,
+        starts_as_primary=was_primary and is_unmarked,
+        is_incomplete=server.role is ServerRole.ABSENT and not (data / CONTROL_FILE).exists(),
+        wal=wal._replace(branches=tuple((span.timeline, span.begin) for span in spans)),
+    )
 
 
 def is_being_restored(data: Path) -> bool:
@@ -231,7 +229,7 @@ def _stopped(data: Path) -> tuple[WalExtent, bool]:
     """Read a stopped server's WAL position from `pg_control`, and whether it was a primary."""
     try:
         found = files.control_of(data)
-    except (OSError, ValueError):
+    except (FileNotFoundError, ValueError):  # incomplete or damaged, so it cannot be started
         return WalExtent(), False
     return WalExtent(found.system, *replayed_up_to(found)), found.was_primary
 
@@ -253,5 +251,5 @@ def _backup_start(label: Path) -> int:
 def _text(file: Path) -> str:
     try:
         return file.read_bytes().decode(errors="replace")
-    except OSError:
+    except FileNotFoundError:
         return ""

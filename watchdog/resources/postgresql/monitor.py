@@ -1,10 +1,12 @@
 """Polls the local PostgreSQL server for its role, its WAL position and the state of its replay.
 
-Every reply or failure becomes a `ServerState`; `ServerMonitor.poll` never raises.
+Every reply or failure becomes a `ServerState`; `ServerMonitor.poll` never raises. A server counts
+as stopped or unresponsive only by its own behaviour, not because the keeper cannot read something.
 """
 
 import asyncio
 import contextlib
+import errno
 import json
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -12,11 +14,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from watchdog.observation import Unknown, UnknownError
 from watchdog.resources.postgresql import files, markers, postmaster
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules import conninfo, wal
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.protocol import PgProtocolError
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import (
     INHERITED,
     ReplayState,
@@ -33,12 +38,17 @@ from watchdog.resources.postgresql.rules.synchronous import (
 )
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 from watchdog.status.postgresql import NOT_PREPARED
+from watchdog.system import access
 
 POLL_TIMEOUT_S: Final = 5.0
 LOGIN_EVERY_S: Final = 5.0
 """How often a new connection is tried. Open sessions keep working while the postmaster hangs."""
 NOT_YET: Final = ("57P01", "57P02", "57P03")
 """SQLSTATE of a server that is starting, stopping, or recovers from a crash."""
+REJECTED: Final = ("28", "53300")
+"""SQLSTATE with which a working server rejects a login: authorization, or too many clients."""
+OWN_ERRORS: Final = (errno.EACCES, errno.EPERM, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+"""Errors that concern the keeper's process, and show nothing about the server."""
 IS_CONFLICT: Final = (
     "(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin'))"
 )
@@ -104,13 +114,16 @@ class ServerMonitor:
         user: str,
         registration: PostmasterRegistration | None = None,
         setup_of: Callable[[Path], SetupState] | None = None,
+        state: ClusterState | None = None,
     ) -> None:
         """Monitor the server of the data directory `data`, logging in as `user`.
 
         If `registration` is given, each postmaster is reported to quorumdog's privileged process,
         which kills a primary when the lease expires. If `setup_of` is given, a database that it
-        reports as unprepared is left alone.
+        reports as unprepared is left alone. What cannot be read becomes a problem in `state`.
         """
+        self._state = state or ClusterState()
+        self._last_found: Postmaster | None = None
         self._setup_of = setup_of
         self._registration = registration
         self._data = Path(data)
@@ -123,14 +136,42 @@ class ServerMonitor:
     async def poll(self) -> ServerState:
         try:
             async with asyncio.timeout(POLL_TIMEOUT_S):
-                server = await self._poll_or_explain()
-                if server.setup is SetupState.UNPREPARED:
-                    return server
-                read = partial(markers.origin_of, server=server)
-                return server._replace(origin=await in_thread(read, self._data))
+                server = await self._with_origin(await self._poll_or_explain())
         except TimeoutError:
             self.close()
-            return ServerState(ServerRole.STARTING, f"no answer within {POLL_TIMEOUT_S:g} s")
+            server = ServerState(ServerRole.STARTING, f"no answer within {POLL_TIMEOUT_S:g} s")
+        unknown = server.unreadable
+        self._state.set_problems("poll", [] if unknown is None else [unreadable_problem(unknown)])
+        return server
+
+    async def _with_origin(self, server: ServerState) -> ServerState:
+        if server.setup is SetupState.UNPREPARED or server.unreadable is not None:
+            return server
+        try:
+            origin = await in_thread(partial(markers.origin_of, server=server), self._data)
+        except OSError as error:
+            return server._replace(unreadable=await self._explain(error))
+        return server._replace(origin=origin)
+
+    async def _explain(self, error: OSError) -> Unknown:
+        return await in_thread(partial(access.explain, error=error), self._data)
+
+    async def _role_without_files(self) -> ServerRole:
+        """Judge the server by its process and its socket, so that a dead disk still fails over."""
+        last = self._last_found
+        if last is None or not postmaster.is_alive(last.pid):
+            if not await in_thread(postmaster.may_run, self._data):
+                return ServerRole.ABSENT
+            return ServerRole.UNKNOWN if last is None else ServerRole.STARTING
+        try:
+            (await PgSession.log_in(last, self._user)).close()
+        except PgRefusedError as refused:
+            return ServerRole.UNKNOWN if refused.code.startswith(REJECTED) else ServerRole.STARTING
+        except (ConnectionError, BlockingIOError, PgProtocolError):
+            return ServerRole.STARTING
+        except OSError:
+            """The socket is inaccessible too."""
+        return ServerRole.UNKNOWN
 
     async def _poll_or_explain(self) -> ServerState:
         try:
@@ -152,7 +193,10 @@ class ServerMonitor:
             return ServerState(role, str(refused))
         except (OSError, PgProtocolError, ValueError) as error:
             self.close()
-            return ServerState(ServerRole.STARTING, str(error))
+            if not (isinstance(error, OSError) and _is_inconclusive(error)):
+                return ServerState(ServerRole.STARTING, str(error))
+            unknown = await self._explain(error)
+            return ServerState(await self._role_without_files(), str(unknown), unreadable=unknown)
 
     async def _poll(self) -> ServerState:
         setup = SetupState.PREPARED
@@ -162,8 +206,10 @@ class ServerMonitor:
             self.close()
             return ServerState(ServerRole.ABSENT, NOT_PREPARED, setup=setup)
         try:
-            running = await self._find()
+            running = self._last_found = await self._find()
         except FileNotFoundError:
+            if self._last_found is not None and postmaster.is_alive(self._last_found.pid):
+                raise  # the directory was renamed or unmounted under the running server
             return ServerState(ServerRole.ABSENT, f"there is no {self._data}")
         if running is None:
             self.close()
@@ -221,6 +267,15 @@ class ServerMonitor:
         if self._session is not None:
             self._session.close()
             self._session = None
+
+
+def _is_inconclusive(error: OSError) -> bool:
+    return isinstance(error, UnknownError) or bool(error.filename) or error.errno in OWN_ERRORS
+
+
+def unreadable_problem(unknown: Unknown) -> ReadinessProblem:
+    remedy = "make it readable for the server's user, or check its disk"
+    return ReadinessProblem("data_unreadable", str(unknown), remedy)
 
 
 async def query_state(session: PgSession, data: Path) -> ServerState:

@@ -4,6 +4,9 @@ The postmaster writes `postmaster.pid`: pid, data directory, start time, port, s
 address, shared memory key and status. The file survives SIGKILL and the pid may be reused, so the
 process must also have the data directory as its working directory.
 
+"Stopped" permits kills and rewinds, so it needs evidence: the file names no process that works in
+the directory, and neither does the kernel's list of shared memory segments.
+
 The binaries are found through `postmaster.opts` and PG_VERSION, also while the server is down.
 """
 
@@ -11,15 +14,23 @@ import contextlib
 import ipaddress
 import os
 import shutil
+import stat
 import struct
+import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from watchdog.observation import Unknown, UnknownError
 from watchdog.resources.postgresql.rules import settings
-from watchdog.system import procfs
+from watchdog.system import access, procfs
 
 FILE: Final = "postmaster.pid"
-LINES: Final = 6
+PROCESS_NAMES: Final = (b"postgres\n", b"postmaster\n")
+SEGMENTS: Final = Path("/proc/sysvipc/shm")
+GONE: Final = (FileNotFoundError, ProcessLookupError)
+"""The errors in /proc/PID of a process that has exited."""
+START_GAP_S: Final = 5
+"""How much the start time in `postmaster.pid` may differ from that of the process."""
 STATUS_LINE: Final = 8
 STOPPING: Final = "stopping"
 WARM_STANDBY: Final = "standby"
@@ -48,37 +59,179 @@ class Postmaster(NamedTuple):
     """The server is in recovery with `hot_standby = off`, and never accepts a connection."""
 
 
-def find(data: Path) -> Postmaster | None:
-    """Return the server of this data directory; None if it does not run. Raises OSError.
+class PidFile(NamedTuple):
+    """The lines of `postmaster.pid`. Those that are not written yet are empty."""
+
+    pid: str = ""
+    """Negative in single-user mode."""
+    data: str = ""
+    started: str = ""
+    port: str = ""
+    socket_directory: str = ""
+    host: str = ""
+    segment: str = ""
+    state: str = ""
+
+
+def observe(data: Path) -> Postmaster | Unknown | None:
+    """Return the server of this data directory; None if it is shown to be stopped.
 
     A postmaster that is exiting counts as gone, although the kernel may still be freeing its memory
-    and its children may still be running.
+    and its children may still be running. Raises FileNotFoundError if there is no such directory.
     """
     try:
-        lines = (data / FILE).read_text(encoding="utf-8", errors="replace").splitlines()
+        file = _read_pid_file(data)
+        if _names_server(file, data):
+            return _described(file, data)
+        if file.pid.startswith("-") or (pid := _unlisted_server(data)) is None:
+            return None
+        if _names_server(file := _read_pid_file(data), data):  # it has just started
+            return _described(file, data)
+    except FileNotFoundError:
+        raise
+    except OSError as error:
+        return access.explain(data / FILE, error)
+    if file.pid.startswith("-") or not is_alive(pid):
+        return None
+    return Unknown(str(data / FILE), f"it is missing or wrong, but the server runs (process {pid})")
+
+
+def find(data: Path) -> Postmaster | None:
+    """Like `observe`, for an action that must fail if in doubt. Raises OSError."""
+    found = observe(data)
+    if isinstance(found, Unknown):
+        raise UnknownError(found)
+    return found
+
+
+def _read_pid_file(data: Path) -> PidFile:
+    try:
+        return PidFile(*os.fsdecode((data / FILE).read_bytes()).split("\n")[:STATUS_LINE])
     except FileNotFoundError:
         data.stat()  # a missing data directory is an error, unlike a stopped server
-        return None
-    if len(lines) < LINES:
-        return None  # the file is still being written
-    pid, port, directory, host = lines[0], lines[3], lines[4], lines[5]
-    if not pid.isdecimal() or not port.isdecimal() or not _works_in(int(pid), data):
-        return None
-    if procfs.is_exiting(int(pid)):
-        return None
-    version, state = major_version(data), lines[-1].strip()
-    path = f"{directory}/.s.PGSQL.{port}" if directory else ""
+        return PidFile()
+
+
+def _described(file: PidFile, data: Path) -> Postmaster:
+    version, state = major_version(data), file.state.strip()
+    path = f"{file.socket_directory}/.s.PGSQL.{file.port}" if file.socket_directory else ""
     if path and not (path.startswith(ABSTRACT) and version >= 14):
-        path = _reachable_path(int(pid), data / path)
+        path = _reachable_path(int(file.pid), data / path)
     return Postmaster(
-        int(pid),
-        int(port),
+        int(file.pid),
+        int(file.port),
         path,
-        LOOPBACK.get(host, host),
+        LOOPBACK.get(file.host, file.host),
         is_stopping=state == STOPPING,
         version=version,
         is_warm_standby=state == WARM_STANDBY,
     )
+
+
+def _names_server(file: PidFile, data: Path) -> bool:
+    """Return True if the process in `file` is the postmaster of `data`. Raises OSError."""
+    if not (file.pid.isdecimal() and file.port.isdecimal() and is_alive(pid := int(file.pid))):
+        return False
+    if not file.segment and b" -C " in procfs.command(pid):
+        return False  # `postgres -C` holds the file while it computes a setting
+    try:
+        is_server = works_in(pid, data)
+    except GONE:  # or /proc is mounted with hidepid
+        is_server = _is_own_file(file, data) and _has_segment(file)
+    except PermissionError:  # it has another user or group
+        if _is_other_program(pid, data):
+            return False
+        is_server = _is_own_file(file, data) and (_has_segment(file) or _has_start_time(file))
+        if not is_server and is_alive(pid):
+            raise
+    return is_server and is_alive(pid)
+
+
+def is_alive(pid: int) -> bool:
+    """Return False if a process has exited or is exiting. This needs no access to it."""
+    if procfs.is_exiting(pid):
+        return False
+    try:
+        os.getsid(pid)
+    except (ProcessLookupError, OverflowError):
+        return False
+    return pid > 0
+
+
+def works_in(pid: int, data: Path) -> bool:
+    """Return True if `data` is a process's working directory, by any mount. Raises OSError."""
+    link = Path(f"/proc/{pid}/cwd")
+    return link.readlink() == data.resolve() or link.samefile(data)
+
+
+def is_child(pid: int) -> bool:
+    """Return True if a process was forked without an exec, as backends are."""
+    found = procfs.stat(pid)
+    return found is not None and bool(found.flags & procfs.PF_FORKNOEXEC)
+
+
+def _is_other_program(pid: int, data: Path) -> bool:
+    """Return True if the public facts of a process rule out that it is the postmaster of `data`."""
+    try:
+        if Path(f"/proc/{pid}").stat().st_uid != data.stat().st_uid:
+            # After a `chown`, the server still runs as the former owner.
+            file = _read_pid_file(data)
+            return not (_has_segment(file) and _is_own_file(file, data))
+        return is_child(pid) or not Path(f"/proc/{pid}/comm").read_bytes().endswith(PROCESS_NAMES)
+    except GONE:
+        return True
+
+
+def _is_own_file(file: PidFile, data: Path) -> bool:
+    """Return False for the file in a copy of a running server's directory."""
+    return Path(file.data).resolve() == data.resolve()
+
+
+def _has_segment(file: PidFile) -> bool:
+    return _segment_creators().get(file.segment.rpartition(" ")[2]) == file.pid
+
+
+def _has_start_time(file: PidFile) -> bool:
+    """Recognize a server without shared memory. False proves nothing, as the clock can be set."""
+    found = procfs.stat(int(file.pid))
+    if found is None or not file.started.isdecimal():
+        return False
+    age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - found.start * procfs.TICK_MS / 1000
+    return abs(time.time() - age_s - int(file.started)) <= START_GAP_S
+
+
+def _segment_creators() -> dict[str, str]:
+    """Map the ID of each attached System V segment to its creator's pid. Anyone may read this."""
+    try:
+        rows = [line.split() for line in SEGMENTS.read_text(encoding="ascii").splitlines()[1:]]
+    except FileNotFoundError:  # ProcSubset=pid hides it
+        return {}
+    return {row[1]: row[4] for row in rows if row[6] != "0"}
+
+
+def _unlisted_server(data: Path) -> int | None:
+    """Return the pid of a server whose pid file was lost. It runs on for up to a minute.
+
+    If its database was deleted as well, there is nothing to protect, and a failover must not wait.
+    """
+    for pid in map(int, _segment_creators().values()):
+        with contextlib.suppress(PermissionError, *GONE):  # the segment of another program
+            if Path(f"/proc/{pid}/cwd").readlink() == data.resolve() and is_alive(pid):
+                return pid if (data / "global").exists() else None
+    return None
+
+
+def may_run(data: Path) -> bool:
+    """Return False if the process table alone shows that the unreadable `data` has no server."""
+    try:
+        for pid in procfs.pids():
+            with contextlib.suppress(*GONE):
+                is_named = Path(f"/proc/{pid}/comm").read_bytes().endswith(PROCESS_NAMES)
+                if is_named and not is_child(pid) and is_alive(pid) and works_in(pid, data):
+                    return True
+    except OSError:
+        return True
+    return procfs.hides_others()
 
 
 def is_up(data: Path) -> bool:
@@ -113,12 +266,6 @@ def _reachable_path(pid: int, socket: Path) -> str:
         if not socket.exists() and through_server.exists():
             return str(through_server)
     return str(socket)
-
-
-def _works_in(pid: int, data: Path) -> bool:
-    with contextlib.suppress(OSError):  # it has exited, or belongs to another user
-        return Path(f"/proc/{pid}/cwd").readlink() == data.resolve()
-    return False
 
 
 def memory_of(pid: int) -> int:
@@ -173,18 +320,21 @@ def require_major_version(data: Path) -> str:
 
 
 def last_start(data: Path, uid: int) -> list[str]:
-    """Return the command line of the server's last start; empty if it is unknown.
+    """Return the command line of the server's last start; empty if none is recorded.
 
     `postmaster.opts` is trusted only if `uid` owns it, because the file determines which programs
-    will run as that user.
+    will run as that user. Raises OSError, because a start must not silently lose its options.
     """
     try:
+        status = (data / LAST_START).lstat()
+        if status.st_uid != uid or not stat.S_ISREG(status.st_mode):
+            return []
         descriptor = os.open(data / LAST_START, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         with os.fdopen(descriptor, "rb") as file:
             if os.fstat(descriptor).st_uid != uid:
                 return []
             return settings.split_command_line(os.fsdecode(file.read(LAST_START_SIZE_MAX) or b""))
-    except OSError:
+    except FileNotFoundError:
         return []
 
 

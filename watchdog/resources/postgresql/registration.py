@@ -95,7 +95,10 @@ NOT_LOCKED: Final = (
     "a manual start after a failover would cause two primaries: cannot make "
     "/proc/{pid}/cwd/postmaster.opts read-only: {why}"
 )
-REMEDY: Final = "check the file's owner, the server's group, and the SELinux or AppArmor log"
+REMEDY: Final = (
+    "check the file's owner and the SELinux or AppArmor log; restart quorumdog if the server's "
+    "group has changed"
+)
 
 
 class PostmasterRegistration:
@@ -286,7 +289,10 @@ class StartLock:
             self._thread.submit(self._unlock, change)
 
     def _lock(self, pid: int) -> None:
-        opened = os.open(f"/proc/{pid}/cwd", os.O_PATH | os.O_DIRECTORY)
+        try:
+            opened = os.open(f"/proc/{pid}/cwd", os.O_PATH | os.O_DIRECTORY)
+        except PermissionError:  # the server was restarted with another group
+            opened = os.open(self._data, os.O_PATH | os.O_DIRECTORY)
         self._close()
         self._directory = opened
         if not markers.is_start_locked(self._writable_path()):

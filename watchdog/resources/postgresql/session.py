@@ -170,7 +170,11 @@ async def _connected(server: Postmaster) -> socket.socket:
     with contextlib.ExitStack() as undo:
         undo.callback(connection.close)
         connection.setblocking(False)
-        await asyncio.get_running_loop().sock_connect(connection, address)
+        try:
+            await asyncio.get_running_loop().sock_connect(connection, address)
+        except (PermissionError, FileNotFoundError) as error:
+            error.filename = server.socket_path or None
+            raise
         undo.pop_all()
     return connection
 

@@ -17,6 +17,7 @@ from watchdog.resources.postgresql.admin.commands import (
     AdminError,
     DataOwner,
     as_root,
+    inspect_process,
     owner_of,
     run,
 )
@@ -119,7 +120,7 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
 
 
 def environment_of(pid: int) -> dict[str, str]:
-    text = Path(f"/proc/{pid}/environ").read_text(encoding="utf-8", errors="replace")
+    text = inspect_process(pid, Path(f"/proc/{pid}/environ").read_bytes).decode(errors="replace")
     pairs = (entry.partition("=") for entry in text.split("\0"))
     return {
         name: value

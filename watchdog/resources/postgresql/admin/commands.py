@@ -14,11 +14,14 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
-from watchdog.system import procfs
+from watchdog.observation import UnknownError
+from watchdog.system import access, procfs
+from watchdog.system.postgresql_group import server_group
 
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+Result = TypeVar("Result")
 ProgressCallback = Callable[[str], None]
 
 
@@ -29,13 +32,15 @@ class AdminError(Exception):
 class DataOwner:
     """The user who owns the data directory. Without root privileges, the current user is used."""
 
-    def __init__(self, uid: int) -> None:
-        """Raises AdminError if there is no such user."""
+    def __init__(self, uid: int, data: Path | None = None) -> None:
+        """With `data`, use the group of its server. Raises AdminError if there is no such user."""
         try:
             entry = pwd.getpwuid(uid)
         except KeyError:
             raise AdminError(f"the data directory belongs to the unknown user {uid}") from None
         self.name, self.uid, self.gid = entry.pw_name, uid, entry.pw_gid
+        if data is not None:
+            self.gid = server_group(str(data), uid, entry.pw_gid)
         self._groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
         self._home = entry.pw_dir
         self._is_other = os.getuid() == 0 != uid
@@ -86,7 +91,7 @@ def owner_of(data: Path) -> DataOwner:
     for part in (data, *data.parents):
         if part.is_symlink() and part.lstat().st_uid not in (0, uid):
             raise AdminError(f"{part} is a link to another user's data; set `data` to its target")
-    return DataOwner(uid)
+    return DataOwner(uid, data)
 
 
 # --- running programs
@@ -207,11 +212,36 @@ def _activity(pid: int) -> list[object]:
     return [stat and stat.cpu_ticks, *(line for line in status if b"ctxt_switches" in line)]
 
 
+def inspect_process(pid: int, read: Callable[[], Result]) -> Result:
+    """Call `read`, which reads /proc/PID, even if the user's process has another group.
+
+    Raises UnknownError if access is still denied, and PermissionError for another user's process.
+    """
+    try:
+        return read()
+    except PermissionError as error:
+        uid = os.geteuid()
+        if (group := access.group_of(pid, uid)) is None:
+            raise
+        if os.getuid() == 0:
+            # Root in a container lacks CAP_SYS_PTRACE, which a binary with capabilities requires.
+            for identity in (_acting_as(uid, group, os.getgroups()), as_root()):
+                with identity, suppress(PermissionError):
+                    return read()
+        if procfs.is_exiting(pid) or not procfs.exists(pid):
+            raise ProcessLookupError from None
+        raise UnknownError(access.explain(f"/proc/{pid}", error)) from None
+
+
 def processes(matches: Callable[[Path], bool]) -> list[int]:
-    """Return the pids of the live processes for whose /proc directory `matches` is true."""
+    """Return the pids of the live processes for whose /proc directory `matches` is true.
+
+    A PermissionError means another user's process, so `matches` must use `inspect_process` for one
+    that may have another group. Raises OSError.
+    """
     found = []
     for pid in procfs.pids():
-        with suppress(OSError):
+        with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             if matches(Path(f"/proc/{pid}")) and (stat := procfs.stat(pid)) and stat.state != "Z":
                 found.append(pid)
     return found
@@ -236,7 +266,15 @@ def kill_all(matches: Callable[[Path], bool], name: str) -> None:
 def kill_orphans(data: Path) -> None:
     """Kill the programs that an interrupted admin job has left running on the data directory."""
     mark = os.fsencode(f"{MARK}={data}")
-    kill_all(lambda entry: mark in (entry / "environ").read_bytes().split(b"\0"), "an earlier job")
+
+    def is_marked(entry: Path) -> bool:
+        try:
+            environment = inspect_process(int(entry.name), (entry / "environ").read_bytes)
+        except UnknownError:
+            return False  # such as ssh-agent; a job can read the programs that a job has started
+        return mark in environment.split(b"\0")
+
+    kill_all(is_marked, "an earlier job")
 
 
 def error_summary(output: str) -> str:

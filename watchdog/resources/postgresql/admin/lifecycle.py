@@ -29,6 +29,7 @@ from watchdog.resources.postgresql.admin.commands import (
     run,
 )
 from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.postmaster import PROCESS_NAMES
 from watchdog.resources.postgresql.rules import conninfo, settings, wal
 from watchdog.resources.postgresql.rules.settings import AUTO_CONF
 from watchdog.resources.postgresql.rules.wal import SHUT_DOWN
@@ -117,7 +118,6 @@ def set_archive_suspended(data: Path, *, is_suspended: bool) -> None:
 
 PATIENCE_S: Final = {signal.SIGINT: 20.0, signal.SIGQUIT: 10.0}
 """How long a fast and an immediate shutdown may take. Cutting one short loses no flushed WAL."""
-PROCESS_NAMES: Final = (b"postgres\n", b"postmaster\n")
 
 
 def stop(data: Path) -> None:
@@ -139,12 +139,31 @@ def stop(data: Path) -> None:
 
 def kill_remains(data: Path) -> None:
     """Kill all processes of the server. A busy backend can outlive its postmaster for hours."""
-    real = data.resolve()
+    commands.kill_all(lambda entry: _is_server_process(entry, data), "PostgreSQL")
 
-    def is_server(entry: Path) -> bool:
-        return (entry / "cwd").readlink() == real and (entry / "comm").read_bytes() in PROCESS_NAMES
 
-    commands.kill_all(is_server, "PostgreSQL")
+def _kill_orphaned_backends(data: Path) -> None:
+    """Kill what a dead postmaster has left. Raises AdminError, and kills nothing, if one lives."""
+
+    def is_orphan(entry: Path) -> bool:
+        if is_server := _is_server_process(entry, data):
+            _require_no_postmaster(int(entry.name), str(data))
+        return is_server
+
+    commands.kill_all(is_orphan, "PostgreSQL")
+
+
+def _is_server_process(entry: Path, data: Path) -> bool:
+    pid = int(entry.name)
+    is_named = (entry / "comm").read_bytes() in PROCESS_NAMES
+    return is_named and commands.inspect_process(pid, lambda: postmaster.works_in(pid, data))
+
+
+def _require_no_postmaster(pid: int, place: str) -> None:
+    with suppress(*postmaster.GONE):
+        is_named = Path(f"/proc/{pid}/comm").read_bytes() in PROCESS_NAMES
+        if is_named and not postmaster.is_child(pid) and postmaster.is_alive(pid):
+            raise AdminError(f"a server already runs in {place} (process {pid}); it is left alone")
 
 
 # --- the server's systemd unit. These functions raise AdminError.
@@ -301,7 +320,8 @@ def own_unit_command(instance: Installation) -> list[str]:
     with as_root():
         file.write_text("".join(f'{name}="{v}"\n' for name, v in escaped.items()), encoding="utf-8")
     options = ["--quiet", "--collect", "--service-type=exec", f"--unit={unit}"]
-    options += [f"--uid={instance.owner.name}", "--description=PostgreSQL, started by quorumdog"]
+    options += [f"--uid={instance.owner.name}", f"--gid={instance.owner.gid}"]
+    options += ["--description=PostgreSQL, started by quorumdog"]
     values = "KillMode=mixed", "KillSignal=SIGINT", "TimeoutStopSec=1h", "OOMScoreAdjust=-900"
     options += [f"--property={value}" for value in (*values, f"EnvironmentFile={file}")]
     options += ["--setenv=PG_OOM_ADJUST_FILE=/proc/self/oom_score_adj"]
@@ -394,7 +414,8 @@ def _unit_for(instance: Installation, remembered: str) -> str:
         return ""
     if remembered:
         return remembered
-    if instance.cluster and not _has_manual_options(instance):
+    # Debian's unit reads a dash in the cluster's name as a slash, and then refuses to start.
+    if instance.cluster and "-" not in instance.cluster and not _has_manual_options(instance):
         return configured_unit(instance)
     return own_unit(instance)
 
@@ -407,12 +428,15 @@ def _has_manual_options(instance: Installation) -> bool:
 
 def _wait_for_last_server(instance: Installation, unit: str) -> None:
     """Wait until the old postmaster has exited and its unit is down, so that a start can work."""
-    kill_remains(instance.data)
+    _kill_orphaned_backends(instance.data)
     pid = durable.read(instance.data / postmaster.FILE).partition("\n")[0].lstrip("-")
     end = time.monotonic() + EXIT_S
     while time.monotonic() < end and (_is_exiting(pid) or (unit and not is_unit_down(unit))):
         time.sleep(START_POLL_S)
-    if unit:
+    if unit and not is_unit_down(unit):
+        # Someone else may have started the unit meanwhile, even with another data directory.
+        for member in commands.processes(lambda entry: unit_containing(int(entry.name)) == unit):
+            _require_no_postmaster(member, unit)
         cancel_unit(unit)
     if unit == own_unit(instance):
         unload_unit(unit)

@@ -232,6 +232,7 @@ ROLE_WORDS: Final = {
     ServerRole.PRIMARY: "primary",
     ServerRole.STARTING: "not responding",
     ServerRole.REFUSING: "refusing logins",
+    ServerRole.UNKNOWN: "unknown",
     ServerRole.ABSENT: "stopped",
 }
 _report: Final = re.compile(r"step (\d): (.*)")

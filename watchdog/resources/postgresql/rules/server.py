@@ -11,6 +11,7 @@ A server with stale data therefore cannot obtain a quorum.
 from enum import Enum
 from typing import Final, NamedTuple
 
+from watchdog.observation import Unknown
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
 BACKLOG_SMALL: Final = 16 << 20
@@ -37,7 +38,10 @@ class ServerRole(Enum):
     REFUSING = "refusing"
     """The server runs but rejects quorumdog's login, because of connection limits or
     pg_hba.conf."""
+    UNKNOWN = "unknown"
+    """A server may be running, but the keeper cannot look at it. This is no sign of a failure."""
     ABSENT = "absent"
+    """The server is shown to be stopped."""
 
 
 class ReplayState(Enum):
@@ -155,6 +159,8 @@ class ServerState(NamedTuple):
     disk: DiskState = DiskState()
     origin: DataOrigin = DataOrigin()
     setup: SetupState = SetupState.PREPARED
+    unreadable: Unknown | None = None
+    """What the poll could not read. `origin` is then empty, and does not rule out a restore."""
     announced_lists: frozenset[str] = frozenset()
     """Other values of `synchronous_standby_names` that a failover must allow for."""
 

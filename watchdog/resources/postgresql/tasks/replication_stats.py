@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.log.writer import LogWriter
+from watchdog.observation import UnknownError
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import files, postmaster
-from watchdog.resources.postgresql.monitor import in_thread
+from watchdog.resources.postgresql.monitor import in_thread, unreadable_problem
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import readiness, requirements, stats, synchronous
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
@@ -101,6 +102,9 @@ class ServerSampler:
                 self.server = await in_thread(postmaster.find, self._data)
         except TimeoutError:
             return readiness.UNRESPONSIVE
+        except UnknownError as error:
+            self.server = None
+            return unreadable_problem(error.unknown)
         except OSError as error:
             self.server = None
             cause = f"cannot read {self._data}: {error.strerror}"

@@ -15,6 +15,7 @@ from tests.unit.watchdog.resources.postgresql.server_messages import (
 )
 from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.monitor import ServerMonitor
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.server import DataOrigin, ServerRole, ServerState
 
 PRIMARY, STANDBY = primary_row(), standby_row()
@@ -210,3 +211,68 @@ def test_a_server_that_dies_during_the_login_is_down_in_the_same_poll(tmp_path):
         assert (await ServerMonitor(str(tmp_path), "postgres").poll()).role is ServerRole.ABSENT
 
     play(tmp_path, story)
+
+
+def make_unreadable(file):
+    """Unlike a mode, this also stops root."""
+    file.unlink(missing_ok=True)
+    file.mkdir()
+
+
+@pytest.mark.parametrize(
+    ("login", "role"),
+    [
+        (AUTHENTICATION_OK + READY, ServerRole.UNKNOWN),
+        (error("53300", "too many clients"), ServerRole.UNKNOWN),
+        (error("58030", "could not open file: Input/output error"), ServerRole.STARTING),
+    ],
+)
+def test_a_server_with_unreadable_files_has_failed_only_if_it_fails_itself(login, role, tmp_path):
+    async def story(server):
+        server.answer, state = PRIMARY, ClusterState()
+        poller = ServerMonitor(str(tmp_path), "postgres", state=state)
+        await poller.poll()
+        make_unreadable(file := tmp_path / "postmaster.pid")
+        server.login = login
+        assert (await poller.poll()).role is role
+        assert [x[:2] for x in state.problems] == [
+            ("data_unreadable", f"cannot read {file}: Is a directory")
+        ]
+        file.rmdir()
+        server.write_pid_file()
+        await poller.poll()
+        assert not state.problems
+        poller.close()
+
+    play(tmp_path, story)
+
+
+def test_a_server_whose_directory_was_renamed_is_not_stopped(tmp_path):
+    (data := tmp_path / "a").mkdir()
+
+    async def story(server):
+        server.answer = PRIMARY
+        poller = ServerMonitor(str(data), "postgres")
+        await poller.poll()
+        data.rename(tmp_path / "b")
+        assert (await poller.poll()).role is ServerRole.UNKNOWN
+
+    play(data, story)
+
+
+def test_a_deleted_socket_file_is_no_failure_of_the_server(tmp_path):
+    async def story(_):
+        (tmp_path / ".s.PGSQL.5432").unlink()
+        found = await ServerMonitor(str(tmp_path), "postgres").poll()
+        assert found.role is ServerRole.UNKNOWN
+        assert ".s.PGSQL.5432" in found.why
+
+    play(tmp_path, story)
+
+
+@pytest.mark.parametrize("name", ["backup_label", "backup_label.old", "global/pg_control"])
+def test_unreadable_traces_do_not_rule_out_a_restore(name, tmp_path):
+    (tmp_path / "global").mkdir()
+    make_unreadable(tmp_path / name)
+    found = asyncio.run(ServerMonitor(str(tmp_path), "postgres").poll())
+    assert (found.role, found.unreadable.subject) == (ServerRole.ABSENT, str(tmp_path / name))

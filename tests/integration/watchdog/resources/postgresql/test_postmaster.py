@@ -66,3 +66,9 @@ def test_an_exiting_postmaster_counts_as_stopped(
     monkeypatch.setattr(procfs, "stat", lambda _: exiting)
     with working_in(tmp_path):
         assert find(tmp_path) is None
+
+
+def test_a_server_that_is_still_allocating_its_memory_is_running(tmp_path):
+    (tmp_path / "postmaster.pid").write_text(f"{os.getpid()}\n{tmp_path}\n0\n5432\n\n")
+    with working_in(tmp_path):
+        assert find(tmp_path) == Postmaster(os.getpid(), 5432, "", "")

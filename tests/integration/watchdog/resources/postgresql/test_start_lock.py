@@ -104,7 +104,7 @@ def test_a_failure_to_lock_is_a_problem_while_it_lasts(end, server, tmp_path, mo
     """The kernel denies /proc/PID/cwd if, for example, the server runs with another group."""
 
     def deny(path, flags, real_open=os.open):
-        if not path.endswith("/cwd"):
+        if not flags & os.O_PATH:
             return real_open(path, flags)
         raise OSError(errno.EACCES, os.strerror(errno.EACCES), path)
 
