@@ -17,9 +17,9 @@ from typing import Final
 
 from harness.cluster import SystemCluster
 from harness.databases import Databases
+from harness.disks import Disk
 from harness.postgresql import USER
 from tests.nemesis import rows
-from tests.nemesis.disks import Disk
 from tests.nemesis.production import ProductionDatabases
 from tests.nemesis.writer import CREATE, SELECT, Target, Writer
 from watchdog.cli.demo.lab import VIP, TooLateError, run

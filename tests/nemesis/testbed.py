@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.cluster import VIPS, SystemCluster, open_cluster
+from harness.disks import Disk
 from harness.hosts import NAMES, create_hosts
 from harness.pair import has_deciding_vote
 from harness.postgresql import PORT
@@ -25,7 +26,6 @@ from harness.release import ReleasedNodes
 from harness.safety import expect_safe, guarded, is_broken
 from harness.slow_disk import SlowDisk
 from tests.nemesis import order, pooler
-from tests.nemesis.disks import Disk
 from tests.nemesis.network_faults import NetworkFaults
 from tests.nemesis.observer import Spec
 from tests.nemesis.pooler import Pooler

@@ -13,6 +13,7 @@ import pytest
 from harness.cluster import run_cluster
 from harness.databases import Databases
 from harness.deadlines import until
+from harness.disks import Disk
 from harness.pair import run_pair
 from harness.postgresql import psql
 from harness.safety import expect_rows, expect_safe
@@ -22,7 +23,6 @@ from tests.integration.watchdog.guardian.resources.test_database import (
     kill_until_gone,
     running,
 )
-from tests.nemesis.disks import Disk
 from tests.system.postgresql.test_cluster import TABLE, all_follow, lose, rows, wait_for_insert
 from tests.system.postgresql.test_replay import configure, cut_off_receiver, wait_for
 from watchdog.cli.demo.lab import VIP

@@ -1,11 +1,13 @@
-"""A small disk for the data of one node: it can be full, hang, or become read-only.
+"""A small disk for the data of one node: it can be full, hang, become read-only, or lose power.
 
 It is a file system of its own in a file (ext4 on a loop device), because only a real one becomes
 read-only under open files, as after a hardware error.
 """
 
 import errno
-import shutil
+import fcntl
+import os
+import struct
 import subprocess
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +18,8 @@ from watchdog.cli.demo.lab import LabError, run
 SIZE: Final = 4 << 20
 PIECE: Final = 1 << 16
 _MODE: Final = 0o700
+EXT4_IOC_SHUTDOWN: Final = 0x8004587D
+EXT4_GOING_FLAGS_NOLOGFLUSH: Final = 2
 
 
 class Disk:
@@ -27,11 +31,12 @@ class Disk:
         self._is_mounted = False
         self._is_frozen = False
 
-    def make(self, size: int = SIZE) -> None:
-        """Create and mount the file system."""
+    def make(self, size: int = SIZE, *, has_journal: bool = False) -> None:
+        """Create and mount the file system. It needs a journal to survive `cut_power`."""
         with self._image.open("wb") as file:
             file.truncate(size)
-        run(["mkfs.ext4", "-q", "-F", "-O", "^has_journal", str(self._image)])
+        feature = "has_journal" if has_journal else "^has_journal"
+        run(["mkfs.ext4", "-q", "-F", "-O", feature, str(self._image)])
         self._place.mkdir(mode=_MODE)
         self.mount()
 
@@ -47,17 +52,37 @@ class Disk:
         self._is_mounted = False
 
     def repair(self) -> None:
-        """What an operator does after an error: copy the data to another disk, and check it.
-
-        The old disk may stay in use by another mount namespace for a long time.
-        """
+        """What an operator does after an error: copy the data to another disk, and check it."""
         self.unmount()
+        self._replace_image()
+        subprocess.run(["e2fsck", "-y", "-f", str(self._image)], capture_output=True, check=False)
+        self.mount()
+
+    def sync(self) -> None:
+        run(["sync", "-f", str(self._place)])
+
+    def cut_power(self) -> None:
+        """Discard every unsynced write. Stop the disk's users first, or they see I/O errors."""
+        assert self._is_mounted, "this would shut down a file system of the host"
+        assert self._place.is_mount(), "this would shut down a file system of the host"
+        fd = os.open(self._place, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            fcntl.ioctl(fd, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
+        finally:
+            os.close(fd)
+
+    def restore_power(self) -> None:
+        """Mount what had reached the disk before `cut_power`, which replays the journal."""
+        self._replace_image()
+        self.remove()
+        self.mount()
+
+    def _replace_image(self) -> None:
+        """Continue on a copy, because another mount namespace may keep the old disk in use."""
         fresh = self._image.with_name(self._image.name + "2")
-        shutil.copyfile(self._image, fresh)
+        run(["cp", "--sparse=always", str(self._image), str(fresh)])
         self._image.unlink()
         self._image = fresh
-        subprocess.run(["e2fsck", "-y", "-f", str(fresh)], capture_output=True, check=False)
-        self.mount()
 
     def fill(self) -> int:
         """Use all blocks. Returns how many bytes that took."""
@@ -80,7 +105,7 @@ class Disk:
         """Simulate an error: from now on every write is refused. True if that has worked."""
         device = run(["findmnt", "-n", "-o", "SOURCE", "--mountpoint", str(self._place)]).strip()
         trigger = Path("/sys/fs/ext4", Path(device).name, "trigger_fs_error")
-        run(["sync", "-f", str(self._place)])
+        self.sync()
         with suppress(OSError):
             trigger.write_text("1", encoding="ascii")
         try:
