@@ -1,8 +1,8 @@
 """Removes the VIPs, the primary, the services and the kernel gate after the daemon has exited.
 
 A daemon that is not running must hold none of them. A clean stop has already removed them; this
-script covers a guardian that was killed. The gate is removed last, and only if no VIP is left,
-because until then it blocks their traffic.
+script covers a guardian that was killed. The gate is removed last, and only if nothing else is
+left, because until then it blocks the traffic of the VIPs and the primary.
 
 Only `data_dir` and the addresses in [vip] and [nodes] are read, so an otherwise invalid
 configuration still works. VIPs that were deleted from the file since the last reload are found in
@@ -222,7 +222,10 @@ def clear_stored(config: dict[str, object]) -> str | None:
         from watchdog.guardian import directories, ledger  # noqa: PLC0415
     except ImportError:
         return None
-    stored = ledger.read_vips(data_dir(config))
+    try:
+        stored = ledger.read_vips(data_dir(config))
+    except ledger.LedgerError as error:
+        return f"the stored VIPs ({error})"
     if stored is None or directories.is_running(data_dir(config)):
         return None
     left = ledger.remove_vips(stored, set(addresses(config, "nodes")))
@@ -242,6 +245,7 @@ def kill_resources(directory: str) -> str:
         # Imported here, because removing a VIP must work without these modules.
         from watchdog.guardian.ledger import (  # noqa: PLC0415
             SERVER,
+            LedgerError,
             read_server,
             split_targets,
         )
@@ -250,8 +254,11 @@ def kill_resources(directory: str) -> str:
     except ImportError as error:
         return str(error)
     file = Path(directory) / SERVER
-    server, services = split_targets(read_server(str(file)))
-    killer, groups = ProcessKiller.of(server), ServiceGroups(services) if services else None
+    try:
+        server, services = split_targets(read_server(str(file)))
+        killer, groups = ProcessKiller.of(server), ServiceGroups(services) if services else None
+    except (LedgerError, OSError) as error:
+        return f"the stored workloads ({error})"
 
     def kill_all() -> str:
         survivors = (killer.kill() if killer else "", groups.kill_exclusive() if groups else "")
@@ -279,17 +286,18 @@ def main(file: str) -> int:
     stored = clear_stored(config)
     kept += [stored] if stored else []
     # After the VIPs, because a killed server may take seconds to exit.
-    has_server = config.get("postgresql") or config.get("service")
+    has_server = config.get("postgresql") or config.get("service") or stored is not None
     left = kill_resources(data_dir(config)) if has_server else ""
     if left:
         log(f"COULD NOT KILL {left}")
+        kept.append(left)
     if kept:
         log(f"the gate is kept for {', '.join(kept)}: it closes when its lease expires")
         return 1
     problem = clear_gate(config) if config.get("vip") or stored is not None else ""
     if problem:
         log(f"the gate is left, closed: {problem}")
-    return 1 if problem or left else 0
+    return 1 if problem else 0
 
 
 if __name__ == "__main__":

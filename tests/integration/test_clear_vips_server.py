@@ -66,3 +66,16 @@ def test_the_stored_server_and_the_services_are_both_killed(tmp_path, monkeypatc
         assert clear_vips.kill_resources(str(tmp_path)) == ""
         assert server.alive == []
     assert set(killed) == {f"{PREFIX}test"}
+
+
+def test_the_gate_stays_while_the_primary_may_run(tmp_path, monkeypatch, capsys):
+    file = tmp_path / "quorumdog.conf"
+    file.write_text(
+        f'[cluster]\ndata_dir = "{tmp_path}"\n[vip.web]\naddress = "192.0.2.1/24"\n'
+        '[postgresql]\ndata = "/data"\n'
+    )
+    (tmp_path / SERVER).mkdir()
+    monkeypatch.setattr(clear_vips, "clear", lambda _: [])
+    monkeypatch.setattr(clear_vips, "clear_gate", lambda _: pytest.fail("the gate was deleted"))
+    assert clear_vips.main(str(file)) == 1
+    assert str(tmp_path / SERVER) in capsys.readouterr().err

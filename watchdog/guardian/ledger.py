@@ -178,8 +178,11 @@ class LedgerWriter:
 
 
 def read_server(path: str) -> str:
-    """Return the stored list of workloads to kill, for `split_targets`."""
-    return read_own(path, SERVER_SIZE).partition("\0")[0]
+    """Return the stored list of workloads to kill, for `split_targets`. Raises LedgerError."""
+    try:
+        return read_own(path, SERVER_SIZE).partition("\0")[0]
+    except OSError as error:
+        raise LedgerError(f"cannot use {path}: {_explain(error)}") from None
 
 
 def split_targets(stored: str) -> tuple[str, str]:
@@ -247,7 +250,10 @@ def write_vips(data_dir: str, vips: tuple[VipPlan, ...], routes: tuple[RoutePlan
 
 
 def read_vips(data_dir: str) -> tuple[VipPlan, ...] | None:
-    """Return the stored VIPs, or None if the file is missing, untrusted or from an earlier boot."""
+    """Return the stored VIPs, or None if the file is missing, untrusted or from an earlier boot.
+
+    Raises LedgerError if it cannot be read.
+    """
     try:
         vips = tuple(VipPlan(*row) for row in _load_vips(data_dir)["vips"])
         return vips if all(map(packed_of, vips)) else None
@@ -265,7 +271,13 @@ def remove_routes(data_dir: str) -> str:
 
 
 def _load_vips(data_dir: str) -> dict[str, Any]:
-    stored: dict[str, Any] = json.loads(read_own(os.path.join(data_dir, VIPS_FILE), VIPS_SIZE_MAX))
+    path = os.path.join(data_dir, VIPS_FILE)
+    try:
+        stored: dict[str, Any] = json.loads(read_own(path, VIPS_SIZE_MAX))
+    except OSError as error:
+        if error.errno in file_checks.UNTRUSTED:
+            return {}
+        raise LedgerError(f"cannot use {path}: {_explain(error)}") from None
     return stored if stored["boot"] == processes.boot_id() else {}
 
 

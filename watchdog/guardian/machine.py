@@ -29,19 +29,19 @@ from watchdog.child.packets import (
     StateReported,
     TickleConnections,
     ToNode,
+    Warned,
     Welcome,
     pack,
     unpack_to_guardian,
 )
 from watchdog.guardian import machine_reset
-from watchdog.guardian.directories import tag_of
 from watchdog.guardian.history_process import HistoryProcess, RestartContext
 from watchdog.guardian.ledger import LedgerWriter
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import BackgroundJobs, EventLoop
 from watchdog.guardian.network import tcp_reset
 from watchdog.guardian.network.arp import VipClaim
-from watchdog.guardian.network.gate import Gate, clear
+from watchdog.guardian.network.gate import Gate
 from watchdog.guardian.network.gateway_prober import GatewayProber
 from watchdog.guardian.network.prober import AddressResolver, VipProber
 from watchdog.guardian.network.routes import RouteSet
@@ -68,7 +68,6 @@ from watchdog.guardian.resources.workloads import (
     KeeperHandler,
     PostgresTerminator,
     ServiceTerminator,
-    kill_leftover,
 )
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
@@ -163,22 +162,19 @@ class Machine:
         """True if the nftables filter for VIP traffic exists. A reload can create it later."""
         return self._protected.gate is not None
 
-    def clean(self, server: str, *, had_vips: bool) -> None:
-        """Remove the VIPs, routes, processes and nftables rules that a dead guardian has left.
+    def clean(self) -> bool:
+        """Remove the VIPs, routes, hooks and helpers that a dead guardian has left.
 
-        `server` identifies its PostgreSQL primary, which is killed. `had_vips` means that the dead
-        guardian had VIPs, even if none is configured now. No process is started here, so
-        `node.lock` is not needed yet.
+        Return True if the VIPs are gone. No process is started here, so `node.lock` is not needed
+        yet.
         """
         problem = self._vips.remove()
-        kill_leftover(server, self._log)  # deleting the gate would let clients reach it again
         self._warn_if("route_left", self._routes.remove())
         if problem:
             self._log.alarm("leftover", vip=problem)
-        elif self._plan.has_gated_traffic or had_vips:
-            self._warn_if("leftover_gate", clear(tag_of(self._plan.node.data_dir)))
         self._hooks.clean()
         self._helpers.clean()
+        return not problem
 
     def begin(self, prepared: StartupState, deadline: Deadline) -> None:
         """Connect the start-up resources to the loop. Call before the first step of `deadline`."""
@@ -204,7 +200,10 @@ class Machine:
         )
         self.reloads.begin(plan)
         self.scripts.apply_plan(self._plan, prepared.handles)
-        self._handler.is_server_bound = deadline.is_server_bound
+        self._handler.is_server_bound = lambda epoch: (
+            deadline.is_server_bound(epoch) and not self._is_port_exposed
+        )
+        self._server.on_port_error = self._report_port
         self._restarts.is_settled = lambda: deadline.is_settled
         self._restarts.epoch = lambda: deadline.epoch_for_hooks
         self._repeater.is_settled = lambda: deadline.is_settled
@@ -269,6 +268,19 @@ class Machine:
         if self._protected.gate:
             self._protected.gate.cover_ports(self._server.ports if is_gated else ())
 
+    @property
+    def _is_port_exposed(self) -> bool:
+        """True if there is a gate, but it may not cover the port of the PostgreSQL primary."""
+        gate, server = self._protected.gate, self._server
+        return gate is not None and (bool(server.port_error) or gate.covered_ports != server.ports)
+
+    def _report_port(self) -> None:
+        if self.has_gate:
+            error = self._server.port_error
+            text = error and f"the kernel gate cannot block PostgreSQL's port: {error}"
+            self._warn_if("gate_unavailable", text)
+            self._send(Warned("port_not_gated", text))
+
     def perform(self, action: act.Action) -> None:
         match action:
             # The frequent cases come first, because each one that is tried costs CPU time.
@@ -279,6 +291,8 @@ class Machine:
                 if isinstance(packet, Welcome):
                     self._helpers.allow()
                     self.providers.resend()
+                    if self._server.port_error:
+                        self._report_port()
             case act.ArmGate():
                 self._gate.arm(*action)
             case act.WatchClaim(s, hard_ns):

@@ -33,7 +33,7 @@ from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.machine import Machine, StartupState
 from watchdog.guardian.network import gate, vip
 from watchdog.guardian.programs import children, helpers, processes
-from watchdog.guardian.resources import service_groups
+from watchdog.guardian.resources import service_groups, workloads
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import policy_of
@@ -210,11 +210,7 @@ def _run(
     _check_backstops(plan)
     guardian = Guardian(plan, log)
     inherited = processes.own_mark()
-    targets = ledger.read_server(os.path.join(plan.node.data_dir, ledger.SERVER))
-    server, _ = ledger.split_targets(targets)
-    guardian.machine.clean(server, had_vips=_remove_former_vips(plan))
-    if left := ledger.remove_routes(plan.node.data_dir):
-        log.warning("route_left", why=left)
+    _clean_up(plan, guardian.machine, log)
     if guardian.machine.needs_subreaper:
         libc.become_subreaper()
     node_lock, killed = directories.take_node_lock(plan.node.data_dir, plan.node.run_dir, inherited)
@@ -297,6 +293,32 @@ def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
     if not created:
         log.warning("gate_unavailable", why=gate.UNAVAILABLE.format(why=why))
     return created
+
+
+def _clean_up(plan: Plan, machine: Machine, log: GuardianLog) -> None:
+    """Remove what a dead guardian has left, and its gate last.
+
+    Only that gate keeps clients from a surviving primary, and a new one would replace it. So the
+    guardian does not start until the primary is known to have stopped.
+    """
+    data_dir = plan.node.data_dir
+    are_vips_gone = machine.clean()
+    try:
+        had_vips = _remove_former_vips(plan)
+        if routes := ledger.remove_routes(data_dir):
+            log.warning("route_left", why=routes)
+    finally:
+        targets = ledger.read_server(os.path.join(data_dir, ledger.SERVER))
+        left = workloads.kill_leftovers(*ledger.split_targets(targets), log)
+    if left:
+        why = (
+            f"the PostgreSQL primary of the previous run may still accept writes: cannot confirm "
+            f"the exit of {left}; start the daemon again when it is gone, or reboot"
+        )
+        raise GuardianStartError(why, EXIT_FAILURE)
+    may_have_gate = plan.has_gated_traffic or had_vips
+    if are_vips_gone and may_have_gate and (why := gate.clear(directories.tag_of(data_dir))):
+        log.warning("leftover_gate", why=why)
 
 
 def _remove_former_vips(plan: Plan) -> bool:

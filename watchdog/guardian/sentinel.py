@@ -520,6 +520,7 @@ def start(
     `mark` is the number that identifies this guardian's descendants. `entries` is the socket to the
     event history.
     """
+    processes.boot_id()  # cached now, so that the sentinel cannot fail to read it
     page = SharedPage()
     wake = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
     readable, writable = os.pipe2(os.O_CLOEXEC)
@@ -597,7 +598,9 @@ class Sentinel:
 
     def node_started(self, pid: int) -> None:
         """Tell the sentinel that the unreaped child `pid` is the node process."""
-        found = processes.stat_of(pid)
+        found = None
+        with contextlib.suppress(PermissionError):  # a hidden process counts as alive anyway
+            found = processes.checked_stat_of(pid)
         self._node = NodeRecord(pid, found.start if found else 0, b"")
         self._page.write_node(self._node)
 

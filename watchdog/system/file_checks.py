@@ -14,16 +14,21 @@ import stat
 from collections.abc import Iterable
 from typing import Final
 
+UNTRUSTED: Final = (errno.EPERM, errno.ELOOP)
+
 
 def read_own(path: str, size_max: int) -> str:
-    """Return a file's content, or "" if it is missing or others could have written it."""
+    """Return a file's content, or "" if it is missing.
+
+    Raises OSError, with an errno in UNTRUSTED if others could have written the file.
+    """
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK)
-    except OSError:
+    except FileNotFoundError:
         return ""
     try:
-        if _distrust_reason(os.fstat(fd)):
-            return ""
+        if problem := _distrust_reason(os.fstat(fd)):
+            raise OSError(errno.EPERM, problem, path)
         return os.pread(fd, size_max, 0).decode("utf-8", "replace").rstrip("\0")
     finally:
         os.close(fd)

@@ -1,8 +1,10 @@
 """Reads the state of processes and CPUs from /proc, with as few system calls as possible.
 
-A process can exit at any time, so a missing or unreadable process yields an empty result, not an
-error. If only the main thread has exited, a live process appears as a zombie with an empty command
-line. The command line can then be read from its other threads. Kernel threads have no command line.
+A process can exit at any time, so a missing process yields an empty result, not an error. So does
+an unreadable one, except in the `checked_` functions. Only their empty result is evidence.
+
+If only the main thread has exited, a live process appears as a zombie with an empty command line.
+The command line can then be read from its other threads. Kernel threads have no command line.
 
 `StealMeter` measures CPU steal time: how long the hypervisor kept this virtual machine from
 running. A stalled virtual machine cannot renew its lease, so the steal time is logged to explain
@@ -27,6 +29,8 @@ PF_EXITING: Final = 0x4
 PF_FORKNOEXEC: Final = 0x40
 PF_SIGNALED: Final = 0x400
 """The /proc/PID/stat flag of a process that a signal has killed, even while it is dumping core."""
+GONE: Final = (errno.ENOENT, errno.ESRCH, errno.ENODEV)
+"""The errors which show that a process or a cgroup no longer exists."""
 _STAT_SIZE: Final = 1024
 _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
 
@@ -65,6 +69,46 @@ def read_all(path: str) -> bytes:
     with contextlib.suppress(OSError), open(path, "rb") as file:
         return file.read(ALL_SIZE_MAX)
     return b""
+
+
+def checked_read(path: str) -> bytes:
+    """Return a file of a process or cgroup; b"" only if it is empty or gone. Raises OSError."""
+    try:
+        with open(path, "rb", 0) as file:
+            return file.read()
+    except OSError as error:
+        if error.errno in GONE:
+            return b""
+        raise OSError(error.errno, error.strerror, path) from None
+
+
+def checked_stat(pid: int) -> ProcStat | None:
+    """Return the stat fields of a process; None only if it is gone. Raises OSError."""
+    path = f"/proc/{pid}/stat"
+    for _ in range(2):  # the pid may have been reused after the first read
+        if found := parse_stat(checked_read(path)):
+            return found
+        try:
+            os.close(os.pidfd_open(pid))  # unlike /proc with `hidepid`, this sees every process
+        except OSError as error:
+            if error.errno in (*GONE, errno.EINVAL):
+                return None
+            raise
+    raise PermissionError(errno.EACCES, "the process exists, but is hidden", path)
+
+
+def checked_children(pid: int) -> list[int]:
+    """Return the children of all threads of a process. Raises OSError."""
+    if not os.path.exists("/proc/thread-self/children"):  # no CONFIG_PROC_CHILDREN
+        return [one for one in pids() if (found := checked_stat(one)) and found.parent == pid]
+    try:
+        threads = os.listdir(f"/proc/{pid}/task")
+    except (FileNotFoundError, ProcessLookupError):
+        if checked_stat(pid):
+            raise
+        return []
+    files = (f"/proc/{pid}/task/{thread}/children" for thread in threads)
+    return [int(child) for file in files for child in checked_read(file).split()]
 
 
 def command(pid: int) -> bytes:

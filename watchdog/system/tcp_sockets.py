@@ -1,5 +1,6 @@
 """List and abort the TCP sockets of this machine with sock_diag(7). Listing needs no privileges."""
 
+import contextlib
 import os
 import socket
 import struct
@@ -84,12 +85,27 @@ def listening_ports(files: Collection[str]) -> set[int]:
 
     `files` are the targets of the links in its /proc/PID/fd, such as `socket:[1234]`.
     """
-    return {
-        _ENDPOINTS.unpack_from(socket_id)[0]
-        for family in (socket.AF_INET, socket.AF_INET6)
-        for socket_id, inode in _dump(family, _LISTENING)
-        if f"socket:[{inode}]" in files
-    }
+    try:
+        found = [
+            (_ENDPOINTS.unpack_from(socket_id)[0], inode)
+            for family in (socket.AF_INET, socket.AF_INET6)
+            for socket_id, inode in _dump(family, _LISTENING)
+        ]
+    except OSError:  # the kernel lacks the module tcp_diag
+        found = list(_listeners_in("/proc/thread-self/net/tcp"))
+        with contextlib.suppress(FileNotFoundError):  # no IPv6
+            found += _listeners_in("/proc/thread-self/net/tcp6")
+    return {port for port, inode in found if f"socket:[{inode}]" in files}
+
+
+def _listeners_in(table: str) -> Iterator[tuple[int, int]]:
+    """Yield port and inode number of each listening socket. They precede all connections."""
+    with open(table) as file:
+        file.readline()
+        for fields in map(str.split, file):
+            if 1 << int(fields[3], 16) != _LISTENING:
+                return
+            yield int(fields[1].partition(":")[2], 16), int(fields[9])
 
 
 def accepted_count() -> int | None:

@@ -150,6 +150,7 @@ ALARMS: Final[dict[str, tuple[Impact, str]]] = {
     "members_differ": (Impact.NONE, "give all nodes the same [nodes] table (docs/changes.md)"),
     "off_failed": (Impact.LEAD, "remove that address or process on {node}"),
     "peer_link_down": (Impact.NONE, "check the cable and the firewall of that link"),
+    "port_not_gated": (Impact.LEAD, 'correct that on {node}, or set gate = "none" in [cluster]'),
     "route_failed": (Impact.NONE, "run `quorumdog check` on {node}"),
     FailoverCode.SERVICE_REPLICATION: (Impact.FAILOVER, "repair the replication on {node}"),
     "service_stop_failed": (Impact.LEAD, "kill the service on {node}, or reset that machine"),

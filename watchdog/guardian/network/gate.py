@@ -287,7 +287,7 @@ class GateTables:
         self._interfaces: dict[str, int] = {}
         """The index that each interface had when the tables were created. A different index shows
         that the interface was deleted and created again."""
-        self._ports: tuple[int, ...] = ()
+        self.ports: tuple[int, ...] = ()
         self._prepare(vips)
         self._created: tuple[NftObject, ...] = ()
         self._generation = 0
@@ -311,7 +311,7 @@ class GateTables:
     def make(self) -> None:
         """Create all tables, blocking the VIPs. Raises OSError, naming the rejected object."""
         self._interfaces = _present(self._vips)
-        setup = ruleset.GateSetup(self._table, self._vips, tuple(self._interfaces), self._ports)
+        setup = ruleset.GateSetup(self._table, self._vips, tuple(self._interfaces), self.ports)
         self._do(ruleset.creation(setup))
         self._remember(setup)
 
@@ -320,20 +320,20 @@ class GateTables:
 
         Call `check` first; otherwise another program's changes would be accepted as ours.
         """
-        return self._replace(vips, self._ports)
+        return self._replace(vips, self.ports)
 
     def cover_ports(self, ports: tuple[int, ...]) -> GateResult:
         """Set the local TCP ports that the gate blocks when there is no lease.
 
         The current lease is kept, unless the tables are damaged and have to be recreated.
         """
-        if ports == self._ports:
+        if ports == self.ports:
             return GateResult("")
         try:
             why = self._missing() or self._replace(self._vips, ports)
         except OSError as error:
             why = _text_of(error)
-        self._ports = ports
+        self.ports = ports
         return self._remake(why) if why else GateResult("")
 
     def _replace(self, vips: tuple[VipPlan, ...], ports: tuple[int, ...]) -> str:
@@ -630,6 +630,8 @@ class Gate:
         self._tables = GateTables(ruleset.table_name(tag), vips, self._kernel)
         self._tables.make()
         self._ports: tuple[int, ...] = ()
+        self.covered_ports: tuple[int, ...] = ()
+        """The ports that the kernel's rules covered at the last renewal. The thread writes it."""
         self._class = scheduling_class
         self._backlog = GateJobQueue()
         self._lock = _thread.allocate_lock()
@@ -762,6 +764,7 @@ class Gate:
             outcome = self._tables.arm(job.no, job.round, timeout_ms, job.ahead, ahead_ms)
             if not outcome.why:
                 outcome = self._tables.cover_ports(self._ports)
+                self.covered_ports = () if outcome.why else self._tables.ports
         self._report(outcome)
         self._reply(job, outcome.why)
 

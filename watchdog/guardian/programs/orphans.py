@@ -16,7 +16,9 @@ from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.processes import HookGroup
 from watchdog.guardian.resources import service_groups
 from watchdog.guardian.rules.policy import Due, policy_of
+from watchdog.observation import unreadable
 from watchdog.plan.model import Plan
+from watchdog.system import procfs
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
@@ -51,11 +53,14 @@ class OrphanKiller:
         """
         if not self._has_hooks:
             return ""
-        left = self._is_group_left()
-        if not is_again or not self._rescan or self._rescan.is_past(clock.now()):
-            self._rescan = Due(clock.now(), RESCAN_NS)
-            strays = [pid for pid in self._marked_processes(node) if not _kill_now(pid)]
-            left = left or bool(strays)
+        try:
+            left = self._is_group_left()
+            if not is_again or not self._rescan or self._rescan.is_past(clock.now()):
+                self._rescan = Due(clock.now(), RESCAN_NS)
+                strays = [pid for pid in self._marked_processes(node) if not _kill_now(pid)]
+                left = left or bool(strays)
+        except OSError as error:
+            return f"hooks: {unreadable(error.filename or 'their processes', error)}"
         return "hooks: some processes do not exit" if left else ""
 
     def _is_group_left(self) -> bool:
@@ -66,8 +71,8 @@ class OrphanKiller:
                 return False
             self._group.kill()
             return not self._group.is_empty
-        except OSError:
-            return False  # the cgroup was removed, so it was empty
+        except OSError as error:
+            return error.errno not in procfs.GONE  # only an empty cgroup can be removed
 
     def _marked_processes(self, node: int) -> list[int]:
         spared = (os.getpid(), self._guardian, node)
@@ -132,5 +137,5 @@ def _cgroups_of(pid: int) -> str:
 
 
 def _kill_now(pid: int) -> bool:
-    found = processes.stat_of(pid)
+    found = processes.checked_stat_of(pid)
     return not found or processes.ensure_dead(pid, found.start)

@@ -18,6 +18,7 @@ the signal was sent.
 
 import contextlib
 import errno
+import functools
 import os
 import re
 import resource
@@ -36,7 +37,6 @@ RLIMIT_LOCKS: Final = 10
 MARK_MIN: Final = 1 << 32
 MARK_MAX: Final = 1 << 56
 _MARK_LINE: Final = b"Max file locks"
-_LIMITS_SIZE_MAX: Final = 4096
 
 
 def set_new_mark() -> int:
@@ -75,8 +75,10 @@ def is_marked(pid: int, mark: int) -> bool:
 
 
 def _limits_of(pid: int) -> bytes:
-    with scheduling.lowest_priority():
-        return procfs.read(f"/proc/{pid}/limits", _LIMITS_SIZE_MAX)
+    # Only `hidepid` denies access, and only to the processes of other users.
+    with scheduling.lowest_priority(), contextlib.suppress(PermissionError):
+        return procfs.checked_read(f"/proc/{pid}/limits")
+    return b""
 
 
 # --- single processes
@@ -96,14 +98,11 @@ and its descendants. The second helper gets this value plus 1, and so on."""
 
 
 def read_text(path: str) -> str:
-    """Return the content of a file in /proc or a cgroup, or "" if it cannot be read."""
-    try:
-        with open(path, errors="replace") as file:
-            return file.read()
-    except OSError:
-        return ""
+    """Return the content of a file in /proc or a cgroup, or "" if it is gone. Raises OSError."""
+    return procfs.checked_read(path).decode(errors="replace")
 
 
+@functools.cache
 def boot_id() -> str:
     return read_text("/proc/sys/kernel/random/boot_id").strip()
 
@@ -114,6 +113,12 @@ def stat_of(pid: int) -> procfs.ProcStat | None:
         return procfs.stat(pid)
 
 
+def checked_stat_of(pid: int) -> procfs.ProcStat | None:
+    """Like `stat_of`, but None proves that the process is gone. Raises OSError."""
+    with scheduling.lowest_priority():
+        return procfs.checked_stat(pid)
+
+
 def kill_cgroup(path: str, dir_fd: int | None = None) -> None:
     """SIGKILL a cgroup's processes, even those being forked. Raises OSError before Linux 5.14."""
     with open(os.open(f"{path}/cgroup.kill", os.O_WRONLY, dir_fd=dir_fd), "wb", 0) as file:
@@ -121,53 +126,46 @@ def kill_cgroup(path: str, dir_fd: int | None = None) -> None:
 
 
 def open_pidfd(pid: int, start: int) -> int:
-    """Return a pidfd of the process with this pid and start time, or -1 if it is gone."""
+    """Return a pidfd of the process with this pid and start time; -1 if gone. Raises OSError."""
     try:
         fd = os.pidfd_open(pid)
-    except (OSError, ValueError):
-        return -1
-    found = stat_of(pid)
-    if found and found.start == start:
-        return fd
-    os.close(fd)
-    return -1
+    except OSError as error:
+        if error.errno in (*procfs.GONE, errno.EINVAL):  # the latter: a thread has the pid now
+            return -1
+        raise
+    with contextlib.ExitStack() as undo:
+        undo.callback(os.close, fd)
+        found = checked_stat_of(pid)
+        if not found or found.start != start:
+            return -1
+        undo.pop_all()
+    return fd
 
 
 def kill(pid: int, start: int) -> bool:
-    """SIGKILL the process with this pid and start time. Return True if it existed."""
-    fd = open_pidfd(pid, start)
-    if fd < 0:
-        return False
-    try:
-        signal.pidfd_send_signal(fd, signal.SIGKILL)
-    except OSError:
-        return False
-    finally:
-        os.close(fd)
-    return True
+    """SIGKILL the process with this pid and start time. Return True if the signal was sent."""
+    with contextlib.suppress(OSError):
+        if (fd := open_pidfd(pid, start)) >= 0:
+            try:
+                signal.pidfd_send_signal(fd, signal.SIGKILL)
+            finally:
+                os.close(fd)
+            return True
+    return False
 
 
 def ensure_dead(pid: int, start: int) -> bool:
     """SIGKILL the process with this pid and start time. Return True once it is dead or a zombie."""
-    try:
-        fd = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return True
-    except OSError:
-        return False
-    try:
-        found = stat_of(pid)
-        if not found or found.start != start or has_exited(fd):
-            return True
-        with contextlib.suppress(OSError):
-            signal.pidfd_send_signal(fd, signal.SIGKILL)
-        return has_exited(fd)
-    finally:
-        os.close(fd)
+    kill(pid, start)
+    return not is_alive(pid, start)
 
 
 def is_alive(pid: int, start: int) -> bool:
-    fd = open_pidfd(pid, start)
+    """Return False only if the process is known to have exited."""
+    try:
+        fd = open_pidfd(pid, start)
+    except OSError:
+        return True
     if fd < 0:
         return False
     try:
@@ -193,9 +191,10 @@ def descendants(is_spared: Callable[[int], bool]) -> dict[int, int]:
     families: dict[int, list[int]] = {}
     starts: dict[int, int] = {}
     for pid in procfs.pids():
-        if found := stat_of(pid):
-            families.setdefault(found.parent, []).append(pid)
-            starts[pid] = found.start
+        with contextlib.suppress(PermissionError):  # another user's process, under `hidepid`
+            if found := checked_stat_of(pid):
+                families.setdefault(found.parent, []).append(pid)
+                starts[pid] = found.start
     result: dict[int, int] = {}
     waiting = [
         child

@@ -12,9 +12,12 @@ A process that waits for a hung disk does not exit. It counts as dead once it is
 uninterruptible sleep with SIGKILL pending: the kernel acts on that signal before it returns to user
 mode, so the process makes no further system call, and acknowledging a commit would need one.
 docs/internals/postgresql.md has the whole argument.
+
+If anything that this evidence needs cannot be read, the server counts as running.
 """
 
 import contextlib
+import errno
 import os
 import signal
 from collections.abc import Iterator
@@ -23,6 +26,7 @@ from typing import Final, NamedTuple, Self
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.processes import find_cgroup_mount, own_cgroup_path
+from watchdog.observation import Unknown, unreadable
 from watchdog.system import libc, procfs, tcp_sockets
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
@@ -31,6 +35,7 @@ TICKS: Final = os.sysconf("SC_CLK_TCK")
 TEXT_SIZE_MAX: Final = 1024
 MEMBERS_CHECKED_MAX: Final = 1000
 SEARCH_GAP_NS: Final = 50 * MS
+SEGMENTS: Final = "/proc/sysvipc/shm"
 SEPARATOR: Final = "\t"
 
 
@@ -77,7 +82,7 @@ def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
     The process must belong to uid `owner`, unless that is 0. `is_alone` means that its cgroup holds
     nothing else and may be killed.
     """
-    found = processes.stat_of(pid)
+    found = processes.checked_stat_of(pid)
     if found is None:
         raise ProcessLookupError(0, f"there is no process {pid}")
     status = os.stat(f"/proc/{pid}")
@@ -88,29 +93,40 @@ def identify(pid: int, owner: int, *, is_alone: bool) -> ServerIdentity:
     if not directory and not group:  # without CAP_SYS_PTRACE, only the owner can read the link
         with libc.as_user(status.st_uid, status.st_gid):
             directory = _link(pid)
-    again = processes.stat_of(pid)
+    again = processes.checked_stat_of(pid)
     if again is None or again.start != found.start:
         raise ProcessLookupError(0, f"process {pid} has ended")
     ids = status.st_uid, status.st_gid, group_id
     return ServerIdentity(processes.boot_id(), pid, found.start, *ids, group, directory)
 
 
-def ports_of(server: ServerIdentity) -> tuple[int, ...]:
-    """Return the TCP ports on which the postmaster listens, without disk access. Raises OSError."""
+def ports_of(pid: int) -> tuple[int, ...] | Unknown:
+    """Return the TCP ports on which the postmaster `pid` listens, without disk access."""
     try:
-        files = _open_files(server.pid)
-    except PermissionError:  # without CAP_SYS_PTRACE, only the owner can read the links
-        with libc.as_user(server.uid, server.gid):
-            files = _open_files(server.pid)
-    return tuple(sorted(tcp_sockets.listening_ports(files)))
+        try:
+            files, namespace = _open_files(pid)
+        except PermissionError:  # without CAP_SYS_PTRACE, only the owner can read the links
+            status = os.stat(f"/proc/{pid}")
+            with libc.as_user(status.st_uid, status.st_gid):
+                files, namespace = _open_files(pid)
+        if namespace != os.readlink("/proc/thread-self/ns/net"):
+            return Unknown(f"the ports of process {pid}", "it is in another network namespace")
+        return tuple(sorted(tcp_sockets.listening_ports(files)))
+    except OSError as error:
+        with contextlib.suppress(OSError):
+            found = processes.checked_stat_of(pid)
+            if found is None or found.flags & procfs.PF_EXITING:
+                return ()
+        return unreadable(error.filename or "the listening sockets", error)
 
 
-def _open_files(pid: int) -> set[str]:
+def _open_files(pid: int) -> tuple[set[str], str]:
+    """Return what a process has open, and its network namespace."""
     found = set()
     for name in os.listdir(f"/proc/{pid}/fd"):
         with contextlib.suppress(FileNotFoundError):
             found.add(os.readlink(f"/proc/{pid}/fd/{name}"))
-    return found
+    return found, os.readlink(f"/proc/{pid}/ns/net")
 
 
 class ProcessKiller:
@@ -118,7 +134,11 @@ class ProcessKiller:
 
     def __init__(self, server: ServerIdentity) -> None:
         self._server = server
-        self._pidfd = processes.open_pidfd(server.pid, server.start)
+        self._pidfd = -1
+        with contextlib.suppress(OSError):  # `kill` tries again
+            self._pidfd = processes.open_pidfd(server.pid, server.start)
+        self.unknown: Unknown | None = None
+        """What the last `kill` could not read."""
         self._killed_at = 0
         """Time of the last kill in clock ticks since boot; 0 if there was none."""
         self._searched_ns = 0
@@ -147,11 +167,17 @@ class ProcessKiller:
 
         Call it repeatedly until the result is "".
         """
-        left = "" if self.blocked else self._kill_remaining()
-        now_ns = clock.boot_ns()
-        self._inspected_ns = self._inspected_ns or now_ns
-        if left and now_ns - self._inspected_ns >= SEARCH_GAP_NS:
-            self._inspected_ns, self.blocked = now_ns, self._blocked_survivors()
+        self.unknown = None
+        try:
+            left = "" if self.blocked else self._kill_remaining()
+            now_ns = clock.boot_ns()
+            self._inspected_ns = self._inspected_ns or now_ns
+            if left and now_ns - self._inspected_ns >= SEARCH_GAP_NS:
+                self._inspected_ns, self.blocked = now_ns, self._blocked_survivors()
+        except OSError as error:
+            self._searched_ns = 0  # a failed search must be repeated
+            self.unknown = unreadable(error.filename or f"process {self._server.pid}", error)
+            return f"the database server with pid {self._server.pid} ({self.unknown})"
         return "" if self.blocked else left
 
     def _blocked_survivors(self) -> list[int]:
@@ -163,7 +189,7 @@ class ProcessKiller:
         for pid, start in remaining:
             with scheduling.lowest_priority():
                 is_killed = procfs.has_pending(pid, signal.SIGKILL)
-            found = processes.stat_of(pid)  # read second, so that it sleeps with the signal set
+            found = processes.checked_stat_of(pid)  # second, so that it sleeps with the signal set
             if found is None or found.start != start or found.state == "Z":
                 continue
             if found.state != "D" or not (is_killed or found.flags & procfs.PF_EXITING):
@@ -177,6 +203,8 @@ class ProcessKiller:
         return sorted(blocked) if is_complete else []
 
     def _kill_remaining(self) -> str:
+        if self._pidfd < 0:
+            self._pidfd = processes.open_pidfd(self._server.pid, self._server.start)
         is_alive = self._pidfd >= 0 and not processes.has_exited(self._pidfd)
         if is_alive or self._is_attached:
             is_first, self._killed_at = not self._killed_at, _ticks()
@@ -195,7 +223,7 @@ class ProcessKiller:
     @property
     def _has_called_exit(self) -> bool:
         """True if the postmaster is exiting by itself. It never returns to user mode."""
-        found = processes.stat_of(self._server.pid)
+        found = processes.checked_stat_of(self._server.pid)
         if found is None or found.start != self._server.start or found.threads > 1:
             return False
         return found.flags & (procfs.PF_EXITING | procfs.PF_SIGNALED) == procfs.PF_EXITING
@@ -206,11 +234,13 @@ class ProcessKiller:
         server = self._server
         if not any(one.creator == server.pid and one.attached for one in _segments()):
             return False
-        found = processes.stat_of(server.pid)
+        found = processes.checked_stat_of(server.pid)
         return found is None or found.start == server.start  # otherwise the pid was reused
 
     def _kill(self, *, is_alive: bool) -> None:
-        directory = self._open_group()
+        directory = -1
+        with contextlib.suppress(OSError):
+            directory = self._open_group()
         if directory < 0:
             self._kill_tree(is_alive=is_alive)
             return
@@ -230,7 +260,7 @@ class ProcessKiller:
             return -1
         try:
             fd = os.open(self._server.group, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        except OSError:
+        except FileNotFoundError:
             return -1
         if os.fstat(fd).st_ino == self._server.group_id:
             return fd
@@ -242,12 +272,14 @@ class ProcessKiller:
         if is_alive:
             with contextlib.suppress(ProcessLookupError):  # it may exit at any moment
                 signal.pidfd_send_signal(self._pidfd, signal.SIGSTOP)
-                # A stopped parent cannot reap its children, so their pids cannot be reused.
-                for child in _children_of(self._server.pid):
-                    for kill in (os.killpg, os.kill):
-                        with contextlib.suppress(ProcessLookupError):
-                            kill(child, signal.SIGKILL)
-                signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+                try:
+                    # A stopped parent cannot reap its children, so their pids cannot be reused.
+                    for child in procfs.checked_children(self._server.pid):
+                        for kill in (os.killpg, os.kill):
+                            with contextlib.suppress(ProcessLookupError):
+                                kill(child, signal.SIGKILL)
+                finally:
+                    signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
             return
         for pid, start in self._search():
             processes.kill(pid, start)
@@ -259,7 +291,7 @@ class ProcessKiller:
             yield from self._search()
             return
         try:
-            found = [(pid, processes.stat_of(pid)) for pid in _members(directory)]
+            found = [(pid, processes.checked_stat_of(pid)) for pid in _members(directory)]
         finally:
             os.close(directory)
         for pid, known in found:
@@ -283,8 +315,8 @@ class ProcessKiller:
             with libc.as_user(server.uid, server.gid):
                 here = [pid for pid in pids if _link(pid) == server.directory]
         for pid in here:
-            known = processes.stat_of(pid)
-            if known and known.start <= self._killed_at and not _has_terminal(pid):
+            known = processes.checked_stat_of(pid)
+            if known and known.start <= self._killed_at and not known.terminal:
                 yield pid, known.start
 
 
@@ -298,7 +330,10 @@ class _Segment(NamedTuple):
 
 def _segments() -> Iterator[_Segment]:
     """Yield all System V shared memory segments; /proc lists them for every user."""
-    for line in processes.read_text("/proc/sysvipc/shm").splitlines()[1:]:
+    lines = processes.read_text(SEGMENTS).splitlines()
+    if not lines:  # even an empty list has a heading
+        raise FileNotFoundError(errno.ENOENT, "it is missing or hidden", SEGMENTS)
+    for line in lines[1:]:
         parts = line.split()
         yield _Segment(int(parts[4]), int(parts[6]))
 
@@ -333,29 +368,21 @@ def _own_group(pid: int, uid: int) -> tuple[str, int]:
 def _members(directory: int) -> list[int]:
     try:
         fd = os.open("cgroup.procs", os.O_RDONLY | os.O_CLOEXEC, dir_fd=directory)
-    except OSError:
-        return []
-    with open(fd) as file:
-        return [int(line) for line in file.read().split()]
+        with open(fd) as file:
+            return [int(line) for line in file.read().split()]
+    except OSError as error:
+        if error.errno in procfs.GONE:
+            return []
+        raise
 
 
 # --- processes
 
 
-def _children_of(pid: int) -> list[int]:
-    text = processes.read_text(f"/proc/{pid}/task/{pid}/children")
-    if text:
-        return [int(word) for word in text.split()]
-    # The kernel lacks CONFIG_PROC_CHILDREN.
-    return [
-        one for one in procfs.pids() if (found := processes.stat_of(one)) and found.parent == pid
-    ]
-
-
 def _owner_of(pid: int) -> int | None:
     try:
         return os.stat(f"/proc/{pid}").st_uid
-    except OSError:
+    except (FileNotFoundError, ProcessLookupError):
         return None
 
 
@@ -363,14 +390,9 @@ def _link(pid: int) -> str:
     """Return the working directory of `pid`. Reading the link needs no disk access."""
     try:
         return os.readlink(f"/proc/{pid}/cwd")
-    except OSError:
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        # Such a process is not killed. If it is a backend, the shared memory still shows it.
         return ""
-
-
-def _has_terminal(pid: int) -> bool:
-    """Return True if `pid` has a controlling terminal, as an operator's shell does."""
-    found = processes.stat_of(pid)
-    return found is not None and found.terminal != 0
 
 
 def _ticks() -> int:

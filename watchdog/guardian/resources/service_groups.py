@@ -20,11 +20,13 @@ runner* is the process that manages services and fencing.
 
 import contextlib
 import os
+from collections.abc import Iterator
 from typing import Final
 
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.processes import REMOVAL_PAUSE_S, REMOVALS_MAX, find_cgroup_mount
+from watchdog.observation import Unknown, unreadable
 from watchdog.system import libc, procfs
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
@@ -51,7 +53,7 @@ def provide() -> str:
     """Mount cgroup2 if /sys/fs/cgroup is empty, as after `ip netns exec`. Return an error or ""."""
     if _is_mountable():
         # Mount options apply host-wide, so repeat those already in use.
-        lines = processes.read_text("/proc/1/mountinfo").splitlines()
+        lines = procfs.read_all("/proc/1/mountinfo").decode(errors="replace").splitlines()
         options = next((line.split()[-1] for line in lines if " - cgroup2 " in line), "")
         try:
             libc.mount("cgroup2", USUAL_MOUNT, options)
@@ -82,6 +84,8 @@ class ServiceGroups:
         self.mount = mount() or USUAL_MOUNT
         self.root = f"{self.mount}/{name}"
         self.has_killed = False
+        self.unknown: Unknown | None = None
+        """What the last `kill_exclusive` could not read."""
         self._empty_ns: dict[str, int] = {}
 
     # --- for the guardian
@@ -94,29 +98,49 @@ class ServiceGroups:
 
     def kill_exclusive(self) -> str:
         """Forbid starts and SIGKILL all coordinator-only services. Return what remains, or ""."""
+        is_left = True
+        with self._noting_errors():
+            is_left = self._kill_groups()
+        if self.unknown is not None:
+            return f"processes of services ({self.unknown})"
+        if is_left:
+            return "processes of services"
+        self._empty_ns.clear()
+        return ""
+
+    def _kill_groups(self) -> bool:
+        """Return True if a process was found. An unreadable service does not spare the others."""
+        self.unknown = None
         for permit in _below(self.root, PERMIT):
             remove(permit)
         for held in _below(self.root, HELD):
-            self.has_killed |= kill(held)
-            remove(held)
+            with self._noting_errors():
+                self.has_killed |= kill(held)
+                remove(held)
         # The service runner registers a cgroup under `also` before it enters `held`, so these links
         # are complete once `held` is gone.
         is_left = is_open = bool(_below(self.root, HELD))
         for service in _below(f"{self.root}/also"):
             for link in _below(service):
-                if not self._kill_linked(self._target(link)):
-                    is_left = True
-                elif not is_open:
-                    remove(link)
+                with self._noting_errors():
+                    if not self._kill_linked(self._target(link)):
+                        is_left = True
+                    elif not is_open:
+                        remove(link)
         for mark in _below(f"{self.root}/leased"):
-            if kill_all(descendants(f"{self.root}/reapers/{os.path.basename(mark)}")):
-                self.has_killed = is_left = True
-            elif not is_open:
-                remove(mark)
-        if is_left:
-            return "processes of services"
-        self._empty_ns.clear()
-        return ""
+            with self._noting_errors():
+                if kill_all(descendants(f"{self.root}/reapers/{os.path.basename(mark)}")):
+                    self.has_killed = is_left = True
+                elif not is_open:
+                    remove(mark)
+        return is_left
+
+    @contextlib.contextmanager
+    def _noting_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            self.unknown = unreadable(error.filename or self.root, error)
 
     def owed(self) -> list[str]:
         """Return the services whose agent must still run `stop`, because killing is not enough."""
@@ -259,8 +283,13 @@ def is_populated(path: str) -> bool:
 
 def kill(path: str) -> bool:
     """SIGKILL all processes in a cgroup and its descendants. Return False if there were none."""
-    if not is_populated(path):
-        return False
+    try:
+        if not is_populated(path):
+            return False
+    except OSError:
+        with contextlib.suppress(OSError):
+            processes.kill_cgroup(path)
+        raise
     try:
         processes.kill_cgroup(path)
     except OSError:  # before Linux 5.14
@@ -300,10 +329,7 @@ def descendants(path: str) -> list[int]:
 
 def children(pid: int) -> list[int]:
     with scheduling.lowest_priority():
-        if not os.path.exists("/proc/thread-self/children"):  # no CONFIG_PROC_CHILDREN
-            return [x for x in procfs.pids() if (stat := procfs.stat(x)) and stat.parent == pid]
-        files = (f"/proc/{pid}/task/{task}/children" for task in procfs.tasks(pid))
-        return [int(child) for file in files for child in procfs.read_all(file).split()]
+        return procfs.checked_children(pid)
 
 
 def _entry(name: str) -> str:

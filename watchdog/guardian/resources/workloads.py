@@ -47,14 +47,20 @@ from watchdog.guardian.rules.actions import (
     ServerRegistered,
     ServicesKilled,
     VipsAdded,
+    WorkloadUnreadable,
 )
 from watchdog.guardian.rules.policy import Due, policy_of
+from watchdog.observation import Unknown
 from watchdog.plan.model import Plan
+from watchdog.system import procfs
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 
 POLL_NS: Final = 2 * MS
 """Poll interval after a kill. The kernel has no event for the exit of all killed processes."""
+PORT_RETRY_NS: Final = 250 * MS
+LEFTOVER_NS: Final = 5 * SECOND
+"""How long a starting guardian waits for the primary that it has killed."""
 
 
 class PostgresTerminator:
@@ -67,7 +73,12 @@ class PostgresTerminator:
         self.store: Callable[[str], None] = lambda _: None
         """Passes the server's identity to the sentinel."""
         self.ports: tuple[int, ...] = ()
-        """The TCP ports of the primary that was registered last."""
+        """The last known TCP ports of a primary."""
+        self.port_error = ""
+        """Why the ports of the server that was registered last are unknown, or ""."""
+        self.on_port_error: Callable[[], None] = lambda: None
+        """Called when `port_error` has changed."""
+        self._found: ServerFound | None = None
         self._loop = loop
         self._log = log
         self._feed = feed
@@ -86,33 +97,52 @@ class PostgresTerminator:
             try:
                 server = database.identify(found.pid, self.owner, is_alone=found.is_alone)
             except OSError as error:
-                return error.strerror or str(error)
+                return ": ".join(filter(None, (error.filename, error.strerror or str(error))))
             text = server.text
             if not text:
                 return f"its paths are too long, or not printable: {server.directory!r}"
-            self._killers[text] = ProcessKiller(server)
-            try:
-                self.ports = database.ports_of(server)
-            except OSError as error:
-                self._log.warning("gate_unavailable", why=f"cannot find PostgreSQL's port: {error}")
+            if text not in self._killers:
+                self._killers[text] = ProcessKiller(server)
+        self._found = found
+        self._find_ports(found)
         for other in self._killers.keys() - {text, self._killing}:
             self._forget(other)
         self.store(text)
         self._feed(ServerRegistered(text))
         return ""
 
+    def _find_ports(self, found: ServerFound) -> None:
+        """Look for the ports until they are known: a starting postmaster has none yet.
+
+        A standby is examined too, so that `status` shows an error before a promotion is needed.
+        """
+        if found is not self._found:
+            return
+        ports = database.ports_of(found.pid)
+        error = str(ports) if isinstance(ports, Unknown) else ""
+        if isinstance(ports, Unknown) or not ports:
+            if error or procfs.exists(found.pid):
+                self._loop.call_in(PORT_RETRY_NS, lambda: self._find_ports(found))
+        elif found.is_primary:
+            self.ports = ports
+        if error != self.port_error:
+            self.port_error = error
+            self.on_port_error()
+
     def kill(self, text: str) -> None:
         """Kill the server with the serialized identity `text`, and report when it has exited."""
         if text != self._killing:
             self._killing = text
-            self._killers.setdefault(text, ProcessKiller.of(text))
+            self._killers[text] = self._killers.get(text) or ProcessKiller.of(text)
         self._poll_now()
 
     def _poll_now(self) -> None:
         killer = self._killers.get(self._killing)
         is_first = killer is not None and not killer.has_killed
         left = killer.kill() if killer else ""
-        if left and is_first:
+        if killer and killer.unknown is not None:
+            self._feed(WorkloadUnreadable(str(killer.unknown)))
+        if is_first and killer and killer.has_killed:
             self._log.warning("server_killed", left=left)
         if left:
             if not self._is_waiting:
@@ -136,15 +166,24 @@ class PostgresTerminator:
             killer.close()
 
 
-def kill_leftover(server: str, log: GuardianLog) -> None:
-    """Send SIGKILL to the PostgreSQL primary that a dead guardian has left running.
+def kill_leftovers(server: str, services: str, log: GuardianLog) -> str:
+    """Kill the workloads of a dead guardian, and wait for its primary. Return what remains, or "".
 
-    This does not wait. The clean-up that follows at start-up confirms that the server has exited.
+    The gate covers no port of a service, so the teardown that follows can wait for those.
     """
-    if killer := ProcessKiller.of(server):
-        if left := killer.kill():
-            log.warning("server_killed", left=left)
-        killer.close()
+    killer = ProcessKiller.of(server)
+    if not killer:
+        return ""
+    until = Due(clock.now(), LEFTOVER_NS)
+    if left := killer.kill():
+        log.warning("server_killed", left=left)
+        if services and ServiceGroups(services).kill_exclusive():
+            log.warning("services_killed")
+    while left and not until.is_past(clock.now()):
+        clock.pause(POLL_NS / SECOND)
+        left = killer.kill()
+    killer.close()
+    return left
 
 
 class ServiceTerminator:
@@ -191,6 +230,8 @@ class ServiceTerminator:
         groups = self._groups = self._groups or ServiceGroups(self._tree)
         had_killed = groups.has_killed
         self.is_killing = bool(groups.kill_exclusive())
+        if groups.unknown is not None:
+            self._feed(WorkloadUnreadable(str(groups.unknown)))
         if groups.has_killed and not had_killed:
             self._log.warning("services_killed")
         if self.is_killing and not self._is_waiting:

@@ -173,6 +173,12 @@ class ServerKilled(NamedTuple):
     server: str
 
 
+class WorkloadUnreadable(NamedTuple):
+    """It is unknown whether the killed PostgreSQL server or services have exited."""
+
+    why: str
+
+
 class HooksChecked(NamedTuple):
     """The result of checking whether the hooks can be run and the VIPs added."""
 
@@ -333,6 +339,7 @@ Input = (
     | HooksKilled
     | ServerRegistered
     | ServerKilled
+    | WorkloadUnreadable
     | PromotionAnnounced
     | VipsAllowed
     | ServicesReady

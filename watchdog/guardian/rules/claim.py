@@ -267,6 +267,8 @@ class ClaimState:
             self.out.append(act.KillHooks(self._kill_ticket))
             self._is_hook_killed = True
             self._report_hook_result(ok=False, detail="timed out and was killed")
+        if self._claim:
+            self.out += self.gating.top_up(self._claim, self._now)
         if self._teardown:
             self._poll_teardown(self._teardown)
         self.out += self._reconciler.poll(
@@ -465,6 +467,10 @@ class ClaimState:
     def on_services_killed(self) -> None:
         if self._teardown:
             self._teardown.are_services_left = False
+
+    def on_workload_unreadable(self, why: str) -> None:
+        if self._teardown:
+            self._teardown.read_error = why
 
     def _store_server(self) -> None:
         """Write the PostgreSQL server's identity to disk, so the next guardian can kill it."""

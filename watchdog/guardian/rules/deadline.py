@@ -379,6 +379,8 @@ class Deadline:
                 self._claims.on_services_killed()
             case act.ServerKilled(server):
                 self._claims.on_server_killed(server)
+            case act.WorkloadUnreadable(why):
+                self._claims.on_workload_unreadable(why)
             case act.HooksChecked(rid, ok, reason, route_error):
                 if self.phase is ClaimPhase.OFF:
                     self._claims.report_routes(route_error)

@@ -6,6 +6,12 @@ after `ticket_ns`. The heartbeat is sent, at time `s`, only after the kernel has
 So the gate closes by `s` + `ticket_ns` + `soft_ns`, however long this process stalls
 (docs/internals/election.md, I6).
 
+The kernel measures both timeouts on a clock that a time daemon may slow down. The gate must close
+by `s` + `hard_ns` even then, so together they never exceed `despite_slew` of the time until that
+deadline. The ticket gives up a quarter at most, and the lease the rest. If no renewal follows a
+shortened lease, it is *topped up* under the same rule, so a running guardian still gets all of
+`soft_ns`. None of this is visible to other nodes.
+
 Each renewal also adds the next round's ticket in advance (`ahead`). That ticket lives `lead_ns`
 longer. To keep the bound above, it may be used only once it is at least `lead_ns` old.
 
@@ -26,6 +32,11 @@ from watchdog.timing.instant import Instant, elapsed_hi, elapsed_lo
 
 TICKETS_MAX: Final = 64
 ROUNDS_MAX: Final = 64
+
+
+def despite_slew(duration_ns: int) -> int:
+    """Return the longest kernel timeout that ends within `duration_ns` at chrony's maximum slew."""
+    return duration_ns * 11 // 12
 
 
 class Rounds:
@@ -99,10 +110,18 @@ class GateState:
         self._ahead: PreopenedTicket | None = None
         self._again: LeaseRetry | None = None
         self._open_until: Due | None = None
+        self._top_up: Due | None = None
+        """When to extend a lease in the kernel that ends before the claim's."""
 
     @property
     def dues(self) -> list[Due]:
-        return [self._open_until] if self._open_until else []
+        return [due for due in (self._open_until, self._top_up) if due]
+
+    @property
+    def _ticket_ns(self) -> int:
+        policy = self._policy
+        room_ns = despite_slew(policy.hard_ns) - policy.soft_ns
+        return min(policy.ticket_ns, max(room_ns, policy.ticket_ns * 3 // 4))
 
     def follow(self, policy: Policy) -> None:
         """Switch to reloaded settings. A new gate blocks traffic until the next lease renewal."""
@@ -127,7 +146,7 @@ class GateState:
         """
         if ahead[:2] != self._last or ahead.since is None:
             return False
-        lead_ns, ticket_ns = self._policy.lead_ns, self._policy.ticket_ns
+        lead_ns, ticket_ns = self._policy.lead_ns, self._ticket_ns
         if elapsed_lo(now, ahead.since) < lead_ns:
             return False
         # An older ticket might expire before the heartbeat is acknowledged.
@@ -137,7 +156,7 @@ class GateState:
         if len(self._asked) >= TICKETS_MAX:
             return []  # the kernel is not responding, so another request is useless
         self._asked.append(True)
-        return [act.OpenTicket(no, number, self._policy.ticket_ns)]
+        return [act.OpenTicket(no, number, self._ticket_ns)]
 
     def on_ticket_opened(
         self, answer: act.TicketOpened, now: Instant, claim: Claim | None
@@ -150,7 +169,7 @@ class GateState:
         counts = self._asked.popleft() and answer.ok
         if self._again and self._again[:2] == (answer.no, answer.round):
             is_current = claim and (claim.no, claim.round) == self._again[:2]
-            return [self._arm(claim, claim.soft.left_ns(now))] if claim and is_current else []
+            return [self._arm(claim, now)] if claim and is_current else []
         opened = act.SendToNode(RoundOpened(answer.no, answer.round))
         if counts:
             self.rounds.open(answer.no, answer.round, now)
@@ -167,14 +186,19 @@ class GateState:
     # --- the lease
 
     def arm(self, claim: Claim) -> list[act.Action]:
-        return [self._arm(claim, claim.soft_ns)] if self._policy.has_gate else []
+        return [self._arm(claim, claim.s)] if self._policy.has_gate else []
 
-    def _arm(self, claim: Claim, timeout_ns: int) -> act.ArmGate:
+    def _arm(self, claim: Claim, since: Instant) -> act.ArmGate:
+        """Open the gate for the rest of the lease, with a ticket that existed at `since`."""
+        left_ns = claim.soft.left_ns(since)
+        room_ns = despite_slew(Due(claim.s, claim.hard_ns).left_ns(since)) - self._ticket_ns
+        timeout_ns = min(left_ns, room_ns)
+        self._top_up = Due(since, timeout_ns * 3 // 4) if timeout_ns < left_ns else None
         self._arms += 1
         if not self._policy.lead_ns or self._last != (claim.no, claim.round):
             return act.ArmGate(claim.no, claim.round, timeout_ns)
         self._ahead = PreopenedTicket(claim.no, claim.round + 1, self._arms)
-        ahead_ns = self._policy.lead_ns + self._policy.ticket_ns
+        ahead_ns = self._policy.lead_ns + self._ticket_ns
         return act.ArmGate(claim.no, claim.round, timeout_ns, claim.round + 1, ahead_ns)
 
     def arm_again(self, claim: Claim) -> list[act.Action]:
@@ -185,7 +209,14 @@ class GateState:
         """
         if self._again and self._again[:2] == (claim.no, claim.round):
             return []
-        self._again = LeaseRetry(claim.no, claim.round, claim.soft)
+        return self._retry(claim)
+
+    def top_up(self, claim: Claim, now: Instant) -> list[act.Action]:
+        """Extend a lease that was shortened for clock slew, if it is about to expire."""
+        return self._retry(claim) if self._top_up and self._top_up.is_past(now) else []
+
+    def _retry(self, claim: Claim) -> list[act.Action]:
+        self._again, self._top_up = LeaseRetry(claim.no, claim.round, claim.soft), None
         return self._ask_for_ticket(claim.no, claim.round)
 
     def on_answered(self, now: Instant, *, ok: bool) -> None:
@@ -200,7 +231,7 @@ class GateState:
         self._open_until = self._again.until if self._again and is_again else Due(now, soft_ns)
 
     def close(self) -> None:
-        self._open_until = self._ahead = None
+        self._open_until = self._ahead = self._top_up = None
 
     def on_recreated(self) -> None:
         self._ahead = None

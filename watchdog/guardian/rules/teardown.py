@@ -63,6 +63,8 @@ class Teardown:
         self.server = ""
         """The PostgreSQL server that teardown still has to kill; empty if none."""
         self.are_services_left = False
+        self.read_error = ""
+        """The last failure to find out whether the server or the services have exited."""
         self.off_by = Due(s, hard_ns - policy.slack_ns)
         self.hard = Due(s, hard_ns)
         self._report_from = Due(now, 2 * RETRY_NS)
@@ -102,7 +104,10 @@ class Teardown:
         if self.are_services_left:
             parts.append("services: not all have stopped")
         if self.server:
-            parts.append("database server: it does not exit")
+            state = "may still run" if self.read_error else "does not exit"
+            parts.append(f"database server: it {state}")
+        if self.server or self.are_services_left:
+            parts.append(self.read_error)
         parts.append("" if self._step is TeardownStep.DONE else f"hooks: {self._step.value}")
         return "; ".join(part for part in parts if part)
 

@@ -8,6 +8,7 @@ import pytest
 from tests.support import at
 from tests.unit.watchdog.guardian.rig import SOFT_MS, VIP_ONLY, Rig, names, only, policy, sent
 from watchdog.child.packets import Escalated, Off, OpenRound, RoundOpened
+from watchdog.config.timing import PROFILES, timing_for
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import ClaimPhase
 from watchdog.guardian.rules.gating import (
@@ -481,3 +482,43 @@ def test_a_round_is_invalid_after_the_rounds_are_cleared() -> None:
     rounds.open(1, 1, at(100))
     rounds.forget()
     assert rounds.problem(1, 1, at(150))
+
+
+TIMINGS = {
+    **{name: timing_for(name, hook=False, gate=True) for name in PROFILES},
+    **{f"{name} with a hook": timing_for(name, hook=True, gate=True) for name in PROFILES},
+    "long lease": timing_for("default", hook=False, overrides_ms={"soft": 60_000}),
+    "long ticket": timing_for("default", hook=False, overrides_ms={"ticket": 30_000}),
+}
+
+
+@pytest.mark.parametrize("name", TIMINGS)
+def test_the_gate_is_open_for_the_whole_lease_and_closed_by_hard_on_a_slewed_clock(name) -> None:
+    timing = TIMINGS[name]
+    fields = ("soft_ns", "hard_ns", "ticket_ns", "slack_ns", "drop_ns")
+    times = {field: getattr(timing, field) for field in fields}
+    rig = Rig(policy(**VIP_ONLY, **times, has_gate=True)).start().on()
+    start_ms, open_until_ns, actions = rig.ms, 0, list(rig.seen)
+    while rig.deadline.is_on:
+        now_ns = round((rig.ms - start_ms) * MS)
+        for action in actions:
+            if isinstance(action, act.OpenTicket):
+                ticket_ns = action.timeout_ns
+            elif isinstance(action, act.ArmGate):
+                assert now_ns + (ticket_ns + action.timeout_ns) * 12 // 11 <= timing.hard_ns
+                open_until_ns = now_ns + action.timeout_ns
+        assert now_ns < open_until_ns
+        rig.pass_to(rig.ms + 10)
+        actions = rig.feed(act.TimerFired())
+    assert open_until_ns == timing.soft_ns
+
+
+def test_an_unreadable_server_keeps_its_gate_and_is_named_in_the_alarm() -> None:
+    rig = Rig(policy(**VIP_ONLY, has_gate=True, has_server=True)).start()
+    rig.feed(act.ServerRegistered("primary"))
+    rig.on().silent.add(act.KillServer)
+    rig.deescalate()
+    rig.feed(act.WorkloadUnreadable("cannot read /proc/7/stat"))
+    text = "database server: it may still run; cannot read /proc/7/stat"
+    assert act.RaiseAlarm("off_failed", text) in rig.wait(2000)
+    assert rig.deadline.is_port_gated
