@@ -52,6 +52,11 @@ class ClockPair:
         return self._since + left * PPM // (PPM + self.boot_ppm) + 1
 
 
+def slewed_ppm(raw_ppm: int, sign: int) -> int:
+    """The rate of BOOTTIME while chrony slews it as fast as it may."""
+    return raw_ppm + sign * ((PPM + raw_ppm) // 12)
+
+
 def wall_ms(now: int, offset_ms: int) -> int:
     """The wall clock at true time `now`, if it is wrong by `offset_ms`."""
     return WALL_EPOCH_MS + now // MS + offset_ms

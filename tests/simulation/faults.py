@@ -9,6 +9,7 @@ from random import Random
 from typing import Any, Final
 
 from tests.simulation import cluster_stop, cuts, members, operator_faults
+from tests.simulation.clocks import slewed_ppm
 from tests.simulation.machine import Machine
 from tests.simulation.mix import KINDS
 from tests.simulation.victims import (
@@ -289,13 +290,13 @@ def wall_stepped(world: World, rng: Random) -> bool:
 
 
 def clock_drift(world: World, rng: Random) -> bool:
-    """Both clocks change their rates within rho. BOOTTIME may be slewed by 8 % for a while."""
+    """Both clocks change their rates within rho. BOOTTIME may be slewed by 1/12 for a while."""
     machine = victim(world, rng)
     if machine.kernel.suspended:
         return False
     rates = [rng.choice((-10_000, 10_000, rng.randint(-10_000, 10_000))) for _ in range(2)]
     if rng.random() < 0.3:
-        rates[0] = rng.choice((-80_000, 80_000))
+        rates[0] = slewed_ppm(rates[1], rng.choice((-1, 1)))
     machine.clock.set_rates(world.heap.now, *rates)
     return True
 

@@ -48,6 +48,7 @@ class GateThread:
         self._guardian = guardian
         self._last = 0
         self._closings = 0
+        self._covers_port = False
         self._waiting: deque[Callable[[], None]] = deque()
 
     def begin(self, action: act.OpenTicket | act.ArmGate | act.CloseGate) -> None:
@@ -62,6 +63,12 @@ class GateThread:
                 self._later(self._close)
             case _:
                 assert_never(action)
+
+    def cover_port(self, *, is_gated: bool) -> None:
+        """As `Gate.cover_ports`: the rules come with the next renewal, and go without one."""
+        is_freed, self._covers_port = self._covers_port and not is_gated, is_gated
+        if is_freed:
+            self.look_around()
 
     def look_around(self) -> None:
         """Start checking whether the gate's tables exist."""
@@ -114,6 +121,7 @@ class GateThread:
         if why == NO_TABLE:
             self._make_anew()
         if not why:
+            machine.kernel.covers_port = self._covers_port
             if ahead:
                 machine.kernel.open_ticket((no, ahead), ahead_ns, now)
             watch = machine.context.watch
@@ -125,6 +133,7 @@ class GateThread:
         self._guardian.machine.kernel.close_gate()
 
     def _look(self) -> None:
+        self._guardian.machine.kernel.covers_port &= self._covers_port
         if not self._guardian.machine.kernel.has_gate:
             self._make_anew()
 

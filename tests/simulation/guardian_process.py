@@ -206,6 +206,7 @@ class GuardianProcess:
         if self.context.log is not None:
             self.context.log(self.machine.name, "guardian <-", repr(event))
         actions = self.deadline.step(now, event)
+        self.gate.cover_port(is_gated=self.deadline.is_port_gated)
         for number, action in enumerate(actions):
             if isinstance(action, act.AddVips):
                 # It is a primary by now. A server that starts during a freeze is a standby.

@@ -9,7 +9,7 @@ guardian runs there again and has completed any overdue de-escalation.
 
 from typing import Final
 
-from tests.simulation.clocks import ClockPair
+from tests.simulation.clocks import PPM, ClockPair
 from watchdog.guardian.rules.actions import HookKind
 from watchdog.timing.instant import Instant, elapsed_hi
 
@@ -18,7 +18,7 @@ NO_TABLE: Final = "the gate was gone"
 
 
 class Lapse:
-    """An nftables set element that expires by itself."""
+    """An nftables set element that expires by itself, on the clock that a time daemon slews."""
 
     __slots__ = ("_since", "for_ns")
 
@@ -28,7 +28,7 @@ class Lapse:
 
     def lives(self, now: Instant) -> bool:
         """Return whether the element has not expired."""
-        return elapsed_hi(now, self._since) < self.for_ns
+        return now.boot_ns - self._since.boot_ns < self.for_ns
 
 
 class Kernel:
@@ -50,6 +50,8 @@ class Kernel:
         self.suspended = False
         self.has_gate = False
         """Whether the tables exist. Without them all traffic passes."""
+        self.covers_port = False
+        """Whether the tables have the rules for the port of the database server."""
         self._lease: Lapse | None = None
         self._tickets: dict[tuple[int, int], Lapse] = {}
         self._claim_s: Instant | None = None
@@ -72,7 +74,9 @@ class Kernel:
         if self._claim_s is None or self._lease is None:
             return self._lease is not None
         passed = elapsed_hi(self._clock.read(now), self._claim_s)
-        return passed + self._lease.for_ns > self._hard_ns
+        clock = self._clock
+        lasts_ns = self._lease.for_ns * (PPM + clock.raw_ppm) // (PPM + clock.boot_ppm)
+        return passed + max(lasts_ns, self._lease.for_ns) > self._hard_ns
 
     # --- the VIP
 
@@ -101,8 +105,13 @@ class Kernel:
         """Whether a client gets an answer now."""
         if not self.has_vip or self.suspended:
             return False
-        if not self.has_gate:
-            return True
+        return not self.has_gate or self._has_lease(now)
+
+    def is_port_open(self, now: int) -> bool:
+        """Whether TCP packets pass to and from the database server."""
+        return not (self.has_gate and self.covers_port) or self._has_lease(now)
+
+    def _has_lease(self, now: int) -> bool:
         return self._lease is not None and self._lease.lives(self._clock.read(now))
 
     # --- the gate

@@ -148,11 +148,19 @@ class Machine:
         )
         self._end_sentinel()
         self.kernel.remove_vip()
+        if not self.kill_leftover_server():
+            self.context.heap.after(50 * MS, self._start_guardian, life)
+            return
+        self.kernel.covers_port = False
         if self.is_gated:
             self.kernel.make_gate()
         self.sentinel = SentinelProcess(self, timing.slack_ns, owes_hooks=self.file.has_hook)
         self.guardian = self.guardian_class(self, policy)
         self.guardian.begin()
+
+    def kill_leftover_server(self) -> bool:
+        """Kill a dead guardian's primary, if it has a port. Return whether the gate may go."""
+        return True
 
     def crash_guardian(self) -> None:
         """SIGKILL the guardian. The kernel kills its child, and the service is restarted."""

@@ -26,6 +26,7 @@ from watchdog.core.members.membership import Membership, votes_of
 from watchdog.core.messages import Release
 from watchdog.core.node import Node
 from watchdog.core.states import Transition, Trigger
+from watchdog.guardian.rules import gating
 from watchdog.guardian.rules.claim import ClaimState
 from watchdog.guardian.rules.gating import GateState, PreopenedTicket, Rounds
 from watchdog.guardian.rules.teardown import Teardown
@@ -403,6 +404,13 @@ def _known_by_name(right: Function) -> Function:
 
 
 PLANTS: Final = (
+    Plant(
+        "no margin for clock slew",
+        gating,
+        "despite_slew",
+        lambda _: lambda ns: ns,
+        "late renewal on a slewed clock",
+    ),
     Plant(
         "the new list is obeyed too early",
         MemberChanges,

@@ -1,10 +1,12 @@
-"""Bugs planted in the keeper, each with the checker that must find it."""
+"""Bugs planted in the keeper and the gate, each with the checker that must find it."""
 
 from typing import Any, Final
 
 from tests.simulation.planted import Function, Plant
 from tests.simulation.postgresql import checkers
+from tests.simulation.postgresql.machine import PostgresMachine
 from tests.simulation.postgresql.world import COMMITS_RESUME
+from watchdog.guardian.rules.claim import CLAIMED, ClaimPhase, ClaimState
 from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules import failover, takeover
@@ -46,6 +48,10 @@ def _skipped(_: Function) -> Function:
     return succeed
 
 
+def _gated_only_in(*phases: ClaimPhase) -> Function:
+    return lambda right: property(lambda state: state.phase in phases and right.fget(state))
+
+
 REPLAY_POSITION: Final = Plant(
     "a restarted standby answers with its replay position",
     monitor,
@@ -63,6 +69,34 @@ ABANDONED_PROMOTION: Final = Plant(
 POSTGRES_PLANTS: Final = {
     REPLAY_POSITION: checkers.SYNCHRONOUS_COMMITS,
     ABANDONED_PROMOTION: checkers.ONE_WRITER,
+    Plant(
+        "the gate does not cover the port",
+        ClaimState,
+        "is_port_gated",
+        _gated_only_in(),
+        "the_gate_blocks_a_primary_whose_daemon_is_frozen",
+    ): checkers.ONE_WRITER,
+    Plant(
+        "the gate covers the port only after the promotion",
+        ClaimState,
+        "is_port_gated",
+        _gated_only_in(ClaimPhase.ON),
+        "the_gate_blocks_a_promotion_that_ends_under_a_frozen_daemon",
+    ): checkers.ONE_WRITER,
+    Plant(
+        "the gate frees the port when teardown begins",
+        ClaimState,
+        "is_port_gated",
+        _gated_only_in(*CLAIMED),
+        "the_gate_outlasts_a_primary_that_survives_two_guardians",
+    ): checkers.ONE_WRITER,
+    Plant(
+        "a new guardian deletes the gate before the primary has exited",
+        PostgresMachine,
+        "kill_leftover_server",
+        lambda _: lambda _: True,
+        "the_gate_outlasts_a_primary_that_survives_two_guardians",
+    ): checkers.ONE_WRITER,
     Plant(
         "a running primary has no start lock",
         PostmasterRegistration,

@@ -134,6 +134,15 @@ def keeper_hangs(world: World, rng: Random) -> bool:
     return keeper.loop is not None
 
 
+def daemon_freezes(world: World, rng: Random) -> bool:
+    """Guardian, sentinel, node process and keeper stop. Only the gate is left."""
+    machine = victim(world, rng)
+    if not machine.kernel.has_gate or machine.guardian is None:
+        return False
+    machine.freeze_daemon(_duration_ns(rng))
+    return True
+
+
 def rack_outage(world: World, rng: Random) -> bool:
     """The primary and other machines lose power together, and boot at different times."""
     primary = holder_or_any(world, rng)
@@ -197,5 +206,6 @@ POSTGRES_FAULTS: Final[dict[str, Fault]] = {
         promotion_disturbed,
         data_disk_hangs,
         slow_data_disk,
+        daemon_freezes,
     )
 }

@@ -50,7 +50,8 @@ class PostgresGuardian(GuardianProcess):
 
     def _end_server(self, server: str) -> None:
         self.machine.kill_postmaster(server)
-        super()._end_server(server)
+        if not self.machine.runs_postmaster(server):
+            super()._end_server(server)
 
     async def round_trip(self) -> None:
         """Wait until this process reads the keeper's socket."""
@@ -101,6 +102,8 @@ class PostgresMachine(Machine):
         self.kernel = PostgresKernel(self)
         data = DataDirectory(world.first_timeline, INITIAL_END)
         self.postgres = PostgresServer(self, data, self.database.confirmations, world.checker)
+        self.survives_kills = False
+        """The guardian can neither signal nor inspect the server, so only the gate stops it."""
         self.jobs = ServerJobs(self.postgres)
         self.keeper = KeeperProcess(self, world.checker)
 
@@ -113,8 +116,25 @@ class PostgresMachine(Machine):
 
     def kill_postmaster(self, pid: str) -> None:
         """SIGKILL the server, unless it was restarted with another pid."""
-        if self.postgres.instance is not None and str(self.postgres.instance.pid) == pid:
+        if self.runs_postmaster(pid) and not self.survives_kills:
             self.postgres.kill()
+
+    def runs_postmaster(self, pid: str) -> bool:
+        return self.postgres.instance is not None and str(self.postgres.instance.pid) == pid
+
+    def kill_leftover_server(self) -> bool:
+        self.kill_postmaster(self.stored_server)
+        return not self.runs_postmaster(self.stored_server)
+
+    def freeze_daemon(self, duration_ns: int) -> None:
+        """Stop all processes of quorumdog, but not the server."""
+        self.postgres.trace("the daemon freezes")
+        for process in (self.guardian, self.node, self.sentinel):
+            if process is not None:
+                process.freeze(duration_ns)
+        if self.keeper.loop is not None:
+            self.keeper.loop.is_frozen = True
+            self.context.heap.after(duration_ns, self.keeper.thaw)
 
     @property
     def has_guarded_primary(self) -> bool:

@@ -33,7 +33,7 @@ GENERAL_KINDS: Final = (
     "pause",
     "keeper gone",
 )
-"""Without lost state files, and without a machine whose sentinel is stopped too."""
+"""Without lost state files."""
 WAITING_LEVELS: Final = ("on", "remote_apply")
 SWITCHOVERS: Final = ("switchover", "resign", "switchover in trouble")
 LOSS_ACCEPTED: Final = "loss accepted"

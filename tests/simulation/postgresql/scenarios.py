@@ -1,6 +1,7 @@
 """Directed PostgreSQL scenarios: sequences that random faults produce only rarely.
 
 Each starts with alpha as the primary. Afterwards all faults end, and the cluster must recover.
+The seed decides whether there is a kernel gate, unless the name begins with `the_gate_`.
 """
 
 from collections.abc import Callable
@@ -34,6 +35,7 @@ def run_scenario(name: str, seed: int) -> None:
     mode = topology if topology in ("manual", "fence") else ""
     mix, _ = draw_cluster(seed, profile="default", topology="2" if mode else topology)
     mix = replace(mix, failback=False, two_node=mode)
+    mix = replace(mix, is_gated=mix.is_gated or name.startswith("the_gate_"))
     with closing(world_class(mode)(mix, database)) as world:
         world.expect_replication()
         if mode:
@@ -209,6 +211,41 @@ def keeper_hangs_during_promotion(world, alpha, beta, _):
     beta.machine.keeper.loop.is_frozen = True
     world.network.isolate(beta.machine.index)
     world.advance(17 * SECOND)
+
+
+@scenario(standby_count=0)
+def the_gate_blocks_a_primary_whose_daemon_is_frozen(world, alpha, *standbys):
+    alpha.machine.freeze_daemon(FAILOVER_NS)
+    _expect_replaced_while_running(world, alpha, standbys)
+
+
+@scenario()
+def the_gate_blocks_a_promotion_that_ends_under_a_frozen_daemon(world, alpha, beta, _):
+    beta.slowness_ns = 15 * SECOND
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    _await_promotion_request(world, beta)
+    beta.machine.freeze_daemon(FAILOVER_NS)
+    world.advance(FAILOVER_NS)
+
+
+@scenario(standby_count=0)
+def the_gate_outlasts_a_primary_that_survives_two_guardians(world, alpha, *standbys):
+    machine = alpha.machine
+    machine.survives_kills = machine.keeper.loop.is_frozen = True
+    world.network.isolate(machine.index)
+    machine.guardian.freeze(2 * SECOND)
+    _expect_replaced_while_running(world, alpha, standbys)
+    machine.crash_sentinel()
+    machine.crash_guardian()
+    world.advance(3 * SECOND)
+    machine.survives_kills = False
+
+
+def _expect_replaced_while_running(world, old: PostgresServer, standbys) -> None:
+    world.wait_until(EXPECTATION, lambda: any(one.accepts_writes for one in standbys), FAILOVER_NS)
+    world.advance(2 * SECOND)
+    if not old.accepts_connections or old.instance.in_recovery:
+        raise Violation(EXPECTATION, f"the gate was not needed: {old.describe()}")
 
 
 @scenario(standby_count=0)

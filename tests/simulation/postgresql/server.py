@@ -121,9 +121,14 @@ class PostgresServer:
 
     @property
     def accepts_writes(self) -> bool:
-        """Whether a client that connects directly can write."""
+        """Whether a client that connects directly, by TCP, can write."""
         is_primary = self.accepts_connections and not self.instance.in_recovery
-        return is_primary and not self.machine.kernel.suspended
+        return is_primary and self.is_port_open
+
+    @property
+    def is_port_open(self) -> bool:
+        kernel = self.machine.kernel
+        return not kernel.suspended and kernel.is_port_open(self._heap.now)
 
     @property
     def flush_position(self) -> tuple[Timeline, int]:
@@ -319,6 +324,8 @@ class PostgresServer:
         return end
 
     def _serve_clients(self, run: Instance) -> None:
+        if not self.is_port_open:
+            return
         self._observer.on_writable(self)
         if self.has_clients:
             end = self._append(RECORD * self._rng.randint(1, WRITE_MAX // RECORD))
@@ -428,7 +435,8 @@ class PostgresServer:
         run.in_recovery, run.is_consistent = False, True
         data.min_recovery = (run.target, self._append(RECORD))
         self.trace("accepts writes")
-        self._observer.on_writable(self)
+        if self.is_port_open:
+            self._observer.on_writable(self)
 
     # --- the WAL receiver
 
@@ -439,7 +447,7 @@ class PostgresServer:
     def _reaches(self, other: "PostgresServer") -> bool:
         here, there, network = self.machine, other.machine, self.machine.context.network
         is_open = network.up[here.index][there.index] and network.up[there.index][here.index]
-        is_stalled = self.is_cut_off or network.is_tcp_stalled or there.kernel.suspended
+        is_stalled = self.is_cut_off or network.is_tcp_stalled or not other.is_port_open
         return is_open and here.power and there.power and not is_stalled
 
     def can_connect_to(self, other: "PostgresServer") -> bool:
