@@ -12,7 +12,8 @@ from harness.safety import expect_safe
 from tests.system.postgresql.test_cluster import lose, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import postmaster
-from watchdog.resources.postgresql.controller import HANGS_IN_ARCHIVE, RELOADS_SINCE
+from watchdog.resources.postgresql.controller import HANGS_IN_ARCHIVE
+from watchdog.resources.postgresql.tasks.archive_probe import RELOADS_SINCE
 
 ANY_ONE = "ANY 1 (alpha, beta, gamma)"
 STARTUP = "from pg_stat_activity where backend_type = 'startup'"

@@ -18,11 +18,11 @@ from harness.safety import expect_safe
 from tests.system.postgresql.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
 from tests.system.postgresql.servers import Servers, wait
 from watchdog.resources.postgresql import controller, session
-from watchdog.resources.postgresql.controller import ArchiveProbe
 from watchdog.resources.postgresql.rules import conninfo, streaming, wal
 from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
-from watchdog.resources.postgresql.tasks import logins
+from watchdog.resources.postgresql.tasks import archive_probe, logins
+from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
 
 SETTINGS = """
 wal_log_hints = on
@@ -412,7 +412,7 @@ def test_a_probe_that_gets_no_connection_does_not_skip_the_archive(
     probe, keeper = archive_ahead_of_standby(pair), pair.keepers["b"]
     if was_interrupted:
         with monkeypatch.context() as patch:
-            patch.setattr(controller, "_time_command", crash)
+            patch.setattr(archive_probe, "_time_command", crash)
             with pytest.raises(ConnectionResetError):
                 asyncio.run(probe.probe(keeper.server))
     pair.restart("b", superuser_reserved_connections="0")
@@ -475,7 +475,7 @@ def test_a_call_that_the_server_refuses_is_reported_before_a_failover(pair) -> N
     pair.servers.ask("a", "GRANT SELECT ON pg_file_settings TO limited")
     pair.servers.ask("a", "GRANT EXECUTE ON FUNCTION pg_show_all_file_settings TO limited")
     probe = ArchiveProbe(str(pair.servers.data("a")), "limited", keeper.replication, log=None)
-    for _ in range(controller.FAILURES_MIN):
+    for _ in range(archive_probe.FAILURES_MIN):
         with pytest.raises(PgRefusedError, match="program"):
             asyncio.run(probe.probe(keeper.server))
     assert keeper.codes == ["archive_unresponsive"]
@@ -494,7 +494,7 @@ def test_a_probe_that_still_hangs_is_not_joined_by_another(pair) -> None:
             first.cancel()
 
     asyncio.run(abandon())
-    for _ in range(controller.FAILURES_MIN):
+    for _ in range(archive_probe.FAILURES_MIN):
         asyncio.run(probe.probe(keeper.server))
     assert (calls.read_text(), keeper.codes) == ("\n", ["archive_unresponsive"])
 

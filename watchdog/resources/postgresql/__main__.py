@@ -11,7 +11,7 @@ from watchdog.child.startup import die_with_the_guardian
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.resources.postgresql import markers
-from watchdog.resources.postgresql.controller import ArchiveProbe, ServerController
+from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.files import DivergedWalLog
 from watchdog.resources.postgresql.keeper import BackgroundTask, Keeper, KeeperStateFile
 from watchdog.resources.postgresql.monitor import ServerMonitor
@@ -24,6 +24,7 @@ from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.tasks.admission import MemberAdmission
 from watchdog.resources.postgresql.tasks.adopter import ServerAdopter
+from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
 from watchdog.resources.postgresql.tasks.disk_probe import DiskProbe
 from watchdog.resources.postgresql.tasks.drift_probe import DriftProbe
 from watchdog.resources.postgresql.tasks.logins import LoginProbe, RouteFinder
