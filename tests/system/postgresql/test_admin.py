@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.postgresql import run_as_owner
 from tests.system.postgresql.servers import PATIENCE_S, Servers
 from watchdog.resources.postgresql import markers, monitor, postmaster
 from watchdog.resources.postgresql.admin.rejoin import NEW, OLD
@@ -67,6 +68,29 @@ def test_an_unseen_server_becomes_a_standby_once_its_database_has_a_primary(make
             file.save(KeeperRecord(record))
             assert servers.work("adopt", "a") == ""
             assert (data / STANDBY_SIGNAL).exists() == (record == ours)
+
+
+@pytest.mark.parametrize("job", ["adopt", "guard"])
+def test_a_primary_that_died_before_its_adoption_does_not_start_at_boot(job, make_servers):
+    servers = make_servers()
+    servers.stop("a", "immediate")
+    data = servers.data("a")
+    cluster = data.parent / str(postmaster.major_version(data)) / "main"
+    run_as_owner("mkdir", "-p", str(cluster))
+    for name, text in (("postgresql.conf", f"data_directory = '{data}'"), ("start.conf", "auto")):
+        (cluster / name).write_text(text)
+        shutil.chown(cluster / name, "postgres")
+    with Path(servers.folder, KEEPER_STATE).open("w+b") as opened:
+        file = KeeperStateFile(opened.fileno(), bytes(32), "a")
+        file.load()
+        file.save(KeeperRecord(PrimaryRecord(1, control_of(data).system, 1, "a")))
+    prelude = (
+        "from watchdog.resources.postgresql.admin import installation as i, lifecycle\n"
+        f"i.DEBIAN = i.Path('{data.parent}'); lifecycle.SYSTEMD = i.DEBIAN / 'none'"
+    )
+    assert servers.work(job, "a", prelude=prelude) == ""
+    assert (cluster / "start.conf").read_text() == "manual"
+    assert (data / STANDBY_SIGNAL).exists() == (job == "adopt")
 
 
 @pytest.mark.parametrize("is_in_time", [True, False], ids=["read", "missed"])

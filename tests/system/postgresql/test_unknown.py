@@ -10,10 +10,12 @@ import pytest
 
 from harness.postgresql import postgresql
 from tests.system.postgresql.servers import wait
+from tests.system.postgresql.test_cluster import site, wait_for_insert
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.admin import lifecycle
-from watchdog.resources.postgresql.admin.commands import DataOwner, owner_of
+from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, owner_of
+from watchdog.resources.postgresql.admin.installation import AdoptionFile
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
 from watchdog.system import procfs
 
@@ -78,3 +80,60 @@ def test_a_server_that_has_lost_its_pid_file_is_left_alone(content, make_servers
         saved.rename(data / postmaster.FILE)
     assert not (data / STANDBY_SIGNAL).exists()
     assert servers.ask("a", STARTED) == before
+
+
+def test_a_manual_initdb_is_not_disturbed(make_servers):
+    servers = make_servers()
+    data = servers.data("a")
+    assert servers.work("adopt", "a") == ""
+    servers.stop("a")
+    shutil.rmtree(data)
+    argv = [postgresql("initdb"), "-N", "-Atrust", f"-D{data.name}"]
+    with subprocess.Popen(argv, user="postgres", group="postgres", cwd=data.parent) as initdb:
+        wait("pg_control", (data / "global/pg_control").exists)
+        initdb.send_signal(signal.SIGSTOP)
+        errors = [servers.work(job, "a") for job in ("adopt", "start")]
+        initdb.send_signal(signal.SIGCONT)
+    assert initdb.returncode == 0
+    assert all(f"initdb (process {initdb.pid}) is working on" in error for error in errors)
+
+
+def test_a_repair_in_single_user_mode_is_not_killed(make_servers):
+    servers = make_servers()
+    servers.stop("a")
+    data = servers.data("a")
+    argv = [postgresql("postgres"), "--single", "-D", data, "postgres"]
+    with subprocess.Popen(argv, user="postgres", cwd="/", stdin=subprocess.PIPE) as repair:
+        wait("its lock", (data / postmaster.FILE).exists)
+        assert f"(process {repair.pid}) is working on" in servers.work("start", "a")
+    assert repair.returncode == 0
+
+
+def test_a_job_does_not_guess_what_an_unreadable_file_contained(make_servers):
+    servers = make_servers()
+    servers.stop("a")
+    (servers.data("a") / postmaster.LAST_START).chmod(0o200)
+    assert "owner postgres:postgres and mode 0200" in servers.work("start", "a")
+    (servers.folder / "guardian.a").write_text('{"half_done": "pg_rew')
+    with pytest.raises(AdminError, match="is damaged"):
+        AdoptionFile.open(str(servers.folder / "guardian.a"))
+
+
+def test_a_primary_with_an_unreadable_pid_file_keeps_running_and_is_reported():
+    with site("auto") as (cluster, databases):
+        wait_for_insert(cluster, databases, 1)
+        data = databases.data("alpha")
+        before, file = postmaster.find(data), data / postmaster.FILE
+        file.chmod(0)
+        cause = "(it has owner postgres:postgres and mode 0000)"
+        wait(
+            "the problem",
+            lambda: any(
+                "data_unreadable" in line and cause in line
+                for line in cluster.log("alpha").splitlines()
+            ),
+        )
+        wait_for_insert(cluster, databases, 2)
+        assert postmaster.find(data) == before
+        databases.fleet.kill("alpha")
+        wait("a failover", lambda: databases.primaries() - {"alpha"})

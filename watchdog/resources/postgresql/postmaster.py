@@ -336,6 +336,8 @@ def last_start(data: Path, uid: int) -> list[str]:
             return settings.split_command_line(os.fsdecode(file.read(LAST_START_SIZE_MAX) or b""))
     except FileNotFoundError:
         return []
+    except OSError as error:
+        raise UnknownError(access.explain(data / LAST_START, error)) from None
 
 
 def bin_directory(version: str, *executables: str) -> Path:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql import markers, postmaster
-from watchdog.resources.postgresql.admin import adoption, lifecycle, local_wal, rejoin
+from watchdog.resources.postgresql.admin import adoption, lifecycle, local_wal, maintenance, rejoin
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import (
     AdoptionFile,
@@ -45,7 +45,12 @@ class AdminJob:
         if options.work == "release":
             self._release()
             return
+        if options.work == "guard":
+            adoption.guard(Path(options.data), state, options.node)
+            return
         with adoption.opened(Path(options.data), state) as instance:
+            if options.work != "adopt":
+                maintenance.require_unused(instance.data, maintenance.MODIFYING)
             self._accept_replaced_data(instance)
             starter = StandbyStarter(
                 instance, state, options.node, options.primary, options.rejoin, self.write_report
@@ -111,7 +116,7 @@ class AdminJob:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="outside", description=__doc__)
     parser.add_argument(
-        "work", choices=["adopt", "start", "resume", "rejoin", "declare", "release"]
+        "work", choices=["adopt", "guard", "start", "resume", "rejoin", "declare", "release"]
     )
     for name in ("data", "node", "primary", "rejoin", "state", "report"):
         parser.add_argument(f"--{name}", default="")

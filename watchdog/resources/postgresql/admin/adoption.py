@@ -12,7 +12,13 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql import files, markers, postmaster
-from watchdog.resources.postgresql.admin import durable, installation, lifecycle, rejoin
+from watchdog.resources.postgresql.admin import (
+    durable,
+    installation,
+    lifecycle,
+    maintenance,
+    rejoin,
+)
 from watchdog.resources.postgresql.admin.commands import (
     AdminError,
     DataOwner,
@@ -28,6 +34,7 @@ from watchdog.resources.postgresql.admin.installation import (
     Installation,
     LastStart,
 )
+from watchdog.resources.postgresql.rules.wal import CONTROL_FILE
 
 START: Final = "start.conf"
 _auto: Final = re.compile(r"^([ \t]*)auto\b", re.MULTILINE)
@@ -49,6 +56,7 @@ def opened(data: Path, state: AdoptionFile) -> Iterator[Installation]:
     owner = pinned_owner(data, state)
     os.chdir("/")
     with owner.privileges():
+        maintenance.require_unused(data, maintenance.CREATING)
         rejoin.finish_interrupted(data, state)
         _cancel_exclusive_backup(data, state)
         with chdir(data):  # paths in primary_conninfo and restore_command may be relative
@@ -94,12 +102,9 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     """
     found = postmaster.find(instance.data)
     if found is None:
-        if not markers.is_being_restored(instance.data):
-            primary = None if state.changes.data else state.recorded_primary(node)
-            if primary and primary.system == files.control_of(instance.data).system:
-                state.update(data=str(instance.data), node=node)
-            if state.changes.data:
-                lifecycle.mark_standby(instance.data)
+        if not markers.is_being_restored(instance.data) and _claim(instance, state, node):
+            lifecycle.mark_standby(instance.data)
+            _guard_boot(instance, state)
         if state.changes.unit and lifecycle.SYSTEMD.exists():
             lifecycle.forget_failure(state.changes.unit)
         return
@@ -112,11 +117,29 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     state.remember_start(LastStart(command, environment_of(found.pid)))
     if lifecycle.SYSTEMD.exists():
         _take_unit(state, found.pid)
-        _guard_boot(instance, state)
-    file = DEBIAN / instance.version / instance.cluster / START
-    if instance.cluster and _auto.search(durable.read(file)):
-        state.update(start_conf=str(file))
-        _replace(file, _auto, "manual")
+    _guard_boot(instance, state)
+
+
+def guard(data: Path, state: AdoptionFile, node: str) -> None:
+    """Disable the autostart of a primary that has stopped before its adoption, during a pause.
+
+    The data is not touched, because its operator may restart or restore it now.
+    """
+    if state.changes.guarded or not (data / CONTROL_FILE).exists():
+        return
+    owner = pinned_owner(data, state)
+    with owner.privileges():
+        instance = installation.find(data, owner, LastStart([], {}))
+        if _claim(instance, state, node):
+            _guard_boot(instance, state)
+
+
+def _claim(instance: Installation, state: AdoptionFile, node: str) -> bool:
+    """Record a stopped server as adopted if its database has a primary; return whether it is."""
+    primary = None if state.changes.data else state.recorded_primary(node)
+    if primary and primary.system == files.control_of(instance.data).system:
+        state.update(data=str(instance.data), node=node)
+    return bool(state.changes.data)
 
 
 def environment_of(pid: int) -> dict[str, str]:
@@ -148,11 +171,16 @@ def _take_unit(state: AdoptionFile, pid: int) -> None:
 
 
 def _guard_boot(instance: Installation, state: AdoptionFile) -> None:
-    """Prevent systemd from starting the server as a primary at boot, even as a dependency."""
-    unit = state.changes.guarded or state.changes.unit or lifecycle.configured_unit(instance)
-    if unit:
-        state.update(guarded=unit)
-        lifecycle.guard_unit(unit, instance.data)
+    """Prevent a boot from starting the server as a primary, even as a unit's dependency."""
+    if lifecycle.SYSTEMD.exists():
+        unit = state.changes.guarded or state.changes.unit or lifecycle.configured_unit(instance)
+        if unit:
+            state.update(guarded=unit)
+            lifecycle.guard_unit(unit, instance.data)
+    file = DEBIAN / instance.version / instance.cluster / START
+    if instance.cluster and _auto.search(durable.read(file)):
+        state.update(start_conf=str(file))
+        _replace(file, _auto, "manual")
 
 
 def undo(state: AdoptionFile) -> None:

@@ -18,7 +18,12 @@ def sync(path: Path) -> None:
 
 def sync_tree(path: Path) -> None:
     """Flush all files and directories below `path`, without following links."""
-    for directory, _, names in os.walk(path):
+
+    def fail(error: OSError) -> None:
+        if not isinstance(error, FileNotFoundError | NotADirectoryError):
+            raise error
+
+    for directory, _, names in os.walk(path, onerror=fail):
         for entry in (Path(directory, name) for name in (*names, "")):
             if not entry.is_symlink():
                 sync(entry)

@@ -25,11 +25,13 @@ from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, 
 from watchdog.resources.postgresql.remote_login import session_options
 from watchdog.resources.postgresql.rules import settings
 from watchdog.resources.postgresql.rules.server import RECORD_KEY, PrimaryRecord
-from watchdog.system import private_file, slot_format
+from watchdog.system import access, private_file, slot_format
 from watchdog.system.file_checks import open_own
 
 ADOPTION_FILE: Final = "guardian.server"
 """The name of the `AdoptionFile`, in quorumdog's `data_dir`."""
+SIZE_MIN: Final = 4096
+"""Records are padded, because a power loss could keep new contents with the old file size."""
 SIZE_MAX: Final = 1 << 20
 POLL_S: Final = 0.1
 
@@ -73,6 +75,12 @@ class AdoptionFile:
         it spans many disk sectors, and a torn write must not damage the main record."""
         self._fd = descriptor
         found = _load(descriptor)
+        if found is None:  # it may have recorded a half-finished rewind
+            os.close(descriptor)
+            raise AdminError(
+                f"{path} is damaged; delete it, and if a rejoin was interrupted, first replace the "
+                "data with a new base backup"
+            )
         values = {key: str(found.get(key, "")) for key in AdoptionRecord._fields}
         self.changes = AdoptionRecord(**values)
 
@@ -100,7 +108,7 @@ class AdoptionFile:
     def last_start(self) -> LastStart:
         """Return the postmaster's last recorded command line and environment; empty if none."""
         with as_root(), os.fdopen(open_own(self._start_path)) as file:
-            found = _load(file.fileno())
+            found = _load(file.fileno()) or {}
         return LastStart(found.get("command", []), found.get("environment", {}))
 
     def remember_start(self, start: LastStart) -> None:
@@ -137,16 +145,18 @@ def write_report(file: Path, text: str) -> None:
         new.replace(file)
 
 
-def _load(descriptor: int) -> dict[str, Any]:
+def _load(descriptor: int) -> dict[str, Any] | None:
+    """Return the stored values, which are empty in a new file; None if the file is damaged."""
     try:
-        return dict(json.loads(os.pread(descriptor, SIZE_MAX, 0)))
-    except ValueError:
-        return {}  # the file is new
+        return dict(json.loads(os.pread(descriptor, SIZE_MAX, 0).strip(b"\0") or b"{}"))
+    except (ValueError, TypeError):
+        return None
 
 
 def _store(descriptor: int, values: dict[str, Any]) -> None:
     if values != _load(descriptor):
-        os.pwrite(descriptor, json.dumps(values).encode().ljust(os.fstat(descriptor).st_size), 0)
+        size = max(SIZE_MIN, os.fstat(descriptor).st_size)
+        os.pwrite(descriptor, json.dumps(values).encode().ljust(size), 0)
         os.fsync(descriptor)
 
 
@@ -247,7 +257,9 @@ def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
     except FileNotFoundError:
         remedy = "mount its volume, or run `quorumdog postgresql clone`"
         raise AdminError(f"{data} has no database; {remedy}") from None
-    except (OSError, ValueError) as error:
+    except OSError as error:
+        raise AdminError(str(access.explain(data, error))) from None
+    except ValueError as error:
         raise AdminError(f"{data} has no database server: {error}") from None
     args = postmaster.last_start(data, owner.uid)
     if not args and adopted.command:  # a clone lacks postmaster.opts; the keeper needs it too
@@ -275,8 +287,10 @@ def debian_cluster(data: Path, version: str) -> str:
     for file in DEBIAN.glob(f"{version}/*/{CONFIGURATION}"):
         try:
             configured = settings.read(durable.read(file)).get("data_directory", "")
-        except (OSError, ValueError):
+        except ValueError:
             continue
+        except PermissionError:
+            continue  # the server's user can read its own configuration
         if configured and Path(configured).resolve() == data.resolve():
             return file.parent.name
     return ""

@@ -39,6 +39,7 @@ class ServerAdopter:
         streamed = 0
         """The last postmaster that was seen streaming."""
         was_primary = True  # the previous keeper process may have unlocked it for a restart
+        is_guarded = False
         while True:
             pause_s = POLL_S
             try:
@@ -63,6 +64,10 @@ class ServerAdopter:
                 if is_due and (pid or not (is_exempt or self._state.is_held)):
                     await self._admin.run("adopt")
                     adopted = present
+                    is_guarded = True
+                elif is_due and self._state.restart_epoch and not is_guarded:
+                    await self._admin.run("guard")
+                    is_guarded = True
                 self._failure = None
             except PG_ERRORS as error:
                 pause_s = RETRY_S

@@ -68,3 +68,10 @@ def test_a_failure_is_logged_once_and_tried_again(
     asyncio.run(run_for(work, 0.2))
     assert admin.ordered == ["adopt"]
     assert log.lines == ["server_not_tended no rights"]
+
+
+def test_a_primary_that_stopped_unadopted_in_a_pause_loses_only_its_autostart(tmp_path):
+    admin, replication = FakeAdminRequests(), Replication("a", {})
+    replication.state.restart_epoch = 3
+    asyncio.run(run_for(ServerAdopter(str(tmp_path), replication, admin, FakeLog()), 1))
+    assert admin.ordered == ["guard"]
