@@ -335,7 +335,15 @@ def test_an_archive_that_hangs_or_fails_fatally_is_a_problem(pair, monkeypatch, 
         assert keeper.codes == expected
 
 
-@pytest.mark.parametrize(("step", "is_blocked"), [(":", True), ("echo >>%p", False)])
+@pytest.mark.parametrize(
+    ("step", "is_blocked"),
+    [
+        (":", True),
+        ("echo >>%p", False),
+        ("echo retrying", True),
+        ("head -c 8192 /dev/zero >>%p.tmp", False),
+    ],
+)
 def test_a_long_call_blocks_replay_only_if_its_segment_does_not_grow(
     pair, monkeypatch, step, is_blocked
 ) -> None:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.log.writer import LogWriter
+from watchdog.observation import Unknown, unreadable
 from watchdog.resources.postgresql import markers, postmaster
 from watchdog.resources.postgresql.monitor import in_thread, query_state
 from watchdog.resources.postgresql.postmaster import Postmaster
@@ -37,6 +38,8 @@ PROBE_INTERVAL_S: Final = 60.0
 PROBE_LIMIT_S: Final = 30.0
 PROBE_LIMIT_SYNCS: Final = 10
 FAILURES_MIN: Final = 2
+PROGRESS_MIN: Final = 8192
+"""A call that writes fewer bytes during a probe, such as messages about retries, fetches no WAL."""
 TARGET: Final = "pgsql_tmp.quorumdog-probe"
 """The probe's output file in the data directory. Backups skip names with this prefix."""
 PROBE_NAME: Final = "quorumdog archive probe"
@@ -131,10 +134,11 @@ class ArchiveProbe:
                 command, suspended, is_alone = await session.ask(COMMAND)
                 self._command, suspended_at = command, self._suspended_at
                 calls = await restore_calls(session) if command and is_alone == "t" else set()
-                fetched = await in_thread(_fetched_size, self._data)
+                fetched, written = await in_thread(_fetched_size, self._data), _written_by(calls)
                 took_s = await self._call(session, command, is_alone=is_alone == "t")
                 # The probe may only have been queued behind a call that makes progress.
                 is_stalled = fetched == await in_thread(_fetched_size, self._data)
+                is_stalled &= _is_idle(written, _written_by(calls))
                 self._hung_calls = calls if is_stalled and took_s >= wal.ARCHIVE_HUNG_S else set()
                 # A call that began before a failover proves nothing about the archive since then.
                 if took_s >= wal.ARCHIVE_HUNG_S or (suspended_at is None and self._suspended_at):
@@ -239,6 +243,31 @@ def _fetched_size(data: Path) -> int:
         return (data / "pg_wal/RECOVERYXLOG").stat().st_size
     except FileNotFoundError:
         return 0
+
+
+def _written_by(calls: set[int]) -> int | Unknown:
+    """Return the bytes that `calls` and their descendants have written, to whatever file."""
+    if not calls:
+        return 0
+    parents = {pid: one.parent for pid in procfs.pids() if (one := procfs.stat(pid))}
+    total, generation = 0, calls
+    while generation:
+        for pid in generation:
+            parents.pop(pid, None)
+            try:
+                counters = Path(f"/proc/{pid}/io").read_bytes().split()
+                total += int(counters[counters.index(b"wchar:") + 1])
+            except postmaster.GONE:
+                continue  # its parent has inherited the count
+            except OSError as error:
+                if postmaster.is_alive(pid):
+                    return unreadable(f"/proc/{pid}/io", error)
+        generation = {pid for pid, parent in parents.items() if parent in generation}
+    return total
+
+
+def _is_idle(before: int | Unknown, after: int | Unknown) -> bool:
+    return isinstance(before, int) and isinstance(after, int) and abs(after - before) < PROGRESS_MIN
 
 
 async def _time_command(session: PgSession, command: str | None) -> float:
