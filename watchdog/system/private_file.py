@@ -1,4 +1,4 @@
-"""Reads and atomically replaces files that contain secret keys."""
+"""Reads, creates and atomically replaces files that contain secret keys or configuration."""
 
 import contextlib
 import os
@@ -30,8 +30,34 @@ def replace(path: Path, content: bytes) -> None:
     except OSError:
         draft.unlink(missing_ok=True)
         raise
-    # The rename is durable only once the directory has been synced.
-    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    _sync_directory(path.parent)
+
+
+def create(path: Path, content: bytes, mode: int = 0o600) -> None:
+    """Create a new file durably, or leave none. Raises OSError, such as FileExistsError."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(descriptor)
+        sync_parents(path)
+    except OSError:
+        path.unlink()
+        raise
+
+
+def sync_parents(path: Path) -> None:
+    """Make the name of `path` durable, with any directories just created for it. Raises OSError."""
+    for parent in path.resolve().parents:
+        if os.access(parent, os.R_OK | os.W_OK):
+            _sync_directory(parent)
+        if parent.is_mount():
+            return
+
+
+def _sync_directory(path: Path) -> None:
+    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(directory)
     finally:

@@ -24,7 +24,7 @@ from watchdog.config.local import membership
 from watchdog.config.local.files import secret_files
 from watchdog.config.local.firewall import inspect_firewall
 from watchdog.guardian import directories
-from watchdog.system import file_checks
+from watchdog.system import file_checks, private_file
 from watchdog.system.file_checks import stamps_of
 
 EXIT_REFUSED: Final = 2
@@ -103,7 +103,9 @@ def store_addresses(plan: Mapping[str, Any]) -> str | None:
     if directories.is_running(data_dir):
         return None  # another daemon uses it: the guardian will refuse to start
     try:
-        Path(data_dir).mkdir(mode=0o750, parents=True, exist_ok=True)
+        if not Path(data_dir).is_dir():
+            Path(data_dir).mkdir(mode=0o750, parents=True, exist_ok=True)
+            private_file.sync_parents(Path(data_dir))
     except OSError as error:
         remedy = "the node stores its vote there: create the directory, or set [cluster] data_dir"
         fail(

@@ -354,7 +354,7 @@ def write_key(file: Path) -> None:
     if file.is_dir():
         fail(REFUSED_CODE, f"{file} is a directory", f"name the file in it: {file / 'authkey'}")
     try:
-        handle = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        private_file.create(file, secrets.token_bytes(KEY_SIZE))
     except FileExistsError:
         fail(
             REFUSED_CODE,
@@ -363,15 +363,7 @@ def write_key(file: Path) -> None:
             "to start over, first move the file away on every node",
         )
     except OSError as error:
-        fail(REFUSED_CODE, f"{file} cannot be written: {error.strerror}", _advice(file))
-    try:
-        with os.fdopen(handle, "wb") as opened:
-            opened.write(secrets.token_bytes(KEY_SIZE))
-            opened.flush()
-            os.fsync(opened.fileno())
-    except OSError as error:
-        file.unlink()  # an incomplete key is useless
-        advice = file_checks.remedy(error, "name another FILE")
+        advice = file_checks.remedy(error, _advice(file))
         fail(REFUSED_CODE, f"{file} cannot be written: {error.strerror}", advice)
 
 

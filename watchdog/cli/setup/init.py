@@ -42,7 +42,7 @@ from watchdog.config.two_node import AUTOMATIC, GATEWAY_CHOICE
 from watchdog.config.values import is_name
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.rules import requirements, settings, stats
-from watchdog.system import file_checks, procfs
+from watchdog.system import file_checks, private_file, procfs
 from watchdog.timing.instant import MS
 
 ROOT: Final = Path("/")
@@ -118,8 +118,16 @@ def _running() -> Iterator[Path]:
         with suppress(OSError):
             if procfs.read(f"/proc/{pid}/comm", 16).strip() in (b"postgres", b"postmaster"):
                 data = Path(f"/proc/{pid}/cwd").readlink()
-                if data.is_relative_to(ROOT) and (one := postmaster.find(data)) and one.pid == pid:
+                if data.is_relative_to(ROOT) and _may_serve(pid, data):
                     yield data
+
+
+def _may_serve(pid: int, data: Path) -> bool:
+    try:
+        server = postmaster.find(data)
+    except OSError:
+        return True  # `_inspect` reports the error, so that no other server is chosen silently
+    return server is not None and server.pid == pid
 
 
 def _inspect(data: Path) -> LocalServer:
@@ -600,12 +608,9 @@ def _write(file: Path, secrets: Iterable[Path], text: str) -> None:
             write_key(key)
             undo.callback(key.unlink)
             for password in passwords:
-                password.touch(0o600, exist_ok=False)
+                private_file.create(password, f"{os.urandom(PASSWORD_SIZE).hex()}\n".encode())
                 undo.callback(password.unlink)
-                password.write_text(f"{os.urandom(PASSWORD_SIZE).hex()}\n", encoding="ascii")
-            with file.open("x", encoding="utf-8") as opened:
-                undo.callback(file.unlink)
-                opened.write(text)
+            private_file.create(file, text.encode(), 0o644)
         except OSError as error:
             remedy = file_checks.remedy(error, "choose another directory with --dir")
             fail(REFUSED_CODE, f"{file} cannot be written: {error.strerror}", remedy)

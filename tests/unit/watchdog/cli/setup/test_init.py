@@ -405,3 +405,19 @@ def test_nothing_is_written_without_a_usable_server(root):
     assert "11" in init(root / "new", "--postgresql")[1].rpartition("main")[2]
     assert "not a PostgreSQL data directory" in init(root / "new", "--pgdata", str(root))[1]
     assert not (root / "new").exists()
+
+
+def test_every_new_file_and_directory_is_synced_in_its_final_state(root, monkeypatch):
+    def state(path):
+        return sorted(path.iterdir()) if path.is_dir() else path.read_bytes()
+
+    def fsync(descriptor):
+        path = Path(f"/proc/self/fd/{descriptor}").readlink()
+        synced[path] = state(path)
+
+    synced = {}
+    debian(root)
+    monkeypatch.setattr(os, "fsync", fsync)
+    assert init(root / "new/deeper", "--postgresql")[0] == 0
+    for path in (root, root / "new", *root.glob("new/**/*")):
+        assert synced.get(path.resolve()) == state(path.resolve())
