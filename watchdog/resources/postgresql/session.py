@@ -274,13 +274,18 @@ async def _edit(session: PgSession, values: Mapping[str, str | None]) -> None:
 async def write_server_file(session: PgSession, name: str, text: str) -> None:
     """Replace a file atomically and durably. A relative `name` is in the data directory."""
     contents = text.encode(errors="surrogateescape")
-    file, new, parent = map(shlex.quote, (name, f"{name}.new", posixpath.dirname(name) or "."))
-    model = file if posixpath.isabs(name) else "PG_VERSION"
-    # A backup tool with group access must be able to read the configuration.
-    mode = "600" if name == conninfo.PASSFILE else f"$(stat -c %a {model})"
+    paths = name, f"{name}.keeper-tmp", posixpath.dirname(name) or "."
+    file, new, parent = map(shlex.quote, paths)
+    # `cp -p` carries the group and the ACL over. A different group must not inherit the access.
+    model = (
+        f'old={file}; [ -e {file} ] || old=PG_VERSION; mode=$(stat -Lc %a "$old") && '
+        f'cp -p "$old" {new} && chmod 600 {new} && '
+        f'{{ [ $(stat -Lc %g "$old") = $(stat -c %g {new}) ] || mode=${{mode%??}}0${{mode#??}}; }}'
+    )
     program = (
-        f"PATH=$PATH:/usr/bin:/bin; umask 077; base64 -d >{new} && "
-        f"[ $(wc -c <{new}) = {len(contents)} ] && chmod {mode} {new} && "
+        f"PATH=$PATH:/usr/bin:/bin; umask 077; rm -f {new}; "
+        f"{'mode=600' if name == conninfo.PASSFILE else model} && base64 -d >{new} && "
+        f"[ $(wc -c <{new}) = {len(contents)} ] && chmod $mode {new} && "
         f"sync {new} && mv {new} {file} && sync {parent}"
     ).replace("'", "''")
     await session.ask(

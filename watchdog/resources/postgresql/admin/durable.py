@@ -1,10 +1,16 @@
 """File operations that survive a loss of power. All raise OSError."""
 
+import errno
 import os
 import shutil
 import stat
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
+from typing import Final
+
+ACL: Final = "system.posix_acl_access"
 
 
 def sync(path: Path) -> None:
@@ -42,12 +48,39 @@ def write(file: Path, content: str | bytes, mode: int = 0) -> None:
     data = content.encode(errors="surrogateescape") if isinstance(content, str) else content
     new = file.with_name(f"{file.name}.quorumdog-tmp")
     new.unlink(missing_ok=True)
-    with new.open("xb") as output:
+    with open(new, "xb", opener=partial(os.open, mode=0o600)) as output:
         output.write(data)
-    kept = file.stat().st_mode & 0o777 if file.exists() else file.parent.stat().st_mode & 0o640
-    new.chmod(mode or kept)
+    if mode or not file.exists():
+        new.chmod(mode or file.parent.stat().st_mode & 0o640)
+    else:
+        _copy_access(file, new)
     sync(new)
     rename(new, file)
+
+
+def _copy_access(old: Path, new: Path) -> None:
+    """Give `new` the group, ACL and mode of `old`. Another group gets only what everyone had."""
+    status = old.stat()
+    mode = status.st_mode & 0o777
+    try:
+        os.chown(new, -1, status.st_gid)
+    except PermissionError:
+        mode &= 0o707 | (mode & 0o007) << 3
+    with _without_acl():
+        os.removexattr(new, ACL)  # inherited from the directory
+    with _without_acl():
+        os.setxattr(new, ACL, os.getxattr(old, ACL))
+    new.chmod(mode)
+
+
+@contextmanager
+def _without_acl() -> Iterator[None]:
+    """Ignore that a file has no ACL, or that its file system supports none."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in (errno.ENODATA, errno.ENOTSUP):
+            raise
 
 
 def rename(old: Path, new: Path) -> None:
