@@ -14,7 +14,7 @@ from tests.system.operator_actions import configure, members_only
 from tests.system.versions import major_version
 from watchdog.cli.demo.lab import LabError
 from watchdog.resources.postgresql import markers, postmaster
-from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules import cloning, hba, synchronous
 
 SECRET = "s3cret:with'odd\\characters"
 TABLE = """
@@ -276,6 +276,141 @@ def test_access_and_synchronous_standbys_follow_the_members(site):
     cluster.wait("the refusal", lambda: not site.admits("beta"), PATIENCE_S)
     site.prepare("--yes --synchronous 0", "delta")
     assert site.ask("show synchronous_standby_names", "delta") == ""
+
+
+WEAKENED = {
+    "hostssl replication repl 10.0.0.0/24 scram-sha-256 clientcert=verify-full": True,
+    "hostssl all +outer_group all cert": True,
+    "hostssl all @users 10.0.0.0 255.0.0.0 cert": True,
+    "hostssl replication repl 10.9.0.0/24 cert": True,
+    "hostssl all all .example.com cert": True,
+    "hostssl all all all md5": True,
+    "hostnossl all all all reject": True,
+    "host replication repl all reject": True,
+    "host all all 10.0.0.2/32 reject\nhost all all all md5": True,
+    "host all all samenet trust\nhost all all all ident": True,
+    "host all,replication repl 10.0.0.0/24 md5\nhostssl all repl all cert": False,
+    "host all all 10.9.0.0/24 reject\nhost all all ::/1 reject": False,
+    "hostssl shop all all cert\nhostssl all other,+pg_monitor all cert": False,
+    "host all,replication all 0.0.0.0/0 reject": False,
+}
+"""Whether a password login of repl from 10.0.0.2, without TLS, weakens these rules."""
+SINCE_16 = {
+    "include strict": True,
+    "hostssl /^post /^re all cert": True,
+    "hostssl all /^app all cert": False,
+}
+
+
+@pytest.mark.postgresql_short
+def test_no_stricter_rule_is_overridden(site):
+    site.create()
+    site.ask(f"create role repl password $${SECRET}$$; create role inner_group role repl")
+    site.ask("create role outer_group role inner_group")
+    site.alpha.configure("repl\n", "users")
+    site.alpha.configure("hostssl all all all cert\n", "strict")
+    for text, is_weakened in (WEAKENED | (SINCE_16 if major_version() >= 16 else {})).items():
+        site.hba.write_text(f"local all all peer\n{text}\n")
+        rules = hba.parse(site.ask(hba.query("repl")))
+        for has_tls in {False, "cert" in text}:
+            found = hba.weakened([], rules, "10.0.0.2", hba.SCRAM, has_tls=has_tls)
+            assert bool(found) == is_weakened, text
+    site.hba.write_text("local all all peer\nhostssl all +outer_group all cert\n")
+    before = site.snapshot()
+    assert "would weaken line 2" in site.prepare(code=1)
+    assert site.snapshot() == before
+    site.ask("alter role repl set quorumdog.access = 'off'")
+    site.prepare()
+    assert not site.admits("beta")
+
+
+@pytest.mark.postgresql_short
+def test_the_replication_role_reads_the_configuration_but_no_secret_beside_it(site):
+    etc, home = site.cluster.folder / "etc", "/etc/postgresql/99/main"
+    public = {
+        "postgresql.conf": f"{SETTINGS}include_dir = 'conf.d'\n# include 'backup.conf'\n"
+        f"archive_command = '{home}/archive.sh {home}/token'\n"
+        f"ssl_key_file = '{home}/both.pem'\nssl_ca_file = '{home}/ca.pem'\n",
+        "conf.d/first.conf": "include '../still empty'\n",
+        "still empty": "# \\ é\n",
+        "pg_hba.conf": "local all @users trust\n",
+        "users": "postgres repl\n",
+        "archive.sh": "#!/bin/sh\n",
+        "ca.pem": "-----BEGIN CERTIFICATE-----\n",
+    }
+    secret = dict.fromkeys(("backup.conf", "token", "conf.d/notes"), "hush")
+    secret["both.pem"] = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n"
+    (etc / "postgresql/99/main/conf.d").mkdir(parents=True)
+    for name, text in (public | secret).items():
+        (etc / "postgresql/99/main" / name).write_text(text)
+    for name in ("passwd", "group"):
+        shutil.copy(f"/etc/{name}", etc)
+    subprocess.run(["chmod", "-R", "a+rX", etc], check=True)
+    site.create()
+    site.prepare("--yes --no-restart")
+    site.alpha.stop()
+    script = f'mount --bind {etc} /etc && exec "$@"'
+    enter = site.cluster.lab.command("alpha", ["unshare", "-m", "sh", "-c", script, "sh"])
+    options = f"-D {home} --data_directory={site.alpha.data} --listen_addresses="
+    Instance(site.alpha.data, enter).start("-o", options)
+    for user, files in (("repl", public), ("postgres", public | secret)):
+        argv = psql(f"host={site.alpha.data} user={user}", *cloning.READ_EXPORT["function"])
+        export = cloning.parse_export(run_as_owner(*argv))
+        assert export.files == files
+        assert {*export.omitted} == secret.keys() - files
+
+
+def test_without_first_primary_an_unseen_database_is_not_taken_for_none(site):
+    site.create()
+    lab, route = site.cluster.lab, ["unreachable", site.cluster.address("beta")]
+    subprocess.run(lab.command("alpha", ["ip", "route", "add", *route]), check=True)
+    assert "cannot tell whether beta" in site.prepare(code=1)
+    subprocess.run(lab.command("alpha", ["ip", "route", "del", *route]), check=True)
+    site.prepare("--yes --no-restart")
+    site.alpha.stop()
+    assert "set first_primary" in site.prepare("--yes --initdb", "beta", code=1)
+    site.create(name="beta")
+    assert "set first_primary" in site.prepare(name="beta", code=1)
+    site.prepare("--dry-run --set=postgresql.first_primary=beta", "beta")
+
+
+def test_a_standby_with_a_smaller_volume_keeps_less_wal_and_files_keep_their_access(site):
+    cluster, beta = site.cluster, site.instance("beta")
+    site.create("max_wal_size = 48MB\nmin_wal_size = 32MB\n")
+    site.hba.chmod(0o640)
+    shutil.chown(site.hba, "root", "postgres")
+    assert "does not belong to postgres" in site.prepare(code=1)
+    shutil.chown(site.hba, "postgres", "root")
+    site.prepare()
+    assert site.hba.stat().st_mode & 0o777 == 0o600
+    make_directory(beta.data)
+    mount = ["mount", "-t", "tmpfs", "-o", "size=220m,mode=700,uid=postgres,gid=postgres", "none"]
+    subprocess.run([*mount, beta.data], check=True)
+    try:
+        assert "wal_keep_mib = 1024 does not fit" in site.run("postgresql clone --yes", "beta")
+        assert site.ask("show wal_keep_size", "beta") == "32MB"
+        site.ask("alter system set wal_keep_size = '1024MB'", "beta")  # as 0.4.0 did
+        site.ask("select pg_reload_conf()", "beta")
+        site.hba.write_text(site.hba.read_text().replace("# beta", "# outdated"))
+        shutil.chown(site.hba, "postgres", "root")
+        site.hba.chmod(0o440)
+        for name in cluster.names[:3]:
+            cluster.start(name)
+        cluster.wait(
+            "less WAL", lambda: site.ask("show wal_keep_size", "beta") == "32MB", PATIENCE_S
+        )
+        site.run("wait --healthy --timeout 60", "beta")
+        cluster.wait(
+            "the warning", lambda: "wal_keep_mib" in site.run("status", "beta"), PATIENCE_S
+        )
+        assert site.ask("show wal_keep_size") == "1GB"
+        cluster.wait("the rule", lambda: "# beta" in site.hba.read_text(), PATIENCE_S)
+        assert site.hba.stat().st_mode & 0o777 == 0o400
+    finally:
+        cluster.stop_all()
+        if postmaster.find(beta.data):
+            beta.stop("immediate")
+        subprocess.run(["umount", "--lazy", beta.data], check=True)
 
 
 def test_tls_included_rules_and_a_replication_network_are_respected(site):

@@ -22,6 +22,7 @@ from watchdog.cli.common.arguments import HintingCommand
 from watchdog.cli.common.local import REFUSED_CODE, fail, printable
 from watchdog.cli.common.output import rough_duration, rough_size
 from watchdog.cli.postgresql.shared import (
+    FAILURES,
     OPTIONS,
     ServerNode,
     confirm,
@@ -34,8 +35,10 @@ from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.admin import clone, installation, new_standby
 from watchdog.resources.postgresql.admin.commands import AdminError, ExitStatusError
 from watchdog.resources.postgresql.admin.new_standby import CloneRequest, NewStandby
+from watchdog.resources.postgresql.admin.preparing import in_session
 from watchdog.resources.postgresql.registration import REPORT
 from watchdog.resources.postgresql.rules import conninfo, synchronous
+from watchdog.resources.postgresql.wal_volume import shrink_to_fit
 
 INTERRUPTED_CODE: Final = 130
 RATES_KIB: Final = range(32, (1 << 20) + 1)
@@ -313,8 +316,17 @@ class _Run:
         with suppress(AdminError, ValueError):
             names = job.source.replication("SHOW synchronous_standby_names").strip()
             self._say(describe_synchronous(names, job.application_name, source))
+        self._say(*(f"warning: {text}" for text in self._fit_wal(job)))
         if self._server.status is None:
             self._say(f"next: systemctl enable --now {self._unit}")
+
+    def _fit_wal(self, job: NewStandby) -> list[str]:
+        data, wanted = self._server.data, self._server.postgresql.wal_keep_mib
+        try:
+            return in_session(job.instance, lambda one: shrink_to_fit(one, data, wanted))
+        except FAILURES as error:
+            cause = str(error).partition("\n")[0] or "timeout"
+            return [f"cannot check that wal_keep_size fits the volume of pg_wal: {cause}"]
 
     def _on_copy(self, done: int, total: int) -> None:
         now_s = time.monotonic()
@@ -367,6 +379,9 @@ def _plan(job: NewStandby, request: CloneRequest) -> Iterator[str]:
         yield f"tablespace:     {one.directory}{note}"
     what = "is kept" if request.keeps_configuration else f"gets the files of {source}"
     yield f"configuration:  {job.instance.config.parent} {what}"
+    if job.omitted:
+        names = ", ".join(job.omitted)
+        yield f"                except {names}, which may be secret; copy what this server needs"
 
 
 def describe_synchronous(names: str, standby: str, primary: str) -> str:

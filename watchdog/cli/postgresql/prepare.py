@@ -15,6 +15,7 @@ from watchdog.cli.common.local import DaemonSocket, find, printable
 from watchdog.cli.operations.maintenance import user
 from watchdog.cli.postgresql import shared
 from watchdog.cli.postgresql.shared import ServerNode
+from watchdog.observation import Unknown
 from watchdog.resources.postgresql import markers, postmaster
 from watchdog.resources.postgresql.admin import (
     adoption,
@@ -160,9 +161,38 @@ def _require_first_primary(local: ServerNode) -> None:
         )
 
 
+def _require_no_other_primary(local: ServerNode, server: Preparer) -> None:
+    """Raise AdminError if another node has the cluster's database, or might have it.
+
+    No probe finds a database that is stopped, or is being prepared at the same moment. So without
+    `first_primary`, only the first server of the configuration may begin a cluster.
+    """
+    first = next(iter(local.servers))
+    doubt = "" if first == local.name else f"{first} is the first server, and may have the database"
+    for node, host in local.peers.items():
+        found = server.runs_other_primary(host)
+        if isinstance(found, Unknown):
+            doubt = f"cannot tell whether {node} already has the primary: {found.cause}"
+        elif found:
+            raise AdminError(
+                f"{node} already has the primary of this cluster\n"
+                "to make this node its standby, run `quorumdog postgresql clone`"
+            )
+    if not doubt or local.postgresql.first_primary or markers.read_prepared_mark(local.data, None):
+        return
+    with as_root():
+        was_member = shared.keeper_record(local).member_in > 0
+    if not was_member:
+        raise AdminError(
+            f"{doubt}\nto make this node a standby, run `quorumdog postgresql clone`;\n"
+            f'if it has the data to keep, set first_primary = "{local.name}" in [postgresql] '
+            "on all nodes"
+        )
+
+
 def _create(local: ServerNode, password: str, choices: Choices) -> None:
     data = local.data
-    if names := sorted(entry.name for entry in data.glob("*")):
+    if data.exists() and (names := sorted(entry.name for entry in data.iterdir())):
         raise AdminError(
             f"{data} has no database, but is not empty: it contains {names[0]}\n"
             "correct `data` in [postgresql]; on a mount point, use a subdirectory"
@@ -174,7 +204,7 @@ def _create(local: ServerNode, password: str, choices: Choices) -> None:
         )
     require_space(next(filter(Path.exists, (data, *data.parents))), INITDB_SIZE)
     new = preparing.planned_installation(data)
-    Preparer(new, local.postgresql.replication_user, password).require_no_other_primary(local.peers)
+    _require_no_other_primary(local, Preparer(new, local.postgresql.replication_user, password))
     argv = preparing.initdb_command(new)
     _propose_first(
         [f"create an empty database in {data}:", f"    {shlex.join(argv)}", "start its server"],
@@ -240,7 +270,7 @@ class PrepareRun:
     def execute(self, *, is_new: bool) -> None:
         local, request, server = self._local, self._request, self._server
         if not (self._leads or is_new or request.is_standby):
-            server.require_no_other_primary(self._local.peers)
+            _require_no_other_primary(local, server)
         _print(f"PostgreSQL {self._instance.version} in {local.data}, on {local.name}")
         if postmaster.find(local.data) is None:
             if not is_new:
@@ -259,7 +289,8 @@ class PrepareRun:
         needs_mark = not (is_marked or request.is_standby)
         if needs_mark:
             lines.append("mark this database as the cluster's; no other can become the primary")
-        _print(*(f"warning: {text}" for text in copy_warnings(local.data)))
+        standing = *copy_warnings(local.data), *preparation.standing_warnings(request, facts)
+        _print(*(f"warning: {text}" for text in standing))
         if lines:
             server.require_writable(steps, facts)
             _print_plan(lines)

@@ -104,7 +104,14 @@ def keeper_record(local: ServerNode) -> KeeperRecord:
     with suppress(FileNotFoundError):
         flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
         with os.fdopen(os.open(Path(own.data_dir, KEEPER_STATE), flags)) as file:
-            return KeeperStateFile(file.fileno(), own.cluster_id, own.name).load()[0]
+            stored, damage = KeeperStateFile(file.fileno(), own.cluster_id, own.name).load()
+        if damage and stored == KeeperRecord():
+            raise OSError(
+                f"cannot tell from {Path(own.data_dir, KEEPER_STATE)} whether {own.name} had the "
+                f"last primary: {damage}\nlet the daemon join the cluster, which repairs the file; "
+                "if it is left from another cluster, stop the daemon and delete it"
+            )
+        return stored
     return KeeperRecord()
 
 

@@ -346,11 +346,12 @@ class StandbyConfiguration:
         arrive with it.
         """
         instance = self._instance
+        omitted = [instance.config.parent / x for x in self._export.omitted] if self._export else []
         needed = {name: values[name] for name in LOCATIONS if name in values}
         for name, value in (needed | requirements.tls_files(values)).items():
             path = instance.data / value
             is_inside = any(map(path.is_relative_to, (instance.data, instance.config.parent)))
-            is_coming = is_inside if writes is None else path in writes
+            is_coming = is_inside and path not in omitted if writes is None else path in writes
             if not is_coming and not os.access(path, os.R_OK, effective_ids=True):
                 raise AdminError(
                     f"{name} is {path}, which is missing here or unreadable for "

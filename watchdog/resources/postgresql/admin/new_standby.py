@@ -285,6 +285,7 @@ class NewStandby:
         self.loss, _ = self._judge()
         self._require_locales()
         export = self._export()
+        self.omitted = export.omitted if export and not request.keeps_configuration else ()
         if export and not self.instance.config.exists():
             home = DEBIAN / self.instance.version / Path(export.home).name
             is_free = os.access(DEBIAN, os.W_OK, effective_ids=True) and not any(
@@ -368,7 +369,6 @@ class NewStandby:
         else:
             found |= dict.fromkeys(requirements.RECOVERY_SETTINGS)
         pointed = source.standby_settings(self._settings, self._address, request.node)
-        del pointed["primary_slot_name"]
         return {**found, **pointed, **request.settings}
 
     # --- the changes

@@ -20,10 +20,12 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from watchdog.resources.postgresql import files, markers, postmaster
+from watchdog.observation import Unknown
+from watchdog.resources.postgresql import files, markers, postmaster, wal_volume
 from watchdog.resources.postgresql.admin import commands, destination, durable, lifecycle
 from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, as_root
 from watchdog.resources.postgresql.admin.installation import CONFIGURATION, DEBIAN, Installation
@@ -31,6 +33,7 @@ from watchdog.resources.postgresql.remote_login import REWIND_FUNCTIONS, RemoteL
 from watchdog.resources.postgresql.rules import (
     cloning,
     conninfo,
+    hba,
     preparation,
     requirements,
     settings,
@@ -87,7 +90,8 @@ def _new_owner(data: Path) -> DataOwner:
 
 def initdb_command(new: Installation) -> list[str]:
     if new.cluster and not new.config.exists():
-        return ["pg_createcluster", "--encoding=UTF8", new.version, new.cluster, "--", *INITDB]
+        options = "--encoding=UTF8", f"--datadir={new.data}"
+        return ["pg_createcluster", *options, new.version, new.cluster, "--", *INITDB]
     return [new.program("initdb"), "-D", str(new.data), "--encoding=UTF8", *INITDB]
 
 
@@ -95,6 +99,9 @@ def create_primary(new: Installation) -> None:
     """Run the `initdb_command`, in the operator's locale."""
     data, owner, argv = new.data, new.owner, initdb_command(new)
     if argv[0] == "pg_createcluster":
+        # With --datadir, pg_createcluster would create the parent for root.
+        with owner.privileges(), suppress(PermissionError):
+            durable.make_directory(data.parent, 0o755)
         commands.run(*argv, popen_args={"cwd": "/", "umask": 0o022}, limit_s=SERVER_LIMIT_S)
         return
     with owner.privileges():
@@ -215,6 +222,8 @@ WHERE error <> '' AND current_setting(name, true) IS NOT NULL
 STARTED: Final = (
     "SELECT extract(epoch FROM pg_postmaster_start_time()) WHERE NOT pg_is_in_recovery()"
 )
+NOT_PREPARED: Final = ("Connection refused", "pg_hba.conf", "password authentication", "not exist")
+"""Phrases in libpq's errors that a running, prepared primary would not cause."""
 Result = TypeVar("Result")
 
 
@@ -249,6 +258,10 @@ class Preparer:
             running=running,
             configured=configured,
             hba=_read(Path(running["hba_file"])),
+            hba_rules=hba.parse(*self.ask(hba.query(self._user))),
+            volume=in_session(
+                self._instance, partial(wal_volume.measure, data=self._instance.data)
+            )[1],
             role=role,
             missing_grants=self._missing_grants(self._user if role else "public"),
             has_export=role is not None and self._has_export(),
@@ -300,7 +313,14 @@ class Preparer:
         data, wal = self._instance.data, 2 * int(facts.running["wal_segment_size"])
         needed = {data: requirements.FREE_MIN, data / "pg_wal": wal}
         if steps.rules:
-            needed[Path(facts.running["hba_file"]).resolve().parent] = requirements.FREE_MIN
+            file, owner = Path(facts.running["hba_file"]).resolve(), self._instance.owner.name
+            needed[file.parent] = requirements.FREE_MIN
+            if file.stat().st_uid != os.geteuid():
+                raise AdminError(
+                    f"{file} does not belong to {owner}, who must keep the members in it current\n"
+                    f"run `chown {owner} {file}`, or admit the members yourself and run\n"
+                    f"`ALTER ROLE {identifier(self._user)} SET {preparation.SCOPE} = 'off'`"
+                )
         for directory, size in needed.items():
             if not os.access(directory, os.W_OK, effective_ids=True):
                 owner = self._instance.owner.name
@@ -309,28 +329,22 @@ class Preparer:
                 )
             require_space(directory, size)
 
-    def require_no_other_primary(self, peers: Mapping[str, str]) -> None:
-        """Raise AdminError if one of the `peers` already runs a prepared primary.
-
-        That is only a check for mistakes, because an unreachable peer passes it.
-        """
-        own, options = "", {"user": self._user}
-        with suppress(AdminError, FileNotFoundError):  # there may be no database yet
-            own = self._instance.query(STARTED)
-            options["port"] = self._instance.setting("port")
-        for node, host in peers.items():
-            login, started = (
-                RemoteLogin(options | {"host": host, "password": self._password}, PEER_S),
-                "",
-            )
-            with suppress(AdminError):
-                args = "-XAtqw", "-c", STARTED, login.database
-                started = self._instance.run("psql", *args, extra=login.environment).strip()
-            if started not in ("", own):
-                raise AdminError(
-                    f"{node} already has the primary of this cluster\n"
-                    "to make this node its standby, run `quorumdog postgresql clone`"
-                )
+    def runs_other_primary(self, host: str) -> bool | Unknown:
+        """Return whether a prepared primary runs at `host`. A stopped one cannot be seen."""
+        instance, own = self._instance, ""
+        options = {"user": self._user, "host": host, "password": self._password}
+        if (instance.data / "PG_VERSION").exists():
+            server = postmaster.find(instance.data)
+            options["port"] = str(server.port) if server else instance.setting("port")
+            own = "".join(filter(None, self.ask(STARTED))) if server else ""
+        login = RemoteLogin(options, PEER_S)
+        try:
+            args = "-XAtqw", "-c", STARTED, login.database
+            return instance.run("psql", *args, extra=login.environment).strip() not in ("", own)
+        except AdminError as error:
+            if any(answer in str(error) for answer in NOT_PREPARED):
+                return False
+            return Unknown(host, str(error).rpartition("failed: ")[2])
 
     def apply(self, steps: Preparation, facts: ServerFacts) -> None:
         """Make the changes that precede the restart, and reload the configuration."""
@@ -342,6 +356,8 @@ class Preparer:
             verifier = preparation.scram_verifier(self._password, secrets.token_bytes(SALT_SIZE))
             statements.append(f"ALTER ROLE {role} PASSWORD '{verifier}'")
         file = Path(facts.running["hba_file"]).resolve()
+        if steps.rules and _read(file) != facts.hba:
+            raise AdminError(f"{file} has changed since the plan was made")
 
         async def change(session: PgSession) -> None:
             await session.ask(SESSION)
@@ -352,33 +368,34 @@ class Preparer:
                 durable.write(file, preparation.with_block(_read(file), steps.rules))
             await alter_system(session, steps.settings)
 
-        self._in_session(change)
+        in_session(self._instance, change)
 
     def ask(self, query: str, limit_s: float = LIMIT_S) -> tuple[str | None, ...]:
-        return self._in_session(lambda session: session.ask(query), limit_s)
+        return in_session(self._instance, lambda session: session.ask(query), limit_s)
 
-    def _in_session(
-        self, work: Callable[[PgSession], Awaitable[Result]], limit_s: float = LIMIT_S
-    ) -> Result:
-        server, owner = postmaster.find(self._instance.data), self._instance.owner.name
-        if server is None:
-            raise AdminError("the server has stopped\nsee its log")
 
-        async def run() -> Result:
-            async with asyncio.timeout(limit_s):
-                with closing(await PgSession.log_in(server, owner)) as session:
-                    return await work(session)
+def in_session(
+    instance: Installation, work: Callable[[PgSession], Awaitable[Result]], limit_s: float = LIMIT_S
+) -> Result:
+    server, owner = postmaster.find(instance.data), instance.owner.name
+    if server is None:
+        raise AdminError("the server has stopped\nsee its log")
 
-        try:
-            return asyncio.run(run())
-        except PgRefusedError as error:
-            if not error.code.startswith(("28", "42501", "3D")):  # login, privilege, database
-                raise
-            raise AdminError(
-                f"the server refuses {owner}: {error}\nthat user must be able to log in to the "
-                "database postgres as a superuser without a password,\n"
-                f"as with `local all {owner} peer` at the top of pg_hba.conf"
-            ) from None
+    async def run() -> Result:
+        async with asyncio.timeout(limit_s):
+            with closing(await PgSession.log_in(server, owner)) as session:
+                return await work(session)
+
+    try:
+        return asyncio.run(run())
+    except PgRefusedError as error:
+        if not error.code.startswith(("28", "42501", "3D")):  # login, privilege, database
+            raise
+        raise AdminError(
+            f"the server refuses {owner}: {error}\nthat user must be able to log in to the "
+            "database postgres as a superuser without a password,\n"
+            f"as with `local all {owner} peer` at the top of pg_hba.conf"
+        ) from None
 
 
 def copy_warnings(data: Path) -> Iterator[str]:

@@ -62,7 +62,6 @@ def standby_settings(settings: Mapping[str, str], address: str, node: str) -> di
     stored = conninfo.read_topology(settings.get(conninfo.TOPOLOGY_SETTING, ""), node)
     return {
         "primary_conninfo": conninfo.primary_conninfo(settings, route, node),
-        "primary_slot_name": settings.get("primary_slot_name", ""),
         conninfo.TOPOLOGY_SETTING: conninfo.write_topology(
             stored.with_origin(settings["primary_conninfo"])
         ),

@@ -7,7 +7,9 @@ The module also has the SQL with which a new standby reads the primary's configu
 
 A base backup omits files outside the data directory, and `pg_read_server_files` would expose every
 file of the server's user. So `prepare` creates a function without arguments that returns only the
-configuration. A superuser needs no such function, and runs the same code in a DO block.
+configuration. Debian's directory may also hold secrets, so it yields only the files that
+the configuration includes, and the scripts and certificates that a setting names; never a private
+key. A superuser needs no such function, runs the same code in a DO block, and gets every file.
 """
 
 import json
@@ -148,7 +150,16 @@ DECLARE
   data text := current_setting('data_directory');
   paths text[] := ARRAY[main, current_setting('hba_file'), current_setting('ident_file')]
     || ARRAY(SELECT DISTINCT sourcefile FROM pg_file_settings WHERE starts_with(sourcefile, home));
+  own text[] := paths || ARRAY[home || 'start.conf', home || 'pg_ctl.conf', home || 'environment'];
+  is_trusted bool := (SELECT rolsuper FROM pg_roles WHERE rolname = session_user);
+  separator text := '[][[:space:]/,@=;&|()"'']+';
+  named text[] := ARRAY(SELECT regexp_split_to_table(setting, separator) FROM pg_file_settings);
+  included text[] := '{}';
+  omitted text[] := '{}';
   path text;
+  words text[];
+  is_own bool;
+  content text;
   files jsonb := '{}';
   result jsonb;
 BEGIN
@@ -161,7 +172,8 @@ BEGIN
       OR starts_with(path, data || '/');
     BEGIN
       IF NOT (pg_stat_file(path)).isdir THEN
-        files := files || jsonb_build_object(path, encode(pg_read_binary_file(path), 'hex'));
+        PERFORM pg_read_binary_file(path, 0, 1);
+        omitted := array_remove(omitted, path) || path;
       ELSIF NOT coalesce((pg_stat_file(path || '/PG_VERSION', true)).size > 0, false) THEN
         paths := paths || ARRAY(
           SELECT path || '/' || entry FROM pg_ls_dir(path) entry WHERE entry !~ '^[.]|~$');
@@ -170,8 +182,27 @@ BEGIN
       NULL;  -- the server cannot use that file either
     END;
   END LOOP;
-  result := jsonb_build_object('config', main, 'data', data, 'files', files, 'settings',
-    (SELECT json_object_agg(lower(name), setting ORDER BY seqno) FROM pg_file_settings
+  FOR depth IN 0..10 LOOP  -- PostgreSQL's limit for nested includes
+    FOREACH path IN ARRAY omitted LOOP
+      words := regexp_split_to_array(substring(path, '[^/]*$'), separator);
+      is_own := path = ANY (own) OR words <@ included
+        OR ARRAY[substring(substr(path, length(home)), '([^/]+)/[^/]*[.]conf$')] <@ included;
+      CONTINUE WHEN NOT is_own
+        AND (NOT (is_trusted OR words <@ named) OR (pg_stat_file(path)).size > 1048576);
+      content := encode(pg_read_binary_file(path), 'escape');
+      CONTINUE WHEN NOT (is_own OR is_trusted)
+        AND (content ~ 'PRIVATE KEY' OR content !~ '^#!|-----BEGIN (CERTIFICATE|X509 CRL|DH )');
+      files := files || jsonb_build_object(path, encode(decode(content, 'escape'), 'hex'));
+      omitted := array_remove(omitted, path);
+      included := included || ARRAY(
+        SELECT regexp_split_to_table(reference[1], separator)
+        FROM regexp_matches(regexp_replace(content, '#.*', '', 'gn'),
+                            '(^[[:blank:]]*include.*|@[^[:space:],]+)', 'gni') reference
+        WHERE is_own);
+    END LOOP;
+  END LOOP;
+  result := jsonb_build_object('config', main, 'data', data, 'files', files, 'omitted', omitted,
+    'settings', (SELECT json_object_agg(lower(name), setting ORDER BY seqno) FROM pg_file_settings
      WHERE name IS NOT NULL));
 """
 _BODY: Final = f"{_CODE}  RETURN result;\nEND"
@@ -215,6 +246,8 @@ class ExportedConfiguration(NamedTuple):
     """The settings in all configuration files of the primary."""
     files: Mapping[str, str]
     """The files that a base backup omits, relative to `home`."""
+    omitted: Collection[str] = ()
+    """The other files in `home`, which the primary does not hand out."""
 
 
 def parse_export(text: str) -> ExportedConfiguration:
@@ -227,4 +260,7 @@ def parse_export(text: str) -> ExportedConfiguration:
         # A path from the primary must not lead out of the local configuration directory.
         if not {"", ".."} & {*name.split("/")}:
             files[name] = bytes.fromhex(content).decode(errors="surrogateescape")
-    return ExportedConfiguration(home, config, found["data"], found["settings"] or {}, files)
+    omitted = tuple(sorted(path.removeprefix(f"{home}/") for path in found.get("omitted", ())))
+    return ExportedConfiguration(
+        home, config, found["data"], found["settings"] or {}, files, omitted
+    )

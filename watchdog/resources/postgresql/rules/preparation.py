@@ -9,7 +9,8 @@ role. The daemon later keeps the block current.
 through the WAL, so all nodes derive the same block, also after a failover.
 
 The first matching rule decides. So a new block is put at the top of the file, where no `reject` or
-included file can precede it. It matches only this role, and changes no other login.
+included file can precede it. It matches only this role, and changes no other login. An address is
+added only if that weakens none of the operator's rules (`rules.hba`).
 """
 
 import base64
@@ -21,7 +22,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from watchdog.plan.model import MemberPlan
-from watchdog.resources.postgresql.rules import conninfo, settings, synchronous
+from watchdog.resources.postgresql.rules import conninfo, hba, retention, settings, synchronous
 from watchdog.resources.postgresql.rules.cloning import EXPORT_FUNCTION
 from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.rules.settings import listed_hosts
@@ -65,6 +66,10 @@ class RolePolicy(NamedTuple):
     standbys: int = 0
     """The requested number of synchronous standbys."""
     is_md5: bool = False
+
+    @property
+    def method(self) -> str:
+        return "md5" if self.is_md5 else hba.SCRAM
 
 
 def policy_query(user: str) -> str:
@@ -117,7 +122,7 @@ def member_addresses(
 def hba_rules(user: str, policy: RolePolicy, members: Addresses, *, has_tls: bool) -> list[str]:
     """Return the pg_hba.conf lines that admit `members` for replication and for `pg_rewind`."""
     kind, role = "hostssl" if has_tls else "host", identifier(user)
-    method = "md5" if policy.is_md5 else "scram-sha-256"
+    method = policy.method
     lines = [
         f"{kind} replication,postgres {role} {ipaddress.ip_network(address)} {method}  # {node}"
         for node, addresses in members.items()
@@ -148,6 +153,76 @@ def admitted(text: str) -> dict[str, list[str]]:
     for address, node in _rule.findall("".join(_block.findall(text))):
         found.setdefault(node, []).append(address)
     return found
+
+
+class HbaFile(NamedTuple):
+    path: str
+    text: str
+    rules: Sequence[hba.Rule]
+
+    def split(self) -> tuple[list[hba.Rule], list[hba.Rule], list[hba.Rule]]:
+        """Return the rules above, within and below the block."""
+        span = found.span() if (found := _block.search(self.text)) else (0, 0)
+        lines = range(*(self.text.count("\n", 0, at) + 1 for at in span))
+        within = [one for one in self.rules if one.file == self.path and one.line in lines]
+        at = self.rules.index(within[0]) if within else 0
+        return [*self.rules[:at]], within, [one for one in self.rules[at:] if one not in within]
+
+
+class Block(NamedTuple):
+    lines: Sequence[str] = ()
+    withheld: tuple[str, str] | None = None
+    """Why the block lacks a change, and the remedy."""
+    overridden: tuple[str, str] | None = None
+    """Which stricter rule the block already hides, and the remedy."""
+
+
+def block_for(
+    user: str, policy: RolePolicy, members: Addresses, file: HbaFile, *, has_tls: bool
+) -> Block:
+    """Return the block for `members`, without new addresses that would weaken another rule.
+
+    An address that is admitted already stays so: replication, and with it commits, depend on it.
+    """
+    above, _, below = file.split()
+    present = {one for addresses in admitted(file.text).values() for one in addresses}
+    allowed: dict[str, list[str]] = {node: [] for node in members}
+    withheld = overridden = None
+    remedy = (
+        f"to allow the password, put `{hba.TLS if has_tls else 'host'} replication,postgres "
+        f"{identifier(user)} NETWORK/PREFIX {policy.method}` above that line; to use only your own "
+        f"rules, run `ALTER ROLE {identifier(user)} SET {SCOPE} = 'off'`"
+    ) + (" and delete quorumdog's block" if present else "")
+    for node, addresses in members.items():
+        for address in addresses:
+            rule = hba.weakened(above, below, address, policy.method, has_tls=has_tls)
+            who = f"{node} ({address}) by password"
+            if rule and address not in present:
+                withheld = f"cannot admit {who}: that would weaken {rule}", remedy
+                continue
+            allowed[node].append(address)
+            if rule:
+                overridden = f"quorumdog admits {who}, although {rule} is stricter", remedy
+    return Block(hba_rules(user, policy, allowed, has_tls=has_tls), withheld, overridden)
+
+
+def unattended_block(
+    user: str, policy: RolePolicy, members: Addresses, file: HbaFile, *, has_tls: bool
+) -> Block:
+    """Like `block_for`, but a block that is stricter than the new one only loses former members."""
+    stricter = (x for x in file.split()[1] if x.demands_more(policy.method, has_tls=has_tls))
+    if (rule := next(stricter, None)) is None:
+        return block_for(user, policy, members, file, has_tls=has_tls)
+    current = {one for addresses in members.values() for one in addresses}
+    lines = settings.split_lines(_block.findall(file.text)[0])[1:-1]
+    remedy = (
+        "undo the change of ssl, the role's password hash or the block, or accept the weaker rules "
+        "with `quorumdog postgresql prepare` (on a standby, add --standby)"
+    )
+    return Block(
+        [line for line in lines if not (found := _rule.match(line)) or found[1] in current],
+        withheld=(f"cannot update the members' rules: that would weaken {rule}", remedy),
+    )
 
 
 # --- the plan
@@ -213,6 +288,8 @@ class ServerFacts(NamedTuple):
     has_passfile: bool
     host_addresses: Addresses
     """The addresses of the host names in `listen_addresses`."""
+    volume: retention.WalVolume
+    hba_rules: Sequence[hba.Rule] = ()
     trusted: Sequence[str] = ()
     """The remote addresses that pg_hba.conf admits without a password."""
     commits_wait: bool = True
@@ -239,26 +316,40 @@ def plan(request: Request, facts: ServerFacts) -> Preparation:
     if request.is_standby:
         _check_replicated(request, facts)
     _check_role(request, facts.role)
-    role = facts.role or Role(RolePolicy(), has_password=False)
-    policy = RolePolicy(
-        role.policy.scope or (SHARED if facts.role else EXCLUSIVE),
-        role.policy.standbys if request.synchronous is None else request.synchronous,
-        role.policy.is_md5 and role.has_password,
-    )
-    has_tls = facts.running["ssl"] == "on"
-    rules = hba_rules(request.user, policy, request.members, has_tls=has_tls)
-    is_managed = policy.scope in (EXCLUSIVE, SHARED)
+    policy, block = _planned_policy(request, facts), _planned_block(request, facts)
+    if block.withheld and BLOCK_BEGIN not in facts.hba:
+        cause, remedy = block.withheld
+        remedy += "" if facts.role else "; (create that role first, and add --reset-password)"
+        raise ValueError("\n".join([cause, *remedy.split("; ")]))
+    rules = list(block.lines)
     settings = _lacking(request, facts, facts.configured)
     unloaded = _lacking(request, facts, facts.running)
     return Preparation(
         statements=list(_statements(identifier(request.user), facts, policy)),
         creates_export=not facts.has_export,
-        sets_password=not role.has_password,
+        sets_password=not (facts.role and facts.role.has_password),
         writes_passfile=not facts.has_passfile,
-        rules=rules if is_managed and with_block(facts.hba, rules) != facts.hba else [],
+        rules=rules if rules and with_block(facts.hba, rules) != facts.hba else [],
         settings=settings | _login(request, facts) | _standby_names(request, facts),
         restart_for=[name for name in NEED_RESTART if name in unloaded],
     )
+
+
+def _planned_policy(request: Request, facts: ServerFacts) -> RolePolicy:
+    role = facts.role or Role(RolePolicy(), has_password=False)
+    return RolePolicy(
+        role.policy.scope or (SHARED if facts.role else EXCLUSIVE),
+        role.policy.standbys if request.synchronous is None else request.synchronous,
+        role.policy.is_md5 and role.has_password,
+    )
+
+
+def _planned_block(request: Request, facts: ServerFacts) -> Block:
+    policy, has_tls = _planned_policy(request, facts), facts.running["ssl"] == "on"
+    if policy.scope not in (EXCLUSIVE, SHARED):
+        return Block()
+    file = HbaFile(facts.running["hba_file"], facts.hba, facts.hba_rules)
+    return block_for(request.user, policy, request.members, file, has_tls=has_tls)
 
 
 def _check_replicated(request: Request, facts: ServerFacts) -> None:
@@ -340,8 +431,9 @@ def _lacking(request: Request, facts: ServerFacts, values: Mapping[str, str]) ->
     if "on" not in (values["wal_log_hints"], facts.running["data_checksums"]):
         found["wal_log_hints"] = "on"
     found |= {name: "on" for name in ("hot_standby", "full_page_writes") if values[name] != "on"}
-    if int(values["wal_keep_size"]) < request.wal_keep_mib:
-        found["wal_keep_size"] = f"{request.wal_keep_mib}MB"
+    kept = int(values[retention.SETTING])
+    if (size := retention.fitted(request.wal_keep_mib, kept, facts.volume)) != kept:
+        found[retention.SETTING] = retention.marked(size)
     return found
 
 
@@ -389,6 +481,15 @@ def describe(steps: Preparation, request: Request, facts: ServerFacts) -> Iterat
             yield f"    {name}: log in as {request.user} when this server is a standby"
         elif name != settings.SAVED_STANDBY_NAMES:
             yield f"    {name} = '{value}'  (now '{facts.running[name]}')"
+
+
+def standing_warnings(request: Request, facts: ServerFacts) -> Iterator[str]:
+    """Yield the warnings that apply even if the plan is empty."""
+    wanted = request.wal_keep_mib
+    kept = retention.fitted(wanted, int(facts.configured[retention.SETTING]), facts.volume)
+    yield from retention.warnings(wanted, kept, facts.volume)
+    block = _planned_block(request, facts)
+    yield from map("; ".join, filter(None, (block.withheld, block.overridden)))
 
 
 def warnings(steps: Preparation, request: Request, facts: ServerFacts) -> Iterator[str]:

@@ -1,6 +1,7 @@
 """Makes pg_hba.conf and `synchronous_standby_names` of a prepared database follow the members."""
 
 import json
+import os
 from collections.abc import Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
@@ -11,6 +12,7 @@ from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import (
     conninfo,
+    hba,
     preparation,
     settings,
     synchronous,
@@ -72,17 +74,24 @@ class MemberAdmission:
             return  # the member list may be out of date
         role, file, ssl = await session.ask(FACTS.format(preparation.policy_query(self._role)))
         policy, problems = preparation.role_policy_of(json.loads(role or "null")), []
+        block = preparation.Block()
         try:
             if policy.scope in (preparation.EXCLUSIVE, preparation.SHARED):
-                await self._update_rules(session, Path(file or ""), policy, has_tls=ssl == "on")
+                block = await self._update_rules(
+                    session, Path(file or ""), policy, has_tls=ssl == "on"
+                )
         except (PermissionError, FileNotFoundError, PgRefusedError, ValueError) as error:
             cause = f"cannot update the members in {file}: {error}"
-            remedy = "correct the file, and let the server's user write to its directory"
+            remedy = "correct the file, and let the server's user own it and write to its directory"
             if isinstance(error, PgRefusedError):  # the message would quote a shell script
                 cause = f"cannot write the members to {file}"
                 remedy = "let the server's user write to that directory; see the server log"
             problems.append(ReadinessProblem("settings_not_stored", cause, remedy))
-        self._state.set_problems("members", problems)
+        withheld = (
+            [ReadinessProblem("settings_not_stored", *block.withheld)] if block.withheld else []
+        )
+        self._state.set_problems("members", problems + withheld)
+        self._state.set_advice("members", ["; ".join(block.overridden)] if block.overridden else [])
         if self._removed and not problems:
             await self._disconnect_removed(session)
         is_leading = self._state.primary == self._replication.node
@@ -103,27 +112,35 @@ class MemberAdmission:
 
     async def _update_rules(
         self, session: PgSession, file: Path, policy: preparation.RolePolicy, *, has_tls: bool
-    ) -> None:
-        text = (await in_thread(Path.read_bytes, file)).decode(errors="surrogateescape")
+    ) -> preparation.Block:
+        content = await in_thread(Path.read_bytes, file)
+        text = content.decode(errors="surrogateescape")
+        rules, error = await session.ask(
+            f"SELECT ({hba.query(self._role)}), {preparation.INVALID_RULE}"
+        )
         before = preparation.admitted(text)
         members = preparation.member_addresses(
             self._replication.servers, self._state.configured, self._host_addresses(before)
         )
-        wanted = preparation.with_block(
-            text, preparation.hba_rules(self._role, policy, members, has_tls=has_tls)
-        )
+        parsed = preparation.HbaFile(str(file), text, hba.parse(rules))
+        block = preparation.unattended_block(self._role, policy, members, parsed, has_tls=has_tls)
+        wanted = preparation.with_block(text, block.lines)
         self._removed = self._removed.union(*before.values()).difference(*members.values())
+        if error and (wanted != text or self._is_reload_due):
+            raise ValueError(error)  # the invalid line may be meant as a stricter rule
         if wanted != text:
+            if (await in_thread(Path.stat, file)).st_uid != os.geteuid():
+                raise ValueError("it belongs to another user")
+            if await in_thread(Path.read_bytes, file) != content:
+                raise ValueError("another program is changing it")
             self._is_reload_due = True
             await write_server_file(session, str(await in_thread(Path.resolve, file)), wanted)
         if self._is_reload_due:
-            (error,) = await session.ask(f"SELECT {preparation.INVALID_RULE}")
-            if error:
-                raise ValueError(error)
             async with self._replication.locked(session):
                 await reload_settings(session, {})
             self._is_reload_due = False
-            self._log.info("members_admitted", members=",".join(members))
+            self._log.info("members_admitted", members=",".join(preparation.admitted(wanted)))
+        return block
 
     async def _disconnect_removed(self, session: PgSession) -> None:
         """End the sessions of former members, unless commits would wait without them."""

@@ -14,13 +14,14 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.log.writer import LogWriter
-from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql import postmaster, wal_volume
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import (
     conninfo,
     requirements,
+    retention,
     settings,
 )
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
@@ -46,7 +47,6 @@ UNSETTLED_S: Final = 1.0
 """The time between passes while the server is starting or a standby is not streaming."""
 LIMIT_S: Final = 10.0
 LIMIT_SYNCS: Final = 15
-KEPT: Final = "SELECT setting FROM pg_settings WHERE name = 'wal_keep_size'"
 USER: Final = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming' LIMIT 1"
 
 
@@ -100,10 +100,11 @@ class SettingsReconciler:
                 with contextlib.closing(session):
                     async with self._replication.locked(session) as local:
                         await restore_log_level(session)
-                        await self._keep_wal(session, local)
+                        await self._remove_slot_limit(session, local)
                         await self._inherit_login(session, local)
                         await self._forget_recovery_target(session, local)
                     await self._slots.maintain(session)
+                    await self._keep_wal(session)
                     if self._members is not None:
                         await self._members.maintain(session)
             self._failure = None
@@ -118,8 +119,15 @@ class SettingsReconciler:
                 self._log.warning("server_not_tended", why=str(error))
             self._failure = str(error)
 
-    async def _keep_wal(self, session: PgSession, local: LocalState) -> None:
-        """Raise the server's `wal_keep_size` to at least quorumdog's `wal_keep_mib` option."""
+    async def _keep_wal(self, session: PgSession) -> None:
+        kept, volume = await wal_volume.measure(session, self._data)
+        size = retention.fitted(self._wal_keep_mib, kept, volume)
+        self._state.set_advice("wal", retention.warnings(self._wal_keep_mib, size, volume))
+        if size != kept:
+            async with self._replication.locked(session):
+                await wal_volume.keep(session, size)
+
+    async def _remove_slot_limit(self, session: PgSession, local: LocalState) -> None:
         value = f"{self._wal_keep_mib}MB"
         if not local.stored.is_limit_checked:
             # Version 0.2.0 wrote this pair. The limit also invalidates the slots of other programs.
@@ -128,9 +136,6 @@ class SettingsReconciler:
                 await alter_system(session, {"max_slot_wal_keep_size": None})
             wanted = local.storing(local.stored._replace(is_limit_checked=True))
             await self._replication.change(session, local, wanted)
-        (kept,) = await session.ask(KEPT)
-        if int(kept or 0) < self._wal_keep_mib:
-            await alter_system(session, {"wal_keep_size": value})
 
     async def _forget_recovery_target(self, session: PgSession, local: LocalState) -> None:
         """Remove the target of a finished recovery, which clones of this primary would inherit."""

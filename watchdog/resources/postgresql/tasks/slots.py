@@ -173,7 +173,7 @@ class SlotMaintainer:
             is_large = slot.retained_mib > (limit_mib or DEFAULT_LIMIT_MIB)
             if local.is_standby and slot.holds_xmin and self._has_feedback and not slot.is_invalid:
                 harm = "holds back VACUUM on the primary"
-            elif (limit_mib or local.is_standby) and is_large:
+            elif (limit_mib is not None or local.is_standby) and is_large:
                 harm = "retains more WAL than wal_keep_size"
             else:
                 continue

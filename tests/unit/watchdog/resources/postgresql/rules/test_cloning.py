@@ -28,6 +28,7 @@ def test_only_files_below_the_configuration_directory_are_accepted():
         "/data",
         {},
         {"conf.d/a.conf": "#"},
+        (),
     )
 
 

@@ -6,7 +6,7 @@ The members' block in pg_hba.conf, and the password of their role.
 import pytest
 
 from watchdog.plan.model import MemberPlan
-from watchdog.resources.postgresql.rules import preparation, settings, synchronous
+from watchdog.resources.postgresql.rules import hba, preparation, settings, synchronous
 from watchdog.resources.postgresql.rules.preparation import (
     Request,
     Role,
@@ -14,6 +14,7 @@ from watchdog.resources.postgresql.rules.preparation import (
     ServerFacts,
     plan,
 )
+from watchdog.resources.postgresql.rules.retention import WalVolume
 from watchdog.resources.postgresql.rules.synchronous import StandbyList, managed
 
 ADMITTED = {"a": ["10.0.0.1", "fd00::1"], "b": ["10.0.0.2"]}
@@ -115,6 +116,7 @@ def server(**values):
         [],
         has_passfile=True,
         host_addresses={"db1": ["10.0.0.1"]},
+        volume=WalVolume(100_000),
     )
 
 
@@ -156,6 +158,36 @@ def test_an_existing_role_keeps_its_md5_password_and_its_other_clients():
     steps = plan(REQUEST, facts)
     assert not steps.sets_password
     assert [rule.split()[:5:4] for rule in steps.rules] == [["hostssl", "md5"]] * 2
+
+
+def rule(line, method, kind="hostssl"):
+    values = "/pg/pg_hba.conf", line, kind, hba.DATABASES, False, "all", None, method, False
+    return hba.Rule(*values)
+
+
+def daemons_block(members, *others, policy=POLICY, has_tls=True):
+    """The next block of a file that admits MEMBERS with TLS and SCRAM."""
+    text = preparation.with_block("", preparation.hba_rules("repl", POLICY, MEMBERS, has_tls=True))
+    rules = [rule(2, hba.SCRAM), rule(3, hba.SCRAM), rule(4, "reject", "host"), *others]
+    file = preparation.HbaFile("/pg/pg_hba.conf", text, rules)
+    block = preparation.unattended_block("repl", policy, members, file, has_tls=has_tls)
+    return block, preparation.admitted(preparation.with_block(text, block.lines))
+
+
+def test_a_stricter_rule_keeps_a_new_member_out_but_breaks_no_replication():
+    members = {"a": ["10.0.0.1"], "c": ["10.0.0.3"]}
+    assert daemons_block(members)[1] == members
+    block, admitted = daemons_block(members, rule(6, "cert"))
+    assert admitted == {"a": ["10.0.0.1"]}
+    assert "cannot admit c" in block.withheld[0]
+    assert "line 6" in block.overridden[0]
+
+
+@pytest.mark.parametrize("change", [{"has_tls": False}, {"policy": POLICY._replace(is_md5=True)}])
+def test_the_daemon_never_downgrades_its_own_rules_but_still_removes_members(change):
+    block, _ = daemons_block({"a": ["10.0.0.1"]}, **change)
+    assert block.lines == daemons_block({"a": ["10.0.0.1"]})[0].lines
+    assert "would weaken" in block.withheld[0]
 
 
 def test_a_superuser_is_not_used_for_replication():
