@@ -103,6 +103,7 @@ class KeeperProcess:
         await asyncio.sleep(machine.rng.uniform(0.05, 0.3) + slowness_s)
         monitor = controller = takeover = None
         state, background = ClusterState(), []
+        self.state = state
 
         def setup_of(_):
             setup = None if validator.was_member else machine.postgres.data.setup

@@ -100,17 +100,44 @@ def restart_with_replay_backlog(world, alpha, beta, gamma):
     _expect_primary(world, gamma)
 
 
+def _request_synchronous(world: PostgresWorld, primary: PostgresServer) -> Callable[[], bool]:
+    """Return one pass of `MemberAdmission`, which is true once commits wait for a standby."""
+    rule, members = StandbyList(), [one.name for one in world.servers]
+
+    def is_enabled() -> bool:
+        state, position = primary.machine.keeper.state, primary.flush_position[1]
+        senders = {name: one.confirmed for name, one in primary.wal_senders().items()}
+        if names := rule.step("", 1, primary.name, members, senders, position, state.known_lists):
+            world.make_synchronous()
+        state.announced_lists = rule.announced
+        return bool(names)
+
+    return is_enabled
+
+
+@scenario(standby_count=0)
+def a_standby_list_takes_effect_only_once_a_quorum_has_stored_it(world, alpha, beta, gamma):
+    """The primary fails right after the change, so it has no time to report the new list."""
+    is_enabled = _request_synchronous(world, alpha)
+    beta.machine.disk.fails = gamma.machine.disk.fails = True
+    for _ in range(5):
+        if is_enabled():
+            raise Violation(EXPECTATION, "commits depend on a list that no peer has stored")
+        world.advance(SECOND)
+    beta.machine.disk.fails = gamma.machine.disk.fails = False
+    world.wait_until(EXPECTATION, is_enabled, FAILOVER_NS)
+    beta.is_cut_off = True
+    world.advance(200 * MS)
+    alpha.machine.lose_power()
+    gamma.kill()
+    beta.is_cut_off = False
+    world.expect_commits(3 * FAILOVER_NS)
+
+
 @scenario("2w", standby_count=0)
 def synchronous_replication_is_requested_while_the_standby_is_cut_off(world, alpha, beta):
     """Its WAL sender still exists, but commits must wait for it only once it has caught up."""
-    rule = StandbyList()
-
-    def is_enabled() -> bool:
-        senders = {name: one.confirmed for name, one in alpha.wal_senders().items()}
-        if names := rule.step("", 1, alpha.name, [beta.name], senders, alpha.flush_position[1]):
-            world.make_synchronous()
-        return bool(names)
-
+    is_enabled = _request_synchronous(world, alpha)
     _fall_behind(world, beta)
     for _ in range(5):
         is_enabled()

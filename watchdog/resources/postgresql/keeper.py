@@ -255,6 +255,7 @@ class Keeper:
 
     def _on_poll(self, server: ServerState) -> None:
         self._state.flushed = server.position or self._state.flushed
+        server = server._replace(announced_lists=self._state.announced_lists)
         self._validator.on_poll(server._replace(disk=self._state.disk), clock.now_ms())
 
     async def _sleep(self, monitor: Monitor) -> None:
@@ -408,6 +409,7 @@ class Keeper:
         self._state.is_unprepared = is_unprepared or not self._has_polled
         self._state.restore_problem = UNPREPARED if is_unprepared else self._validator.hold.problem
         self._state.pair = self._validator.pair_state
+        self._state.known_lists = self._validator.known_lists
         self._state.reached = self._validator.reached
         self._state.sync_s = max(self._validator.cluster.sync_ms, self._validator.sync_ms) / 1000
         if self._controller is not None:

@@ -30,7 +30,7 @@ from watchdog.resources.postgresql.rules.server import (
     is_same,
     newest,
 )
-from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, policy_of
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, KnownLists, policy_of
 
 # --- the part for a two-node cluster
 
@@ -392,6 +392,20 @@ class KeeperView(NamedTuple):
     def policy(self) -> CommitPolicy:
         """The last primary's synchronous replication settings, or else the local server's."""
         return self.stored.policy or self.server.policy
+
+    @property
+    def known_lists(self) -> KnownLists:
+        record, policy = self.stored.record, self.stored.policy
+        if record is None or record.node != self.node or policy is None:
+            return KnownLists()
+        peers = {
+            node
+            for node, one in self.payloads.items()
+            if one.record == record and one.policy and one.policy.names == policy.names
+        }
+        # In a pair one node can be a quorum, but it is the other one that would take over.
+        is_stored = bool(peers) and self.cluster.has_quorum({self.node, *peers}, self.node)
+        return KnownLists(self.server.policy.names, policy.names if is_stored else None)
 
     @property
     def is_fork(self) -> bool:

@@ -124,16 +124,23 @@ class KnownLists(NamedTuple):
 class StandbyList:
     """Keeps `synchronous_standby_names` in line with the members and the requested number.
 
-    A failover looks for acknowledged commits only on the listed standbys. So a standby is removed
-    in three steps: it disconnects, the primary's WAL position is read, and the new list takes
-    effect once enough of its standbys have flushed that position. A member that is merely down
-    stays listed, and the number is never lowered for lack of standbys.
+    A failover looks for acknowledged commits only on the standbys in the lists that a quorum has
+    stored. A change therefore has three steps:
+
+    1. Enough standbys of the new list catch up. A removed standby must have disconnected before.
+    2. The primary *announces* both lists: its `CommitPolicy` has all their names, and the lower
+       number. The new list takes effect once a quorum has stored that.
+    3. The announcement ends once enough standbys of the new list have flushed all WAL from before
+       the change.
+
+    A member that is merely down stays listed, and the number is never lowered for lack of standbys.
     """
 
     def __init__(self) -> None:
-        self.barrier: tuple[str, int] | None = None
-        """The next `synchronous_standby_names`, and the WAL position that its standbys must flush
-        before it takes effect; None if no change is pending."""
+        self.barrier: tuple[str, str, int] | None = None
+        """The present and the wanted list, and the WAL position that the standbys must flush in
+        step 1 or 3; None if no change is pending."""
+        self.announced: frozenset[str] = frozenset()
 
     def step(
         self,
@@ -143,6 +150,7 @@ class StandbyList:
         members: Collection[str],
         senders: Mapping[str, int],
         position: int,
+        known: KnownLists,
     ) -> str:
         """Return the next `synchronous_standby_names`, given its current value `text`.
 
@@ -152,17 +160,25 @@ class StandbyList:
         """
         barrier, self.barrier = self.barrier, None
         if need < 1 or (text and not is_managed(text)):
+            self.announced = frozenset()
             return text
         listed = {name.lower() for name in read(text).names} | {primary}
         streaming = {name for name in members if senders.get(name)} - {primary}
         wanted = managed(need, streaming | (listed & {primary, *members, *senders}))
-        if wanted == text or len(streaming) < need:
+        if len(streaming) < need:
+            wanted = text
+        if wanted == text and not self.announced:
             return text
-        if barrier is None or barrier[0] != wanted:
-            barrier = wanted, position
-        if sum(senders[name] >= barrier[1] for name in streaming) >= need:
-            return wanted
-        self.barrier = barrier
+        if barrier is None or barrier[:2] != (text, wanted):
+            barrier = text, wanted, position
+        self.barrier, target = barrier, read(wanted)
+        if sum(senders[name] >= barrier[2] for name in streaming & {*target.names}) < target.need:
+            return text
+        if wanted != text:
+            self.announced |= {text, wanted}
+            return wanted if known.stored == covering(self.announced) else text
+        if known.polled == text:  # or else the keeper would publish the old list again
+            self.barrier, self.announced = None, frozenset()
         return text
 
 

@@ -39,7 +39,7 @@ from watchdog.resources.postgresql.rules.server import (
     newest,
     record_of,
 )
-from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, policy_of
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, KnownLists, policy_of
 from watchdog.resources.postgresql.rules.takeover import Takeover
 from watchdog.status.reasons import Reason, ReasonCode
 
@@ -258,6 +258,10 @@ class PrimaryValidator:
     def published(self) -> dict[str, Mapping[str, object]]:
         """The values that each reachable peer's background tasks have shared, by node name."""
         return {node: payload.published or {} for node, payload in self._payloads.items()}
+
+    @property
+    def known_lists(self) -> KnownLists:
+        return self._view.known_lists
 
     def take_over(self, *, is_accepted: bool) -> tuple[bool, str]:
         """Handle `quorumdog takeover`: return (True, what may be lost) or (False, why not)."""
@@ -481,7 +485,8 @@ class PrimaryValidator:
             return None
         if is_same(record, self._own_record()):
             server = self._server
-            policy = server.policy.with_members(self._standby_names(), server.senders)
+            policy = server.policy.announcing(server.announced_lists)
+            policy = policy.with_members(self._standby_names(), server.senders)
             has_fallen_back = is_alone and self._takeover and self._takeover.pair.falls_back
             return policy_of(policy._replace(waits=False) if has_fallen_back else policy)
         payload = self._payloads.get(record.node)

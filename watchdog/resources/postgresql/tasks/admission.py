@@ -95,10 +95,12 @@ class MemberAdmission:
         if self._removed and not problems:
             await self._disconnect_removed(session)
         is_leading = self._state.primary == self._replication.node
-        if policy.standbys and is_leading and not self._state.is_paused:
-            await self._update_list(session, policy.standbys)
-        else:
+        if not (policy.standbys and is_leading):
+            self._list, self._state.announced_lists = synchronous.StandbyList(), frozenset()
+        elif self._state.is_paused:
             self._list.barrier = None
+        else:
+            await self._update_list(session, policy.standbys)
 
     def _host_addresses(self, present: preparation.Addresses) -> preparation.Addresses:
         """Resolve `hosts` without waiting. A member keeps its rules while DNS has no answer."""
@@ -170,7 +172,9 @@ class MemberAdmission:
             )
             senders = {row["name"]: position_of(row["flushed"] or "0/0") for row in rows}
             own = conninfo.application_name(local.settings, local.node).lower()
-            wanted = self._list.step(text, need, own, members, senders, position_of(position or ""))
+            flushed, known = position_of(position or ""), self._state.known_lists
+            wanted = self._list.step(text, need, own, members, senders, flushed, known)
+            self._state.announced_lists = self._list.announced
             if wanted != text:
                 await alter_system(session, {settings.STANDBY_NAMES: wanted})
                 self._log.info("synchronous_standbys_set", names=wanted)

@@ -15,7 +15,12 @@ from watchdog.resources.postgresql.rules.preparation import (
     plan,
 )
 from watchdog.resources.postgresql.rules.retention import WalVolume
-from watchdog.resources.postgresql.rules.synchronous import StandbyList, managed
+from watchdog.resources.postgresql.rules.synchronous import (
+    CommitPolicy,
+    KnownLists,
+    StandbyList,
+    managed,
+)
 
 ADMITTED = {"a": ["10.0.0.1", "fd00::1"], "b": ["10.0.0.2"]}
 RULES = preparation.hba_rules("repl", RolePolicy(preparation.EXCLUSIVE), ADMITTED, has_tls=False)
@@ -250,15 +255,50 @@ def test_an_operators_list_is_cleared_only_on_request():
     ],
 )
 def test_the_list_changes_only_for_standbys_that_can_confirm(text, need, members, senders, wanted):
-    assert StandbyList().step(text, need, "a", {*members}, senders, 9) == (wanted or text)
+    known = KnownLists(text, wanted or managed(need, f"a{members}"))
+    assert StandbyList().step(text, need, "a", {*members}, senders, 9, known) == (wanted or text)
 
 
 def test_a_removed_standby_stays_listed_until_another_has_its_commits():
     rule, text = StandbyList(), managed(1, "abc")
-    assert rule.step(text, 1, "a", {"b"}, {"b": 1, "c": 5}, 5) == text
-    assert rule.step(text, 1, "a", {"b"}, {"b": 5}, 10) == text
-    assert rule.step(text, 1, "a", {"b"}, {"b": 9}, 20) == text
-    assert rule.step(text, 1, "a", {"b"}, {"b": 10}, 30) == managed(1, "ab")
+    known = KnownLists(text, text)
+    assert rule.step(text, 1, "a", {"b"}, {"b": 1, "c": 5}, 5, known) == text
+    assert rule.step(text, 1, "a", {"b"}, {"b": 5}, 10, known) == text
+    assert rule.step(text, 1, "a", {"b"}, {"b": 9}, 20, known) == text
+    assert rule.step(text, 1, "a", {"b"}, {"b": 10}, 30, known) == managed(1, "ab")
+
+
+@pytest.mark.parametrize(
+    ("old", "need", "members", "sole_holder"),
+    [
+        ("", 1, "bc", "c"),
+        (managed(1, "ab"), 1, "bc", "c"),
+        (managed(1, "abd"), 1, "bc", "d"),
+        (managed(2, "abc"), 1, "bc", "c"),
+        (managed(1, "abc"), 2, "bc", "c"),
+    ],
+    ids=["enabled", "added", "replaced", "lowered", "raised"],
+)
+def test_a_failover_during_a_change_awaits_the_standbys_of_both_lists(
+    old, need, members, sole_holder
+):
+    changes, new = StandbyList(), managed(need, f"a{members}")
+
+    def step(text, flushed, position, *known):
+        senders = dict.fromkeys(members, flushed)
+        return changes.step(text, need, "a", members, senders, position, KnownLists(*known))
+
+    assert step(old, 9, 9, old, None) == old
+    stored = CommitPolicy(old).announcing(changes.announced)
+    assert sole_holder in synchronous.read(stored.names).missing({*"bcd"} - {sole_holder}, "a", "")
+    assert stored.is_synchronous == bool(old)
+    assert step(old, 9, 15, old, old) == (new if stored.names == old else old)
+    assert step(old, 9, 15, old, stored.names) == new
+    for flushed, polled in ((19, new), (20, old)):
+        step(new, flushed, 20, polled, stored.names)
+        assert CommitPolicy(polled).announcing(changes.announced) == stored
+    assert step(new, 20, 30, new, stored.names) == new
+    assert (changes.announced, changes.barrier) == (frozenset(), None)
 
 
 def test_a_member_without_a_daemon_stays_listed_but_is_not_added():
