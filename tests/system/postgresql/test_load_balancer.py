@@ -260,6 +260,29 @@ def test_the_kernel_blocks_a_primary_whose_whole_daemon_is_frozen(site):
     assert site.query(primary, "select pg_is_in_recovery()") == "t"
 
 
+def test_a_new_guardian_keeps_the_gate_of_a_primary_that_it_cannot_identify(site):
+    primary, *_ = site.settled()
+    cluster = site.cluster
+    pids = own_pids(cluster.cluster.running[primary])
+    pids.add(cluster.helper_pid(primary, b"watchdog.resources.postgresql"))
+    with site.failing_over():
+        for number in (signal.SIGSTOP, signal.SIGKILL):
+            for pid in pids:
+                _signal(pid, number)
+    cluster.cluster.running[primary].wait(PATIENCE_S)
+    file = cluster.home(primary) / "data/guardian.primary"
+    file.chmod(0o666)
+    assert cluster.start(primary).wait(PATIENCE_S) == 2
+    assert f"cannot use {file}" in cluster.log(primary)
+    assert site.databases.instance(primary).pids()
+    namespace = cluster.lab.places[primary].namespace
+    with pytest.raises(TimeoutError):
+        inside(namespace, lambda: socket.create_connection(("127.0.0.1", 5432), 0.3))
+    file.chmod(0o600)
+    cluster.start(primary)
+    assert primary in site.settled()[1:]
+
+
 def _signal(pid, number):
     with suppress(ProcessLookupError):
         os.kill(pid, number)

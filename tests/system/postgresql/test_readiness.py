@@ -246,6 +246,21 @@ def test_commits_that_do_not_wait_count_as_loss(pair: SurveyedPair) -> None:
     servers.ask("a", "alter role postgres reset synchronous_commit")
 
 
+@pytest.mark.postgresql_short
+def test_an_application_on_the_unix_socket_is_reported_for_ten_minutes(pair) -> None:
+    def is_reported():
+        pair.poll()
+        return any("'postgres' has used the Unix socket" in x for x in pair.facts["a"]["advice"])
+
+    with sessions(pair) as begin:
+        begin("select 1")
+        assert not is_reported(), "quorumdog's own sessions do not count"
+        begin("set application_name = 'shop'")
+        wait("the warning", is_reported)
+    assert all(is_reported() for _ in range(3))
+    wait("its end", lambda: not all(is_reported() for _ in range(60)))
+
+
 @contextmanager
 def sessions(pair: SurveyedPair) -> Iterator[Callable[[str], None]]:
     """Yield a function that starts a statement on the primary, in a session that stays open."""

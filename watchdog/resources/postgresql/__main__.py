@@ -123,7 +123,16 @@ def _stats_source(
     timing, server = plan.timing, plan.node.postgresql
     assert server is not None, "a server without [postgresql]"
     limits = LeaseTimes(timing.soft_ns // MS, timing.slack_ns // MS, timing.hard_ms)
-    return ReplicationStats(server, user, plan.node.name, servers.addresses, limits, state, log)
+    return ReplicationStats(
+        server,
+        user,
+        plan.node.name,
+        servers.addresses,
+        limits,
+        state,
+        log,
+        has_watchdog=bool(plan.node.watchdog_device),
+    )
 
 
 def _owner_of(data: str) -> str:

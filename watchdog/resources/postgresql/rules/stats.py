@@ -8,7 +8,13 @@ enough to ensure that.
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.resources.postgresql.rules import conninfo, readiness, settings, synchronous
+from watchdog.resources.postgresql.rules import (
+    conninfo,
+    readiness,
+    settings,
+    socket_clients,
+    synchronous,
+)
 from watchdog.resources.postgresql.rules.readiness import STALL_MS
 from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME, COMMITS_WAIT
@@ -21,6 +27,7 @@ SELECT json_build_object(
   'commits_wait', {COMMITS_WAIT},
   'flush_lsn', CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() END,
   'sessions', CASE WHEN NOT pg_is_in_recovery() THEN {readiness.SESSIONS} END,
+  '{socket_clients.KEY}', CASE WHEN NOT pg_is_in_recovery() THEN {socket_clients.QUERY} END,
   'names_overridden', coalesce(current_setting('{settings.SAVED_STANDBY_NAMES}', true), '') <> '',
   'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
   'behind_bytes', (SELECT greatest(0, latest_end_lsn - flushed_lsn)

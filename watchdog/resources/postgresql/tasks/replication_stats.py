@@ -19,7 +19,13 @@ from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.monitor import in_thread, unreadable_problem
 from watchdog.resources.postgresql.postmaster import Postmaster
-from watchdog.resources.postgresql.rules import readiness, requirements, stats, synchronous
+from watchdog.resources.postgresql.rules import (
+    readiness,
+    requirements,
+    socket_clients,
+    stats,
+    synchronous,
+)
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.rules.protocol import PgProtocolError
@@ -224,6 +230,8 @@ class ReplicationStats:
         limits: LeaseTimes,
         state: ClusterState,
         log: LogWriter,
+        *,
+        has_watchdog: bool = False,
     ) -> None:
         self._plan = plan
         self._data = Path(plan.data)
@@ -237,6 +245,7 @@ class ReplicationStats:
         self._grace = readiness.GraceFilter()
         self._since = stats.SynchronousSince()
         self._progress = stats.StandbyProgress()
+        self._socket_clients = None if has_watchdog else socket_clients.SocketClients()
         self._inspect_due_ms = 0
         self._installation: list[ReadinessProblem] = []
         self._inspection: asyncio.Future[None] | None = None
@@ -249,6 +258,8 @@ class ReplicationStats:
         """Return the server's problems, advice and (if it answers) statistics for `status`."""
         reached = self._state.reached if self._state.primary else None
         sample = await self._sampler.sample(now_ms)
+        role = sample.pop(socket_clients.KEY, None)
+        exposure = self._socket_clients.update(role, now_ms) if self._socket_clients else []
         progress = self._progress.update(sample, reached, now_ms)
         self._state.loaded_at = self._sampler.loaded_at if sample else None
         if self._inspection is None or self._inspection.done():
@@ -271,7 +282,7 @@ class ReplicationStats:
         if "synchronous" in facts:
             self._state.publish(postgresql.SYNCHRONOUS_KEY, self._rules.confirming(facts))
         problems = self._publish_problems(facts, now_ms)
-        return facts | {"advice": self._advice(facts), postgresql.KEY: problems}
+        return facts | {"advice": self._advice(facts) + exposure, postgresql.KEY: problems}
 
     def _inspect(self, now_ms: int) -> None:
         self._notices = list(files.saved_wal_notices(self._data))
