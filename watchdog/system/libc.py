@@ -15,6 +15,8 @@ MCL_ONFAULT: Final = 4
 PR_SET_PDEATHSIG: Final = 1
 PR_SET_NAME: Final = 15
 PR_SET_CHILD_SUBREAPER: Final = 36
+SYS_OPEN_TREE: Final = 428
+OPEN_TREE_CLONE: Final = 1
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 _TimerSpec: Final = ctypes.c_long * 4
@@ -43,6 +45,12 @@ def timerfd_settime(fd: int, at_ns: int) -> None:
 def mlockall() -> None:
     """Lock each page of this process in memory once it is touched, so it is never paged out."""
     _checked(_LIBC.mlockall(MCL_CURRENT | MCL_FUTURE | MCL_ONFAULT), "mlockall")
+
+
+def open_without_submounts(directory: bytes) -> int:
+    """Open an absolute path on a private copy of its mount, which shows what other mounts cover."""
+    flags = OPEN_TREE_CLONE | os.O_CLOEXEC
+    return _checked(_LIBC.syscall(SYS_OPEN_TREE, -1, directory, flags), "open_tree")
 
 
 def become_subreaper() -> None:

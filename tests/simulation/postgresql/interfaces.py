@@ -25,6 +25,7 @@ from watchdog.resources.postgresql import (
     monitor,
     postmaster,
     registration,
+    volumes,
 )
 from watchdog.resources.postgresql.rules import synchronous, wal
 from watchdog.resources.postgresql.rules.protocol import PgErrorResponse
@@ -338,6 +339,8 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (PgSession, "log_in", _log_in),
     (postmaster, "find", _find_postmaster),
     (files, "control_of", _control_of),
+    (files, "entries", SimulatedPath.glob),
+    (volumes, "fault_of", lambda *_: None),
     (markers, "origin_of", _origin_of),
     (monitor, "Path", SimulatedPath),
     (controller, "Path", SimulatedPath),

@@ -16,9 +16,10 @@ from tests.system.postgresql.test_admin import ROWS, diverged
 from tests.system.postgresql.test_rejoin import CRASH, put
 from watchdog.cli.demo.lab import LabError
 from watchdog.resources.postgresql import files
-from watchdog.resources.postgresql.admin.clone import NEW, OLD, STAGE, tablespace_links
+from watchdog.resources.postgresql.admin.clone import NEW, OLD, STAGE
 from watchdog.resources.postgresql.remote_login import REWIND_FUNCTIONS
 from watchdog.resources.postgresql.rules.cloning import CREATE_EXPORT, EXPORT_GRANTS
+from watchdog.resources.postgresql.volumes import tablespace_links
 
 CONFIGURATION = """
 [cluster]
@@ -347,3 +348,27 @@ def test_a_standby_that_is_promoted_during_the_copy_is_left_running(servers):
     assert "a primary runs in" in process.output
     assert servers.ask("b", ROWS) == "1"
     assert not (servers.data("b") / STAGE).exists()
+
+
+@pytest.mark.postgresql_short
+def test_a_copy_outlasts_a_long_checkpoint_and_is_no_synchronous_standby(servers):
+    servers.ask("a", "alter system set synchronous_standby_names = '*'")
+    servers.ask("a", "select pg_reload_conf()")
+    activity = "select {} from pg_stat_activity where {}".format
+    checkpointer = int(servers.ask("a", activity("pid", "backend_type = 'checkpointer'")))
+    short = "from watchdog.resources.postgresql.admin import commands; commands.STALL_S = 3"
+    os.kill(checkpointer, signal.SIGSTOP)
+    with cloning(servers, "--yes", "--max-rate=256k", prelude=short) as process:
+        try:
+            is_waiting = "wait_event = 'CheckpointStart' and now() - backend_start > '5s'"
+            servers.wait("a", activity("count(*)", is_waiting), "1")
+        finally:
+            os.kill(checkpointer, signal.SIGCONT)
+        replied = "select sync_state, flush_lsn from pg_stat_replication where write_lsn > '0/0'"
+        servers.wait("a", replied, "async|")
+        sender = int(servers.ask("a", "select pid from pg_stat_progress_basebackup"))
+        os.kill(sender, signal.SIGSTOP)
+        try:
+            assert "stalled for 3 s" in process.communicate(timeout=PATIENCE_S)[0]
+        finally:
+            os.kill(sender, signal.SIGCONT)

@@ -153,7 +153,7 @@ def test_a_base_backup_that_stalls_is_killed_and_changes_nothing(make_servers):
     checkpointer = int(servers.ask("b", sql))
     os.kill(checkpointer, signal.SIGSTOP)
     try:
-        short = "from watchdog.resources.postgresql.admin import commands; commands.STALL_S = 1"
+        short = "from watchdog.resources.postgresql.admin import commands; commands.BEGIN_S = 1"
         assert "stalled" in servers.work("start", "a", "b", prelude=short)
     finally:
         os.kill(checkpointer, signal.SIGCONT)
@@ -290,3 +290,16 @@ def test_a_suspended_archive_is_restored_when_the_server_is_released(make_server
     assert servers.ask("a", "select pg_promote()") == "t"
     assert servers.work("release", "a") == ""
     assert "restore_command" not in (servers.data("a") / "postgresql.auto.conf").read_text()
+
+
+def test_wal_that_cannot_be_read_is_not_discarded(make_servers):
+    servers = make_servers()
+    diverged(servers)
+    segments = list(servers.data("a").glob("pg_wal/0*"))
+    for segment in segments:
+        segment.chmod(0)
+    assert "pg_waldump" in servers.work("start", "a", "b")
+    for segment in segments:
+        segment.chmod(0o600)
+    assert servers.work("start", "a") == ""
+    assert servers.ask("a", ROWS) == "1 2"

@@ -31,7 +31,7 @@ from watchdog.cli.postgresql.shared import (
     replication_password,
     server_node,
 )
-from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql import postmaster, volumes
 from watchdog.resources.postgresql.admin import clone, installation, new_standby
 from watchdog.resources.postgresql.admin.commands import AdminError, ExitStatusError
 from watchdog.resources.postgresql.admin.new_standby import CloneRequest, NewStandby
@@ -374,8 +374,11 @@ def _plan(job: NewStandby, request: CloneRequest) -> Iterator[str]:
     if local.is_running:
         yield "                its server runs until the copy is complete"
     yield f"WAL:            {(request.data / 'pg_wal').resolve()}"
+    unmounted = {one.directory for one in volumes.tablespaces(request.data) if not one.is_mounted}
     for one in job.backup.tablespaces:
         note = "" if one.directory.exists() else " will be created"
+        if not note and one.directory in unmounted:
+            note = " lacks this server's data: if it has a volume, mount that first"
         yield f"tablespace:     {one.directory}{note}"
     what = "is kept" if request.keeps_configuration else f"gets the files of {source}"
     yield f"configuration:  {job.instance.config.parent} {what}"

@@ -44,6 +44,7 @@ NO_WAL_POSITION: Final = (
             "server_starting",
             "server_unresponsive",
             "data_unreadable",
+            "data_incomplete",
             "not_prepared",
             "disk_hung",
             "login_refused",
@@ -70,7 +71,8 @@ CONSEQUENCES: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("order_failed", "hot_standby_off", "disk_full", "disk_failing"), _DOWN),
     **dict.fromkeys((RESTORED, RESTORE_UNFINISHED), _DOWN),
     **dict.fromkeys(
-        ("data_unreadable", "no_space"), (*_DOWN, "order_failed", "settings_not_stored")
+        ("data_unreadable", "data_incomplete", "no_space"),
+        (*_DOWN, "order_failed", "settings_not_stored"),
     ),
     "not_prepared": (*_DOWN, *UNHEEDED, "replication_login_failed"),
     "disk_hung": (*_DOWN, "commits_stalled", "order_failed", "settings_not_stored"),

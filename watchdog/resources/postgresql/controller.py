@@ -15,10 +15,11 @@ import os
 import signal
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql import files, postmaster, volumes
 from watchdog.resources.postgresql.monitor import IS_CONFLICT, ServerMonitor, in_thread, query_state
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import AdminRequests, PostmasterRegistration
@@ -493,6 +494,7 @@ class ServerController:
         # The guardian has guaranteed to kill only the registered postmaster at lease expiry.
         if self._registered_pid not in (0, server.pid):
             raise ConnectionResetError("the server was restarted during the promotion")
+        await in_thread(partial(volumes.require_complete, pid=server.pid), self._data)
         await self._registration.register(server.pid, is_primary=True)
         if names is not None and (names,) != await session.ask("SHOW synchronous_standby_names"):
             await self._replication.configure(session, {"synchronous_standby_names": names})

@@ -4,10 +4,12 @@ Before a former primary rejoins, its diverged or unarchived WAL is copied to a *
 the data directory. This module finds those copies, so that `status` and the log can report them.
 """
 
+import fnmatch
 import os
 import pwd
 import re
 import shutil
+import stat
 import subprocess
 from collections.abc import Iterator
 from functools import lru_cache
@@ -20,10 +22,21 @@ from watchdog.resources.postgresql.rules import wal
 from watchdog.resources.postgresql.rules.wal import ControlData
 
 BACKUP_LABEL: Final = "backup_label"
+BLOCKED: Final = stat.S_IWOTH
+"""PostgreSQL refuses to start on a data directory with this mode bit, which grants no access."""
 CONTROL_SIZE: Final = 8192
 CONTROLDATA_S: Final = 10.0
 ATTEMPTS: Final = 3
 _history_name: Final = re.compile(r"[0-9A-F]{8}")
+
+
+def entries(directory: Path, pattern: str = "*") -> list[Path]:
+    """List a directory; [] if there is none. Unlike `glob`, raise OSError if it is unreadable."""
+    try:
+        names = os.listdir(directory)  # noqa: PTH208 most of the names need no Path
+    except (FileNotFoundError, NotADirectoryError):
+        return []
+    return [directory / name for name in sorted(fnmatch.filter(names, pattern))]
 
 
 def backup_label_id(data: Path) -> str:
@@ -35,6 +48,11 @@ def backup_label_id(data: Path) -> str:
     return f"{status.st_ino}:{status.st_ctime_ns}"
 
 
+def is_blocked(data: Path) -> bool:
+    """Return True while a rewind or clone is changing the data. Raises OSError."""
+    return data.stat().st_mode & stat.S_IRWXO == BLOCKED
+
+
 def free_space(data: Path) -> int:
     """Return the free bytes for the data or for the WAL, whichever is less. Raises OSError."""
     return min(shutil.disk_usage(path).free for path in (data, data / "pg_wal"))
@@ -42,13 +60,13 @@ def free_space(data: Path) -> int:
 
 def unarchived_wal(data: Path) -> set[str]:
     """Return the files in pg_wal that wait for the archiver."""
-    return {marker.stem for marker in data.glob("pg_wal/archive_status/*.ready")}
+    return {marker.stem for marker in entries(data / "pg_wal/archive_status", "*.ready")}
 
 
 def unreadable_entries(data: Path) -> list[str]:
     """Return files and directories at the top level that this user cannot read. Raises OSError."""
-    entries = (entry for entry in data.iterdir() if not entry.is_symlink())
-    denied = (entry for entry in entries if not os.access(entry, os.R_OK, effective_ids=True))
+    found = (entry for entry in data.iterdir() if not entry.is_symlink())
+    denied = (entry for entry in found if not os.access(entry, os.R_OK, effective_ids=True))
     return [entry.name for entry in denied if entry.exists()]
 
 
@@ -130,7 +148,7 @@ def timeline_at(data: Path, position: int, segment_size: int, lowest: int) -> in
     """
     directory = data / "pg_wal"
     segment = (position - 1) // segment_size
-    for history in sorted(directory.glob("*.history"), reverse=True):
+    for history in sorted(entries(directory, "*.history"), reverse=True):
         timeline = int(history.stem, 16) if _history_name.fullmatch(history.stem) else 0
         name = wal.segment_name(timeline, segment, segment_size)
         if timeline > lowest and (directory / name).exists():

@@ -14,7 +14,14 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql import markers, postmaster
-from watchdog.resources.postgresql.admin import adoption, lifecycle, local_wal, maintenance, rejoin
+from watchdog.resources.postgresql.admin import (
+    adoption,
+    completeness,
+    lifecycle,
+    local_wal,
+    maintenance,
+    rejoin,
+)
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import (
     AdoptionFile,
@@ -58,6 +65,7 @@ class AdminJob:
             match options.work:
                 case "adopt":
                     adoption.adopt(instance, state, options.node)
+                    completeness.note_damage(instance)
                     local_wal.archive_while_streaming(instance, self.write_report)
                 case "start":
                     starter.start()
@@ -108,6 +116,7 @@ class AdminJob:
 
     def _start_as_primary(self, instance: Installation) -> None:
         try:
+            completeness.note_damage(instance)
             lifecycle.start(instance, self._state.changes.unit, {})
         finally:  # after a failed start, the next one must not create a primary
             lifecycle.mark_standby(instance.data)

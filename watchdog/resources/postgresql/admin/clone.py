@@ -25,12 +25,13 @@ from fnmatch import fnmatch
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql import files, markers
-from watchdog.resources.postgresql.admin import durable, lifecycle
+from watchdog.resources.postgresql import files, markers, volumes
+from watchdog.resources.postgresql.admin import completeness, durable, lifecycle
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.rules import wal
+from watchdog.resources.postgresql.volumes import tablespace_links
 
 # --- node files
 
@@ -56,7 +57,7 @@ def node_file_names(instance: Installation) -> set[str]:
         configured = {_entry_of(instance, setting) for setting in PATH_SETTINGS}
     return {
         entry.name
-        for entry in instance.data.glob("*")
+        for entry in files.entries(instance.data)
         if is_node_file(entry) or (entry.name in configured and not _matches(entry, SERVER_ENTRIES))
     }
 
@@ -178,14 +179,8 @@ class Tablespace(NamedTuple):
     directory: Path
 
 
-def tablespace_links(data: Path) -> dict[str, Path]:
-    """Return the tablespace directories of a data directory, by OID."""
-    return {x.name: x.parent / x.readlink() for x in data.glob("pg_tblspc/*") if x.is_symlink()}
-
-
 def tablespace_contents(directory: Path, instance: Installation) -> set[str]:
-    """Return the server's entries in a tablespace, which other major versions may share."""
-    return {entry.name for entry in directory.glob(f"PG_{instance.version}_*")}
+    return {entry.name for entry in volumes.version_directories(directory, instance.version)}
 
 
 def nearest_existing(path: Path) -> Path:
@@ -307,6 +302,7 @@ class BaseBackup:
                     f"{self._data / name} is a link or a mount point, which a clone cannot "
                     "replace; make it an ordinary directory"
                 )
+        completeness.require_complete_source(instance, source)
         sizes = source.sizes()
         self.size = sum(sizes.values())
         """The estimated size of the copy in bytes; 0 if the primary does not report it."""
@@ -321,6 +317,7 @@ class BaseBackup:
             self._make_stage()
             with self._finding_shared_storage():
                 self._fetch(on_progress, max_rate_kib)
+            completeness.require_complete_copy(self._instance, self._data / NEW, self._source)
             self._relink_tablespaces()
             for lock in (self._data / NEW).glob(".s.PGSQL.*.lock"):
                 lock.unlink()  # it prevents a start if the primary's pid is in use here
@@ -378,7 +375,8 @@ class BaseBackup:
         """Run `pg_basebackup`, and make the primary retain the WAL that follows the backup.
 
         The slot of `pg_basebackup` is dropped when it exits. So a second slot is created beforehand
-        if the primary has one to spare, and otherwise right afterwards.
+        if the primary has one to spare, and otherwise right afterwards. Without a slot of its own,
+        `pg_basebackup` reports no flush position, and so cannot confirm a synchronous commit.
         """
         overlaps, retained_at = self._source.has_spare_slot(), time.monotonic()
         if overlaps:
@@ -398,12 +396,15 @@ class BaseBackup:
 
         args = ["-D", str(self._data / NEW), f"--waldir={self._data / 'pg_wal' / NEW}"]
         args += ["-X", "stream", "-c", "fast", "-P", "-w", "--no-sync"]
+        args += ["--no-slot"] if self._source.could_await_copy() else []
         args += [f"--max-rate={max_rate_kib}"] if max_rate_kib else []
         for one in self.tablespaces:
             paths = (str(path).replace("=", r"\=") for path in (one.origin, one.directory / NEW))
             args += ["-T", "=".join(paths)]
         login = self._source.login.base_backup
-        self._source.transfer("pg_basebackup", *args, "-d", login, on_output=report)
+        self._source.transfer(
+            "pg_basebackup", *args, "-d", login, on_output=report, has_begun=_progress.search
+        )
         if not overlaps:
             self._source.retain_wal()
 
@@ -455,7 +456,7 @@ class BaseBackup:
 
 
 def _entries(directory: Path) -> set[str]:
-    return {x.name for x in directory.iterdir()} - UNTOUCHED if directory.is_dir() else set()
+    return {entry.name for entry in files.entries(directory)} - UNTOUCHED
 
 
 def _tablespaces(data: Path) -> list[Path]:

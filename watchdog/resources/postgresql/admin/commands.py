@@ -102,6 +102,8 @@ be found."""
 LIMIT_S: Final = 60.0
 STALL_S: Final = 120.0
 """A long-running program is killed if it shows no CPU time and no context switch for this long."""
+BEGIN_S: Final = 24 * 3600.0
+"""How long a base backup may wait for the checkpoint of a primary that responds."""
 KILL_S: Final = 30.0
 TICK_S: Final = 0.5
 POLL_S: Final = 0.02
@@ -183,12 +185,15 @@ def run(*argv: str, popen_args: Mapping[str, Any] | None = None, limit_s: float 
 
 
 def run_while_progressing(
-    *argv: str, popen_args: Mapping[str, Any] | None = None, watch: Watcher | None = None
+    *argv: str,
+    popen_args: Mapping[str, Any] | None = None,
+    watch: Watcher | None = None,
+    has_begun: Callable[[str], object] | None = None,
 ) -> None:
     """Run a long program, killing it only if it stalls. Raises AdminError.
 
     Activity of its children is ignored: the child of `pg_basebackup` streams WAL even while the
-    backup hangs.
+    backup hangs. Until `has_begun` is true of its stderr, the program may be idle for BEGIN_S.
     """
     with spawn(argv, popen_args) as program:
         last: list[object] = []
@@ -197,8 +202,9 @@ def run_while_progressing(
             if (activity := _activity(program.process.pid)) != last:
                 last, since = activity, time.monotonic()
             idle_s = time.monotonic() - since
-            if idle_s > STALL_S:
-                raise AdminError(f"{program.name} stalled for {STALL_S:g} s and was killed")
+            limit_s = STALL_S if has_begun is None or has_begun(program.errors) else BEGIN_S
+            if idle_s > limit_s:
+                raise AdminError(f"{program.name} stalled for {limit_s:g} s and was killed")
             if watch is not None:
                 watch(program.errors, idle_s)
         program.result()

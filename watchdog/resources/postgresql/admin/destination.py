@@ -69,7 +69,7 @@ def inspect(data: Path) -> LocalData:
             )
     if not any((data / name).exists() for name in ("base", "global")):
         known = (*clone.SERVER_ENTRIES, *clone.CONFIGURATION_FILES, *clone.NODE_DIRECTORIES)
-        for entry in sorted(data.glob("[!.]*")):
+        for entry in sorted(files.entries(data, "[!.]*")):
             if not any(
                 map(entry.match, (*known, "*.log", markers.PREPARED_FILE, postmaster.LAST_START))
             ):
@@ -77,12 +77,9 @@ def inspect(data: Path) -> LocalData:
                     f"{data} is neither empty nor a data directory: it contains {entry.name}\n"
                     "correct `data` in [postgresql], or move its contents away"
                 )
-        return LocalData(exists=any(data.glob("pg_wal/0*")))
-    names = (
-        path.name
-        for pattern in ("base/*", "base/*/*", "pg_tblspc/*")
-        for path in data.glob(pattern)
-    )
+        return LocalData(exists=any(files.entries(data / "pg_wal", "0*")))
+    directories = data / "base", *files.entries(data / "base", "[0-9]*"), data / "pg_tblspc"
+    names = (path.name for directory in directories for path in files.entries(directory))
     local = LocalData(
         exists=True,
         was_primary=not (data / markers.STANDBY_SIGNAL).exists(),

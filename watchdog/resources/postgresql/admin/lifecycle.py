@@ -10,7 +10,6 @@ import re
 import resource
 import shlex
 import signal
-import stat
 import time
 import zlib
 from collections.abc import Mapping
@@ -18,7 +17,7 @@ from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import files, markers, postmaster
+from watchdog.resources.postgresql import files, markers, postmaster, volumes
 from watchdog.resources.postgresql.admin import commands, durable
 from watchdog.resources.postgresql.admin.commands import (
     KILL_S,
@@ -29,6 +28,7 @@ from watchdog.resources.postgresql.admin.commands import (
     run,
 )
 from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.files import BLOCKED
 from watchdog.resources.postgresql.postmaster import PROCESS_NAMES
 from watchdog.resources.postgresql.rules import conninfo, settings, wal
 from watchdog.resources.postgresql.rules.settings import AUTO_CONF
@@ -36,8 +36,6 @@ from watchdog.resources.postgresql.rules.wal import SHUT_DOWN
 
 # --- the files of a server that is down
 
-BLOCKED: Final = stat.S_IWOTH
-"""PostgreSQL refuses to start on a data directory with this mode bit, which grants no access."""
 ONE_START: Final = "  # quorumdog: for one start\n"
 
 
@@ -352,6 +350,7 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
     _require_no_upgrade(instance)
     if postmaster.find(instance.data) is not None:
         return
+    _require_volumes(instance.data)
     unit = _unit_for(instance, unit)
     _wait_for_last_server(instance, unit)
     try:
@@ -375,6 +374,7 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
 def launch_unchanged(instance: Installation, unit: str) -> None:
     """Start the server for an operator's command, without changing its role or its Restart=."""
     _require_no_upgrade(instance)
+    _require_volumes(instance.data)
     used = _unit_for(instance, unit)
     _wait_for_last_server(instance, used)
     launching: AbstractContextManager[RunningProgram]
@@ -387,6 +387,12 @@ def launch_unchanged(instance: Installation, unit: str) -> None:
         _wait_for_postmaster(instance, used, launcher)
         if wait_until_up(instance, UP_S):
             launcher.has_exited(EXIT_S)
+
+
+def _require_volumes(data: Path) -> None:
+    volumes.require_complete(data)
+    with suppress(OSError):  # a full tablespace keeps its last stamp
+        volumes.update_marks(data, None, is_new_start=True)
 
 
 def _require_no_upgrade(instance: Installation) -> None:

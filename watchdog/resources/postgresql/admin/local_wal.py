@@ -10,6 +10,8 @@ No other server archives that WAL: a standby marks what it has streamed as archi
 archiver itself. A point-in-time recovery from an earlier base backup could not get past the gap.
 """
 
+import errno
+import os
 import re
 import shutil
 import stat
@@ -51,6 +53,7 @@ OPEN_MAX: Final = 512
 restored if it deletes them. This is well below the usual limit on open files."""
 NOT_FOUND: Final = range(1, 126)
 """The exit statuses of a `restore_command` that PostgreSQL interprets as a missing file."""
+UNREADABLE: Final = (errno.EACCES, errno.EIO, errno.ESTALE)
 _segment: Final = re.compile(r"[0-9A-F]{24}")
 _backup_start: Final = re.compile(r"START WAL LOCATION: (\S+)")
 
@@ -88,7 +91,9 @@ class LocalWal:
         where = "-p", str(self.directory), "-s", text_of(position), "-n", "1", first, last
         try:
             return "rmgr:" in self._instance.run("pg_waldump", *where)
-        except ExitStatusError:
+        except ExitStatusError as error:
+            if error.status != 1 or any(os.strerror(code) in error.output for code in UNREADABLE):
+                raise
             return False
 
     def replay_start(self) -> int:
@@ -314,7 +319,7 @@ def save_diverged_wal(instance: Installation, wal: LocalWal, position: int) -> N
     if not kept:
         raise AdminError(f"no space to keep the diverged WAL; free some in {target.parent}")
     segments = [wal.directory / wal.name_of(number) for number in numbers[:kept]]
-    for file in (*segments, *wal.directory.glob("*.history")):
+    for file in (*segments, *files.entries(wal.directory, "*.history")):
         update_copy(file, target / file.name)
     text = README_TEXT.format(
         timeline=wal.timeline,

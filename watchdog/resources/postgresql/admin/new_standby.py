@@ -21,7 +21,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql import postmaster, volumes
 from watchdog.resources.postgresql.admin import (
     adoption,
     clone,
@@ -106,7 +106,7 @@ def locked(request: CloneRequest) -> Iterator["NewStandby"]:
             rejoin.finish_interrupted(data, state)
             clone.discard_unfinished(data)
             if postmaster.is_up(data) and not state.changes.half_done:
-                clone.remove_stage(data)
+                rejoin.remove_leftovers(data)
         elif data.exists() and not os.access(data, os.R_OK | os.X_OK, effective_ids=True):
             destination.create(data, owner)  # an empty directory that only root can inspect
         yield NewStandby(request, state, owner)
@@ -263,7 +263,8 @@ class NewStandby:
         self._refuse_primary(local, self.source.system)
         wal = cause = None
         is_comparable = local.system == self.source.system and not self._state.changes.half_done
-        if is_comparable and (self._data / "pg_wal").is_dir():
+        lacks_wal = is_comparable and volumes.wal_fault(self._data) is not None
+        if is_comparable and not lacks_wal:
             wal = LocalWal(self.instance)  # first, so that a running standby does not seem ahead
         source = self._same_source()
         if wal is not None:
@@ -272,6 +273,9 @@ class NewStandby:
                 cause = local_wal.hidden_fork(wal, source, was_promoted=False)
         identity = PrimaryRecord(0, source.system, source.timeline, self.source_node)
         loss = cloning.loss(local, identity, request.record, request.node)
+        if lacks_wal:
+            where = (self._data / "pg_wal").resolve()
+            loss = loss or f"cannot be compared with the primary, because {where} has no WAL"
         if cause is None:
             return loss, None
         return loss or f"has WAL that {self.source_node} never received", cause.diverged_at
@@ -300,7 +304,7 @@ class NewStandby:
             self.instance, export, self._node_settings, is_kept=request.keeps_configuration
         )
         self._configuration.check()
-        places = clone.tablespace_links(self._data) if self.is_member else {}
+        places = volumes.tablespace_links(self._data) if self.is_member else {}
         mapped = request.tablespaces
         origins = self.source.tablespaces()
         if origins and (unknown := mapped.keys() - origins.values()):

@@ -4,7 +4,7 @@
 re-clones the data.
 
 Data is discarded only after comparison with a server that has just proved to be a primary of the
-same database cluster.
+same database cluster, and to have all its tablespaces.
 
 If a job is interrupted, the next job finds enough on disk to finish or undo the interrupted step.
 At no moment can the server be started as a primary, or on half-written data.
@@ -17,10 +17,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.resources.postgresql import files, markers, postmaster
+from watchdog.resources.postgresql import files, markers, postmaster, volumes
 from watchdog.resources.postgresql.admin import (
     clone,
     commands,
+    completeness,
     durable,
     lifecycle,
     local_wal,
@@ -88,6 +89,8 @@ def has_leftovers(data: Path) -> bool:
 
 def remove_leftovers(data: Path) -> None:
     """Remove the data that a re-clone replaced. Call once the server is consistent again."""
+    if volumes.fault_of(data) is not None:
+        return
     clone.remove_stage(data)
     clone.discard_node_files(data)
     for suffix in (OLD, NEW):
@@ -117,6 +120,7 @@ class DataRebuild:
         if self._allowed == "off":
             raise AdminError(f'{cause.text}, and rejoin = "off"; {BY_HAND}')
         self._require_tablespace_directories()
+        completeness.require_complete_source(instance, self._source)
         obstacle = self._rewind_obstacle(cause)
         if obstacle:
             self._require_clone(obstacle)
@@ -142,13 +146,8 @@ class DataRebuild:
         self._on_progress(RejoinStep.COPY.report(text))
 
     def _require_tablespace_directories(self) -> None:
-        """Raise AdminError if a tablespace has no writable directory, as without its mount."""
-        own = clone.tablespace_links(self._instance.data)
+        """Raise AdminError if a new tablespace has no writable directory, as without its mount."""
         for oid, directory in self._source.tablespaces().items():
-            if oid in own and not own[oid].is_dir():
-                raise AdminError(
-                    f"the tablespace directory {own[oid]} is missing; mount or create it"
-                )
             is_new = not os.path.lexists(self._instance.data / "pg_tblspc" / oid)
             if is_new and not os.access(directory, os.W_OK, effective_ids=True):
                 raise AdminError(
@@ -159,7 +158,8 @@ class DataRebuild:
     def _require_clone(self, obstacle: str) -> clone.BaseBackup:
         if self._allowed == "rewind":
             raise AdminError(f'{obstacle}; set rejoin = "copy", or {BY_HAND}')
-        instance, own = self._instance, clone.tablespace_links(self._instance.data)
+        completeness.local_damage(self._instance)  # a volume may have vanished during the job
+        instance, own = self._instance, volumes.tablespace_links(self._instance.data)
         if (instance.data / clone.INSTALLED).exists():  # no copy has become consistent yet
             clone.discard_unfinished(instance.data)
         else:
@@ -215,6 +215,10 @@ class DataRebuild:
         # A failed dry run leaves the data intact, whereas a failed rewind forces a re-clone.
         source.transfer("pg_rewind", *args, "--dry-run")
         self._on_progress(RejoinStep.COPY.report("pg_rewind rewinds the data"))
+        if not completeness.require_complete_source(instance, source):
+            raise AdminError("cannot inspect the primary's tablespaces")
+        volumes.require_complete(instance.data)
+        volumes.forget_tablespaces(instance.data)  # pg_rewind might delete a stamp first
         self._state.update(half_done=HALF_DONE)
         with LocalWal(instance).preserving(fork):
             source.transfer("pg_rewind", *args)
@@ -282,8 +286,8 @@ class StandbyStarter:
 
     def start(self) -> None:
         """Start a server that is down, or repair a running standby that cannot stream."""
-        if self._state.changes.half_done:
-            self._replace_half_rewound()
+        if why := self._damage():
+            self._replace_damaged(why)
         elif postmaster.find(self._instance.data) is None:
             self._start_stopped()
         elif self._is_standby():
@@ -293,7 +297,7 @@ class StandbyStarter:
         """Turn a server that may have been promoted into a standby without diverged WAL."""
         instance = self._instance
         if self._state.changes.half_done:
-            self._replace_half_rewound()
+            self._replace_damaged(self._damage())
             return
         try:
             self._source()
@@ -306,6 +310,9 @@ class StandbyStarter:
         self._on_progress(RejoinStep.STOP.report("the server is being stopped"))
         lifecycle.stop(instance.data)
         self._forget_recovery_target()
+        if why := self._damage():
+            self._replace_damaged(why)
+            return
         wal, source = LocalWal(instance), self._source()
         cause = local_wal.hidden_fork(wal, source, was_promoted=True)
         cause = cause or local_wal.divergence(wal, source)
@@ -330,10 +337,13 @@ class StandbyStarter:
     def _is_standby(self) -> bool:
         return (self._instance.data / markers.STANDBY_SIGNAL).exists()
 
-    def _replace_half_rewound(self) -> None:
-        why = self._state.changes.half_done
+    def _damage(self) -> str:
+        """Return why only a re-clone can repair the data. Raises AdminError without a volume."""
+        return completeness.local_damage(self._instance) or self._state.changes.half_done
+
+    def _replace_damaged(self, why: str) -> None:
         if not self._primary:
-            raise AdminError(f"{why}; that needs a running primary")
+            raise AdminError(f"{why}; a re-clone needs a running primary")
         wal, source = LocalWal(self._instance), self._source()
         # Version 0.2.0 did not save the WAL first, but some of it may be left.
         fork = last_shared(wal.lineage, source.lineage).end
@@ -483,7 +493,7 @@ def _can_reach(wal: LocalWal, source: SourceServer, target: str) -> bool:
         return wal.timeline == source.timeline
     # A standby keeps the history file of each timeline that it has targeted, and never returns to
     # an earlier one.
-    known = (int(file.stem, 16) for file in wal.directory.glob("????????.history"))
+    known = (int(file.stem, 16) for file in files.entries(wal.directory, "????????.history"))
     ahead = (wal.lineage_of(timeline)[-1] for timeline in known if timeline > wal.timeline)
     wanted = {(span.timeline, span.begin) for span in source.lineage}
     if any((span.timeline, span.begin) not in wanted for span in ahead):

@@ -17,8 +17,13 @@ from watchdog.resources.postgresql.admin import commands
 from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, ExitStatusError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.remote_login import MAY_REWIND, RemoteLogin
-from watchdog.resources.postgresql.rules import conninfo, wal
+from watchdog.resources.postgresql.rules import conninfo, synchronous, wal
 from watchdog.resources.postgresql.rules.server import position_of, text_of
+from watchdog.resources.postgresql.rules.settings import (
+    SAVED_STANDBY_NAMES,
+    STANDBY_NAMES,
+    split_override,
+)
 
 REQUIRED: Final = (
     "primary_conninfo",
@@ -226,6 +231,15 @@ class SourceServer:
             return self.query(HAS_SPARE_SLOT).strip() == "t"
         return False
 
+    def could_await_copy(self) -> bool:
+        """Return True if `synchronous_standby_names` matches our own replication connections."""
+        names, saved = self.replication(f"SHOW {STANDBY_NAMES}").strip(), ""
+        with suppress(ExitStatusError):  # it exists only while a pair overrides the list
+            saved = self.replication(f"SHOW {SAVED_STANDBY_NAMES}").strip()
+        lists = map(synchronous.read, (names, split_override(names, saved)[0]))
+        own = conninfo.read(self.login.base_backup)["application_name"]
+        return any(x.lower() in (synchronous.ANY_NAME, own) for one in lists for x in one.names)
+
     def retain_wal(self) -> None:
         """Make the primary keep its WAL from the last checkpoint on, if it has a free slot.
 
@@ -253,7 +267,13 @@ class SourceServer:
                 raise AdminError("the new primary has written no checkpoint; run CHECKPOINT there")
             time.sleep(PAUSE_S)
 
-    def transfer(self, program: str, *args: str, on_output: Callable[[str], object] = len) -> None:
+    def transfer(
+        self,
+        program: str,
+        *args: str,
+        on_output: Callable[[str], object] = len,
+        has_begun: Callable[[str], object] | None = None,
+    ) -> None:
         """Run `pg_rewind` or `pg_basebackup`; kill it if the primary stops responding."""
 
         def watch(output: str, idle_s: float) -> None:
@@ -263,7 +283,9 @@ class SourceServer:
 
         popen_args = self._instance.popen_args(self.login.environment)
         path = self._instance.program(program)
-        commands.run_while_progressing(path, *args, popen_args=popen_args, watch=watch)
+        commands.run_while_progressing(
+            path, *args, popen_args=popen_args, watch=watch, has_begun=has_begun
+        )
 
     def responds(self) -> bool:
         """Return True if the primary answers `pg_isready`, which needs no free connection slot."""

@@ -78,6 +78,10 @@ class DiskState(NamedTuple):
     """For how long no write has completed, although one is pending."""
     sync_ms: int = 0
     """How long a sync has recently taken."""
+    is_complete: bool = True
+    """False if a volume of the running server is missing, stale or unreadable."""
+    has_lost_tables: bool = False
+    """Such a volume is known to be missing or stale, and to have had tables."""
 
     @property
     def is_stalled(self) -> bool:
@@ -172,6 +176,13 @@ class ServerState(NamedTuple):
         if not self.is_known:
             return wal
         return WalExtent(self.system, self.timeline, self.position, wal.branches)
+
+    @property
+    def lacks_data(self) -> bool:
+        """True if the server runs, but must not lead. Doubt bars a standby, but not a primary."""
+        if self.role is ServerRole.STANDBY:
+            return not self.disk.is_complete
+        return self.disk.has_lost_tables and self.role is not ServerRole.ABSENT
 
     @property
     def has_caught_up(self) -> bool:

@@ -349,6 +349,9 @@ class DiskPolicy:
         A failover should begin if the primary's disk hangs, a standby can take over, and the
         cluster is not paused.
         """
+        if server.lacks_data:
+            why = "its data is incomplete"
+            return ServerState(ServerRole.STARTING, why, disk=server.disk, origin=server.origin)
         if server.disk.is_hung and self.is_replaceable and not self._view.cluster.paused:
             return ServerState(ServerRole.STARTING, DISK_HUNG, disk=server.disk)
         return server

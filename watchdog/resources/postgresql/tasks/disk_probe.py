@@ -1,4 +1,4 @@
-"""Tests whether the file systems of the local server complete writes, and how quickly.
+"""Tests whether the file systems of the local server are all there, and complete writes.
 
 A thread overwrites and syncs one block on each of them. That needs no transaction, so it also works
 on a standby and on an idle primary. On a busy disk this write may wait for a long time, so any
@@ -15,10 +15,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql import postmaster
+from watchdog.observation import Unknown
+from watchdog.resources.postgresql import files, postmaster, volumes
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import HUNG_MS, DiskState
+from watchdog.resources.postgresql.volumes import VolumeFault, as_seen_by
 from watchdog.system import procfs
 
 FILE: Final = "pgsql_tmp.quorumdog-disk"
@@ -26,6 +28,8 @@ FILE: Final = "pgsql_tmp.quorumdog-disk"
 BLOCK_SIZE: Final = 4096
 TICK_MS: Final = 1000
 INTERVAL_S: Final = 2.0
+CONFIRM_S: Final = 0.5
+"""A new fault must last this long. DROP TABLESPACE empties the directory before it unlinks it."""
 SLOW_MS: Final = 1000
 """`status` warns if several syncs in a row take this long."""
 DEVICES: Final = "/sys/dev/block"
@@ -54,8 +58,11 @@ class DiskProbe:
         self._took_ms: deque[int] = deque([0], maxlen=3)
         self._is_tested = False
         self._error = ""
+        self._warnings: list[str] = []
         self._is_failing = False
         self._progress: object = None
+        self._volumes: tuple[int | None, VolumeFault | Unknown | None] = None, None
+        """The postmaster's pid at the last probe, and what its data lacked."""
 
     async def run(self) -> None:
         is_cancelled = threading.Event()
@@ -89,19 +96,31 @@ class DiskProbe:
         stalled_ms = self._state.disk.stalled_ms + TICK_MS if is_stuck else 0
         waited_ms = _ms_since(access.began_s) if access else 0
         sync_ms = max(waited_ms, *self._took_ms) + self._state.archive_sync_ms
-        self._state.disk = DiskState(self._is_tested, stalled_ms, sync_ms)
+        pid, fault = self._volumes
+        self._state.disk = DiskState(
+            self._is_tested,
+            stalled_ms,
+            sync_ms,
+            is_complete=pid is None or fault is None,
+            has_lost_tables=bool(pid) and isinstance(fault, VolumeFault) and fault.affects_tables,
+        )
         problems, advice = [], []
         if access and self._state.disk.is_stalled:
             cause = f"it cannot write, because the disk of {access.directory} does not respond"
             problems = [ReadinessProblem("disk_hung", cause, REMEDY)]
         elif self._error and self._is_failing:
             problems = [ReadinessProblem("disk_failing", f"it {self._error}", REMEDY)]
+        elif isinstance(fault, Unknown):
+            remedy = "check its mount, owner and mode"
+            problems = [ReadinessProblem("data_unreadable", str(fault), remedy)]
+        elif fault is not None:
+            problems = [ReadinessProblem("data_incomplete", fault.cause, fault.remedy)]
         elif self._error:
             advice = [f"a hung disk would not be noticed: {self._error}"]
         elif min(self._took_ms.copy()) >= SLOW_MS or waited_ms >= HUNG_MS:
             advice = [SLOW]
         self._state.set_problems(SOURCE, problems)
-        self._state.set_advice(SOURCE, advice)
+        self._state.set_advice(SOURCE, advice if problems else advice or self._warnings)
 
     def probe(self) -> None:
         """Write to each file system of a running server. This blocks while one of them hangs."""
@@ -109,6 +128,7 @@ class DiskProbe:
         server, errors, took_ms = None, [], [0]
         with suppress(OSError):  # reported as `data_unreadable`
             server = postmaster.find(self._data)
+            self._warnings = self._inspect_volumes(server.pid if server else None)
         if server is not None:
             tested: set[int] = set()
             wal = self._data / "pg_wal"
@@ -124,12 +144,32 @@ class DiskProbe:
         self._error = errors[0] if errors and server and procfs.exe(server.pid) else ""
         self._access = None
 
+    def _inspect_volumes(self, pid: int | None) -> list[str]:
+        """Look for missing volumes. Return why they could not be marked. Raises OSError."""
+        if self._state.is_unprepared or (pid is None and files.is_blocked(self._data)):
+            self._volumes = None, None
+            return []
+        last_pid, last_fault = self._volumes
+        fault = volumes.fault_of(self._data, pid)
+        if fault is not None and last_fault is None:
+            time.sleep(CONFIRM_S)
+            fault = volumes.fault_of(self._data, pid)
+        if pid and not procfs.exe(pid):  # its view of the mounts has gone with it
+            return []
+        self._volumes = pid, fault
+        try:
+            if pid:
+                volumes.update_marks(self._data, pid, is_new_start=pid != last_pid)
+        except (OSError, ValueError) as error:
+            return [f"a missing volume might not be noticed: {error}"]
+        return []
+
     def _test(self, pid: int, directory: Path, wal: Path, tested: set[int]) -> int:
         """Write to `directory` unless its device is in `tested`. Return the duration in ms."""
         self._access = _Access(wal, time.monotonic())
-        wal_device = _as_seen_by(pid, wal).stat().st_dev
+        wal_device = as_seen_by(pid, wal).stat().st_dev
         self._access = _Access(directory, time.monotonic())
-        path = _as_seen_by(pid, directory)
+        path = as_seen_by(pid, directory)
         status = path.stat()
         if status.st_dev in tested:
             return 0
@@ -153,11 +193,6 @@ def _tablespaces(data: Path) -> list[Path]:
     with suppress(OSError):
         return sorted((data / "pg_tblspc").iterdir())
     return []
-
-
-def _as_seen_by(pid: int, directory: Path) -> Path:
-    """Return a path in the server's mount namespace. Under systemd, ours is read-only."""
-    return Path(f"/proc/{pid}/root{os.path.realpath(directory)}")
 
 
 def _completed_writes(device: int) -> list[bytes]:

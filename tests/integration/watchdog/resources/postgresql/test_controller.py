@@ -42,6 +42,8 @@ class Recorder:
 
 def make_controller(data, recorder=None):
     """Return the controller of node b."""
+    (data / "pg_wal/archive_status").mkdir(parents=True, exist_ok=True)
+    (data / "PG_VERSION").write_text("15\n")
     return ServerController(str(data), "postgres", *[recorder or Recorder()] * 4)
 
 
@@ -95,6 +97,18 @@ def test_a_promotion_that_takes_too_long_or_outlasts_the_tenure_has_failed(tmp_p
         monkeypatch.setattr(controller, "PROMOTE_S", 0.1)
         with pytest.raises(TimeoutError, match="not done within"):
             await make_controller(tmp_path).execute(Promote(9), wanted)
+
+    play(tmp_path, story)
+
+
+def test_a_standby_whose_volume_has_just_vanished_is_not_promoted(tmp_path):
+    (tmp_path / "pg_tblspc").mkdir()
+    (tmp_path / "pg_tblspc/16384").symlink_to(tmp_path / "space")
+
+    async def story(server):
+        with pytest.raises(OSError, match="space is missing or empty"):
+            await make_controller(tmp_path).execute(Promote(9), wanted)
+        assert not server.asked
 
     play(tmp_path, story)
 

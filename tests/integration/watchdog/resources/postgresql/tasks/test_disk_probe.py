@@ -1,6 +1,7 @@
 """The disk probe tells a hung disk from a busy one."""
 
 import os
+import shutil
 from contextlib import chdir
 
 import pytest
@@ -10,11 +11,13 @@ from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.server import HUNG_MS
 from watchdog.resources.postgresql.tasks import disk_probe
 from watchdog.resources.postgresql.tasks.disk_probe import FILE, TICK_MS, DiskProbe
+from watchdog.resources.postgresql.volumes import STAMP
 
 
 @pytest.fixture
 def data(tmp_path):
-    (tmp_path / "pg_wal").mkdir()
+    (tmp_path / "pg_wal/archive_status").mkdir(parents=True)
+    (tmp_path / "PG_VERSION").write_text("15\n")
     FakeServer(tmp_path).write_pid_file()
     with chdir(tmp_path):
         yield tmp_path
@@ -59,3 +62,68 @@ def test_the_directory_of_a_stopped_server_is_not_written_to(data):
     (data / "postmaster.pid").unlink()
     DiskProbe(str(data), ClusterState()).probe()
     assert not (data / FILE).exists()
+
+
+@pytest.fixture
+def space(data, monkeypatch):
+    """A tablespace with one table, beside an in-place one."""
+    monkeypatch.setattr(disk_probe, "CONFIRM_S", 0)
+    for name in ("global", "pg_tblspc/16385", "space/PG_15_1/5"):
+        (data / name).mkdir(parents=True)
+    (data / "space/PG_15_1/5/16390").touch()
+    (data / "pg_tblspc/16384").symlink_to(data / "space")
+    assert not probed(data).problems
+    return data / "space"
+
+
+def probed(data):
+    state = ClusterState()
+    probe = DiskProbe(str(data), state)
+    probe.probe()
+    probe.tick()
+    return state
+
+
+@pytest.mark.parametrize("is_standby", [True, False])
+def test_a_volume_that_vanishes_for_a_while_damages_only_a_standby(data, space, is_standby):
+    if is_standby:
+        (data / "standby.signal").touch()
+    space.rename(data / "away")
+    space.mkdir()
+    state = probed(data)
+    assert state.disk.has_lost_tables
+    assert [(x.code, str(space) in x.cause) for x in state.problems] == [("data_incomplete", True)]
+    (data / "away").rename(space)
+    assert probed(data).disk.has_lost_tables == is_standby
+
+
+@pytest.mark.parametrize("is_stale", [True, False])
+def test_a_copy_of_a_volume_is_accepted_unless_the_server_has_started_since(data, space, is_stale):
+    shutil.copytree(space, data / "copy")
+    if is_stale:
+        probed(data)
+    space.rename(data / "away")
+    (data / "copy").rename(space)
+    assert probed(data).disk.has_lost_tables == is_stale
+
+
+def test_a_deleted_stamp_is_written_again(data, space):
+    (space / STAMP).unlink()
+    assert not probed(data).problems
+    assert (space / STAMP).exists()
+
+
+def test_a_tablespace_without_tables_may_be_recreated(data, space):
+    (space / "PG_15_1/5/16390").rename(space / "PG_15_1/5/t3_16390")
+    probed(data)
+    shutil.rmtree(space)
+    (space / "PG_15_1").mkdir(parents=True)
+    assert not probed(data).problems
+
+
+def test_an_unreadable_volume_is_neither_complete_nor_lost(data, space):
+    space.rename(data / "away")
+    space.symlink_to(space)
+    state = probed(data)
+    assert (state.disk.is_complete, state.disk.has_lost_tables) == (False, False)
+    assert state.problems[0].cause.startswith(f"cannot read {space}:")

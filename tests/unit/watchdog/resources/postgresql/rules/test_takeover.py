@@ -85,6 +85,18 @@ def test_a_primary_is_kept_if_no_failover_would_follow(change):
     assert not is_given_up(LEADING._replace(**change))
 
 
+@pytest.mark.parametrize(
+    ("view", "has_lost_tables", "may_lead"),
+    [(STANDBY, False, False), (LEADING, True, False), (LEADING, False, True)],
+)
+def test_doubt_about_a_volume_bars_a_standby_but_only_lost_tables_depose_a_primary(
+    view, has_lost_tables, may_lead
+):
+    disk = WORKING._replace(is_complete=False, has_lost_tables=has_lost_tables)
+    server = policy_at(view, disk).effective_state(view.server._replace(disk=disk))
+    assert server.is_known == may_lead
+
+
 def test_a_standby_offers_itself_only_with_a_working_disk_and_enough_wal():
     assert policy_at(STANDBY, WORKING).published == FIT.disk
     assert not policy_at(STANDBY._replace(reached=2000), WORKING).published.can_succeed

@@ -1,0 +1,145 @@
+"""Real servers whose tablespace or WAL volume is not mounted."""
+
+import shutil
+import subprocess
+
+import pytest
+
+from harness.postgresql import Instance, make_directory
+from harness.safety import expect_safe
+from tests.system.postgresql import test_clone
+from tests.system.postgresql.test_clone import clone, replication_role
+from watchdog.resources.postgresql import postmaster, volumes
+
+servers = test_clone.servers
+COUNT = "select count(*) from rows"
+
+
+class Volume:
+    """The tablespace of one server."""
+
+    def __init__(self, home):
+        self.place, self._disk = home / "space", home / "disk"
+        make_directory(self.place)
+        make_directory(self._disk)
+        self.mount()
+
+    def mount(self):
+        subprocess.run(["mount", "--bind", self._disk, self.place], check=True)
+
+    def unmount(self):
+        subprocess.run(["umount", "-l", self.place], check=True)
+
+
+@pytest.fixture
+def volume(servers):
+    """The volume of the stopped standby `b`, with 1000 rows. quorumdog has not seen it yet."""
+    theirs, ours = (Volume(servers.folder / name) for name in "ab")
+    servers.ask("a", "alter system set wal_log_hints = on")
+    servers.ask("a", "alter system set autovacuum = off")
+    servers.stop("a")
+    servers.start("a")
+    servers.ask("a", f"create tablespace space location '{theirs.place}'")
+    servers.ask("a", "create table rows tablespace space as select generate_series(1, 1000) n")
+    login = f"host={servers.address('a')} port={servers.port} user=postgres"
+    Instance(servers.data("b")).clone(login, "-T", f"{theirs.place}={ours.place}")
+    servers.configure("b")
+    servers.start("b")
+    servers.stop("b")
+    return ours
+
+
+def start_and_stop(servers):
+    assert servers.work("start", "b", "a") == ""
+    servers.stop("b")
+
+
+def run_without(servers, volume):
+    """An operator starts `b`, and replay recreates the last page of the table."""
+    volume.unmount()
+    servers.start("b")
+    servers.ask("a", "insert into rows values (0); checkpoint")
+    end = servers.ask("a", "select pg_current_wal_flush_lsn()")
+    servers.wait("b", f"select pg_last_wal_replay_lsn() >= '{end}'", "t")
+    assert int(servers.ask("b", f"checkpoint; {COUNT}")) < 1000
+
+
+def test_nothing_is_started_or_written_until_the_volumes_are_mounted(servers, volume):
+    data = servers.data("b")
+    volume.unmount()
+    for job in (("start", "b"), ("start", "b", "a"), ("rejoin", "b", "a"), ("declare", "b")):
+        assert f"{volume.place} is missing or empty" in servers.work(*job)
+    assert not list(volume.place.iterdir())
+    volume.mount()
+    with test_clone.mounted(data / "pg_wal", "100m"):
+        shutil.chown(data / "pg_wal", "postgres")
+        assert f"{data}/pg_wal is missing or empty" in servers.work("start", "b", "a")
+        assert "--accept-loss" in clone(servers, "--yes", code=1)
+    assert servers.work("start", "b", "a", "off") == ""
+    assert servers.ask("b", COUNT) == "1000"
+
+
+@pytest.mark.postgresql_short
+@pytest.mark.parametrize("is_seen", [True, False])
+def test_a_standby_that_ran_without_its_volume_is_cloned_once_that_is_back(
+    servers, volume, is_seen
+):
+    start_and_stop(servers)
+    run_without(servers, volume)
+    if is_seen:
+        assert "mount it" in servers.work("start", "b", "a")
+        assert postmaster.find(servers.data("b")) is None
+    else:
+        servers.stop("b")
+    volume.mount()
+    assert "has run without" in servers.work("start", "b")
+    assert servers.work("start", "b", "a") == ""
+    servers.wait("b", COUNT, "1001")
+    servers.stop("b")
+    start_and_stop(servers)
+    volume.unmount()
+    assert "not the volume that was last used" in servers.work("start", "b", "a")
+
+
+def test_a_standby_that_lost_rows_before_its_first_stamp_needs_the_clone_command(servers, volume):
+    run_without(servers, volume)
+    assert "has run without" in servers.work("start", "b", "a")
+    volume.mount()
+    assert "postgresql clone" in servers.work("start", "b", "a")
+    clone(servers, "--yes")
+    assert servers.ask("b", COUNT) == "1001"
+    assert volumes.fault_of(servers.data("b")) is None
+
+
+@pytest.mark.postgresql_short
+@pytest.mark.parametrize("is_stamped", [True, False])
+def test_no_data_is_replaced_with_that_of_an_incomplete_primary(servers, volume, is_stamped):
+    role = replication_role(servers)
+    servers.ask("a", "create role plain login replication")
+    if is_stamped:
+        start_and_stop(servers)
+    run_without(servers, volume)
+    servers.ask("b", "select pg_promote(); checkpoint")
+    servers.ask("a", "insert into rows values (-1)")
+    lacks = f"lacks data in its tablespace {volume.place}"
+    assert lacks in servers.work("rejoin", "a", "b")
+    for login in (role, {"login": "user=plain"}):
+        assert lacks in clone(servers, "--yes", "--accept-loss", name="a", code=1, **login)
+    assert servers.work("start", "a") == ""
+    expect_safe(servers.ask("a", COUNT) == "1002", "the only complete copy has lost rows")
+
+
+@pytest.mark.postgresql_short
+def test_a_rewind_and_an_empty_or_dropped_tablespace_raise_no_alarm(servers, volume):
+    servers.stop("a")
+    assert servers.work("declare", "a") == servers.work("start", "b", "a") == ""
+    servers.ask("b", "select pg_promote(); checkpoint")
+    servers.ask("a", "insert into rows values (-1)")
+    assert servers.work("rejoin", "a", "b", "rewind") == ""
+    servers.wait("a", COUNT, "1000")
+    for statement in ("drop table rows", "checkpoint", "drop tablespace space"):
+        servers.ask("b", statement)
+        assert volumes.fault_of(servers.data("b")) is None
+    servers.stop("b")
+    assert servers.work("start", "b") == ""
+    assert not list(volume.place.iterdir())

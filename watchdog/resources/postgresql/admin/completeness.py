@@ -1,0 +1,136 @@
+"""Checks both servers for missing volumes before a start, a rewind or a clone.
+
+The primary may run an older version of quorumdog, or none, so its files are examined from here. A
+tablespace that replay has recreated shows in blank pages: once a checkpoint has passed, the primary
+has written every page that the local data had before it.
+
+All functions raise AdminError, OSError and ValueError.
+"""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from watchdog.observation import Unknown
+from watchdog.resources.postgresql import files, markers, postmaster, volumes
+from watchdog.resources.postgresql.admin import lifecycle
+from watchdog.resources.postgresql.admin.commands import AdminError, as_root
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.source import SourceServer
+from watchdog.resources.postgresql.rules.conninfo import literal
+from watchdog.resources.postgresql.rules.server import position_of
+from watchdog.resources.postgresql.volumes import BLANK, DAMAGE, RECORD, STAMP
+from watchdog.system import libc
+
+INCOMPLETE: Final = f"""
+SELECT pg_tablespace_location(oid)
+FROM pg_tablespace, concat('pg_tblspc/', oid) directory,
+     replace('{RECORD}', '{{}}', oid::text) record_file,
+     convert_from(pg_read_binary_file(record_file, 0, 65536, true), 'SQL_ASCII') record,
+     convert_from(pg_read_binary_file(directory || '/{STAMP}', 0, 99, true), 'SQL_ASCII') stamp
+WHERE spcname NOT IN ('pg_default', 'pg_global') AND (
+  NOT EXISTS (SELECT FROM pg_ls_dir(directory, true, false) name
+              WHERE starts_with(name, 'PG_' || current_setting('server_version_num')::int / 10000))
+  OR (pg_stat_file(replace('{DAMAGE}', '{{}}', oid::text), true)).size IS NOT NULL
+  OR (record::json->>0 = pg_tablespace_location(oid)
+      AND (record::json->>1)::numeric > coalesce(stamp, '0')::numeric))
+"""  # noqa: S608 only constants are inserted
+"""SQL: the tablespaces for which `volumes.Tablespace.fault` would report a fault."""
+HAS_BLANK_PAGE: Final = f"""
+SELECT pg_tablespace_location(split_part(file, '/', 2)::oid) FROM unnest(ARRAY[{{}}]::text[]) file
+WHERE pg_read_binary_file(file, 0, {len(BLANK)}, true) = decode('{BLANK.hex()}', 'hex') LIMIT 1
+"""  # noqa: S608 only constants are inserted
+REDO: Final = "SELECT redo_lsn FROM pg_control_checkpoint()"
+LACKS: Final = (
+    "the primary lacks data in its tablespace {}, so the data here is kept; check that volume there"
+)
+
+
+def local_damage(instance: Installation) -> str:
+    """Return why the local data needs a re-clone; "" if it is complete. Raise if it needs a mount.
+
+    A standby that lacks tables is stopped, because its answers would be wrong.
+    """
+    data = instance.data
+    server = postmaster.find(data)
+    note_damage(instance)
+    fault = volumes.fault_of(data, server.pid if server else None)
+    if fault is None:
+        return ""
+    if isinstance(fault, Unknown):
+        raise AdminError(f"{fault}; check its mount, owner and mode")
+    if server and fault.affects_tables and (data / markers.STANDBY_SIGNAL).exists():
+        lifecycle.stop(data)
+    if not fault.is_repairable or postmaster.find(data):
+        raise AdminError(str(fault))
+    return fault.cause
+
+
+def note_damage(instance: Installation) -> None:
+    """Mark the tablespaces without which the server runs, or has run while nobody watched."""
+    server = postmaster.find(instance.data)
+    for one in volumes.tablespaces(instance.data):
+        one.note_damage(is_running=server is not None)
+        if one.record and _hidden_write_ns(one.directory, instance.version) > one.record.since_ns:
+            one.mark_damaged()
+
+
+def _hidden_write_ns(directory: Path, version: str) -> int:
+    """Return when a server last wrote below the mount that now covers `directory`; else 0.
+
+    Looking there needs CAP_SYS_ADMIN, so this evidence is not always available.
+    """
+    real = directory.resolve()
+    for parent in real.parents:
+        try:
+            with as_root():
+                tree = libc.open_without_submounts(bytes(parent))
+        except OSError:
+            continue
+        try:
+            below = Path(f"/proc/self/fd/{tree}") / real.relative_to(parent)
+            with suppress(FileNotFoundError, PermissionError):  # no server can have written there
+                # With a stamp, it is the original of a tablespace that has moved to a new volume.
+                if not below.samefile(real) and not (below / STAMP).exists():
+                    written = below.glob(f"PG_{version}_*/*/*")
+                    return max((file.stat().st_mtime_ns for file in written), default=0)
+        finally:
+            os.close(tree)
+    return 0
+
+
+def require_complete_source(instance: Installation, source: SourceServer) -> bool:
+    """Raise if the primary is incomplete. Return False if our login may not examine it."""
+    try:
+        source.require_privileges()
+    except AdminError:
+        return False
+    found = source.query(INCOMPLETE).splitlines()
+    for one in _comparable(instance, source):
+        names = one.files_begun_before(position_of(source.query(REDO).strip()))
+        found += source.query(HAS_BLANK_PAGE.format(",".join(map(literal, names)))).splitlines()
+    if found:
+        raise AdminError(LACKS.format(found[0]))
+    return True
+
+
+def require_complete_copy(instance: Installation, copy: Path, source: SourceServer) -> None:
+    """Raise if the base backup in `copy` is incomplete. This needs no privilege on the primary."""
+    require_complete_source(instance, source)
+    links = volumes.tablespace_links(copy)
+    found = [x for x in links if not volumes.version_directories(links[x], instance.version)]
+    for one in _comparable(instance, source):
+        names = one.files_begun_before(source.position)  # the backup's checkpoint came later
+        found += [one.oid for name in names if volumes.read_header(copy / name) == BLANK]
+    if found:
+        raise AdminError(LACKS.format(source.tablespaces().get(found[0], found[0])))
+
+
+def _comparable(instance: Installation, source: SourceServer) -> list[volumes.Tablespace]:
+    """Return the local tablespaces, if they belong to the primary's database cluster."""
+    if volumes.tablespace_links(instance.data):
+        with suppress(FileNotFoundError, ValueError):  # replacing such data needs --accept-loss
+            if files.control_of(instance.data).system == source.system:
+                return volumes.tablespaces(instance.data)
+    return []
