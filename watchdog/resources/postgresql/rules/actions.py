@@ -39,6 +39,9 @@ class ResumeReplay(NamedTuple):
     """Resume paused replay."""
 
 
+NO_DELAY: Final = "0"
+
+
 class SetApplyDelay(NamedTuple):
     """Set `recovery_min_apply_delay`: "0" suspends the delay, any other `value` restores it."""
 

@@ -1,0 +1,109 @@
+"""Decides when a hung disk causes a failover, and how far slow disks raise time limits.
+
+A primary whose disk hangs is given up like one that does not respond, but only if a standby could
+replace it. The servers may share a storage system, and a kill would then add crash recovery to the
+outage. A slow disk is not a failure: it only raises the time limits.
+"""
+
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql.rules.actions import Detach, Follow, Promote
+from watchdog.resources.postgresql.rules.choice import Candidate, LastPrimary, choose
+from watchdog.resources.postgresql.rules.machine.events import ActionFailed, Event
+from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
+from watchdog.resources.postgresql.rules.payload import KeeperPayload, StandbyDisk
+from watchdog.resources.postgresql.rules.server import (
+    HUNG_MS,
+    PrimaryRecord,
+    ServerRole,
+    ServerState,
+)
+from watchdog.status import postgresql
+
+SUCCESSOR_MS: Final = 5_000
+"""How long a standby must have been able to take over before a primary with a hung disk is given
+up. After an outage of shared storage, one node's disk returns a little earlier."""
+SYNC_STEPS_MS: Final = (500, 1000, 2000, 4000, 8000)
+"""The measured fsync time is rounded up to one of these values, so that the state sent to peers
+rarely changes."""
+SLOW_SYNC_MS: Final = 250
+"""A disk counts as slow if an fsync takes at least this long. Below that, the fixed time limits of
+a failover suffice."""
+DISK_HUNG: Final = f"its disk has completed no write for {HUNG_MS // 1000} s"
+
+
+class DiskWatch(NamedTuple):
+    successor_ms: int | None = None
+    """Since when a standby could have replaced the local primary, whose disk has stalled."""
+    assumed_ms: int = 0
+    """The fsync time that is assumed after an action has timed out. It doubles with each timeout.
+    The disk probe may not show the cause, because an I/O throttle can apply to the server alone."""
+    sync_ms: int = 0
+    """How long a sync takes on the slowest server, rounded up; 0 if no disk is slow."""
+
+    def after(self, event: Event, view: KeeperView) -> "DiskWatch":
+        disk, assumed_ms = view.poll.disk, self.assumed_ms
+        match event:
+            case ActionFailed(Detach() | Follow() | Promote(), is_timeout=True):
+                assumed_ms = _rounded(2 * max(self.sync_ms, SYNC_STEPS_MS[0]))
+        is_settled = view.is_led or (view.has_claimed and view.handover_request is None)
+        if is_settled and (view.has_claimed or view.server.is_streaming):
+            assumed_ms = 0
+        peers = (one.disk.sync_ms for one in view.payloads.values() if one.disk)
+        # A limit must not shrink under the failover or switchover that relies on it.
+        sync_ms = _rounded(max(0 if is_settled else self.sync_ms, disk.sync_ms, assumed_ms, *peers))
+        is_replaceable = disk.stalled_ms > 0 and _has_successor(view)
+        return DiskWatch(view.since(self.successor_ms, holds=is_replaceable), assumed_ms, sync_ms)
+
+    def will_replace_primary(self, view: KeeperView) -> bool:
+        """Return True if a standby will take over unless the primary's stalled disk recovers."""
+        return view.has_lasted(self.successor_ms, SUCCESSOR_MS) and not view.cluster.paused
+
+    def effective_poll(self, view: KeeperView, poll: ServerState) -> ServerState:
+        """Return `poll`, or "not responding" if a hung disk should cause a failover."""
+        if poll.disk.is_hung and self.will_replace_primary(view):
+            return ServerState(ServerRole.STARTING, DISK_HUNG, disk=poll.disk)
+        return poll
+
+    def must_keep_primary(self, view: KeeperView, poll: ServerState) -> bool:
+        """Return True if the primary's disk has stalled, and no standby could take over."""
+        is_replaceable = view.has_lasted(self.successor_ms, SUCCESSOR_MS)
+        return view.has_claimed and poll.disk.is_stalled and not is_replaceable
+
+    def published(self, view: KeeperView, record: PrimaryRecord) -> StandbyDisk | None:
+        """Return the state of the disk for the peers, if this is a standby whose disk works."""
+        disk, lag_max = view.poll.disk, view.config.lag_max
+        if not (view.is_standby and disk.works):
+            return None
+        is_close = lag_max is None or view.reached - view.server.position <= lag_max
+        can_succeed = view.is_standby_on(record) and is_close and view.cluster.eligible
+        return StandbyDisk(max(_rounded(disk.sync_ms), self.assumed_ms), can_succeed)
+
+
+def blocker(view: KeeperView) -> Blocker | None:
+    """Return why the local standby's disk keeps it from leading."""
+    if view.poll.disk.bars_promotion(is_elected=view.leads):
+        return Blocker("a standby whose disk completes no write")
+    return None
+
+
+def _has_successor(view: KeeperView) -> bool:
+    """Return True if the standbys with working disks would suffice for a failover."""
+    record = view.stored.record
+    if record is None or not view.has_claimed or view.stored.is_alone:
+        return False
+    disks = {n: one.disk for n, one in view.payloads.items() if one.disk and not _is_stale(one)}
+    at = record.system, record.timeline, view.reached
+    answers = [Candidate(node, *at, profile=view.payloads[node].profile) for node in disks]
+    choice = choose(answers, LastPrimary(record, policies=[view.policy]), view.config.members)
+    return choice.node is not None and any(disk.can_succeed for disk in disks.values())
+
+
+def _is_stale(payload: KeeperPayload) -> bool:
+    problems = postgresql.decode((payload.published or {}).get(postgresql.KEY))
+    return any(problem.code == "keeper_down" for problem in problems)
+
+
+def _rounded(sync_ms: int) -> int:
+    steps = (step for step in SYNC_STEPS_MS if step >= sync_ms)
+    return next(steps, SYNC_STEPS_MS[-1]) if sync_ms >= SLOW_SYNC_MS else 0

@@ -1,0 +1,103 @@
+"""Decides whether this node may be the coordinator. The election deposes one that may not."""
+
+from watchdog.resources.postgresql.rules.machine import disks, handover, phases, selection
+from watchdog.resources.postgresql.rules.machine.state import KeeperState
+from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
+from watchdog.resources.postgresql.rules.server import PrimaryRecord, conflict, is_fork, is_same
+
+
+def blocker(state: KeeperState) -> Blocker | None:
+    if not state.view.config.has_server:
+        return Blocker("this node has no PostgreSQL")
+    found = _server_blocker(state)
+    return None if found is None else Blocker(f"PostgreSQL: {found.text}")
+
+
+def _server_blocker(state: KeeperState) -> Blocker | None:
+    view = state.view
+    if isinstance(state.phase, phases.Abandoning | phases.Resigning):
+        return Blocker("its promotion did not complete")
+    if state.hold.is_declared:
+        return None
+    if (peer := view.declared_peer) is not None:
+        return Blocker(f"an operator has declared the server of {peer} the primary")
+    if not view.is_primary and is_excused(state):
+        return None
+    if state.is_held:
+        return state.hold.blocker(view) or state.peer_record.blocker(view)
+    if view.is_primary:
+        return record_blocker(view) or peer_blocker(state)
+    if view.is_standby:
+        return standby_blocker(state) if view.config.is_automatic else Blocker("a standby")
+    return Blocker(view.server.why or view.server.role.value)
+
+
+def is_excused(state: KeeperState) -> bool:
+    """Return True if a pause or a switchover allows the coordinator's server to be down."""
+    view = state.view
+    is_paused = view.cluster.paused or state.polls.predates_resume
+    if is_paused and view.has_claimed and (state.is_held or not view.is_standby):
+        return True
+    return handover.is_excused(state)
+
+
+def record_blocker(view: KeeperView) -> Blocker | None:
+    """Return why the latest record rules out the local primary, if there is one."""
+    own, known, promoted_in = view.own_record, view.last_record, view.stored.promoted_in
+    if own is None:
+        return None
+    if why := conflict(own, known):
+        return Blocker(why)
+    if view.is_superseded:
+        return Blocker("an old primary: an operator has declared another one since")
+    is_unconfirmed = is_fork(view.server, view.stored) and not is_same(own, known)
+    is_latest_promotion = promoted_in > 0 and (known is None or known.epoch <= promoted_in)
+    if is_unconfirmed and not is_latest_promotion:
+        why = "it became a primary without the lead, so rows of other nodes may be missing"
+        return Blocker(why)
+    return None
+
+
+def peer_blocker(state: KeeperState) -> Blocker | None:
+    """Return why the recorded primary of a pair must first hear from its peer."""
+    view, own = state.view, state.view.own_record
+    return state.peer_record.blocker(view) if own and is_same(own, view.stored.record) else None
+
+
+def standby_blocker(state: KeeperState) -> Blocker | None:
+    view = state.view
+    record, leader = view.last_record, view.cluster.coordinator
+    peer_leads = leader not in (None, view.node)
+    if record is None:
+        return Blocker("a standby, and the cluster has had no primary yet")
+    if found := disks.blocker(view):
+        return found
+    if isinstance(state.phase, phases.Committed) or selection.is_successor(state):
+        return None
+    if not peer_leads and (found := selection.blocker_without_peer(state, record)):
+        return Blocker(f"a standby that {found.text}")
+    has_all_wal = record == state.standby.has_all_of and state.standby.detached is None
+    if has_all_wal and (not peer_leads or leader == record.node):
+        return None
+    if record.epoch == view.epoch:
+        return Blocker("the primary was restarted as a standby, and accepts no writes")
+    if peer_leads and selection.failover_epoch(state) is None:
+        if view.is_led and not view.is_standby_on(record):
+            return Blocker(f"a standby that has not reached the timeline of {leader}")
+        return Blocker(f"a standby of {leader}")
+    return _failover_blocker(state, record)
+
+
+def _failover_blocker(state: KeeperState, record: PrimaryRecord) -> Blocker | None:
+    view = state.view
+    if view.has_primary(record):
+        return Blocker(f"a standby, and the primary is on {record.node}")
+    if (choice := selection.choice(state)) is None:
+        return None  # some node must be elected in order to ask for the positions
+    if choice.node is None:
+        return Blocker(f"a standby that {choice.why}")
+    if choice.node != view.node:
+        return Blocker(f"a standby, and that of {choice.node} is chosen: {choice.why}")
+    if not view.server.has_caught_up:  # a long replay would outlast the election's time limit
+        return Blocker("a standby that is replaying its WAL to be promoted")
+    return None

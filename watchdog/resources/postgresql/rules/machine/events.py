@@ -1,0 +1,80 @@
+"""The inputs of the keeper's state machine."""
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from watchdog.child.resource_api import ClusterView
+from watchdog.resources.postgresql.rules.actions import Action, DetachResult
+from watchdog.resources.postgresql.rules.machine.view import TakeoverTimes
+from watchdog.resources.postgresql.rules.server import KeeperRecord, ServerState
+
+
+class Polled(NamedTuple):
+    """The server was polled. Only this event advances the time."""
+
+    server: ServerState
+    now_ms: int
+
+
+class ClusterChanged(NamedTuple):
+    cluster: ClusterView
+
+
+class TimesChanged(NamedTuple):
+    times: TakeoverTimes
+
+
+class SaveBegun(NamedTuple):
+    """From now on, a crash may leave either `record` or its predecessor in the state file."""
+
+    record: KeeperRecord
+
+
+class Saved(NamedTuple):
+    record: KeeperRecord
+
+
+class ActionBegun(NamedTuple):
+    action: Action
+
+
+class ActionDone(NamedTuple):
+    """The action has succeeded. If it can change the server, a poll has preceded this event."""
+
+    action: Action
+    result: DetachResult | None = None
+
+
+class ActionFailed(NamedTuple):
+    action: Action
+    why: str
+    is_timeout: bool = False
+
+
+class AnswersOverdue(NamedTuple):
+    """The reachable nodes have had enough time to report their WAL positions for `epoch`."""
+
+    epoch: int
+
+
+class Consent(Enum):
+    """What an operator has permitted with `--accept-loss`."""
+
+    PROMOTE_STANDBY = auto()
+    LEAD_WITHOUT_PEER = auto()
+    KEEP_RESTORED = auto()
+    DISCARD_RESTORED = auto()
+
+
+Event = (
+    Polled
+    | ClusterChanged
+    | TimesChanged
+    | SaveBegun
+    | Saved
+    | ActionBegun
+    | ActionDone
+    | ActionFailed
+    | AnswersOverdue
+    | Consent
+)

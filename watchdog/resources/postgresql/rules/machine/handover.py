@@ -1,0 +1,250 @@
+"""The rules of a planned switchover, during which the coordinator keeps the VIPs and the lease.
+
+1. `Comparing`: the keeper publishes the primary's WAL position, and every standby replies with its
+   replay position. This detects a lagging standby before anything is stopped.
+2. `ShuttingDown`: the keeper shuts the primary down cleanly.
+3. `AwaitingSuccessor`: it publishes the end of the WAL. Once a standby has flushed that position,
+   it has all commits, and the node may resign for it.
+
+If no standby gets that far, the keeper reports a failure, and the election cancels the handover.
+The server is then started and promoted again (`Resuming`). If the daemon stops while all other
+nodes have `failover = "off"`, the server keeps running, because none of them would promote.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from watchdog.child.resource_api import HandoverProgress
+from watchdog.resources.postgresql.rules.actions import (
+    Action,
+    ReleaseServer,
+    RestartPrimary,
+    ShutDown,
+)
+from watchdog.resources.postgresql.rules.choice import Drawback, rank_of
+from watchdog.resources.postgresql.rules.machine import disks, events
+from watchdog.resources.postgresql.rules.machine.phases import (
+    AwaitingSuccessor,
+    Chosen,
+    Committed,
+    Comparing,
+    HandingOver,
+    Handover,
+    Resuming,
+    ShuttingDown,
+)
+from watchdog.resources.postgresql.rules.machine.state import KeeperState
+from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
+from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalPosition
+from watchdog.resources.postgresql.rules.server import ServerRole
+
+FOLLOW_MS: Final = 5_000
+"""How long a switchover waits for a standby to reach the primary's WAL position. The limit applies
+once before the primary is shut down, and once after."""
+FOLLOW_SYNCS: Final = 8
+"""On a slow disk, a switchover waits for a standby for as long as this many fsync calls take, if
+that exceeds FOLLOW_MS."""
+RESUME_MS: Final = 30_000
+"""How long the server may take to run again after a failed switchover."""
+
+# --- the data of the phases
+
+
+def begin(view: KeeperView) -> Handover:
+    return Handover(view.cluster.preparation, view.now_ms, view.poll.position)
+
+
+def with_event(state: KeeperState, event: events.Event) -> KeeperState:
+    view, phase = state.view, state.phase
+    if not isinstance(phase, HandingOver):
+        return state
+    handover = phase.handover if phase.handover.request == view.cluster.preparation else begin(view)
+    match event:
+        case events.Polled() if not handover.is_position_current:
+            position = max(handover.position, view.poll.position)
+            handover = handover._replace(position=position, is_position_current=True)
+        case events.ActionDone(ReleaseServer()):
+            handover = handover._replace(result=HandoverProgress(done=handover.request))
+        case events.ActionDone(ShutDown()):
+            handover = handover._replace(since_ms=view.now_ms)
+        case events.ActionFailed(ShutDown(), why):
+            result = HandoverProgress(done=handover.request, failure=why or "it failed")
+            handover = handover._replace(since_ms=view.now_ms, result=result)
+    return state._replace(phase=replace(phase, handover=handover))
+
+
+def with_result(state: KeeperState) -> KeeperState:
+    """Update the result of the switchover. It may change until the node resigns."""
+    phase = state.phase
+    if not isinstance(phase, HandingOver) or is_acting(state):
+        return state
+    result = _result(state, phase)
+    return state._replace(phase=replace(phase, handover=phase.handover._replace(result=result)))
+
+
+def _result(state: KeeperState, phase: HandingOver) -> HandoverProgress:
+    view, known = state.view, phase.handover.result
+    successors, done = _successors(view, phase), HandoverProgress(done=phase.handover.request)
+    if not isinstance(phase, AwaitingSuccessor):
+        if known.failure or view.cluster.must or successors or not _is_late(state, phase):
+            return known
+        return done._replace(failure=_failure(view, phase))
+    if successors:
+        return known if known.successor in successors else done._replace(successor=successors[0])
+    if _must_proceed(state, phase):
+        return done  # without a successor, so a failover follows
+    if _is_late(state, phase):
+        return done._replace(failure=_failure(view, phase))
+    return HandoverProgress()
+
+
+def _is_late(state: KeeperState, phase: HandingOver) -> bool:
+    sync_ms = max(state.view.cluster.sync_ms, state.disks.sync_ms)
+    return state.view.has_lasted(phase.handover.since_ms, max(FOLLOW_MS, FOLLOW_SYNCS * sync_ms))
+
+
+def _must_proceed(state: KeeperState, phase: HandingOver) -> bool:
+    """Return True if the node must step down, and it is useless to wait for a standby."""
+    cluster = state.view.cluster
+    may_answer = any(name not in cluster.stopping for name in _peers(state.view))
+    return cluster.must and (_is_late(state, phase) or not may_answer)
+
+
+# --- the successor
+
+
+def _peers(view: KeeperView) -> dict[str, KeeperPayload]:
+    """Return the payloads of the reachable nodes with a server, in order of preference."""
+    return {name: view.payloads[name] for name in view.config.members if name in view.payloads}
+
+
+def _required_position(view: KeeperView, phase: HandingOver) -> int:
+    return view.poll.position if isinstance(phase, AwaitingSuccessor) else phase.handover.position
+
+
+def _successors(view: KeeperView, phase: HandingOver) -> list[str]:
+    """Return the acceptable successors that have the required WAL, best first."""
+    complete = [
+        name
+        for name, payload in _peers(view).items()
+        if view.cluster.successor in ("", name)
+        and payload.record == view.stored.record
+        and payload.wal_position is not None
+        and payload.wal_position.timeline == payload.record.timeline
+        and payload.wal_position.position >= _required_position(view, phase)
+        and _blocker(view, phase, name) is None
+    ]
+    return sorted(complete, key=lambda name: rank_of(view.payloads[name].profile))
+
+
+def _blocker(view: KeeperView, phase: HandingOver, name: str) -> Blocker | None:
+    """Return why standby `name` must not be the successor, even with all WAL."""
+    drawbacks = Drawback(rank_of(view.payloads[name].profile))
+    if Drawback.INELIGIBLE in drawbacks:
+        return Blocker(f"{name} cannot lead: see `quorumdog status`")
+    if Drawback.PAUSED in drawbacks and not isinstance(phase, AwaitingSuccessor):
+        return Blocker(f"WAL replay is paused on {name}: see `quorumdog status`")
+    ranks = (rank_of(payload.profile) for payload in _peers(view).values())
+    if Drawback.DELAYED in drawbacks and any(rank < Drawback.DELAYED.value for rank in ranks):
+        return Blocker(f"{name} is a delayed standby: set its recovery_min_apply_delay to 0 first")
+    return None
+
+
+def _failure(view: KeeperView, phase: HandingOver) -> str:
+    wanted = view.cluster.successor
+    if not wanted:
+        blockers = filter(None, (_blocker(view, phase, name) for name in _peers(view)))
+        return "; ".join(["no standby has all WAL of this node", *(one.text for one in blockers)])
+    payload = view.payloads.get(wanted)
+    if payload is None or payload.wal_position is None:
+        return f"{wanted} has no standby that follows this node"
+    if blocker := _blocker(view, phase, wanted):
+        return blocker.text
+    verb = "received" if isinstance(phase, AwaitingSuccessor) else "replayed"
+    return f"the standby of {wanted} has not {verb} all WAL of this node"
+
+
+# --- queries
+
+
+def is_acting(state: KeeperState) -> bool:
+    return state.running is not None and isinstance(state.running.action, ShutDown | RestartPrimary)
+
+
+def is_down(state: KeeperState) -> bool:
+    return state.view.poll.is_shut_down and not is_acting(state)
+
+
+def due_action(state: KeeperState) -> Action | None:
+    view, phase = state.view, state.phase
+    if isinstance(phase, Resuming):
+        return RestartPrimary(phase.epoch) if is_down(state) else None
+    if not isinstance(phase, Comparing) or view.poll.role is not ServerRole.PRIMARY:
+        return None
+    handover = phase.handover
+    if handover.result.failure:
+        return None
+    if view.cluster.must and _is_last_automatic(view):
+        return None if handover.result.done else ReleaseServer(phase.epoch)
+    if (handover.is_position_current and _successors(view, phase)) or _must_proceed(state, phase):
+        return ShutDown(phase.epoch, view.config.drain_ms)
+    return None
+
+
+def _is_last_automatic(view: KeeperView) -> bool:
+    """Return True if every other node with a server is reachable and has failover off."""
+    others = [view.payloads.get(name) for name in view.config.members if name != view.node]
+    return bool(others) and all(payload is not None and payload.is_manual for payload in others)
+
+
+def is_excused(state: KeeperState) -> bool:
+    """Return True if the server is down for a switchover, which must not count as a failure."""
+    view, phase = state.view, state.phase
+    since_ms: int | None = None
+    if isinstance(phase, ShuttingDown | AwaitingSuccessor):
+        since_ms = phase.handover.since_ms
+    elif isinstance(phase, Resuming):
+        since_ms = phase.since_ms
+    elif isinstance(phase, Chosen | Committed):
+        since_ms = phase.promotion.resumed_ms
+    if since_ms is None or view.poll.disk.is_hung:
+        return False
+    is_in_time = not view.has_lasted(since_ms, RESUME_MS)
+    if is_acting(state) or view.poll.is_shut_down:
+        return view.handover_request is not None or is_in_time
+    return view.poll.role in (ServerRole.STARTING, ServerRole.STANDBY) and is_in_time
+
+
+def published_position(state: KeeperState) -> WalPosition | None:
+    """Return the position that the coordinator requires, or that this standby has reached."""
+    view, phase, record = state.view, state.phase, state.view.stored.record
+    if record is None or not view.config.is_automatic:
+        return None
+    if isinstance(phase, HandingOver) and view.handover_request is not None:
+        is_final = isinstance(phase, AwaitingSuccessor)
+        return WalPosition(record.timeline, _required_position(view, phase), is_final)
+    server, payload = view.server, view.coordinator_payload
+    if payload is None or payload.wal_position is None or payload.record != record:
+        return None
+    if not view.is_standby or view.is_fork:
+        return None
+    # Before the shutdown the replay position counts, so that a slow standby is refused in time.
+    # Afterwards it is enough to have received the WAL.
+    backlog = 0 if payload.wal_position.is_final else server.backlog
+    return WalPosition(server.timeline, server.position - backlog)
+
+
+def progress(state: KeeperState) -> HandoverProgress:
+    """Return the state of a switchover, and whether the local standby could take over in one."""
+    view, phase, record = state.view, state.phase, state.view.stored.record
+    if record is None or not view.config.is_automatic:
+        return HandoverProgress()
+    # A primary that is overruled has no successor to wait for. The guardian kills it.
+    if state.is_held or view.declared_peer is not None:
+        return HandoverProgress()
+    if view.has_claimed:
+        result = phase.handover.result if isinstance(phase, HandingOver) else HandoverProgress()
+        return result._replace(needed=view.poll.role is ServerRole.PRIMARY or is_excused(state))
+    is_following = record.node == view.cluster.coordinator != view.node
+    is_fit = view.is_standby_on(record) and disks.blocker(view) is None
+    return HandoverProgress(can_succeed=is_following and is_fit)

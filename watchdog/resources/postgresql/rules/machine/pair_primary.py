@@ -1,0 +1,265 @@
+"""What the primary of a two-node cluster (a *pair*) promises, and when it may run alone.
+
+The standby sends a timestamp (*token*) every second. While it keeps up, the primary echoes each
+token with a *promise*: for a stated time, it acknowledges only commits that the standby has, or
+that a failover is allowed to lose. The primary may exceed that limit (run *alone*) only after it
+has recorded this on disk, and all its promises have expired or been withdrawn. These are rules P1
+to P5 in docs/internals/postgresql.md, "Two nodes". `pair_proof` has the standby's side.
+"""
+
+from typing import Final, NamedTuple, Self
+
+from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules.actions import OverrideStandbys
+from watchdog.resources.postgresql.rules.machine.events import ActionBegun, ActionDone, Event
+from watchdog.resources.postgresql.rules.machine.view import KeeperView
+from watchdog.resources.postgresql.rules.payload import PairReport, Token
+from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole, is_same
+
+CLOCK_MARGIN: Final = 1.1
+"""The primary honours each promise for this multiple of its length, as clocks drift."""
+LAG_MS: Final = 5_000
+"""The standby counts as not keeping up if it takes this long to confirm a WAL position, or to send
+its next timestamp."""
+GRACE_MS: Final = 900
+"""How long the standby must be missing before commits may become asynchronous. This spans two
+polls, because a lost standby can also be the first sign that the primary itself has crashed."""
+SILENT_MS: Final = 3_000
+"""If the standby has sent no timestamp for this long, the primary assumes that its own reports no
+longer arrive either, so that the standby may underestimate its lag."""
+UNHELD_MS: Final = 5_000
+"""The maximum duration of a promise to the standby, if `synchronous_commit` lets some commits
+return without it. Those commits cannot be held back, so only a short promise limits their loss."""
+
+
+class _Mark(NamedTuple):
+    """A WAL position of the primary, which the standby has yet to confirm."""
+
+    position: int
+    since_ms: int
+    is_barrier: bool
+    """The configured `synchronous_standby_names` was in effect when the position was read. So a
+    standby that reaches it has all commits from the time when the primary ran alone."""
+
+
+class StandbyWatch(NamedTuple):
+    """Whether the standby keeps up with the local primary."""
+
+    report: PairReport = PairReport()
+    heard_ms: int = 0
+    streamed: int = 0
+    mark: _Mark | None = None
+    is_lagging: bool = False
+    has_barrier: bool = False
+    """The last mark that the standby confirmed was a barrier."""
+    absent_ms: int | None = None
+    """Since when the primary has run without a standby that keeps up."""
+
+    def after(self, view: KeeperView, new_mark: _Mark | None) -> Self:
+        watch = self
+        if (report := view.peer_report) is not None:
+            heard_ms = self.heard_ms if report.token == self.report.token else view.now_ms
+            streamed = report.streamed or self.streamed
+            watch = self._replace(report=report, heard_ms=heard_ms, streamed=streamed)
+        if view.poll.role is not ServerRole.PRIMARY:
+            return watch.without_barrier()._replace(absent_ms=None)
+        if (mark := watch.mark) is not None:
+            is_late = view.has_lasted(mark.since_ms, LAG_MS)
+            if watch.is_heard(view, LAG_MS) and watch.report.streamed >= mark.position:
+                watch = watch._replace(mark=None, is_lagging=is_late, has_barrier=mark.is_barrier)
+            elif is_late:
+                watch = watch._replace(is_lagging=True)
+        absent_ms = view.since(watch.absent_ms, holds=not watch.keeps_up(view))
+        return watch._replace(mark=watch.mark or new_mark, absent_ms=absent_ms)
+
+    def without_barrier(self) -> Self:
+        return self._replace(mark=None, has_barrier=False)
+
+    def is_heard(self, view: KeeperView, within_ms: int) -> bool:
+        """Return True if the standby's node has reported recently, with the same primary."""
+        return view.peer_report is not None and not view.has_lasted(self.heard_ms, within_ms)
+
+    def keeps_up(self, view: KeeperView) -> bool:
+        return self.is_heard(view, LAG_MS) and self.report.streamed > 0 and not self.is_lagging
+
+
+class PairPrimary(NamedTuple):
+    record: PrimaryRecord | None = None
+    """The stored record, if it names this node."""
+    wants_alone: bool = False
+    """The value that `KeeperRecord.is_alone` should have."""
+    may_be_overridden: bool = False
+    """A backend could still be acting on an empty `synchronous_standby_names`."""
+    standby: StandbyWatch = StandbyWatch()
+    promised: tuple[Token, int] | None = None
+    """The standby's last token that was echoed with a promise, and the promise's length in ms."""
+    promised_with: Token | None = None
+    """This node's last timestamp that was sent together with a promise. If the standby echoes a
+    later one, it knows that the promise was withdrawn. None means that this is not known yet."""
+    expires_ms: int | None = 0
+    """The time at which the last promise to the standby expires. After a new promise it is None,
+    until the next poll supplies the current time."""
+    shorter_since_ms: int | None = None
+    """Since when the promises have been shorter than the stored length."""
+
+    @classmethod
+    def recovered(cls, view: KeeperView) -> Self:
+        """Return the state of a new process, whose predecessor may have promised or overridden."""
+        if (record := _own_record(view)) is None:
+            return cls()
+        is_alone = view.stored.is_alone
+        return cls(record, wants_alone=is_alone, may_be_overridden=is_alone, expires_ms=None)
+
+    def after(self, event: Event, view: KeeperView, token: Token, *, is_polled: bool) -> Self:
+        """Track the standby, renew the promise that goes with `token`, and decide to run alone."""
+        pair = self._with_event(event)._with_record(view)
+        if pair.record is None:
+            return pair
+        pair = pair._with_time(view, is_polled=is_polled)
+        if view.stored.is_alone and pair._has_caught_up(view):
+            pair = pair._replace(wants_alone=False)
+        pair = pair._with_promise(view, token)
+        if pair._must_go_alone(view):
+            pair = pair._gone_alone()
+        return pair._replace(expires_ms=0) if pair._is_released(view) else pair
+
+    def _with_event(self, event: Event) -> Self:
+        match event:
+            case ActionBegun(OverrideStandbys("")):
+                return self._replace(may_be_overridden=True, standby=self.standby.without_barrier())
+            case ActionDone(OverrideStandbys(is_awaited=True)):
+                return self._replace(may_be_overridden=False)
+        return self
+
+    def _with_record(self, view: KeeperView) -> Self:
+        if (record := _own_record(view)) is None:
+            return self._replace(record=None, wants_alone=False, expires_ms=0)
+        begins_alone = view.stored.is_alone and not is_same(record, self.record)
+        return (self._gone_alone() if begins_alone else self)._replace(record=record)
+
+    def _with_time(self, view: KeeperView, *, is_polled: bool) -> Self:
+        mark, expires_ms, stored_ms = None, self.expires_ms, view.stored.promise_ms
+        if is_polled:
+            mark = _Mark(view.poll.position, view.now_ms, self._is_configured_list_in_effect(view))
+            if expires_ms is None:
+                expires_ms = view.now_ms + int(stored_ms * CLOCK_MARGIN)
+        pair = self._replace(standby=self.standby.after(view, mark), expires_ms=expires_ms)
+        is_shorter = pair._wanted_ms(view) < stored_ms
+        return pair._replace(shorter_since_ms=view.since(self.shorter_since_ms, holds=is_shorter))
+
+    def _with_promise(self, view: KeeperView, token: Token) -> Self:
+        promise_ms, report = self.promise_ms(view), view.peer_report
+        if not promise_ms:
+            is_first = self.promised_with is None and token.incarnation and token.at_ms
+            return self._replace(promised_with=token) if is_first else self
+        pair = self._replace(promised_with=token)
+        if report is None or (report.token, promise_ms) == self.promised:
+            return pair
+        return pair._replace(promised=(report.token, promise_ms), expires_ms=None)
+
+    def _gone_alone(self) -> Self:
+        standby = self.standby.without_barrier()
+        return self._replace(wants_alone=True, promised=None, standby=standby)
+
+    def _is_configured_list_in_effect(self, view: KeeperView) -> bool:
+        return not self.may_be_overridden and view.poll.names_override is None
+
+    def _has_caught_up(self, view: KeeperView) -> bool:
+        has_all_commits = self.standby.has_barrier and self._is_configured_list_in_effect(view)
+        return has_all_commits and self.standby.keeps_up(view)
+
+    def _is_expired(self, view: KeeperView) -> bool:
+        """Return True if all promises have expired, or the standby's daemon has exited."""
+        return view.cluster.peer_exited or view.has_lasted(self.expires_ms, 0)
+
+    def _must_go_alone(self, view: KeeperView) -> bool:
+        is_running = view.poll.role is ServerRole.PRIMARY
+        if not (view.cluster.two_node and is_running) or self.is_alone(view):
+            return False
+        is_absent = view.has_lasted(self.standby.absent_ms, GRACE_MS)
+        return self._is_expired(view) or (is_absent and falls_back(view))
+
+    def _is_released(self, view: KeeperView) -> bool:
+        """Return True if no promise binds the primary, so it may commit without its standby."""
+        if not (self.wants_alone and view.stored.is_alone):
+            return False
+        report, last = view.peer_report, self.promised_with
+        # The standby has echoed a token that was sent without a promise, so it knows of the
+        # withdrawal, and the expiry need not be awaited.
+        is_told = report is not None and last is not None and report.echo.is_after(last)
+        return is_told or self._is_expired(view)
+
+    # --- queries
+
+    def is_alone(self, view: KeeperView) -> bool:
+        return self.wants_alone or view.stored.is_alone
+
+    def is_alone_under(self, view: KeeperView, record: PrimaryRecord | None) -> bool:
+        """Return the value of `KeeperRecord.is_alone` to store together with `record`.
+
+        A newly promoted primary always begins alone, because its peer does not follow it yet.
+        """
+        if record is None or record.node != view.node:
+            return False
+        is_new = not is_same(record, self.record)
+        return self.wants_alone or (is_new and bool(view.cluster.two_node))
+
+    def _wanted_ms(self, view: KeeperView) -> int:
+        wanted_ms = self.standby.report.wanted_ms or view.stored.promise_ms
+        return min(wanted_ms, UNHELD_MS) if is_promise_short(view) else wanted_ms
+
+    def promise_ms(self, view: KeeperView) -> int:
+        """Return for how many milliseconds the primary promises not to run alone."""
+        if self.record is None or self.is_alone(view) or not view.cluster.two_node:
+            return 0
+        return min(self._wanted_ms(view), view.stored.promise_ms)
+
+    def longest_promise_ms(self, view: KeeperView) -> int:
+        """Return the longest promise that may be outstanding. The next process must honour it."""
+        if self.record is None or self._is_released(view):
+            return 0
+        stored_ms, wanted_ms = view.stored.promise_ms, self._wanted_ms(view)
+        is_over = view.has_lasted(self.shorter_since_ms, 2 * stored_ms + 1)
+        return wanted_ms if is_over else max(wanted_ms, stored_ms)
+
+    def due_action(self, view: KeeperView) -> OverrideStandbys | None:
+        if not view.server.is_known:
+            return None
+        applies = view.is_primary and self.record is not None and view.cluster.two_node
+        wanted = self._override(view) if applies else None
+        if wanted != view.server.names_override:
+            return OverrideStandbys(wanted)
+        if wanted is not None or not view.is_primary or view.handover_request is not None:
+            return None
+        is_due = self.wants_alone and self.may_be_overridden and self.standby.keeps_up(view)
+        return OverrideStandbys(None, is_awaited=True) if is_due else None
+
+    def _override(self, view: KeeperView) -> str | None:
+        """Return the `synchronous_standby_names` to use instead of the configured value, if any."""
+        lag_max = view.config.lag_max
+        if self._is_released(view):
+            return "" if falls_back(view) and not self.standby.keeps_up(view) else None
+        if lag_max is None or synchronous.read(view.server.policy.names).need:
+            return None
+        # Asynchronous commits wait as soon as the standby could underestimate its lag.
+        is_close = view.server.position - self.standby.streamed <= lag_max
+        is_too_late = self._is_expired(view) and view.server.names_override is None
+        if is_close or is_too_late or self.standby.is_heard(view, SILENT_MS):
+            return None
+        peer = view.cluster.pair_peer
+        return synchronous.identifier(dict(view.policy.aliases).get(peer, peer))
+
+
+def falls_back(view: KeeperView) -> bool:
+    """Return True if synchronous commits stop waiting for a standby that is gone."""
+    return view.config.may_fall_back and synchronous.read(view.server.policy.names).need > 0
+
+
+def is_promise_short(view: KeeperView) -> bool:
+    """Return True if the loss is limited, but some commits cannot be held back (UNHELD_MS)."""
+    return view.config.lag_max is not None and not view.policy.waits
+
+
+def _own_record(view: KeeperView) -> PrimaryRecord | None:
+    record = view.stored.record
+    return record if record is not None and record.node == view.node else None

@@ -1,0 +1,166 @@
+"""What a keeper reports to the election, to the other keepers and to its background tasks."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from watchdog.child.resource_api import ResourceReport
+from watchdog.resources.postgresql.rules import payload
+from watchdog.resources.postgresql.rules.choice import Drawback
+from watchdog.resources.postgresql.rules.cluster_state import PairState
+from watchdog.resources.postgresql.rules.machine import (
+    eligibility,
+    handover,
+    pair_primary,
+    pair_proof,
+    selection,
+)
+from watchdog.resources.postgresql.rules.machine.state import KeeperState
+from watchdog.resources.postgresql.rules.machine.storage import FORK_POLLS
+from watchdog.resources.postgresql.rules.machine.view import KeeperView
+from watchdog.resources.postgresql.rules.payload import (
+    DetachedState,
+    KeeperPayload,
+    PairReport,
+    Token,
+)
+from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole
+from watchdog.status.reasons import Reason, ReasonCode
+
+COARSE: Final = 1 << 20
+"""Outside a failover, nodes pass on the primary's WAL position rounded down to a multiple of this,
+so that their heartbeats rarely change. A standby that was cut off can then learn its lag from any
+node, even a witness."""
+
+
+def report_of(state: KeeperState, published: Mapping[str, object] | None = None) -> ResourceReport:
+    """Return the report to the election. `published` has the values of the background tasks."""
+    view, record, blocker = state.view, state.view.stored.record, eligibility.blocker(state)
+    if record is None:
+        text = payload.without_record(view.server.extent.timeline)
+    else:
+        text = payload.write(_payload(state, record)._replace(published=published))
+    return ResourceReport(
+        ineligible=None if blocker is None else Reason(ReasonCode.POSTGRESQL, blocker.text),
+        ready_epoch=state.ready_epoch or 0,
+        completed_epoch=(view.epoch or 0) if state.is_confirmed else 0,
+        handover=handover.progress(state),
+        payload=text,
+        record="" if record is None else payload.header(record),
+        warning=_warning(state),
+        sync_ms=state.disks.sync_ms,
+    )
+
+
+def _warning(state: KeeperState) -> str:
+    view = state.view
+    is_down = view.server.role is ServerRole.ABSENT
+    if view.cluster.paused and is_down and eligibility.is_excused(state):
+        return f"PostgreSQL: {view.server.why}; nothing moves during the pause"
+    will_be_stopped = view.config.is_automatic and view.stored.member_in > 0
+    if state.polls.rival_polls >= FORK_POLLS and view.is_second_primary and not will_be_stopped:
+        return (
+            f"PostgreSQL: two primaries run, on {view.node} and on {view.cluster.coordinator}, "
+            "which leads. Stop the one whose data is not needed"
+        )
+    if view.poll.role is ServerRole.REFUSING and view.server.is_known:
+        return f"PostgreSQL refuses quorumdog's login: {view.poll.why}"
+    return ""
+
+
+# --- for the other keepers
+
+
+def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
+    view, stored = state.view, state.view.stored
+    is_exact = view.is_primary or state.standby.detached is not None
+    is_compared = any(peer.is_restored for peer in view.payloads.values())
+    common = KeeperPayload(
+        record,
+        reached=view.reached if is_exact else view.reached - view.reached % COARSE,
+        policy=stored.policy,
+        is_confirmed=state.is_confirmed,
+        lacks_standbys=_lacks_standbys(view),
+        is_declared=state.hold.is_declared and view.cluster.eligible,
+        declared_in=stored.declared_in,
+        is_stopped=stored.is_stopped,
+        extent=view.server.extent if is_compared else None,
+    )
+    if not view.config.is_automatic:
+        is_contested = eligibility.record_blocker(view) is not None
+        return common._replace(is_manual=view.config.has_server, is_restored=is_contested)
+    answered, position = selection.own_answer(state), handover.published_position(state)
+    if state.is_held and not view.leads:  # restored data does not count in a failover
+        epoch = max(selection.failover_epoch(state) or 0, record.epoch)
+        answered, position = DetachedState(epoch, None), None
+    return common._replace(
+        answered=answered,
+        wal_position=position,
+        profile=selection.profile(state),
+        disk=state.disks.published(view, record),
+        pair=_pair_report(state, record),
+        is_restored=state.is_held,
+        asks_in=selection.request_to_peers(state) or 0,
+    )
+
+
+def _lacks_standbys(view: KeeperView) -> bool:
+    server = view.server
+    if not view.is_primary or server.names_override is not None:
+        return False
+    held_back = [
+        peer.profile.application_name or node
+        for node, peer in view.payloads.items()
+        if peer.profile and peer.profile.drawbacks & (Drawback.DELAYED | Drawback.PAUSED)
+    ]
+    return server.policy.lacks_standbys(server.senders, held_back)
+
+
+def _pair_report(state: KeeperState, record: PrimaryRecord) -> PairReport | None:
+    """Return the report for the peer in a two-node cluster; None in other clusters.
+
+    After the cluster has left two-node mode, it is still sent until the standby has caught up.
+    """
+    view, server, is_alone = state.view, state.view.server, state.pair.is_alone(state.view)
+    if not (view.cluster.two_node or is_alone or pair_proof.is_peer_alone(view)):
+        return None
+    confirmed = server.position - (server.backlog if view.policy.awaits_replay else 0)
+    return PairReport(
+        state.token,
+        next((one.pair.token for one in view.payloads.values() if one.pair), Token()),
+        wanted_ms=pair_proof.needed_promise_ms(view),
+        streamed=confirmed if server.is_streaming and view.is_standby_on(record) else 0,
+        promise_ms=state.pair.promise_ms(view) if view.peer_report else 0,
+        is_alone=is_alone,
+    )
+
+
+# --- for the background tasks
+
+
+def primary_node(state: KeeperState) -> str | None:
+    """Return the coordinator's name once its server is the primary; None during a failover."""
+    view, record = state.view, state.view.stored.record
+    if record is None or record.node != view.cluster.coordinator or state.is_held:
+        return None
+    if view.leads:
+        return record.node if state.is_confirmed else None
+    return record.node if view.is_led or not view.config.is_automatic else None
+
+
+def restart_epoch(view: KeeperView) -> int | None:
+    """Return the epoch if a pause lets an operator restart the local primary as a primary."""
+    is_steady = view.handover_request is None and not view.stored.fork
+    return view.epoch if view.has_claimed and view.cluster.paused and is_steady else None
+
+
+def pair_state(state: KeeperState) -> PairState:
+    """Return what keeps the standby of a pair from replacing the local primary."""
+    view, mode = state.view, state.view.cluster.two_node
+    if not (view.config.is_automatic and mode):
+        return PairState()
+    pair = PairState(is_pair=True, falls_back=pair_primary.falls_back(view))
+    if not state.is_confirmed:
+        return pair
+    if state.pair.is_alone(view):
+        return pair._replace(is_alone=True)
+    return pair._replace(is_unbounded=mode == "fence" and pair_primary.is_promise_short(view))

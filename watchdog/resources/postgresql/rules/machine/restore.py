@@ -1,0 +1,195 @@
+"""*Holds* a restored server until an operator has chosen between its data and the cluster's.
+
+A held server is never started, promoted, rewound or re-cloned, and does not count in a failover.
+Beside a confirmed primary it is stopped. `quorumdog rejoin` discards its data.
+
+`quorumdog takeover` *declares* it the primary. All other nodes then become ineligible, so this one
+is elected after the old primary's lease has ended. If its server is down, it is started only then,
+and directly as a primary: a standby would replay the unwanted WAL from the archive. It then
+replaces every primary that the nodes have recorded, and all other servers must rejoin
+(`KeeperView.is_superseded`).
+
+With `failover = "off"` nothing is held, but a primary can still be declared.
+"""
+
+from typing import Final, NamedTuple, Self
+
+from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartPrimary
+from watchdog.resources.postgresql.rules.machine.events import (
+    ActionDone,
+    ActionFailed,
+    Consent,
+    Event,
+    Polled,
+)
+from watchdog.resources.postgresql.rules.machine.provenance import (
+    NOT_A_PRIMARY,
+    is_restore_in_progress,
+    observed_provenance,
+    trusted_provenance,
+)
+from watchdog.resources.postgresql.rules.machine.recovery import RIVAL_POLLS, STOP_RIVAL
+from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
+from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
+from watchdog.resources.postgresql.rules.server import (
+    PrimaryRecord,
+    Provenance,
+    ServerRole,
+    conflict,
+)
+from watchdog.status.postgresql import RESTORE_UNFINISHED, RESTORED
+
+STREAMING_POLLS: Final = 5
+"""If a restored server streams from the primary for this many polls in a row, it is accepted as a
+standby without an operator's decision. One poll is not enough, because a diverged standby also
+streams for a moment."""
+UNFINISHED: Final = ReadinessProblem(
+    RESTORE_UNFINISHED,
+    "a restore has not finished, so the server is left alone",
+    "start it and let its recovery end, at a paused target with SELECT pg_wal_replay_resume()",
+)
+UNDECIDED: Final = "its data was restored or promoted outside quorumdog"
+
+
+class Declared(NamedTuple):
+    """An operator has chosen the local data instead of that of the primary `replaces`."""
+
+    replaces: PrimaryRecord
+
+
+class Discarded(NamedTuple):
+    """An operator has given up the local data for that of the primary `source`."""
+
+    source: PrimaryRecord
+
+
+class RestoreHold(NamedTuple):
+    provenance: Provenance = Provenance()
+    decision: Declared | Discarded | None = None
+    flushed: int = 0
+    """The last WAL position of the local primary. If it goes back, older data was put in place."""
+    was_standby: bool = False
+    """The running server has been an ordinary standby, so it was promoted and not restored."""
+    rival_polls: int = 0
+    streaming_polls: int = 0
+
+    def after(self, event: Event, view: KeeperView) -> Self:
+        hold = self._with_event(event, view)
+        return hold._replace(decision=None) if hold._is_decision_outdated(view) else hold
+
+    def confirmed(self, view: KeeperView) -> Self:
+        """Accept the local data, because a quorum has recorded its server as the primary."""
+        hold = self._replace(decision=None, was_standby=False)
+        return hold._trusting(view) if view.config.is_automatic else hold
+
+    def _trusting(self, view: KeeperView) -> Self:
+        return self._replace(provenance=trusted_provenance(self.provenance, view.poll))
+
+    def _with_event(self, event: Event, view: KeeperView) -> Self:
+        match event:
+            case Polled() if view.config.is_automatic:
+                return self._with_provenance(view)._with_poll_counted(view)
+            case Consent.KEEP_RESTORED if record := view.last_record:
+                return self._replace(decision=Declared(record))
+            case Consent.DISCARD_RESTORED if record := view.last_record:
+                return self._replace(decision=Discarded(record))
+            case ActionFailed(StartPrimary()) if self.is_declared:
+                return self._replace(decision=None)  # the others must not wait for this server
+            case ActionDone(Rejoin()) if isinstance(self.decision, Discarded):
+                return self._replace(provenance=Provenance(NOT_A_PRIMARY))
+        return self
+
+    def _with_provenance(self, view: KeeperView) -> Self:
+        poll, known, flushed = view.poll, self.provenance, self.flushed
+        if poll.role is ServerRole.PRIMARY:
+            if view.cluster.paused and poll.position < flushed and not known.restored_in:
+                known = known._replace(stopped_at=flushed)  # no clean shutdown was seen
+            flushed = poll.position
+        elif poll.role is ServerRole.STANDBY:
+            flushed = 0
+        return self._replace(provenance=observed_provenance(known, poll, view), flushed=flushed)
+
+    def _with_poll_counted(self, view: KeeperView) -> Self:
+        poll, is_held, was_standby = view.poll, self.is_held(view), self.was_standby
+        if poll.role in (ServerRole.STANDBY, ServerRole.ABSENT) or poll.origin.is_restoring:
+            was_standby = poll.role is ServerRole.STANDBY and not is_held
+        if not (is_held and view.is_led):
+            return self._replace(was_standby=was_standby, rival_polls=0, streaming_polls=0)
+        is_rival = poll.is_known and view.is_second_primary and not view.cluster.paused
+        hold = self._replace(
+            was_standby=was_standby,
+            rival_polls=self.rival_polls + 1 if is_rival else 0,
+            streaming_polls=self.streaming_polls + 1 if poll.is_streaming else 0,
+        )
+        return hold._trusting(view) if hold.streaming_polls >= STREAMING_POLLS else hold
+
+    def _is_decision_outdated(self, view: KeeperView) -> bool:
+        """Return True if either side of the operator's choice has changed since."""
+        match self.decision:
+            case Declared(replaces):
+                record = view.last_record or replaces
+                return view.is_standby or (record != replaces and record.node != view.node)
+            case Discarded(source):
+                return view.last_record != source or not self.is_held(view)
+        return False
+
+    # --- queries
+
+    @property
+    def is_declared(self) -> bool:
+        return isinstance(self.decision, Declared)
+
+    def is_held(self, view: KeeperView) -> bool:
+        if self.provenance.restored_in:
+            return True
+        return view.config.is_automatic and is_restore_in_progress(self.provenance, view.poll, view)
+
+    def _may_lead(self, view: KeeperView) -> bool:
+        """Return True if a server that was restored or promoted by hand needs no confirmation.
+
+        It must be running as a primary, and must not conflict with the last recorded primary.
+        """
+        own, record = view.own_record, view.last_record
+        if own is None or record is None or conflict(own, record) or view.is_superseded:
+            return False
+        if record.node != view.node:
+            return self.was_standby and not view.stored.fork
+        if own.timeline > record.timeline or record.epoch > self.provenance.restored_in:
+            return True
+        # A restore during a pause keeps the epoch, so only its timeline shows that it is claimed.
+        return record.epoch == view.epoch and own.timeline > (self.provenance.timeline or 0)
+
+    def blocker(self, view: KeeperView) -> Blocker | None:
+        """Return why the node of a held server must not lead."""
+        if not self._may_lead(view):
+            return Blocker(UNFINISHED.cause if is_unfinished(view) else UNDECIDED)
+        if view.leads or view.hears_quorum:
+            return None
+        return Blocker("waits for a quorum that remembers the last primary")
+
+    def problem(self, view: KeeperView) -> ReadinessProblem | None:
+        """Return the problem that asks the operator for a decision, if one is needed."""
+        if not self.is_held(view) or self.decision is not None or self._may_lead(view):
+            return None
+        if is_unfinished(view):
+            return UNFINISHED
+        keep = f"to keep that data, run `quorumdog takeover` on {view.node}"
+        discard = (
+            "`quorumdog rejoin` there" if view.is_led else "`quorumdog takeover` on another node"
+        )
+        return ReadinessProblem(RESTORED, UNDECIDED, f"{keep}; otherwise run {discard}")
+
+    def due_action(self, view: KeeperView) -> Action | None:
+        match self.decision:
+            case Declared():
+                is_down = view.server.role is ServerRole.ABSENT
+                return StartPrimary(view.epoch) if view.epoch is not None and is_down else None
+            case Discarded(source) if view.is_led:
+                return Rejoin(source.node)
+        # A server that has never been a member may be the real primary of a new installation.
+        return STOP_RIVAL if self.rival_polls >= RIVAL_POLLS and view.stored.member_in else None
+
+
+def is_unfinished(view: KeeperView) -> bool:
+    origin = view.poll.origin
+    return origin.is_incomplete or origin.needs_recovery or view.poll.role is ServerRole.STANDBY

@@ -1,0 +1,127 @@
+"""The whole state of a keeper: its phase, what it observes, and what outlasts a phase."""
+
+from typing import NamedTuple
+
+from watchdog.resources.postgresql.rules.actions import Action
+from watchdog.resources.postgresql.rules.machine.disks import DiskWatch
+from watchdog.resources.postgresql.rules.machine.pair_primary import PairPrimary
+from watchdog.resources.postgresql.rules.machine.pair_proof import PairProof, PeerRecord
+from watchdog.resources.postgresql.rules.machine.phases import Loading, Phase
+from watchdog.resources.postgresql.rules.machine.recovery import Recovery
+from watchdog.resources.postgresql.rules.machine.restore import RestoreHold
+from watchdog.resources.postgresql.rules.machine.standby import StandbyHistory
+from watchdog.resources.postgresql.rules.machine.view import KeeperConfig, KeeperView
+from watchdog.resources.postgresql.rules.payload import Token
+from watchdog.resources.postgresql.rules.server import (
+    KeeperRecord,
+    PrimaryRecord,
+    Provenance,
+    SetupState,
+)
+
+
+class RunningAction(NamedTuple):
+    action: Action
+    record: PrimaryRecord | None
+    """The recorded primary when the action began."""
+
+
+class PollHistory(NamedTuple):
+    silent_ms: int | None = None
+    """Since when the server has been starting or not responding."""
+    rival_polls: int = 0
+    """Consecutive polls that showed an unrecorded primary while another node was coordinator."""
+    sampled_ms: int | None = None
+    """When the local primary's WAL position was last taken for the peers."""
+    predates_resume: bool = False
+    """A cluster pause has ended since the last poll, so the server may have been started."""
+
+
+class Rejoined(NamedTuple):
+    """What a finished rewind or re-clone changes in the state file."""
+
+    clears_fork: bool = False
+    member_in: int = 0
+
+
+class KeeperState(NamedTuple):
+    view: KeeperView
+    phase: Phase = Loading()
+    running: RunningAction | None = None
+    writing: KeeperRecord | None = None
+    """A write of the state file that is in progress or has failed. It may have reached the disk."""
+    pending_promotion: int | None = None
+    """The epoch of a `pg_promote()` by this process or its predecessor, until the server has been
+    seen stopped or the confirmation of its new timeline is stored."""
+    confirmed: PrimaryRecord | None = None
+    """The last record that names the local server and that a quorum has stored."""
+    ready_epoch: int | None = None
+    """The last epoch in which the node was allowed to request the VIPs: after a confirmation, or
+    after the registration of a promotion, during which the guardian holds them back."""
+    is_released: bool = False
+    """The guardian was told to leave the primary running when the lease ends."""
+    rejoined: Rejoined = Rejoined()
+    polls: PollHistory = PollHistory()
+    standby: StandbyHistory = StandbyHistory()
+    recovery: Recovery = Recovery()
+    hold: RestoreHold = RestoreHold()
+    disks: DiskWatch = DiskWatch()
+    # two-node clusters
+    token: Token = Token()
+    pair: PairPrimary = PairPrimary()
+    proof: PairProof = PairProof()
+    peer_record: PeerRecord = PeerRecord.UNKNOWN
+
+    @property
+    def is_confirmed(self) -> bool:
+        """True if the local server is the primary of this epoch, and a quorum has stored that."""
+        view = self.view
+        return (
+            self.confirmed is not None and self.confirmed == view.own_record == view.stored.record
+        )
+
+    @property
+    def is_timeline_stored(self) -> bool:
+        """True if a restarted keeper would know that the server may be promoted in this epoch."""
+        records = self.view.stored, self.writing or self.view.stored
+        return all(record.promoted_in == self.view.epoch for record in records)
+
+    @property
+    def is_held(self) -> bool:
+        return self.hold.is_held(self.view)
+
+    @property
+    def is_operator_in_control(self) -> bool:
+        """True if the data is restored or declared the primary's, so no automatic action runs."""
+        return self.is_held or self.hold.is_declared
+
+    @property
+    def has_usable_standby(self) -> bool:
+        view = self.view
+        return view.config.is_automatic and view.is_standby and not self.is_operator_in_control
+
+    @property
+    def is_unprepared(self) -> bool:
+        return self.view.poll.setup is SetupState.UNPREPARED
+
+    @property
+    def may_act(self) -> bool:
+        if not self.view.config.is_automatic or self.is_unprepared:
+            return False
+        # Until a finished rejoin is on disk, the stored state would ask for the same rejoin again.
+        if self.rejoined.clears_fork or self.rejoined.member_in > self.view.stored.member_in:
+            return False
+        return self.running is None and not isinstance(self.phase, Loading)
+
+
+def initial_state(config: KeeperConfig, stored: KeeperRecord) -> KeeperState:
+    """Return the state of a new keeper process, which knows only its state file."""
+    view = KeeperView(config, stored=stored)
+    if not config.is_automatic:
+        return KeeperState(view, hold=RestoreHold(Provenance()))
+    return KeeperState(
+        view,
+        pending_promotion=stored.promoted_in or None,
+        hold=RestoreHold(stored.provenance),
+        pair=PairPrimary.recovered(view),
+    )
