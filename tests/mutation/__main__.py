@@ -8,6 +8,7 @@ import argparse
 import ast
 import importlib
 import inspect
+import pkgutil
 import random
 import sys
 import tempfile
@@ -18,9 +19,10 @@ import pytest
 
 from tests.mutation.mutants import Mutant, find
 from tests.mutation.runner import Runner
+from watchdog.resources.postgresql.rules import machine
 
 PACKAGE = "watchdog.resources.postgresql.rules"
-MODULES = ("validator", "takeover", "failover", "choice", "pair", "recovery_policy")
+MODULES = ("choice", *(f"machine.{one.name}" for one in pkgutil.iter_modules(machine.__path__)))
 TESTS = "tests/unit/watchdog/resources/postgresql/rules"
 EQUIVALENT = Path("tests/mutation/equivalent.txt")
 SURVIVORS_MAX_PERCENT = 10

@@ -7,11 +7,11 @@ from tests.simulation.postgresql import checkers
 from tests.simulation.postgresql.machine import PostgresMachine
 from tests.simulation.postgresql.world import COMMITS_RESUME
 from watchdog.guardian.rules.claim import CLAIMED, ClaimPhase, ClaimState
-from watchdog.resources.postgresql import monitor
+from watchdog.resources.postgresql import keeper, monitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
-from watchdog.resources.postgresql.rules import failover, takeover
-from watchdog.resources.postgresql.rules.failover import ReplayControl
-from watchdog.resources.postgresql.rules.pair import PairPrimary, PairProof
+from watchdog.resources.postgresql.rules.machine import replay, selection
+from watchdog.resources.postgresql.rules.machine.pair_primary import PairPrimary
+from watchdog.resources.postgresql.rules.machine.pair_proof import PairProof
 
 
 def _end_always_known(right: Function) -> Function:
@@ -19,11 +19,15 @@ def _end_always_known(right: Function) -> Function:
 
 
 def _unbound(right: Function) -> Function:
-    return lambda **_: right(has_guardian_support=False)
+    def step(state: Any, event: Any) -> Any:
+        view = state.view._replace(config=state.view.config._replace(has_guardian_support=False))
+        return right(state._replace(view=view), event)
+
+    return step
 
 
-def _never_stopped(right: Any) -> Function:
-    return _unbound(type("ForgetfulPromotion", (right,), {"is_abandoned": False}))
+def _never_stopped(right: Function) -> Function:
+    return _unbound(lambda state, event: right(state._replace(pending_promotion=None), event))
 
 
 def _unknown_is_zero(right: Function) -> Function:
@@ -61,8 +65,8 @@ REPLAY_POSITION: Final = Plant(
 )
 ABANDONED_PROMOTION: Final = Plant(
     "an abandoned promotion is left to complete",
-    takeover,
-    "Promotion",
+    keeper,
+    "step",
     _never_stopped,
     "promotion_outlasts_its_timeout",
 )
@@ -113,14 +117,14 @@ POSTGRES_PLANTS: Final = {
     ): checkers.ONE_WRITER,
     Plant(
         "a promotion is not bound to the lease",
-        takeover,
-        "Promotion",
+        keeper,
+        "step",
         _unbound,
         "keeper_hangs_during_promotion",
     ): checkers.ONE_WRITER,
     Plant(
         "an unknown loss is reported as 0",
-        failover,
+        selection,
         "choose",
         _unknown_is_zero,
         "asynchronous_failover",
@@ -134,8 +138,8 @@ POSTGRES_PLANTS: Final = {
     ): checkers.SWITCHOVER,
     Plant(
         "blocked replay is left alone",
-        ReplayControl,
-        "next_action",
+        replay,
+        "due_action",
         lambda _: lambda *_: None,
         "queries_block_all_standbys",
     ): COMMITS_RESUME,
@@ -143,21 +147,21 @@ POSTGRES_PLANTS: Final = {
         "the primary falls back before its promise has expired",
         PairPrimary,
         "_is_released",
-        lambda _: property(lambda primary: primary._is_alone and primary._view.stored.is_alone),
+        lambda _: lambda primary, view: primary.wants_alone and view.stored.is_alone,
         "isolated_primary_is_fenced_before_it_falls_back",
     ): checkers.SYNCHRONOUS_COMMITS,
     Plant(
         "asynchronous commits are not held during the promise",
         PairPrimary,
         "_override",
-        lambda _: lambda _: None,
+        lambda _: lambda *_: None,
         "isolated_asynchronous_primary_is_fenced",
     ): checkers.BOUNDED_LOSS,
     Plant(
         "the standby of a pair trusts its old knowledge",
         PairProof,
-        "obstacle",
-        lambda _: lambda *_: "",
+        "blocker",
+        lambda _: lambda *_: None,
         "fence_becomes_possible_after_the_fallback",
     ): checkers.SYNCHRONOUS_COMMITS,
 }

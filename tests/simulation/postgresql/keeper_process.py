@@ -20,10 +20,9 @@ from watchdog.resources.postgresql.keeper import Keeper
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
-from watchdog.resources.postgresql.rules.pair import TakeoverTimes
+from watchdog.resources.postgresql.rules.machine.state import initial_state
+from watchdog.resources.postgresql.rules.machine.view import KeeperConfig, TakeoverTimes
 from watchdog.resources.postgresql.rules.server import KeeperRecord, SetupState
-from watchdog.resources.postgresql.rules.takeover import Takeover
-from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.process import REPEAT_S, ManagerLink
 from watchdog.shell.handlers.resources import events_of
 from watchdog.timing.instant import MS, SECOND
@@ -101,12 +100,12 @@ class KeeperProcess:
         machine = self._machine
         slowness_s = min(machine.postgres.slowness_ns / SECOND, SLOW_START_S)
         await asyncio.sleep(machine.rng.uniform(0.05, 0.3) + slowness_s)
-        monitor = controller = takeover = None
+        monitor = controller = None
         state, background = ClusterState(), []
         self.state = state
 
         def setup_of(_):
-            setup = None if validator.was_member else machine.postgres.data.setup
+            setup = None if keeper.machine.view.was_member else machine.postgres.data.setup
             return setup or SetupState.PREPARED
 
         if machine.has_server:
@@ -126,19 +125,21 @@ class KeeperProcess:
                 SimulatedArchiveProbe(),
             )
             background.append(SimulatedDiskProbe(state))
-            members = [member.name for member in machine.file.members if not member.witness]
-            lag_max, falls_back = machine.database.lag_max, machine.database.falls_back
-            takeover = Takeover(machine.name, members, DRAIN_MS, lag_max, may_fall_back=falls_back)
-        validator = PrimaryValidator(
-            machine.name, self.stored, has_server=machine.has_server, takeover=takeover
-        )
         silence_ms = machine.file.timing.promise_ns // MS
-        validator.use_times(TakeoverTimes(silence_ms, FENCE_DELAY_MS, FENCE_TIMEOUT_MS))
+        config = KeeperConfig(
+            machine.name,
+            tuple(member.name for member in machine.file.members if not member.witness),
+            has_server=machine.has_server,
+            is_automatic=machine.has_server,
+            drain_ms=DRAIN_MS,
+            lag_max=machine.database.lag_max,
+            may_fall_back=machine.database.falls_back,
+            times=TakeoverTimes(silence_ms, FENCE_DELAY_MS, FENCE_TIMEOUT_MS),
+        )
+        rules = initial_state(config, self.stored)
         log = SimpleNamespace(info=self._log, warning=self._log, error=self._log)
         file = SimpleNamespace(save=self._save)
-        keeper = Keeper(
-            validator, file, monitor, log, controller, state=state, background=background
-        )
+        keeper = Keeper(rules, file, monitor, log, controller, state=state, background=background)
         await ManagerLink(keeper, KEEPER, SimpleNamespace(path="", authkey_file=None), log).run()
 
     def connect(self, listener: ManagerLink) -> "ControlConnection":

@@ -18,10 +18,10 @@ from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.registration import AdminRequests, PostmasterRegistration
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState, ServerMembers
+from watchdog.resources.postgresql.rules.machine.state import initial_state
+from watchdog.resources.postgresql.rules.machine.view import KeeperConfig
 from watchdog.resources.postgresql.rules.server import SetupState, describe_record
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
-from watchdog.resources.postgresql.rules.takeover import Takeover
-from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.tasks.admission import MemberAdmission
 from watchdog.resources.postgresql.tasks.adopter import ServerAdopter
 from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe
@@ -56,7 +56,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
     user = _owner_of(data)
     servers = ServerMembers(node.members)
     state = ClusterState()
-    registration = controller = takeover = None
+    registration = controller = None
     background: list[BackgroundTask] = []
     if node.postgresql.takes_over:
         saved_wal = DivergedWalLog(Path(data), log)
@@ -84,25 +84,27 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
             DiskProbe(data, state),
         ]
         controller = ServerController(data, user, replication, registration, admin, archive)
-        takeover = Takeover(
-            node.name,
-            servers.addresses,
-            node.postgresql.drain_ms,
-            node.postgresql.lag_max_bytes,
-            has_guardian_support=binds_promotions,
-            may_fall_back=node.postgresql.synchronous_fallback,
-        )
     if data:
         promotes = node.postgresql.takes_over
         background.append(
             DriftProbe(data, user, node.name, servers.addresses, state, promotes=promotes)
         )
-    validator = PrimaryValidator(node.name, stored, has_server=bool(data), takeover=takeover)
+    config = KeeperConfig(
+        node.name,
+        tuple(servers.addresses),
+        has_server=bool(data),
+        is_automatic=node.postgresql.takes_over,
+        drain_ms=node.postgresql.drain_ms,
+        lag_max=node.postgresql.lag_max_bytes,
+        may_fall_back=node.postgresql.synchronous_fallback,
+        has_guardian_support=binds_promotions,
+    )
+    machine = initial_state(config, stored)
     first_primary = node.postgresql.first_primary
 
     def setup_of(path: Path) -> SetupState:
         # Later the primary record decides, so a restore or an upgrade may lose the file.
-        if validator.was_member:
+        if keeper.machine.view.was_member:
             return SetupState.PREPARED
         return markers.setup_of(path, node.name, first_primary)
 
@@ -111,7 +113,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
     log.info("keeper_started", data=data, line=describe_record(stored.record))
     stats_source = _stats_source(plan, user, servers, state, log) if data else None
     keeper = Keeper(
-        validator, file, monitor, log, controller, stats_source, servers, state, background
+        machine, file, monitor, log, controller, stats_source, servers, state, background
     )
     keeper.apply_plan(plan)
     return keeper

@@ -1,6 +1,6 @@
 """The main loop of the *keeper*, the process that manages the local PostgreSQL server.
 
-The loop polls the server, runs actions and reports to the election. `PrimaryValidator` makes the
+The loop polls the server, runs actions and reports to the election. `rules.machine` makes the
 decisions; this module does the I/O and the waiting. The record of which node is the primary is
 always on disk before it is announced to the peers.
 """
@@ -18,7 +18,10 @@ from watchdog.plan.model import Plan
 from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState, ServerMembers
-from watchdog.resources.postgresql.rules.pair import TakeoverTimes
+from watchdog.resources.postgresql.rules.machine import commands, events, report, schedule, storage
+from watchdog.resources.postgresql.rules.machine.state import KeeperState
+from watchdog.resources.postgresql.rules.machine.step import step
+from watchdog.resources.postgresql.rules.machine.view import TakeoverTimes
 from watchdog.resources.postgresql.rules.readiness import UNPREPARED
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import (
@@ -30,7 +33,6 @@ from watchdog.resources.postgresql.rules.server import (
     describe_record,
 )
 from watchdog.resources.postgresql.rules.synchronous import policy_of
-from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.postgresql.session import PG_ERRORS
 from watchdog.status import postgresql
 from watchdog.system.slot_file import SlotFile
@@ -134,7 +136,7 @@ class Keeper:
 
     def __init__(
         self,
-        validator: PrimaryValidator,
+        machine: KeeperState,
         file: KeeperStateFile,
         monitor: Monitor | None,
         log: LogWriter,
@@ -148,7 +150,8 @@ class Keeper:
         self._state = state or ClusterState()
         self._state.on_publish = self._report
         self._servers = servers or ServerMembers()
-        self._validator = validator
+        self.machine = machine
+        """Only `_step` replaces this."""
         self._file = file
         self._monitor = monitor
         self._controller = controller
@@ -163,7 +166,6 @@ class Keeper:
         self._may_save = asyncio.Event()
         self._may_act = asyncio.Event()
         self._may_allow_vips = asyncio.Event()
-        self._confirmed = 0
         self._polling = asyncio.Lock()
         """A lock that keeps a slow poll from overwriting the result of a later one."""
         self._sleep_timeout: asyncio.Timeout | None = None
@@ -190,37 +192,34 @@ class Keeper:
     def update_cluster(self, view: ClusterView) -> None:
         if view.servers:
             self._servers.use(view.servers)
-        awaited = self._validator.awaited_position
-        self._validator.on_cluster_view(view)
-        if self._validator.awaited_position not in (None, awaited):
+        awaited = self.machine.view.awaited_position
+        self._step(events.ClusterChanged(view))
+        if self.machine.view.awaited_position not in (None, awaited):
             self._request_poll()
         self._on_change()
 
     def report(self) -> ResourceReport | None:
         if not self._has_polled:
             return None  # the previous keeper process's report stays valid until then
-        report = self._validator.decide(self._state.published)
-        if self._validator.confirmed_epoch != self._confirmed:
-            self._confirmed = self._validator.confirmed_epoch
-            self._may_allow_vips.set()
-            self._may_save.set()
-        if report.ineligible_text != self._logged_reason:
-            self._logged_reason = report.ineligible_text
-            self._log.info("place", elsewhere=report.ineligible_text)
-        return report
+        current = report.report_of(self.machine, self._state.published)
+        if current.ineligible_text != self._logged_reason:
+            self._logged_reason = current.ineligible_text
+            self._log.info("place", elsewhere=current.ineligible_text)
+        return current
 
     def execute(self, command: Mapping[str, Any]) -> None:
         verb, is_accepted = command.get("verb"), command.get("accept_loss") is True
         if verb not in ("takeover", "rejoin") or self._node is None:
             return
-        decide = self._validator.take_over if verb == "takeover" else self._validator.hold.discard
-        is_done, text = decide(is_accepted=is_accepted)
-        why = text.replace("\n", "; ")
+        reply = (commands.take_over if verb == "takeover" else commands.rejoin)(self.machine)
+        if isinstance(reply, commands.Offer) and is_accepted:
+            self._step(reply.consent)
+        is_done, why = isinstance(reply, commands.Offer), reply.text.replace("\n", "; ")
         if verb == "takeover":
             self._log.warning("takeover_ordered", is_done=is_done, is_accepted=is_accepted, why=why)
         else:
             self._log.warning("rejoin_ordered", is_done=is_done, is_accepted=is_accepted, why=why)
-        self._node.reply(command, text, ok=is_done)
+        self._node.reply(command, reply.text, ok=is_done)
         self._on_change()
 
     def apply_plan(self, plan: Plan) -> None:
@@ -229,7 +228,12 @@ class Keeper:
         self._state.configured = plan.node.file_members
         node, promise_ms = plan.node, plan.timing.promise_ns // MS
         timeout_ms = node.fence.timeout_ms if node.fence else 0
-        self._validator.use_times(TakeoverTimes(promise_ms, node.fence_delay_ms, timeout_ms))
+        self._step(events.TimesChanged(TakeoverTimes(promise_ms, node.fence_delay_ms, timeout_ms)))
+
+    def _step(self, event: events.Event) -> None:
+        before, self.machine = self.machine, step(self.machine, event)
+        if self.machine.confirmed_epoch != before.confirmed_epoch:
+            self._may_allow_vips.set()
 
     async def _poll_loop(self, monitor: Monitor) -> None:
         while True:
@@ -256,11 +260,11 @@ class Keeper:
     def _on_poll(self, server: ServerState) -> None:
         self._state.flushed = server.position or self._state.flushed
         server = server._replace(announced_lists=self._state.announced_lists)
-        self._validator.on_poll(server._replace(disk=self._state.disk), clock.now_ms())
+        self._step(events.Polled(server._replace(disk=self._state.disk), clock.now_ms()))
 
     async def _sleep(self, monitor: Monitor) -> None:
         """Wait for the next poll of the server, which comes sooner if other nodes wait for it."""
-        self._is_sleep_short = self._validator.is_urgent
+        self._is_sleep_short = schedule.is_poll_urgent(self.machine)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(None) as self._sleep_timeout:
                 await monitor.sleep(URGENT_INTERVAL_S if self._is_sleep_short else POLL_INTERVAL_S)
@@ -276,14 +280,14 @@ class Keeper:
             await asyncio.sleep(POLL_INTERVAL_S)
 
     def _summary(self, stats: Mapping[str, Any]) -> postgresql.ServerFact:
-        validator, action = self._validator, self._action
+        machine, action = self.machine, self._action
         return actions.summarize(
-            validator.last_poll._replace(disk=self._state.disk),
+            machine.view.poll._replace(disk=self._state.disk),
             stats,
             action,
             self._controller.progress if self._controller and action is not None else "",
-            is_held=validator.hold.problem is not None,
-            has_successor=validator.has_successor,
+            is_held=machine.hold.problem(machine.view) is not None,
+            has_successor=machine.disks.will_replace_primary(machine.view),
         )
 
     async def _save_loop(self) -> None:
@@ -294,20 +298,21 @@ class Keeper:
                 async with asyncio.timeout(retry_s):
                     await self._may_save.wait()
             self._may_save.clear()
-            wanted = self._validator.to_save()
+            wanted = storage.record_to_save(self.machine)
             if wanted is None or await self._save(wanted):
                 retry_s = None
             else:  # a witness polls no server, so nothing else may wake this task
                 retry_s = min(2 * retry_s, SAVE_RETRY_MAX_S) if retry_s else RETRY_S
 
     async def _save(self, wanted: KeeperRecord) -> bool:
+        self._step(events.SaveBegun(wanted))
         try:
             await asyncio.to_thread(self._file.save, wanted)
         except OSError as error:
             self._log.error("line_not_stored", why=error.strerror or str(error))
             return False
-        self._validator.on_saved(wanted)
-        record, pair = describe_record(wanted.record), self._validator.cluster.two_node
+        self._step(events.Saved(wanted))
+        record, pair = describe_record(wanted.record), self.machine.view.cluster.two_node
         more = {"alone": wanted.is_alone} if pair else {}
         self._log.info("line_stored", line=record, fork=wanted.fork, **more)
         self._on_change()  # the state may have changed during the write
@@ -321,7 +326,7 @@ class Keeper:
         while True:
             await self._may_act.wait()
             self._may_act.clear()
-            action = self._validator.next_action()
+            action = schedule.next_action(self.machine)
             if action is None:
                 self._state.set_problems("orders", [])
                 continue
@@ -335,49 +340,47 @@ class Keeper:
             loop.call_at(repeat_at, self._may_act.set)
             pause_s = min(2 * pause_s, RETRY_MAX_S)
             if isinstance(action, actions.Detach):
-                answer_s = max(ANSWER_S, ANSWER_SYNCS * self._validator.sync_ms / 1000)
+                answer_s = max(ANSWER_S, ANSWER_SYNCS * self.machine.disks.sync_ms / 1000)
                 loop.call_later(answer_s, self._wait_no_longer, action.epoch)
             self._on_change()
 
     async def _execute(self, controller: Controller, action: Action) -> bool:
         """Run `action`, then poll the server and record the outcome. Return True on success."""
-        before, result, failure = self._validator.cluster, None, ""
+        before = self.machine.view
 
         def is_wanted() -> bool:
-            now = self._validator.cluster
-            is_cancelled = isinstance(action, actions.ShutDown) and not now.preparation
+            now = self.machine.view
+            is_cancelled = isinstance(action, actions.ShutDown) and now.handover_request is None
             return now.epoch == before.epoch and not is_cancelled
 
-        self._validator.begun(action)
+        self._step(events.ActionBegun(action))
         self._action = action
+        outcome: events.ActionDone | events.ActionFailed
         try:
-            result = await controller.execute(action, is_wanted)
+            outcome = events.ActionDone(action, await controller.execute(action, is_wanted))
         except PG_ERRORS as error:
-            failure = str(error) or type(error).__name__
-            if isinstance(error, TimeoutError):
-                self._validator.timed_out(action)
-        self._action = None
-        self._log_outcome(action, failure)
-        if isinstance(action, actions.Detach | actions.Promote) and not failure:
+            why = str(error) or type(error).__name__
+            outcome = events.ActionFailed(action, why, isinstance(error, TimeoutError))
+        self._action, is_done = None, isinstance(outcome, events.ActionDone)
+        self._log_outcome(outcome)
+        if isinstance(action, actions.Detach | actions.Promote) and is_done:
             # Clients are waiting, and the monitor's open session saves the start of a backend.
             await self._request_poll().wait()
         elif not isinstance(action, actions.RegisterPromotion | actions.AwaitLease):
             # Those two do not change the server. Only a new session surely has reloaded settings.
             async with self._polling:
                 self._on_poll(await controller.poll())
-        if failure:
-            self._validator.failed(action, failure)
-        else:
-            self._validator.done(action, result)
-        return not failure
+        self._step(outcome)
+        return is_done
 
-    def _log_outcome(self, action: Action, failure: str) -> None:
-        order = describe_action(action)
-        problem = ReadinessProblem("order_failed", f"cannot {order}: {failure}", LOG_REMEDY)
-        self._state.set_problems("orders", [problem] if failure else [])
-        if failure:
-            self._log.warning("order_failed", order=order, why=failure)
+    def _log_outcome(self, outcome: events.ActionDone | events.ActionFailed) -> None:
+        action, order = outcome.action, describe_action(outcome.action)
+        if isinstance(outcome, events.ActionFailed):
+            problem = ReadinessProblem("order_failed", f"cannot {order}: {outcome.why}", LOG_REMEDY)
+            self._state.set_problems("orders", [problem])
+            self._log.warning("order_failed", order=order, why=outcome.why)
             return
+        self._state.set_problems("orders", [])
         more = {}
         if isinstance(action, actions.Promote):
             more = {"why": action.why, "lost": action.lost, "action": "promote"}
@@ -387,35 +390,39 @@ class Keeper:
         while True:
             await self._may_allow_vips.wait()
             self._may_allow_vips.clear()
-            await controller.allow_vips(self._confirmed)
+            if (epoch := self.machine.confirmed_epoch) is not None:
+                await controller.allow_vips(epoch)
 
     def _wait_no_longer(self, epoch: int) -> None:
-        self._validator.wait_no_longer(epoch)
+        self._step(events.AnswersOverdue(epoch))
         self._on_change()
 
     def _on_change(self) -> None:
         """Publish the new state, and wake the tasks that save it and act on it."""
-        if self._validator.is_urgent and not self._is_sleep_short:
+        if schedule.is_poll_urgent(self.machine) and not self._is_sleep_short:
             self._end_sleep()
         self._report()
-        self._state.primary, self._state.peers = self._validator.primary, self._validator.published
-        cluster = self._validator.cluster
-        self._state.is_paused = cluster.paused
-        self._state.restart_epoch = cluster.epoch if self._validator.may_restart else 0
-        if self._state.restart_epoch:
-            self._state.on_restart_allowed()
-        self._state.is_held = self._validator.hold.is_held or not self._has_polled
-        is_unprepared = self._validator.is_unprepared
-        self._state.is_unprepared = is_unprepared or not self._has_polled
-        self._state.restore_problem = UNPREPARED if is_unprepared else self._validator.hold.problem
-        self._state.pair = self._validator.pair_state
-        self._state.known_lists = self._validator.known_lists
-        self._state.reached = self._validator.reached
-        self._state.sync_s = max(self._validator.cluster.sync_ms, self._validator.sync_ms) / 1000
+        self._inform_tasks()
         if self._controller is not None:
             self._controller.sync_s = self._state.sync_s
         self._may_save.set()
         self._may_act.set()
+
+    def _inform_tasks(self) -> None:
+        machine, view, shared = self.machine, self.machine.view, self._state
+        shared.primary = report.primary_node(machine)
+        shared.peers = {node: payload.published or {} for node, payload in view.payloads.items()}
+        shared.is_paused = view.cluster.paused
+        shared.restart_epoch = report.restart_epoch(view) or 0
+        if shared.restart_epoch:
+            shared.on_restart_allowed()
+        shared.is_held = machine.is_held or not self._has_polled
+        shared.is_unprepared = machine.is_unprepared or not self._has_polled
+        shared.restore_problem = UNPREPARED if machine.is_unprepared else machine.hold.problem(view)
+        shared.pair = report.pair_state(machine)
+        shared.known_lists = view.known_lists
+        shared.reached = view.reached
+        shared.sync_s = max(view.cluster.sync_ms, machine.disks.sync_ms) / 1000
 
     def _report(self) -> None:
         if self._node is not None:

@@ -14,7 +14,7 @@ an empty database on every machine. Without the mark, whichever node started fir
 own one the primary. `quorumdog postgresql prepare` cannot detect a mark on a machine that is down,
 so only a mark from the node that the configuration names as `first_primary` counts.
 
-`recovery.signal` and backup labels are the traces of a restore. `rules.recovery_policy` interprets
+`recovery.signal` and backup labels are the traces of a restore. `machine.provenance` interprets
 them.
 """
 

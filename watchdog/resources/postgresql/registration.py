@@ -25,7 +25,7 @@ from typing import Final
 from watchdog.child.packets import PromotionWanted, ServerFound, ServerWanted, VipsWanted
 from watchdog.resources.postgresql import markers, postmaster
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
-from watchdog.resources.postgresql.rules.recovery_policy import UNFINISHED
+from watchdog.resources.postgresql.rules.machine.restore import UNFINISHED
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.process import GuardianClient
 from watchdog.system import procfs

@@ -13,8 +13,8 @@ from typing import Final
 
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import conninfo, settings, streaming
+from watchdog.resources.postgresql.rules.actions import NO_DELAY
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
-from watchdog.resources.postgresql.rules.failover import NO_DELAY
 from watchdog.resources.postgresql.rules.server import INHERITED
 from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
 from watchdog.resources.postgresql.session import (

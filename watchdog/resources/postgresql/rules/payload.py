@@ -1,4 +1,4 @@
-"""The state that the PostgreSQL managers (keepers) exchange, and what one of them knows from it.
+"""The state that the PostgreSQL managers (keepers) exchange.
 
 Each keeper sends a *payload* in every heartbeat. It names the latest primary that the sender knows.
 During a failover it also holds the state of the sender's server in the current epoch (coordinator
@@ -8,29 +8,21 @@ state. Versions up to 0.3.0 ignore `asks_in`.
 In a two-node cluster the payload includes a `PairReport`. Each keeper sends a new timestamp
 (*token*) once a second, and echoes its peer's. An echo proves that the report which carries it was
 written after that token, however long the report has been under way.
-
-`KeeperView` combines the peers' payloads with the local state. The other rules decide on it.
 """
 
 import json
 import re
-from collections.abc import Iterable, Mapping
-from types import MappingProxyType
+from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from watchdog.child.resource_api import ClusterView
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateProfile, Drawback
 from watchdog.resources.postgresql.rules.server import (
-    KeeperRecord,
     PrimaryRecord,
-    ServerRole,
-    ServerState,
     WalExtent,
-    is_fork,
-    is_same,
-    newest,
 )
-from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, KnownLists, policy_of
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, policy_of
 
 # --- the part for a two-node cluster
 
@@ -108,11 +100,6 @@ NO_RECORD: Final = "1"
 """How the payload of a running PostgreSQL manager begins; see `without_record`."""
 _USABLE, _FORK, _NONE, _LATE = "0", "1", "2", "3"
 BRANCHES_MAX: Final = 16
-EVERY_MS: Final = 1000
-COARSE: Final = 1 << 20
-"""Outside a failover, nodes pass on the primary's WAL position rounded down to a multiple of this,
-so that their heartbeats rarely change. A standby that was cut off can then learn its lag from any
-node, even a witness."""
 
 
 class DetachedState(NamedTuple):
@@ -273,6 +260,7 @@ def _extent(value: object) -> WalExtent | None:
     return None
 
 
+@lru_cache(maxsize=32)  # each change of one payload delivers all of them again
 def read(text: str, node: str) -> KeeperPayload | None:
     """Decode the PostgreSQL state that `node` has sent; None if it is empty or unparsable."""
     found = _read.fullmatch(text)
@@ -309,178 +297,3 @@ def read(text: str, node: str) -> KeeperPayload | None:
         extent=_extent(extension.get("extent")),
         asks_in=asked if isinstance(asked := extension.get("asks_in"), int) else 0,
     )
-
-
-# --- what a keeper knows
-
-
-class WalProgress:
-    """The primary's last known WAL position, as tracked on `node`.
-
-    The primary publishes its position at most once a second, so the loss of a failover is known
-    only to within a second. After the primary fails, all keepers relay the highest position that
-    they know, so that they choose the same standby.
-    """
-
-    def __init__(self, node: str) -> None:
-        self._node = node
-        self._record: PrimaryRecord | None = None
-        self._reported_ms: int | None = None
-        self.reached = 0
-        """The highest known WAL position of the recorded primary; 0 if unknown."""
-
-    def update(
-        self,
-        server: ServerState,
-        record: PrimaryRecord | None,
-        payloads: Iterable[KeeperPayload],
-        now_ms: int,
-    ) -> None:
-        """Update the primary's WAL position from the local server or from the peers' reports."""
-        if record is None or not is_same(record, self._record):
-            self._reported_ms, self.reached = None, 0
-        self._record = record
-        if record is None:
-            return
-        if record.node == self._node and server.role is ServerRole.PRIMARY:
-            if self._reported_ms is None or now_ms - self._reported_ms >= EVERY_MS:
-                self._reported_ms, self.reached = now_ms, server.position
-            return
-        known = (payload.reached for payload in payloads if is_same(payload.record, record))
-        self.reached = max(self.reached, *known, 0)
-
-    def to_report(self, server: ServerState, *, is_asked: bool) -> int:
-        """Return the primary's last known LSN, to be sent to the peers.
-
-        It is exact on the primary and during a failover (`is_asked`), and otherwise rounded down.
-        """
-        is_exact = server.role is ServerRole.PRIMARY or is_asked
-        return self.reached if is_exact else self.reached - self.reached % COARSE
-
-
-class KeeperView(NamedTuple):
-    """A snapshot of what one keeper knows: its server, its state file and its peers' payloads."""
-
-    node: str
-    server: ServerState = ServerState(ServerRole.STARTING)
-    """The last poll that showed the server's state. A brief failure to answer does not count."""
-    stored: KeeperRecord = KeeperRecord()
-    cluster: ClusterView = ClusterView()
-    payloads: Mapping[str, KeeperPayload] = MappingProxyType({})
-    now_ms: int = 0
-    reached: int = 0
-    """The highest known WAL position of the last primary."""
-
-    @property
-    def last_record(self) -> PrimaryRecord | None:
-        """The latest primary that this node or any reachable peer has recorded."""
-        return newest(self.stored.record, *(payload.record for payload in self.payloads.values()))
-
-    @property
-    def coordinator_payload(self) -> KeeperPayload | None:
-        """The PostgreSQL state that the coordinator has sent; None if no peer is coordinator."""
-        return self.payloads.get(self.cluster.coordinator or "")
-
-    @property
-    def peer_report(self) -> PairReport | None:
-        """What the other node of a pair has sent, if it has stored the same primary."""
-        record = self.stored.record
-        reports = (one.pair for one in self.payloads.values() if is_same(one.record, record))
-        return next(filter(None, reports), None)
-
-    @property
-    def policy(self) -> CommitPolicy:
-        """The last primary's synchronous replication settings, or else the local server's."""
-        return self.stored.policy or self.server.policy
-
-    @property
-    def known_lists(self) -> KnownLists:
-        record, policy = self.stored.record, self.stored.policy
-        if record is None or record.node != self.node or policy is None:
-            return KnownLists()
-        peers = {
-            node
-            for node, one in self.payloads.items()
-            if one.record == record and one.policy and one.policy.names == policy.names
-        }
-        # In a pair one node can be a quorum, but it is the other one that would take over.
-        is_stored = bool(peers) and self.cluster.has_quorum({self.node, *peers}, self.node)
-        return KnownLists(self.server.policy.names, policy.names if is_stored else None)
-
-    @property
-    def is_fork(self) -> bool:
-        """True if the local server may have diverged from the cluster's primary.
-
-        Either it is on a timeline that no quorum has confirmed and the latest primary record does
-        not name, or an operator has since declared another server the primary.
-        """
-        record, own = self.last_record, (self.node, self.server.timeline)
-        is_claimed = record is not None and (record.node, record.timeline) == own
-        return self.is_superseded or (is_fork(self.server, self.stored) and not is_claimed)
-
-    @property
-    def declared_in(self) -> int:
-        """The last epoch in which an operator is known to have declared a primary; or 0."""
-        return max([self.stored.declared_in, *(one.declared_in for one in self.payloads.values())])
-
-    @property
-    def is_superseded(self) -> bool:
-        """True if an operator has declared a primary since the local server last took part.
-
-        That primary may have been restored from a backup, so equal timeline IDs prove nothing.
-        """
-        return 0 < max(self.stored.member_in, self.stored.promoted_in) < self.declared_in
-
-    @property
-    def is_stopped(self) -> bool:
-        """True if any reachable node remembers that the last primary was stopped on purpose."""
-        record = self.last_record
-        records: list[KeeperRecord | KeeperPayload] = [self.stored, *self.payloads.values()]
-        return any(one.is_stopped and one.record == record for one in records)
-
-    @property
-    def is_led(self) -> bool:
-        """True if a quorum has confirmed a peer's server as primary, and it accepts writes."""
-        record = self.stored.record
-        if record is None or (payload := self.payloads.get(record.node)) is None:
-            return False
-        if not (payload.is_manual or payload.has_primary(record)):
-            return False
-        if payload.is_confirmed and payload.record == record:
-            return True
-        agreeing = {node for node, payload in self.payloads.items() if payload.record == record}
-        return self.cluster.has_quorum({self.node, *agreeing}, self.node)
-
-    @property
-    def hears_quorum(self) -> bool:
-        """True if the reachable PostgreSQL managers, including this one, form a quorum.
-
-        With fewer, it is possible that none of them knows the last primary.
-        """
-        running = (
-            other.node for other in self.cluster.others if other.payload.startswith(NO_RECORD)
-        )
-        return self.cluster.has_quorum({self.node, *running}, self.node)
-
-    def is_new_cluster(self, servers: Iterable[str]) -> bool:
-        """Return True if a quorum that includes all `servers` has never recorded a primary.
-
-        A later timeline shows a promotion without a record, such as one by an operator.
-        """
-        own = self.server.extent.timeline
-        blank = {
-            self.node,
-            *(one.node for one in self.cluster.others if is_blank(one.payload, own)),
-        }
-        return self.last_record is None and self.hears_quorum and blank.issuperset(servers)
-
-    def has_primary(self, record: PrimaryRecord) -> bool:
-        """Return True if the primary of `record` is remote, reachable and accepts writes."""
-        payload = self.payloads.get(record.node)
-        return payload is not None and payload.has_primary(record)
-
-    def is_standby_on(self, record: PrimaryRecord) -> bool:
-        """Return True if the local server is a standby on the timeline of `record`."""
-        server = self.server
-        is_same_timeline = (server.system, server.timeline) == (record.system, record.timeline)
-        return server.role is ServerRole.STANDBY and is_same_timeline and not self.is_fork

@@ -300,14 +300,6 @@ def is_same(record: PrimaryRecord, other: PrimaryRecord | None) -> bool:
     return other is not None and record[1:] == other[1:]
 
 
-def is_own_claim(record: PrimaryRecord | None, epoch: int) -> bool:
-    """Return True if this node is the coordinator, and `record` names its server as the primary.
-
-    `epoch` is the one in which this node was elected, or 0. Each epoch has only one coordinator.
-    """
-    return record is not None and 0 < epoch == record.epoch
-
-
 def newest(*records: PrimaryRecord | None) -> PrimaryRecord | None:
     return max((record for record in records if record is not None), default=None)
 

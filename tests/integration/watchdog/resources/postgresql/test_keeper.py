@@ -15,6 +15,10 @@ import pytest
 from watchdog.log.writer import LogWriter
 from watchdog.resources.postgresql.keeper import Keeper, KeeperStateFile
 from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartStandby
+from watchdog.resources.postgresql.rules.machine import schedule
+from watchdog.resources.postgresql.rules.machine.events import Polled
+from watchdog.resources.postgresql.rules.machine.state import initial_state
+from watchdog.resources.postgresql.rules.machine.view import KeeperConfig
 from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperPayload, WalPosition, write
 from watchdog.resources.postgresql.rules.server import (
     KeeperRecord,
@@ -22,8 +26,6 @@ from watchdog.resources.postgresql.rules.server import (
     ServerRole,
     ServerState,
 )
-from watchdog.resources.postgresql.rules.takeover import Takeover
-from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 from watchdog.resources.process import ManagerLink
 from watchdog.system import slot_format
 
@@ -61,8 +63,8 @@ class KeeperHarness:
 
     def __init__(self, descriptor: int, log: LogWriter) -> None:
         self.file = KeeperStateFile(descriptor, b"c" * 32, "a")
-        self.validator = PrimaryValidator("a", self.file.load()[0], has_server=True)
-        self.keeper = Keeper(self.validator, self.file, None, log)
+        machine = initial_state(KeeperConfig("a", is_automatic=False), self.file.load()[0])
+        self.keeper = Keeper(machine, self.file, None, log)
         self.link = FakeLink()
         self.node = self.connect(self.keeper)
 
@@ -108,7 +110,7 @@ def test_a_primary_record_is_on_disk_before_a_payload_announces_it(descriptor: i
     """The other nodes rely on it, also after a power cut."""
 
     async def story(harness: KeeperHarness) -> None:
-        harness.validator.on_poll(PRIMARY, 0)
+        harness.keeper._step(Polled(PRIMARY, 0))
         harness.node.pushed(VIEW)
         assert harness.link.sent[-1]["note"] == NO_RECORD
         await harness.settled(
@@ -126,7 +128,7 @@ def test_the_epoch_is_ready_when_the_last_missing_payload_arrives(descriptor: in
     """Clients are waiting for it."""
 
     async def story(harness: KeeperHarness) -> None:
-        harness.validator.on_poll(PRIMARY, 0)
+        harness.keeper._step(Polled(PRIMARY, 0))
         harness.node.pushed(VIEW)
         await harness.settled(
             lambda: harness.link.sent[-1]["note"].startswith(PAYLOAD.removesuffix(" off"))
@@ -171,7 +173,7 @@ def test_a_failed_write_of_the_record_leaves_the_payload_unchanged(
             raise OSError(28, "No space left on device")
 
         monkeypatch.setattr(harness.file, "save", full)
-        harness.validator.on_poll(PRIMARY, 0)
+        harness.keeper._step(Polled(PRIMARY, 0))
         harness.node.pushed(VIEW)
         await called.wait()
         harness.node.repeat()
@@ -187,7 +189,7 @@ def test_a_failed_write_of_the_record_is_retried_without_another_event(descripto
             raise OSError(28, "No space left on device")
 
         monkeypatch.setattr(harness.file, "save", fail_once)
-        harness.validator.on_poll(PRIMARY, 0)
+        harness.keeper._step(Polled(PRIMARY, 0))
         harness.node.pushed(VIEW)
         await harness.settled(lambda: harness.link.sent[-1]["note"] != NO_RECORD)
         assert harness.file.load()[0].record == A_CLAIMS
@@ -217,7 +219,7 @@ def test_nothing_is_reported_before_the_first_poll(descriptor: int) -> None:
 
     async def story(harness: KeeperHarness) -> None:
         monitor = SleepingMonitor()
-        keeper = Keeper(harness.validator, harness.file, monitor, harness.keeper._log)
+        keeper = Keeper(harness.keeper.machine, harness.file, monitor, harness.keeper._log)
         node = harness.connect(keeper)
         node.pushed(VIEW)
         node.registered()
@@ -234,10 +236,7 @@ def test_a_successor_polls_immediately_when_its_position_is_requested(descriptor
 
     async def story(harness: KeeperHarness) -> None:
         record = PrimaryRecord(9, 7, 1, "b")
-        harness.validator = PrimaryValidator(
-            "a", KeeperRecord(record), has_server=True, takeover=Takeover("a", ["a", "b"])
-        )
-        harness.keeper._validator = harness.validator
+        harness.keeper.machine = initial_state(KeeperConfig("a", ("a", "b")), KeeperRecord(record))
         monitor = SleepingMonitor()
         watching = asyncio.get_running_loop().create_task(harness.keeper._poll_loop(monitor))
         await monitor.has_looked.wait()
@@ -267,6 +266,7 @@ class FakeController:
 
     def __init__(self) -> None:
         self.may_fail = asyncio.Event()
+        self.begun = []
 
     async def poll(self) -> ServerState:
         """Nothing has changed."""
@@ -274,8 +274,14 @@ class FakeController:
 
     async def execute(self, action: Action, is_wanted) -> None:
         """Fail when the test says so."""
+        self.begun.append(action)
         await self.may_fail.wait()
         raise OSError("no space for a copy")
+
+
+def make_due(monkeypatch, action):
+    fake = SimpleNamespace(next_action=lambda _: action, is_poll_urgent=schedule.is_poll_urgent)
+    monkeypatch.setattr("watchdog.resources.postgresql.keeper.schedule", fake)
 
 
 def test_a_long_action_reports_its_progress_and_its_failure(
@@ -285,7 +291,7 @@ def test_a_long_action_reports_its_progress_and_its_failure(
 
     async def story(harness: KeeperHarness) -> None:
         controller = harness.keeper._controller = FakeController()
-        monkeypatch.setattr(harness.validator, "next_action", lambda: Rejoin("b"))
+        make_due(monkeypatch, Rejoin("b"))
         async with asyncio.TaskGroup() as group:
             work = group.create_task(harness.keeper._action_loop(controller))
             harness.keeper._may_act.set()
@@ -308,17 +314,16 @@ def test_the_backoff_of_a_failing_action_does_not_delay_another_one(descriptor, 
     monkeypatch.setattr("watchdog.resources.postgresql.keeper.RETRY_S", 3600.0)
 
     async def story(harness):
-        controller, begun = FakeController(), []
+        controller = FakeController()
         controller.may_fail.set()
-        monkeypatch.setattr(harness.validator, "begun", begun.append)
         async with asyncio.TaskGroup() as group:
             work = group.create_task(harness.keeper._action_loop(controller))
             for action in (Rejoin("b"), Rejoin("b"), StartStandby("b")):
-                monkeypatch.setattr(harness.validator, "next_action", lambda action=action: action)
+                make_due(monkeypatch, action)
                 harness.keeper._may_act.set()
                 await asyncio.sleep(0)
             work.cancel()
-        assert list(map(type, begun)) == [Rejoin, StartStandby]
+        assert list(map(type, controller.begun)) == [Rejoin, StartStandby]
 
     play(descriptor, story)
 

@@ -60,7 +60,10 @@ class DiskWatch(NamedTuple):
         return view.has_lasted(self.successor_ms, SUCCESSOR_MS) and not view.cluster.paused
 
     def effective_poll(self, view: KeeperView, poll: ServerState) -> ServerState:
-        """Return `poll`, or "not responding" if a hung disk should cause a failover."""
+        """Return `poll`, or "not responding" if a missing volume or a hung disk rules it out."""
+        if poll.lacks_data:
+            why = "its data is incomplete"
+            return ServerState(ServerRole.STARTING, why, disk=poll.disk, origin=poll.origin)
         if poll.disk.is_hung and self.will_replace_primary(view):
             return ServerState(ServerRole.STARTING, DISK_HUNG, disk=poll.disk)
         return poll

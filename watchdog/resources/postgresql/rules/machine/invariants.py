@@ -36,8 +36,7 @@ def _check_phase(state: KeeperState) -> None:
         assert state.is_timeline_stored, f"{phase} without its epoch on disk"
         assert view.stored.fork, f"{phase} without its timeline on disk"
     if isinstance(phase, phases.Primary):
-        assert state.confirmed is not None, f"{phase} without a quorum"
-        assert state.confirmed.epoch == phase.epoch, f"{phase} with an earlier epoch's quorum"
+        assert state.confirmed_epoch == phase.epoch, f"{phase} without a quorum"
     if isinstance(phase, phases.HandingOver) and phase.handover.result.successor:
         assert view.poll.is_shut_down, f"{phase} names a successor while the server may write"
     if not isinstance(phase, phases.Loading | phases.Abandoning):

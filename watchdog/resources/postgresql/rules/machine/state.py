@@ -73,6 +73,10 @@ class KeeperState(NamedTuple):
     peer_record: PeerRecord = PeerRecord.UNKNOWN
 
     @property
+    def confirmed_epoch(self) -> int | None:
+        return None if self.confirmed is None else self.confirmed.epoch
+
+    @property
     def is_confirmed(self) -> bool:
         """True if the local server is the primary of this epoch, and a quorum has stored that."""
         view = self.view

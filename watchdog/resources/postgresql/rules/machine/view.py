@@ -12,6 +12,7 @@ from watchdog.resources.postgresql.rules.payload import (
     NO_RECORD,
     KeeperPayload,
     PairReport,
+    WalPosition,
     is_blank,
 )
 from watchdog.resources.postgresql.rules.server import (
@@ -147,6 +148,12 @@ class KeeperView(NamedTuple):
     def coordinator_payload(self) -> KeeperPayload | None:
         """The PostgreSQL state that the coordinator has sent; None if no peer is coordinator."""
         return self.payloads.get(self.cluster.coordinator or "")
+
+    @property
+    def awaited_position(self) -> WalPosition | None:
+        """The WAL position that the coordinator wants a standby to reach in a switchover."""
+        payload = self.coordinator_payload
+        return None if payload is None else payload.wal_position
 
     @property
     def peer_report(self) -> PairReport | None:

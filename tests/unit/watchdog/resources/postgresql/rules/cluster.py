@@ -8,6 +8,7 @@ after all time limits of the keepers.
 from dataclasses import dataclass, field
 from itertools import count
 
+from tests.unit.watchdog.resources.postgresql.rules.driver import KeeperDriver
 from watchdog.child.resource_api import ClusterView, PeerView
 from watchdog.resources.postgresql.rules.actions import (
     Action,
@@ -29,6 +30,7 @@ from watchdog.resources.postgresql.rules.actions import (
     StopServer,
     TerminateQueries,
 )
+from watchdog.resources.postgresql.rules.machine.view import KeeperConfig
 from watchdog.resources.postgresql.rules.server import (
     KeeperRecord,
     ReplayState,
@@ -36,8 +38,6 @@ from watchdog.resources.postgresql.rules.server import (
     ServerState,
 )
 from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
-from watchdog.resources.postgresql.rules.takeover import Takeover
-from watchdog.resources.postgresql.rules.validator import PrimaryValidator
 
 ROUNDS_MAX = 200
 STEP_MS = 8_000
@@ -78,7 +78,7 @@ class Node:
     stored: KeeperRecord = field(default_factory=KeeperRecord)
     orders: list[str] = field(default_factory=list)
     inherited: int = 0
-    validator: PrimaryValidator = field(init=False)
+    keeper: KeeperDriver = field(init=False)
 
     def __post_init__(self) -> None:
         self.start()
@@ -87,10 +87,8 @@ class Node:
         """A new keeper: it has only what is on the disk."""
         has_server = self.server is not None
         takes_over = has_server and not self.is_manual
-        takeover = Takeover(self.name, self.members) if takes_over else None
-        self.validator = PrimaryValidator(
-            self.name, self.stored, has_server=has_server, takeover=takeover
-        )
+        config = KeeperConfig(self.name, self.members, has_server, takes_over)
+        self.keeper = KeeperDriver(config, self.stored)
         self.poll()
 
     def poll(self, now_ms: int = 0) -> None:
@@ -113,7 +111,7 @@ class Node:
                 if seen.is_shut_down
                 else ServerState(ServerRole.ABSENT, why, origin=seen.origin)
             )
-        self.validator.on_poll(seen, now_ms)
+        self.keeper.on_poll(seen, now_ms)
 
 
 class Cluster:
@@ -167,12 +165,12 @@ class Cluster:
             self._elect()
             self._convene()
             for node in self.reachable:
-                if (wanted := node.validator.to_save()) is not None:
+                if (wanted := node.keeper.to_save()) is not None:
                     node.stored = wanted
-                    node.validator.on_saved(wanted)
-                elif (action := node.validator.next_action()) is not None:
+                    node.keeper.on_saved(wanted)
+                elif (action := node.keeper.next_action()) is not None:
                     self.obey(node, action)
-            reports = [(n.validator.decide(), n.stored) for n in self.reachable]
+            reports = [(n.keeper.report(), n.stored) for n in self.reachable]
             now = (self.leader, self.holder, self.preparation, reports)
             if now == before:
                 return
@@ -194,13 +192,13 @@ class Cluster:
         fit = [
             n.name
             for n in self.reachable
-            if not (n.validator.decide().ineligible_text or n.is_drained)
+            if not (n.keeper.report().ineligible_text or n.is_drained)
         ]
         if self.leader not in fit:
             self._end_tenure()
             if fit and has_quorum:
                 self.leader, self.epoch = fit[0], next(self._epochs)
-        elif self.nodes[self.leader].validator.confirmed_epoch == self.epoch != 0:
+        elif self.nodes[self.leader].keeper.state.confirmed_epoch == self.epoch:
             if self.holder is None:
                 self.holders.append(self.leader)
             self.holder = self.leader
@@ -227,7 +225,7 @@ class Cluster:
         """
         before = self.leader
         assert before is not None
-        progress = self.nodes[before].validator.decide().handover
+        progress = self.nodes[before].keeper.report().handover
         if progress.done != self.preparation:
             return
         if progress.successor in fit:
@@ -243,9 +241,7 @@ class Cluster:
             self.preparation = 0
 
     def _convene(self) -> None:
-        everyone = [
-            PeerView(node.name, 1, node.validator.decide().payload) for node in self.reachable
-        ]
+        everyone = [PeerView(node.name, 1, node.keeper.report().payload) for node in self.reachable]
         for node in self.reachable:
             others = tuple(other for other in everyone if other.node != node.name)
             leads = self.leader == node.name
@@ -263,18 +259,18 @@ class Cluster:
                 eligible=not node.is_drained,
                 provider_fails=node.provider_fails,
             )
-            if facts != node.validator.cluster:
-                node.validator.on_cluster_view(facts)
+            if facts != node.keeper.cluster:
+                node.keeper.on_cluster_view(facts)
 
     # --- the servers
 
     def obey(self, node: Node, action: Action) -> None:
         """The server does what its keeper wants."""
         assert node.server is not None
-        node.validator.begun(action)
+        node.keeper.begun(action)
         if isinstance(action, RegisterPromotion | AwaitLease):  # the guardian agrees at once
-            node.validator.done(action, None)
-            if (following := node.validator.next_action()) is not None:
+            node.keeper.done(action, None)
+            if (following := node.keeper.next_action()) is not None:
                 self.obey(node, following)
             return
         name = type(action).__name__
@@ -282,7 +278,7 @@ class Cluster:
         if node.is_broken and isinstance(
             action, StartStandby | Rejoin | RestartPrimary | StartPrimary
         ):
-            node.validator.failed(action, "planted")
+            node.keeper.failed(action, "planted")
             node.poll(self.now_ms)
             return
         result = None
@@ -329,7 +325,7 @@ class Cluster:
                 node.server = node.server._replace(role=ServerRole.STANDBY, is_shut_down=False)
                 self.connect(node, upstream)
         node.poll(self.now_ms)
-        node.validator.done(action, result)
+        node.keeper.done(action, result)
 
     def _replay(self, node: Node) -> None:
         """Nothing holds up its replay any more."""
@@ -412,4 +408,4 @@ class Cluster:
 
     def why(self, name: str) -> str:
         """Return why this node is ineligible."""
-        return self.nodes[name].validator.decide().ineligible_text
+        return self.nodes[name].keeper.report().ineligible_text

@@ -180,13 +180,13 @@ def test_a_standby_whose_promotion_has_not_completed_is_stopped(is_keeper_restar
     cluster = settled()
 
     def time_out(node, action):
-        node.validator.begun(action)
+        node.keeper.begun(action)
         node.orders.clear()
         if is_keeper_restarted:
             node.start()
             cluster.leader = None
         else:
-            node.validator.failed(action, "timed out")
+            node.keeper.failed(action, "timed out")
 
     instead_of_promotion(cluster, time_out)
     cluster.lose("a")
@@ -217,7 +217,7 @@ def promotion_after(policy, position=100, lag_max=None):
     """Lose a primary whose standbys have not copied its settings. Return the promotion, if any."""
     cluster, found = Cluster(), []
     for name in "bc":
-        cluster.nodes[name].validator._takeover.selection.lag_max = lag_max
+        cluster.nodes[name].keeper.configure(lag_max=lag_max)
     cluster.settle()
     cluster.change("a", policy=policy, position=position)
     cluster.settle()
@@ -247,7 +247,7 @@ def test_the_lag_limit_also_applies_with_synchronous_names(waits):
 def test_standbys_that_were_cut_off_learn_their_lag_from_the_witness():
     """They have seen the primary leading, but long ago."""
     cluster = Cluster("ab")
-    cluster.nodes["b"].validator._takeover.selection.lag_max = 64 << 20
+    cluster.nodes["b"].keeper.configure(lag_max=64 << 20)
     cluster.settle()
     cluster.lose("b")
     cluster.change("a", position=1 << 30)
@@ -290,9 +290,9 @@ def test_another_standby_is_tried_when_a_promotion_keeps_failing(position):
     def exit_instead(node, action):
         if node.name != "b" or not isinstance(action, Promote):
             return obey(node, action)
-        node.validator.begun(action)
+        node.keeper.begun(action)
         cluster.crash("b")
-        return node.validator.failed(action, "the server has closed the connection")
+        return node.keeper.failed(action, "the server has closed the connection")
 
     cluster.obey = exit_instead
     cluster.change("b", position=position)
@@ -311,8 +311,8 @@ def test_a_failover_completes_if_every_standby_must_be_restarted_first(position)
         if node.name not in hanging or not isinstance(action, Promote):
             return obey(node, action)
         hanging.remove(node.name)
-        node.validator.begun(action)
-        return node.validator.failed(action, "it hangs in restore_command")
+        node.keeper.begun(action)
+        return node.keeper.failed(action, "it hangs in restore_command")
 
     cluster.obey = fail_once
     cluster.change("b", position=position)

@@ -5,22 +5,26 @@ A running primary of a pair, whose peer may have been promoted without its knowl
 
 import pytest
 
-from tests.unit.watchdog.resources.postgresql.rules.test_validator import (
+from tests.unit.watchdog.resources.postgresql.rules.test_claim import (
     A_CLAIMS,
     A_WRITES,
     PRIMARY,
-    make_validator,
+    make_keeper,
     payload_of,
     settle,
 )
 from watchdog.child.resource_api import ClusterView, PeerFence, PeerView
 from watchdog.resources.postgresql.rules import payload
 from watchdog.resources.postgresql.rules.actions import OverrideStandbys
-from watchdog.resources.postgresql.rules.pair import PairPrimary, PairProof, TakeoverTimes
+from watchdog.resources.postgresql.rules.machine import (
+    events,
+)
+from watchdog.resources.postgresql.rules.machine.pair_primary import PairPrimary
+from watchdog.resources.postgresql.rules.machine.pair_proof import PairProof
+from watchdog.resources.postgresql.rules.machine.view import KeeperConfig, KeeperView, TakeoverTimes
 from watchdog.resources.postgresql.rules.payload import (
     NO_RECORD,
     KeeperPayload,
-    KeeperView,
     PairReport,
     Token,
     pair_report_of,
@@ -43,34 +47,34 @@ def with_peer(view: ClusterView, payload: str) -> ClusterView:
 
 
 def test_an_old_primary_gets_no_vip_alone_until_the_operator_accepts_the_loss() -> None:
-    validator = make_validator(PRIMARY, record=A_WRITES, facts=LEADING)
-    report = settle(validator)
+    keeper = make_keeper(PRIMARY, record=A_WRITES, facts=LEADING)
+    report = settle(keeper)
     assert "b may have been promoted" in report.ineligible.text
     assert report.ready_epoch == 0
-    assert validator.take_over(is_accepted=False)[0]
-    assert settle(validator).ineligible
-    assert validator.take_over(is_accepted=True)[0]
-    assert settle(validator).ready_epoch == 9
-    validator.on_cluster_view(NO_VOTE)
-    assert "`quorumdog form --without b` and" in settle(validator).ineligible.text
+    assert keeper.take_over(is_accepted=False)[0]
+    assert settle(keeper).ineligible
+    assert keeper.take_over(is_accepted=True)[0]
+    assert settle(keeper).ready_epoch == 9
+    keeper.on_cluster_view(NO_VOTE)
+    assert "`quorumdog form --without b` and" in settle(keeper).ineligible.text
 
 
 def test_an_old_primary_claims_nothing_before_the_keeper_of_its_peer_has_reported() -> None:
-    validator = make_validator(PRIMARY, record=A_WRITES, facts=with_peer(LEADING, ""))
-    assert validator.to_save() is None or validator.to_save().record == A_WRITES
+    keeper = make_keeper(PRIMARY, record=A_WRITES, facts=with_peer(LEADING, ""))
+    assert keeper.to_save() is None or keeper.to_save().record == A_WRITES
 
 
 @pytest.mark.parametrize("payload", [payload_of(A_WRITES), NO_RECORD])
 def test_a_primary_that_has_met_its_peer_is_eligible_while_it_keeps_the_vote(payload: str) -> None:
-    validator = make_validator(PRIMARY, record=A_WRITES, facts=with_peer(VOTE, payload))
-    validator.on_cluster_view(VOTE)
-    assert settle(validator).ineligible is None
-    validator.on_cluster_view(VOTE._replace(vote_since_ms=9000))
-    assert settle(validator).ineligible
+    keeper = make_keeper(PRIMARY, record=A_WRITES, facts=with_peer(VOTE, payload))
+    keeper.on_cluster_view(VOTE)
+    assert settle(keeper).ineligible is None
+    keeper.on_cluster_view(VOTE._replace(vote_since_ms=9000))
+    assert settle(keeper).ineligible
 
 
 def test_a_new_keeper_of_a_lone_primary_keeps_the_vip() -> None:
-    assert settle(make_validator(PRIMARY, record=A_CLAIMS, facts=LEADING)).ready_epoch == 9
+    assert settle(make_keeper(PRIMARY, record=A_CLAIMS, facts=LEADING)).ready_epoch == 9
 
 
 RECORD = PrimaryRecord(5, 77, 1, "a")
@@ -86,12 +90,17 @@ class Primary:
         self.stored = KeeperRecord(RECORD, promise_ms=PROMISE_MS)
         self.cluster = ClusterView(5, "a", two_node="fence", pair_peer="b", incarnation="A")
         self.now_ms, self.can_save, self.actions = 100_000, True, []
-        self._may_fall_back = may_fall_back
+        self.config = KeeperConfig("a", lag_max=1000, may_fall_back=may_fall_back)
         self.restart()
         self.run(3, self.streaming)
 
     def restart(self) -> None:
-        self.rules = PairPrimary(KeeperView("a"), 1000, may_fall_back=self._may_fall_back)
+        self.view = KeeperView(self.config, stored=self.stored)
+        self.rules = PairPrimary.recovered(self.view)
+
+    @property
+    def promise_ms(self) -> int:
+        return self.rules.promise_ms(self.view)
 
     def streaming(self) -> PairReport:
         tokens = Token("B", self.now_ms), Token("A", self.now_ms - 1000)
@@ -102,29 +111,32 @@ class Primary:
             self.now_ms += 1000
             self.server = self.server._replace(position=self.server.position + written)
             sent = report()
-            self._update(sent)
+            self._update(sent, events.Polled(self.server, self.now_ms))
             if self.can_save:
-                is_alone = self.rules.is_alone_under(RECORD)
-                promise_ms = self.rules.longest_promise_ms
+                is_alone = self.rules.is_alone_under(self.view, RECORD)
+                promise_ms = self.rules.longest_promise_ms(self.view)
                 self.stored = self.stored._replace(is_alone=is_alone, promise_ms=promise_ms)
-                self._update(sent)
-            if action := self.rules.next_action():
-                self.rules.begun(action)
+                self._update(sent, events.Saved(self.stored))
+            if action := self.rules.due_action(self.view):
+                self._update(sent, events.ActionBegun(action))
                 self.server = self.server._replace(names_override=action.names)
-                self.rules.done(action)
+                self._update(sent, events.ActionDone(action))
                 self.actions.append(action)
 
-    def _update(self, report: PairReport | None) -> None:
-        payloads = {"b": KeeperPayload(RECORD, pair=report)} if report else {}
-        view = KeeperView("a", self.server, self.stored, self.cluster, payloads, self.now_ms)
-        self.rules.update(view, self.server, Token("A", self.now_ms))
+    def _update(self, sent: PairReport | None, event) -> None:
+        payloads = {"b": KeeperPayload(RECORD, pair=sent)} if sent else {}
+        facts = self.server, self.server, self.stored, self.cluster, payloads, self.now_ms
+        self.view, is_polled = KeeperView(self.config, *facts), isinstance(event, events.Polled)
+        self.rules = self.rules.after(
+            event, self.view, Token("A", self.now_ms), is_polled=is_polled
+        )
 
 
 def test_a_primary_falls_back_only_after_its_promise_has_expired() -> None:
     primary = Primary()
-    assert primary.rules.promise_ms == PROMISE_MS
+    assert primary.promise_ms == PROMISE_MS
     primary.run(22)
-    assert (primary.actions, primary.rules.promise_ms) == ([], 0)
+    assert (primary.actions, primary.promise_ms) == ([], 0)
     primary.run(2)
     assert primary.actions == [FALL_BACK]
 
@@ -148,7 +160,7 @@ def test_a_promise_that_grows_for_the_same_token_is_honoured_in_full() -> None:
     primary.run(2, lambda: last)
     primary.can_save = True
     primary.run(1, lambda: last)
-    assert primary.rules.promise_ms == 3 * PROMISE_MS
+    assert primary.promise_ms == 3 * PROMISE_MS
     primary.run(60)
     assert primary.actions == []
 
@@ -180,9 +192,9 @@ def test_promises_resume_when_the_standby_has_all_commits_of_the_fallback() -> N
     assert primary.actions[1:] == [OverrideStandbys(None), OverrideStandbys(None, is_awaited=True)]
     last = primary.server.position
     primary.run(4, lambda: primary.streaming()._replace(streamed=last))
-    assert primary.rules.promise_ms == 0
+    assert primary.promise_ms == 0
     primary.run(2, primary.streaming)
-    assert primary.rules.promise_ms == PROMISE_MS
+    assert primary.promise_ms == PROMISE_MS
 
 
 def test_without_synchronous_fallback_commits_keep_waiting() -> None:
@@ -205,7 +217,7 @@ def test_a_primary_whose_commits_cannot_be_held_promises_briefly() -> None:
     primary = Primary("")
     primary.server = primary.server._replace(policy=CommitPolicy(waits=False))
     primary.run(1, primary.streaming)
-    assert primary.rules.promise_ms == 5000
+    assert primary.promise_ms == 5000
 
 
 def obstacle(
@@ -215,13 +227,13 @@ def obstacle(
     peer = "a" if node == "b" else "b"
     facts = ClusterView(two_node="manual", pair_peer=peer, incarnation="B")._replace(**cluster)
     stored = KeeperRecord(RECORD, policy=CommitPolicy(names))
-    view = KeeperView(node, stored=stored, cluster=facts, now_ms=now_ms)
-    proof = PairProof(view, lag_max)
-    proof.times = TakeoverTimes(1000, 5000, 10_000)
+    config = KeeperConfig(node, lag_max=lag_max, times=TakeoverTimes(1000, 5000, 10_000))
+    view = KeeperView(config, stored=stored, cluster=facts, now_ms=now_ms)
+    proof = PairProof()
     for report in reports:
-        proof.update(view._replace(payloads={peer: KeeperPayload(RECORD, pair=report)}))
-    proof.update(view)
-    return proof.obstacle(RECORD)
+        proof = proof.after(view._replace(payloads={peer: KeeperPayload(RECORD, pair=report)}))
+    blocker = proof.after(view).blocker(view, RECORD)
+    return blocker.text if blocker else ""
 
 
 PROMISE = PairReport(Token("A", 1), Token("B", 1000), promise_ms=PROMISE_MS)

@@ -5,16 +5,25 @@ How far the last primary was, as the keepers know it after its death.
 
 import pytest
 
+from tests.unit.watchdog.resources.postgresql.rules.driver import KeeperDriver
+from watchdog.child.resource_api import ClusterView, PeerView
+from watchdog.resources.postgresql.rules.actions import Detach, DetachResult
 from watchdog.resources.postgresql.rules.choice import Candidate
+from watchdog.resources.postgresql.rules.machine.view import KeeperConfig
 from watchdog.resources.postgresql.rules.payload import (
     DetachedState,
     KeeperPayload,
     WalPosition,
-    WalProgress,
     read,
     write,
 )
-from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import (
+    KeeperRecord,
+    PrimaryRecord,
+    ServerRole,
+    ServerState,
+)
+from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 
 RECORD = PrimaryRecord(1_797_000_000_123, 7_300_000_000_000_000_001, 3, "alpha")
 
@@ -79,29 +88,45 @@ def primary(position: int) -> ServerState:
     return ServerState(ServerRole.PRIMARY, "", 7, 1, position)
 
 
+def keeper_of(node):
+    keeper = KeeperDriver(KeeperConfig(node), KeeperRecord(PRIMARY))
+    keeper.on_poll(STANDBY, 0)
+    return keeper
+
+
+def hear(keeper, reached):
+    peer = PeerView("c", 1, write(KeeperPayload(PRIMARY, reached=reached)))
+    keeper.on_cluster_view(ClusterView(others=(peer,)))
+
+
+def relayed(keeper):
+    return read(keeper.report().payload, "x").reached
+
+
 def test_the_primary_reports_its_position_at_most_once_a_second() -> None:
     """Each change is sent to all nodes."""
-    own, reported = WalProgress("a"), []
+    own, reported = keeper_of("a"), []
     for now_ms, position in ((0, 100), (400, 200), (999, 300), (1000, 400)):
-        own.update(primary(position), PRIMARY, (), now_ms)
-        reported.append(own.to_report(primary(position), is_asked=False))
+        own.on_poll(primary(position), now_ms)
+        reported.append(relayed(own))
     assert reported == [100, 100, 100, 400]
 
 
 def test_in_a_takeover_the_highest_known_position_is_repeated() -> None:
     """So all keepers make the same choice. At other times only the primary speaks."""
-    other = WalProgress("b")
-    other.update(STANDBY, PRIMARY, [KeeperPayload(PRIMARY, reached=300)], 0)
-    other.update(STANDBY, PRIMARY, [KeeperPayload(PRIMARY, reached=200)], 10)
-    assert other.to_report(STANDBY, is_asked=False) == 0
-    assert other.to_report(STANDBY, is_asked=True) == 300
+    other = keeper_of("b")
+    hear(other, 300)
+    hear(other, 200)
+    assert relayed(other) == 0
+    other.done(Detach(6), DetachResult(7, 1, 100, SynchronousStandbys()))
+    assert relayed(other) == 300
 
 
 def test_the_known_position_is_reset_when_the_primary_changes() -> None:
     """A new timeline begins where the last one was left. A new epoch changes nothing."""
-    other = WalProgress("b")
-    other.update(STANDBY, PRIMARY, [KeeperPayload(PRIMARY, reached=300)], 0)
-    other.update(STANDBY, PRIMARY._replace(epoch=6), (), 10)
-    assert other.reached == 300
-    other.update(STANDBY, PRIMARY._replace(timeline=2), [KeeperPayload(PRIMARY, reached=300)], 20)
-    assert other.reached == 0
+    other = keeper_of("b")
+    hear(other, 300)
+    other.on_saved(KeeperRecord(PRIMARY._replace(epoch=6)))
+    assert other.state.view.reached == 300
+    other.on_saved(KeeperRecord(PRIMARY._replace(timeline=2)))
+    assert other.state.view.reached == 0

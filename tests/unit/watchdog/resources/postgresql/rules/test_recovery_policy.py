@@ -6,7 +6,8 @@ Restored data is kept until an operator has chosen, and either choice is carried
 import pytest
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster
-from watchdog.resources.postgresql.rules.recovery_policy import RIVAL_POLLS, describe_loss
+from watchdog.resources.postgresql.rules.machine.commands import describe_loss
+from watchdog.resources.postgresql.rules.machine.recovery import RIVAL_POLLS
 from watchdog.resources.postgresql.rules.server import DataOrigin, Provenance, ServerRole, WalExtent
 from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 
@@ -102,7 +103,7 @@ def test_a_standby_that_was_promoted_beside_the_primary_is_rejoined_on_request()
     cluster.nodes["c"].start()
     assert settle_often(cluster) == "a"
     assert cluster.nodes["c"].server.role is ServerRole.ABSENT
-    cluster.nodes["c"].validator.hold.discard(is_accepted=True)
+    cluster.nodes["c"].keeper.rejoin(is_accepted=True)
     cluster.settle()
     assert (cluster.nodes["c"].server.role, cluster.nodes["c"].server.timeline) == (
         ServerRole.STANDBY,
@@ -116,10 +117,10 @@ def test_neither_of_two_primaries_at_the_first_start_is_stopped() -> None:
     cluster.change("b", role=ServerRole.PRIMARY, timeline=2)
     assert settle_often(cluster) == "a"
     assert cluster.nodes["b"].orders == []
-    assert "two primaries run, on b and on a" in cluster.nodes["b"].validator.decide().warning
+    assert "two primaries run, on b and on a" in cluster.nodes["b"].keeper.report().warning
     cluster.crash("b")
     assert (cluster.settle(), cluster.nodes["b"].orders) == ("a", [])
-    cluster.nodes["b"].validator.hold.discard(is_accepted=True)
+    cluster.nodes["b"].keeper.rejoin(is_accepted=True)
     assert cluster.settle() == "a"
     assert cluster.nodes["b"].server.role is ServerRole.STANDBY
 
@@ -137,7 +138,7 @@ def test_a_standby_that_was_promoted_while_all_daemons_were_stopped_keeps_its_da
     assert settle_often(cluster) == "a"
     assert "rejoin" not in cluster.nodes["b"].orders
     assert cluster.nodes["b"].server.role is ServerRole.ABSENT
-    assert cluster.nodes["b"].validator.hold.problem.code == "restored"
+    assert cluster.nodes["b"].keeper.problem.code == "restored"
 
 
 def test_during_a_pause_a_second_primary_is_left_alone() -> None:
@@ -178,7 +179,7 @@ def restore(cluster: Cluster, name: str, **server: object) -> None:
 
 
 def take_over(cluster: Cluster, name: str) -> str | None:
-    is_done, text = cluster.nodes[name].validator.take_over(is_accepted=True)
+    is_done, text = cluster.nodes[name].keeper.take_over(is_accepted=True)
     assert is_done, text
     return cluster.settle()
 
@@ -213,7 +214,7 @@ def test_no_node_leads_until_ambiguous_data_is_declared_the_primary(name, server
     restore(cluster, name, **server)
     assert start(cluster, "abcw") is None
     assert cluster.nodes[name].orders == []
-    assert cluster.nodes[name].validator.take_over(is_accepted=False)[0]
+    assert cluster.nodes[name].keeper.take_over(is_accepted=False)[0]
     assert cluster.settle() is None
     assert take_over(cluster, name) == name
     assert cluster.nodes["c"].orders.count("rejoin") == 1
@@ -245,7 +246,7 @@ def test_an_unfinished_restore_is_left_alone_and_awaited(role):
     restore(cluster, "a", role=role, origin=RESTORING)
     assert start(cluster, "abcw") is None
     assert cluster.nodes["a"].orders == []
-    assert not cluster.nodes["a"].validator.take_over(is_accepted=True)[0]
+    assert not cluster.nodes["a"].keeper.take_over(is_accepted=True)[0]
     restore(cluster, "a", timeline=2, origin=DataOrigin(40))
     assert cluster.settle() == "a"
 
@@ -295,12 +296,12 @@ def test_a_held_server_can_replace_the_primary_whatever_its_timeline(timeline):
 
 def test_a_held_server_rejoins_only_after_the_confirmation():
     cluster = held()
-    hold = cluster.nodes["c"].validator.hold
+    keeper = cluster.nodes["c"].keeper
     for is_accepted, orders in ((False, ["stop"]), (True, ["stop", "rejoin", "follow"])):
-        assert hold.discard(is_accepted=is_accepted)[0]
+        assert keeper.rejoin(is_accepted=is_accepted)[0]
         assert (cluster.settle(), cluster.nodes["c"].orders) == ("b", orders)
-    assert hold.problem is None
-    assert not hold.discard(is_accepted=True)[0]
+    assert keeper.problem is None
+    assert not keeper.rejoin(is_accepted=True)[0]
 
 
 def test_a_held_server_does_not_delay_a_failover():
@@ -313,7 +314,7 @@ def test_a_declared_server_that_cannot_start_leaves_the_cluster_to_the_others():
     cluster = held()
     cluster.nodes["c"].is_broken = True
     assert take_over(cluster, "c") == "b"
-    assert cluster.nodes["c"].validator.hold.is_held
+    assert cluster.nodes["c"].keeper.state.is_held
 
 
 def test_a_manual_clone_ends_the_hold():
@@ -321,7 +322,7 @@ def test_a_manual_clone_ends_the_hold():
     cluster.change("c", role=ServerRole.STANDBY)
     cluster.connect(cluster.nodes["c"], "b")
     settle_often(cluster)
-    assert not cluster.nodes["c"].validator.hold.is_held
+    assert not cluster.nodes["c"].keeper.state.is_held
 
 
 def test_an_old_primary_with_the_state_of_an_earlier_release_rejoins():

@@ -5,17 +5,29 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster, Node
+from tests.unit.watchdog.resources.postgresql.rules.driver import KeeperDriver
 from tests.unit.watchdog.resources.postgresql.rules.random_faults import run_story
 from watchdog.child.resource_api import ClusterView, PeerView
-from watchdog.resources.postgresql.rules import actions, failover, payload, validator, wal
+from watchdog.resources.postgresql.rules import actions, payload, wal
 from watchdog.resources.postgresql.rules import payload as payload_format
 from watchdog.resources.postgresql.rules.actions import Action, Promote, ReleaseServer, StopServer
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateChoice, LastPrimary
-from watchdog.resources.postgresql.rules.failover import Promotion, Selection
+from watchdog.resources.postgresql.rules.machine import (
+    disks,
+    eligibility,
+    events,
+    handover,
+    schedule,
+    selection,
+    standby,
+    storage,
+)
+from watchdog.resources.postgresql.rules.machine.disks import DISK_HUNG, SUCCESSOR_MS, DiskWatch
+from watchdog.resources.postgresql.rules.machine.schedule import UNKILLED_MS
+from watchdog.resources.postgresql.rules.machine.view import KeeperConfig, KeeperView
 from watchdog.resources.postgresql.rules.payload import (
     DetachedState,
     KeeperPayload,
-    KeeperView,
     StandbyDisk,
     WalPosition,
 )
@@ -29,36 +41,39 @@ from watchdog.resources.postgresql.rules.server import (
     ServerState,
 )
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, SynchronousStandbys
-from watchdog.resources.postgresql.rules.takeover import (
-    DISK_HUNG,
-    SUCCESSOR_MS,
-    UNKILLED_MS,
-    DiskPolicy,
-    PrimaryHandover,
-    Takeover,
-)
 
 RECORD = PrimaryRecord(5, 7, 1, "a")
 PRIMARY = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
 FIT = KeeperPayload(RECORD, disk=StandbyDisk(0, can_succeed=True))
-LEADING = KeeperView("a", PRIMARY, KeeperRecord(RECORD), ClusterView(5, "a"), {"b": FIT}, 1, 100)
-STANDBY = KeeperView("b", PRIMARY._replace(role=ServerRole.STANDBY), KeeperRecord(RECORD))
+CONFIG = KeeperConfig("a", ("a", "b", "c"), lag_max=1000)
+LEADING = KeeperView(
+    CONFIG, PRIMARY, PRIMARY, KeeperRecord(RECORD), ClusterView(5, "a"), {"b": FIT}, 1, 100
+)
+REPLICA = PRIMARY._replace(role=ServerRole.STANDBY)
+STANDBY = KeeperView(CONFIG._replace(node="b"), REPLICA, REPLICA, KeeperRecord(RECORD))
 SYNCHRONOUS = KeeperRecord(RECORD, policy=CommitPolicy("ANY 1 (b, c)", waits=True))
 KEEPER_DOWN = {"problems": [{"node": "b", "code": "keeper_down", "cause": "", "remedy": ""}]}
 WORKING = DiskState(is_tested=True)
 
 
-def policy_at(view, disk):
-    policy = DiskPolicy(view, "abc", 1000)
-    policy.update(view, disk)
-    return policy
+def with_disk(view, disk):
+    return view._replace(poll=view.poll._replace(disk=disk))
+
+
+def watch_after(*views, watch=None):
+    for view in views:
+        watch = (watch or DiskWatch()).after(events.Polled(view.poll, view.now_ms), view)
+    return watch
+
+
+def offer(view, disk):
+    return watch_after(with_disk(view, disk)).published(with_disk(view, disk), RECORD)
 
 
 def is_given_up(view, stalled_ms=HUNG_MS, available_ms=SUCCESSOR_MS):
-    disk = WORKING._replace(stalled_ms=stalled_ms)
-    policy = policy_at(view, disk)
-    policy.update(view._replace(now_ms=view.now_ms + available_ms), disk)
-    return policy.effective_state(PRIMARY._replace(disk=disk)).why == DISK_HUNG
+    view = with_disk(view, WORKING._replace(stalled_ms=stalled_ms))
+    later = view._replace(now_ms=view.now_ms + available_ms)
+    return watch_after(view, later).effective_poll(later, view.poll).why == DISK_HUNG
 
 
 def test_a_primary_is_given_up_after_30_s_if_a_standby_has_been_available():
@@ -93,29 +108,26 @@ def test_doubt_about_a_volume_bars_a_standby_but_only_lost_tables_depose_a_prima
     view, has_lost_tables, may_lead
 ):
     disk = WORKING._replace(is_complete=False, has_lost_tables=has_lost_tables)
-    server = policy_at(view, disk).effective_state(view.server._replace(disk=disk))
+    server = DiskWatch().effective_poll(view, view.server._replace(disk=disk))
     assert server.is_known == may_lead
 
 
 def test_a_standby_offers_itself_only_with_a_working_disk_and_enough_wal():
-    assert policy_at(STANDBY, WORKING).published == FIT.disk
-    assert not policy_at(STANDBY._replace(reached=2000), WORKING).published.can_succeed
-    assert policy_at(STANDBY, DiskState()).published is None
-    stalled = policy_at(STANDBY, WORKING._replace(stalled_ms=STALLED_MS))
-    assert stalled.published is None
-    assert stalled.obstacle
+    assert offer(STANDBY, WORKING) == FIT.disk
+    assert not offer(STANDBY._replace(reached=2000), WORKING).can_succeed
+    assert offer(STANDBY, DiskState()) is None
+    stalled = WORKING._replace(stalled_ms=STALLED_MS)
+    assert offer(STANDBY, stalled) is None
+    assert disks.blocker(with_disk(STANDBY, stalled))
     assert payload.read(payload.write(FIT), "b") == FIT
 
 
 def test_time_limits_grow_during_a_failover_and_shrink_only_after_it():
-    policy = policy_at(STANDBY, WORKING._replace(sync_ms=1100))
-    policy.update(STANDBY, WORKING)
-    assert policy.sync_ms == 2000
-    policy.timed_out(actions.Detach(6))
-    policy.update(STANDBY, WORKING)
-    assert policy.sync_ms == 4000
-    policy.update(LEADING, WORKING)
-    assert policy.sync_ms == 0
+    watch = watch_after(with_disk(STANDBY, WORKING._replace(sync_ms=1100)), STANDBY)
+    assert watch.sync_ms == 2000
+    watch = watch.after(events.ActionFailed(actions.Detach(6), "slow", is_timeout=True), STANDBY)
+    assert watch.sync_ms == 4000
+    assert watch_after(LEADING, watch=watch).sync_ms == 0
 
 
 @pytest.mark.parametrize(
@@ -130,17 +142,19 @@ def test_an_archive_gets_more_time_if_it_is_slow_or_needed(usual_s, may_lack_wal
 def test_an_unresponsive_primary_on_a_stalled_disk_is_kept_only_without_a_successor(payloads):
     """Otherwise a disk that completes one write every 20 s would prevent any failover."""
     view = LEADING._replace(payloads=payloads)
-    policy = policy_at(view, WORKING._replace(stalled_ms=1000))
     disk = WORKING._replace(stalled_ms=STALLED_MS)
-    policy.update(view._replace(now_ms=STALLED_MS), disk)
-    assert policy.must_keep_primary(ServerState(ServerRole.STARTING, disk=disk)) == (not payloads)
+    later = with_disk(view, disk)._replace(now_ms=STALLED_MS)
+    watch = watch_after(with_disk(view, WORKING._replace(stalled_ms=1000)), later)
+    silent = ServerState(ServerRole.STARTING, disk=disk)
+    assert watch.must_keep_primary(later, silent) == (not payloads)
 
 
 def test_wal_from_the_archive_advances_the_position_of_a_detached_standby():
-    selection = Selection(STANDBY, "abc", 1000, Promotion(has_guardian_support=True))
-    selection.ended(actions.Detach(6), actions.DetachResult(7, 1, 100, SynchronousStandbys()))
-    selection.update(STANDBY._replace(server=STANDBY.server._replace(position=5000)))
-    assert selection.answered.answer.position == 5000
+    keeper = KeeperDriver(STANDBY.config, STANDBY.stored)
+    keeper.on_poll(REPLICA, 1)
+    keeper.done(actions.Detach(6), actions.DetachResult(7, 1, 100, SynchronousStandbys()))
+    keeper.on_poll(REPLICA._replace(position=5000), 2)
+    assert selection.own_answer(keeper.state).answer.position == 5000
 
 
 ANY_ONE = SynchronousStandbys(1, ("a", "b", "c"))
@@ -258,9 +272,9 @@ def test_the_stored_fork_stays_while_the_server_is_promoted() -> None:
     def slowly(node: Node, action: Action) -> None:
         if isinstance(action, Promote):
             assert node.server is not None
-            node.validator.begun(action)
-            node.validator.on_poll(node.server._replace(timeline=node.server.timeline + 1), 0)
-            wanted.append(node.validator.to_save())
+            node.keeper.begun(action)
+            node.keeper.on_poll(node.server._replace(timeline=node.server.timeline + 1), 0)
+            wanted.append(node.keeper.to_save())
         obey(node, action)
 
     cluster.obey = slowly
@@ -301,15 +315,16 @@ def test_no_guarantee_is_violated_in_random_scenarios(synchronous: SynchronousSt
 def without_asking(patch: pytest.MonkeyPatch) -> None:
     """The winner of an election promotes its own standby."""
 
-    def choice(self: Selection) -> CandidateChoice | None:
-        return CandidateChoice(self._view.node, "planted") if self._stopped else None
+    def choice(state) -> CandidateChoice | None:
+        return CandidateChoice(state.view.node, "planted") if state.standby.detached else None
 
-    patch.setattr(Selection, "choice", property(choice))
+    patch.setattr(selection, "choice", choice)
 
 
 def old_primary_is_fit(patch: pytest.MonkeyPatch) -> None:
     """Any server that accepts writes is eligible."""
-    patch.setattr(validator, "conflict", lambda _, __: "")
+    for module in (eligibility, storage):
+        patch.setattr(module, "conflict", lambda _, __: None)
 
 
 def timeline_is_ignored(patch: pytest.MonkeyPatch) -> None:
@@ -319,29 +334,27 @@ def timeline_is_ignored(patch: pytest.MonkeyPatch) -> None:
         level = [answer._replace(timeline=last.record.timeline) for answer in answers]
         return CandidateChoice(max(level, key=lambda answer: answer.position).node, "planted")
 
-    patch.setattr(failover, "choose", longest)
+    patch.setattr(selection, "choose", longest)
 
 
 def successor_without_proof(patch: pytest.MonkeyPatch) -> None:
     """Any standby may follow a planned shutdown."""
     patch.setattr(
-        PrimaryHandover, "_following", lambda self: sorted(self._payloads.keys() & set("abc"))
+        handover, "_successors", lambda view, _: sorted(view.payloads.keys() & set("abc"))
     )
-
-    def compare(self: Takeover, record: PrimaryRecord | None) -> None:
-        self._complete = record if self._view.server.role is ServerRole.STANDBY else None
-
-    patch.setattr(Takeover, "_compare", compare)
+    patch.setattr(
+        standby, "_has_all_of", lambda _, view: view.stored.record if view.is_standby else None
+    )
 
 
 def always_inherits(patch: pytest.MonkeyPatch) -> None:
     """An elected standby takes every primary for one that was shut down for it."""
 
-    def inherits(self: Selection) -> bool:
-        view, record = self._view, self._view.stored.record
+    def inherits(state) -> bool:
+        view, record = state.view, state.view.stored.record
         return record is not None and record.node != view.node and record.epoch < view.cluster.epoch
 
-    patch.setattr(Selection, "is_successor", property(inherits))
+    patch.setattr(selection, "is_successor", inherits)
 
 
 @pytest.mark.slow
@@ -389,8 +402,7 @@ def behind(lag_max: int | None = None) -> Cluster:
     """The primary was 400 bytes ahead of all standbys when its machine was lost."""
     cluster = Cluster()
     for node in cluster.nodes.values():
-        if node.validator._takeover is not None:
-            node.validator._takeover.selection.lag_max = lag_max
+        node.keeper.configure(lag_max=lag_max)
     cluster.settle()
     cluster.change("a", position=500)
     cluster.settle()
@@ -418,7 +430,7 @@ def test_a_standby_that_lacks_more_than_is_allowed_waits_for_the_primary_or_an_o
     cluster = behind(lag_max=100)
     assert cluster.settle() is None
     assert "waits for a: b lacks 400 bytes, and 100 are allowed" in cluster.why("b")
-    keeper = cluster.nodes["c"].validator
+    keeper = cluster.nodes["c"].keeper
     text = "what a has written last may be lost: at least 400 bytes of WAL"
     assert keeper.take_over(is_accepted=False) == (True, text)
     assert cluster.settle() is None
@@ -451,7 +463,7 @@ def test_a_reinstalled_witness_does_not_vouch_for_an_old_primary() -> None:
 
 def test_an_operator_can_take_over_with_a_reinstalled_witness() -> None:
     cluster = forgotten_failover()
-    assert cluster.nodes["a"].validator.take_over(is_accepted=True)[0]
+    assert cluster.nodes["a"].keeper.take_over(is_accepted=True)[0]
     assert cluster.settle() == "a"
 
 
@@ -475,11 +487,11 @@ def test_an_operator_cannot_accept_a_loss_where_nothing_is_lost() -> None:
     """A switchover loses nothing, and a primary needs no promotion."""
     cluster = Cluster()
     cluster.settle()
-    assert cluster.nodes["a"].validator.take_over(is_accepted=True)[0] is False
-    done, why = cluster.nodes["b"].validator.take_over(is_accepted=True)
+    assert cluster.nodes["a"].keeper.take_over(is_accepted=True)[0] is False
+    done, why = cluster.nodes["b"].keeper.take_over(is_accepted=True)
     assert (done, "quorumdog switchover" in why) == (False, True)
     assert cluster.settle() == "a"
-    done, why = cluster.nodes["w"].validator.take_over(is_accepted=True)
+    done, why = cluster.nodes["w"].keeper.take_over(is_accepted=True)
     assert (done, 'failover = "auto"' in why) == (False, True)
 
 
@@ -560,13 +572,14 @@ def test_a_promotion_that_outlasts_the_tenure_can_still_be_used(
 def test_the_keeper_stops_a_primary_that_a_frozen_guardian_should_have_killed(
     cluster_view, done, expected
 ):
-    takeover, primary = Takeover("a", ["a", "b"]), ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
+    keeper = KeeperDriver(CONFIG, KeeperRecord())
     if done:
-        takeover.done(done, None)
+        keeper.done(done)
+    keeper.on_cluster_view(cluster_view)
     actions = []
     for now_ms in (1, UNKILLED_MS, UNKILLED_MS + 1):
-        takeover.update(KeeperView("a", primary, KeeperRecord(), cluster_view, {}, now_ms), primary)
-        actions.append(takeover.next_action())
+        keeper.on_poll(PRIMARY, now_ms)
+        actions.append(keeper.next_action())
     assert actions == [None, None, expected]
 
 
@@ -578,8 +591,8 @@ def test_a_standby_detaches_before_the_coordinator_has_but_never_chooses_without
     cluster.lose("a")
     assert cluster.settle() is None
     assert (cluster.leader, other.orders[-1]) == ("b", "detach")
-    other.validator.wait_no_longer(cluster.epoch)
-    assert other.validator._takeover.selection.choice is None
+    other.keeper.send(events.AnswersOverdue(cluster.epoch))
+    assert selection.choice(other.keeper.state) is None
     cluster.obey = obey
     assert cluster.settle() == "b"
 
@@ -614,8 +627,8 @@ def test_the_successor_stays_eligible_while_the_old_primary_resigns() -> None:
         sent = payload_format.write(
             KeeperPayload(record, DetachedState(record.epoch, answer), wal_position)
         )
-        successor.validator.on_cluster_view(ClusterView(0, "a", 3, (PeerView("a", 1, sent),), 1))
-        return successor.validator.decide().ineligible_text
+        successor.keeper.on_cluster_view(ClusterView(0, "a", 3, (PeerView("a", 1, sent),), 1))
+        return successor.keeper.report().ineligible_text
 
     assert reason_after(None, WalPosition(record.timeline, 100, is_final=True)) == ""
     assert reason_after(None, None) == ""
@@ -746,7 +759,7 @@ def test_during_a_pause_a_server_that_is_restarted_moves_nothing() -> None:
     cluster.change("a", role=ServerRole.ABSENT, is_shut_down=True)
     cluster.change("b", role=ServerRole.ABSENT, is_shut_down=True)
     assert cluster.settle() == "a"
-    assert "nothing moves during the pause" in cluster.nodes["a"].validator.decide().warning
+    assert "nothing moves during the pause" in cluster.nodes["a"].keeper.report().warning
     assert "start" not in cluster.nodes["a"].orders + cluster.nodes["b"].orders
     cluster.change("a", role=ServerRole.PRIMARY, is_shut_down=False)
     cluster.is_paused = False
@@ -761,12 +774,12 @@ def test_the_end_of_a_pause_waits_for_the_next_poll() -> None:
     cluster.settle()
     cluster.change("a", role=ServerRole.ABSENT, is_shut_down=True)
     cluster.settle()
-    validator = cluster.nodes["a"].validator
-    validator.on_cluster_view(validator.cluster._replace(paused=False))
-    assert validator.decide().ineligible_text == ""
-    assert validator.is_urgent
-    validator.on_poll(ServerState(ServerRole.ABSENT, "it does not run"), 1)
-    assert "it does not run" in validator.decide().ineligible_text
+    keeper = cluster.nodes["a"].keeper
+    keeper.on_cluster_view(keeper.cluster._replace(paused=False))
+    assert keeper.report().ineligible_text == ""
+    assert schedule.is_poll_urgent(keeper.state)
+    keeper.on_poll(ServerState(ServerRole.ABSENT, "it does not run"), 1)
+    assert "it does not run" in keeper.report().ineligible_text
 
 
 def test_a_server_that_is_down_after_the_pause_moves_the_vips() -> None:
