@@ -18,13 +18,14 @@ from watchdog.core.election.hello_sender import record_self_test
 from watchdog.core.readiness.probes import vips_digest
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.postgresql.rules.actions import StartPrimary, summarize
+from watchdog.resources.postgresql.rules.actions import StartPrimary
 from watchdog.resources.postgresql.rules.server import (
     DataOrigin,
     ServerRole,
     ServerState,
     SetupState,
 )
+from watchdog.resources.postgresql.rules.summary import summarize
 from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.views import status

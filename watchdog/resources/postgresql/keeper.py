@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 from watchdog.child.resource_api import ClusterView, NodeChannel, ResourceReport
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
-from watchdog.resources.postgresql.rules import actions
+from watchdog.resources.postgresql.rules import actions, summary
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState, ServerMembers
 from watchdog.resources.postgresql.rules.machine import commands, events, report, schedule, storage
@@ -275,13 +275,13 @@ class Keeper:
         for count in itertools.count():
             stats = await stats_source.poll(clock.now_ms())
             if self._has_polled:
-                fact = actions.with_paced_lags(self._summary(stats), fact, count)
+                fact = summary.with_paced_lags(self._summary(stats), fact, count)
             node.send_status({**stats, postgresql.FACT_KEY: fact})
             await asyncio.sleep(POLL_INTERVAL_S)
 
     def _summary(self, stats: Mapping[str, Any]) -> postgresql.ServerFact:
         machine, action = self.machine, self._action
-        return actions.summarize(
+        return summary.summarize(
             machine.view.poll._replace(disk=self._state.disk),
             stats,
             action,

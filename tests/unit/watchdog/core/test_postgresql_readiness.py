@@ -5,8 +5,8 @@ import pytest
 from tests.unit.watchdog.core.test_failover import THREE, SelfTestedCluster
 from watchdog.core.events import FactReported
 from watchdog.core.readiness.evidence import Workloads
-from watchdog.resources.postgresql.rules.actions import summarize
 from watchdog.resources.postgresql.rules.server import DiskState, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.summary import summarize
 from watchdog.status import facts, legacy
 from watchdog.status.postgresql import DRIFT_FAULTS, TOPIC, NodeProblem
 

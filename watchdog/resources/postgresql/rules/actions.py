@@ -1,21 +1,14 @@
-"""The actions that the PostgreSQL manager (keeper) can perform, and how operators see them.
+"""The actions that the PostgreSQL manager (keeper) can perform, and their names in the log.
 
 The rules decide when an action is due, and `ServerController` executes it. An action may be
 repeated after a failure or a keeper restart, so each must be idempotent. A failed action raises an
 error whose text is shown to operators.
-
-`describe_action` gives the text for the log. `summarize` describes the server and its running
-action for the node table of `quorumdog status`.
 """
 
-import re
-from collections.abc import Mapping
 from enum import IntEnum
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState, SetupState
-from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys, waits_for_standbys
-from watchdog.status.postgresql import STANDBY, ServerFact
+from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 
 
 class Detach(NamedTuple):
@@ -227,20 +220,6 @@ def describe_action(action: Action) -> str:
             return f"make the server a standby of {node} again"
 
 
-# --- the server's row in `status`
-
-DETAIL_SIZE_MAX: Final = 100
-LAG_POLLS: Final = 5
-ROLE_WORDS: Final = {
-    ServerRole.PRIMARY: "primary",
-    ServerRole.STARTING: "not responding",
-    ServerRole.REFUSING: "refusing logins",
-    ServerRole.UNKNOWN: "unknown",
-    ServerRole.ABSENT: "stopped",
-}
-_report: Final = re.compile(r"step (\d): (.*)")
-
-
 class RejoinStep(IntEnum):
     """The steps of a rejoin, as `status` numbers them. Unnecessary ones are skipped."""
 
@@ -252,70 +231,3 @@ class RejoinStep(IntEnum):
     def report(self, detail: str) -> str:
         """Return the line with which an admin job announces this step."""
         return f"step {self.value}: {detail}"
-
-
-def summarize(
-    server: ServerState,
-    stats: Mapping[str, Any],
-    action: Action | None = None,
-    progress: str = "",
-    *,
-    is_held: bool = False,
-    has_successor: bool = False,
-) -> ServerFact:
-    """Return the server's role, timeline and standbys, for `status` on all nodes.
-
-    `action` is the running action, if any. `is_held` means that restored data awaits an operator's
-    decision, and `has_successor` that a standby will take over unless the stalled disk recovers.
-    """
-    role, detail = _activity(action, progress)
-    standbys, stalled_ms = stats.get("standbys", ()), server.disk.stalled_ms
-    waits = waits_for_standbys(stats.get("synchronous_commit"))
-    is_stalled = server.disk.is_stalled
-    left_s = max(1, (HUNG_MS - stalled_ms) // 1000)
-    return {
-        "role": role or _role(server, is_held=is_held),
-        "detail": detail[:DETAIL_SIZE_MAX],
-        "timeline": server.timeline or None,
-        "lags": {row["node"]: int(row["behind_bytes"]) for row in standbys},
-        "synchronous": [x["node"] for x in standbys if waits and x["sync"] in ("sync", "quorum")],
-        "stalled_s": stalled_ms // 1000 if is_stalled else 0,
-        "replaced_in_s": left_s if is_stalled and has_successor else None,
-    }
-
-
-def with_paced_lags(fact: ServerFact, last: ServerFact | None, poll_count: int) -> ServerFact:
-    """Return the server's status `fact`, with new lag values only at every LAG_POLLS-th poll.
-
-    In between, the lags of the previous status (`last`) are kept. They change constantly, and each
-    change would be sent to all nodes.
-    """
-    if last and poll_count % LAG_POLLS and last["lags"].keys() == fact["lags"].keys():
-        return {**fact, "lags": last["lags"]}
-    return fact
-
-
-def _activity(action: Action | None, progress: str) -> tuple[str, str]:
-    match action:
-        case Rejoin() | StartStandby() if step := _report.fullmatch(progress):
-            return f"rejoining (step {step[1]} of {len(RejoinStep)})", step[2]
-        case ShutDown():
-            return "handing over", progress
-        case RestartPrimary() | StartPrimary():
-            return "starting", ""
-        case Promote():
-            return "promoting", ""
-    return "", ""
-
-
-def _role(server: ServerState, *, is_held: bool) -> str:
-    if server.setup is SetupState.UNPREPARED:
-        return "not set up"
-    if is_held:
-        is_unfinished = server.origin.needs_recovery or server.origin.is_incomplete
-        return "restoring" if is_unfinished else "restored"
-    if server.role is not ServerRole.STANDBY:
-        return ROLE_WORDS[server.role]
-    if server.apply_delay:
-        return f"delayed {STANDBY}"
-    return STANDBY if server.is_streaming else f"disconnected {STANDBY}"

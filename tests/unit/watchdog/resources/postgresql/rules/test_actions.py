@@ -17,10 +17,9 @@ from watchdog.resources.postgresql.rules.actions import (
     ShutDown,
     StartStandby,
     describe_action,
-    summarize,
-    with_paced_lags,
 )
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.summary import summarize, with_paced_lags
 from watchdog.status.postgresql import node_status
 
 PRIMARY = ServerState(ServerRole.PRIMARY, timeline=3)
