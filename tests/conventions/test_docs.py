@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 import pytest
 
-from tests.conventions import states
+from tests.conventions import keeper_phases, states
 from tests.conventions.sources import none, relative, texts
 from tests.support import REPOSITORY
 from watchdog.cli.group import main
@@ -35,6 +35,11 @@ def test_the_table_of_states_is_the_one_in_the_document() -> None:
     """`make fix` writes docs/internals/states.md from the code."""
     text = (REPOSITORY / "docs/internals/states.md").read_text(encoding="utf-8")
     assert text == states.render(), "docs/internals/states.md differs from TABLE: run `make fix`"
+
+
+def test_the_phases_of_the_keeper_are_those_in_the_document() -> None:
+    text = (REPOSITORY / "docs/internals/keeper-phases.md").read_text(encoding="utf-8")
+    assert text == keeper_phases.render(), "keeper-phases.md differs from TABLE: run `make fix`"
 
 
 def test_links_lead_to_files_that_exist() -> None:
