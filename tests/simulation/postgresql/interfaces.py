@@ -287,6 +287,8 @@ async def _log_in(*_: object) -> SimulatedSession:
         raise PgRefusedError(
             PgErrorResponse("57P03", "the database system is not accepting connections")
         )
+    if instance.refuses_logins:
+        raise PgRefusedError(PgErrorResponse("53300", "sorry, too many clients already"))
     return SimulatedSession(server)
 
 

@@ -86,6 +86,20 @@ def coordinator_is_lost_while_all_standbys_detach(world, alpha, beta, gamma):
     world.expect_commits(3 * FAILOVER_NS)
 
 
+@scenario("2w", standby_count=0)
+def primary_is_lost_after_it_has_served_unmeasured(world, alpha, beta):
+    """Its new keeper cannot log in, so nobody knows how far the standby falls behind."""
+    alpha.instance.refuses_logins = beta.is_cut_off = True
+    alpha.machine.keeper.stop()
+    alpha.machine.keeper.start()
+    world.advance(40 * SECOND)
+    _expect_primary(world, alpha)
+    alpha.machine.lose_power()
+    world.advance(FAILOVER_NS)
+    if beta.accepts_writes:
+        raise Violation(EXPECTATION, "a standby with an unknown lag was promoted")
+
+
 @scenario()
 def restart_with_replay_backlog(world, alpha, beta, gamma):
     """Only gamma has the last commits, and after a reboot it does not know that yet."""

@@ -75,6 +75,7 @@ class Instance:
     stop_at_ns: int | None = None
     """When the checkpoint of a fast shutdown is complete."""
     is_started_by_hand: bool = False
+    refuses_logins: bool = False
     is_hung: bool = False
     """The postmaster is stopped by SIGSTOP. Its children keep running."""
     pending_signals: list[Callable[[], None]] = field(default_factory=list)

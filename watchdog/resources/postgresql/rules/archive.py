@@ -9,7 +9,7 @@ proves nothing if the reports had ceased while the primary could still write (`A
 from typing import Final
 
 from watchdog.resources.postgresql.rules.choice import CandidateChoice, LastPrimary
-from watchdog.resources.postgresql.rules.payload import KeeperView
+from watchdog.resources.postgresql.rules.machine.view import KeeperView
 from watchdog.resources.postgresql.rules.server import (
     PrimaryRecord,
     ServerRole,

@@ -87,6 +87,8 @@ class LastPrimary(NamedTuple):
     they differ, all apply."""
     is_stopped: bool = False
     """The primary was stopped on purpose, so an operator may have restored it since."""
+    is_position_outdated: bool = False
+    """The primary may have written any amount of WAL beyond `position`."""
 
     @property
     def is_synchronous(self) -> bool:
@@ -154,13 +156,14 @@ def choose(
     on_timeline = _without_unreachable_wal(on_timeline, last)
     reached, end = max(last.position, end), max(answer.position for answer in on_timeline)
     lag = reached - end
-    if lag_max is not None and lag > lag_max:
+    is_unbounded = last.is_position_outdated and not last.is_synchronous
+    if lag_max is not None and (lag > lag_max or is_unbounded):
         best = next(answer.node for answer in on_timeline if answer.position == end)
-        what = (
-            f"{best} lacks {lag} bytes, and {lag_max} are allowed "
-            f"(`quorumdog takeover --accept-loss` on {best} accepts that)"
-        )
-        return CandidateChoice(None, f"waits for {record.node}: {what}")
+        what = f"{best} lacks {lag} bytes, and {lag_max} are allowed"
+        if is_unbounded:
+            what = f"its WAL position could not be measured, so {best} may lack any amount"
+        remedy = f"`quorumdog takeover --accept-loss` on {best} accepts that"
+        return CandidateChoice(None, f"waits for {record.node}: {what} ({remedy})")
     # Without synchronous commits, a lag of 0 proves nothing: the primary's last report of its
     # position may be a second old.
     is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)

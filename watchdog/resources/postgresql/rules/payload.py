@@ -23,6 +23,7 @@ from watchdog.resources.postgresql.rules.server import (
     WalExtent,
 )
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, policy_of
+from watchdog.status import postgresql
 
 # --- the part for a two-node cluster
 
@@ -166,6 +167,14 @@ class KeeperPayload(NamedTuple):
     """The epoch in which the sender, a new coordinator, asks all standbys to stop streaming and
     report their positions. It is 0 once the sender's own standby has done so, and on other
     nodes."""
+    is_reached_outdated: bool = False
+    """The recorded primary may have written any amount of WAL beyond `reached`."""
+
+    @property
+    def is_keeper_down(self) -> bool:
+        """True if the sender's node process repeats the last payload of a silent keeper."""
+        problems = postgresql.decode((self.published or {}).get(postgresql.KEY))
+        return any(problem.code == "keeper_down" for problem in problems)
 
     def has_primary(self, record: PrimaryRecord) -> bool:
         """Return True if the sender's server runs as a primary on the timeline of `record`."""
@@ -178,8 +187,13 @@ def header(record: PrimaryRecord) -> str:
     return f"1 {record.epoch} {record.system:x} {record.timeline} {record.node}"
 
 
-def without_record(timeline: int) -> str:
-    """Return the payload of a manager that has recorded no primary, with its server's timeline."""
+def without_record(timeline: int | None) -> str:
+    """Return the payload of a manager that has recorded no primary, with its server's timeline.
+
+    An unknown timeline (None) could be any, so no version takes that payload for blank.
+    """
+    if timeline is None:
+        return f"{NO_RECORD} ?"
     return f"{NO_RECORD} {timeline}" if timeline > 1 else NO_RECORD
 
 
@@ -213,6 +227,7 @@ def write(payload: KeeperPayload) -> str:
         "declared": payload.is_declared,
         "declared_in": payload.declared_in,
         "asks_in": payload.asks_in,
+        "outdated": payload.is_reached_outdated,
         "stopped": payload.is_stopped,
         "extent": payload.extent and [*payload.extent[:3], payload.extent.branches[-BRANCHES_MAX:]],
     }
@@ -293,6 +308,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         is_restored=extension.get("restored") is True,
         is_declared=extension.get("declared") is True,
         declared_in=epoch if isinstance(epoch := extension.get("declared_in"), int) else 0,
+        is_reached_outdated=extension.get("outdated") is True,
         is_stopped=extension.get("stopped") is True,
         extent=_extent(extension.get("extent")),
         asks_in=asked if isinstance(asked := extension.get("asks_in"), int) else 0,

@@ -11,14 +11,13 @@ from watchdog.resources.postgresql.rules.actions import Detach, Follow, Promote
 from watchdog.resources.postgresql.rules.choice import Candidate, LastPrimary, choose
 from watchdog.resources.postgresql.rules.machine.events import ActionFailed, Event
 from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
-from watchdog.resources.postgresql.rules.payload import KeeperPayload, StandbyDisk
+from watchdog.resources.postgresql.rules.payload import StandbyDisk
 from watchdog.resources.postgresql.rules.server import (
     HUNG_MS,
     PrimaryRecord,
     ServerRole,
     ServerState,
 )
-from watchdog.status import postgresql
 
 SUCCESSOR_MS: Final = 5_000
 """How long a standby must have been able to take over before a primary with a hung disk is given
@@ -95,16 +94,11 @@ def _has_successor(view: KeeperView) -> bool:
     record = view.stored.record
     if record is None or not view.has_claimed or view.stored.is_alone:
         return False
-    disks = {n: one.disk for n, one in view.payloads.items() if one.disk and not _is_stale(one)}
+    disks = {n: one.disk for n, one in view.payloads.items() if one.disk and not one.is_keeper_down}
     at = record.system, record.timeline, view.reached
     answers = [Candidate(node, *at, profile=view.payloads[node].profile) for node in disks]
     choice = choose(answers, LastPrimary(record, policies=[view.policy]), view.config.members)
     return choice.node is not None and any(disk.can_succeed for disk in disks.values())
-
-
-def _is_stale(payload: KeeperPayload) -> bool:
-    problems = postgresql.decode((payload.published or {}).get(postgresql.KEY))
-    return any(problem.code == "keeper_down" for problem in problems)
 
 
 def _rounded(sync_ms: int) -> int:

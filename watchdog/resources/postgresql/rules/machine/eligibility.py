@@ -23,6 +23,8 @@ def _server_blocker(state: KeeperState) -> Blocker | None:
         return Blocker(f"an operator has declared the server of {peer} the primary")
     if not view.is_primary and is_excused(state):
         return None
+    if view.has_claimed and not state.polls.has_concluded:
+        return None  # a restarted keeper has seen no failure, and resigning would kill the primary
     if state.is_held:
         return state.hold.blocker(view) or state.peer_record.blocker(view)
     if view.is_primary:
@@ -72,7 +74,11 @@ def standby_blocker(state: KeeperState) -> Blocker | None:
         return Blocker("a standby, and the cluster has had no primary yet")
     if found := disks.blocker(view):
         return found
-    if isinstance(state.phase, phases.Committed) or selection.is_successor(state):
+    if isinstance(state.phase, phases.Committed):
+        return None
+    if not view.is_readable:
+        return Blocker(str(view.poll.unreadable))
+    if selection.is_successor(state):
         return None
     if not peer_leads and (found := selection.blocker_without_peer(state, record)):
         return Blocker(f"a standby that {found.text}")

@@ -16,6 +16,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from watchdog.child.resource_api import ClusterView
+from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.machine.events import Consent, Event
 from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
 from watchdog.resources.postgresql.rules.payload import NO_RECORD, PairReport
@@ -121,8 +122,9 @@ def _is_any_loss_allowed(view: KeeperView) -> bool:
 
     That requires asynchronous replication with no limit on the loss. Synchronous replication proves
     nothing by then: commits hang without the standby, so an operator may well have switched it off.
+    One role with a lower `synchronous_commit` does not waive the guarantee of the other roles.
     """
-    return view.config.lag_max is None and not view.policy.is_synchronous
+    return view.config.lag_max is None and not synchronous.read(view.policy.names).need
 
 
 class PeerRecord(Enum):

@@ -35,7 +35,7 @@ def observed_provenance(known: Provenance, server: ServerState, view: KeeperView
         return known
     if _is_restored(known, server, view.stored, view.node):
         return known._replace(restored_in=record.epoch)
-    if is_restore_in_progress(known, server, view):
+    if not view.is_readable or is_restore_in_progress(known, server, view):
         return known
     if server.is_shut_down and server.timeline == known.timeline:
         return known._replace(stopped_at=server.position)

@@ -66,8 +66,8 @@ class Recovery(NamedTuple):
 
     def due_action(self, view: KeeperView) -> Action | None:
         server, is_rival = view.server, self.rival_polls >= RIVAL_POLLS
-        if not _applies(view):
-            return STOP_RIVAL if is_rival else None  # it rejoins after the pause
+        if not (_applies(view) and view.is_readable):  # a second primary rejoins later
+            return STOP_RIVAL if is_rival and view.poll.role is not ServerRole.UNKNOWN else None
         is_down = server.role is ServerRole.ABSENT
         if (source := _source(view)) is None:
             # There is no primary to follow, but a failover can consider only a running server.

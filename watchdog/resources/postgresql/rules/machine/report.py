@@ -36,7 +36,7 @@ def report_of(state: KeeperState, published: Mapping[str, object] | None = None)
     """Return the report to the election. `published` has the values of the background tasks."""
     view, record, blocker = state.view, state.view.stored.record, eligibility.blocker(state)
     if record is None:
-        text = payload.without_record(view.server.extent.timeline)
+        text = payload.without_record(_timeline(view))
     else:
         text = payload.write(_payload(state, record)._replace(published=published))
     return ResourceReport(
@@ -70,6 +70,13 @@ def _warning(state: KeeperState) -> str:
 # --- for the other keepers
 
 
+def _timeline(view: KeeperView) -> int | None:
+    """Return the timeline of the local database: 0 without one, and None if it is unknown."""
+    poll = view.poll
+    is_shown = poll.is_known or (poll.role is ServerRole.ABSENT and view.is_readable)
+    return poll.extent.timeline if is_shown or not view.config.has_server else None
+
+
 def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
     view, stored = state.view, state.view.stored
     is_exact = view.is_primary or state.standby.detached is not None
@@ -77,6 +84,7 @@ def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
     common = KeeperPayload(
         record,
         reached=view.reached if is_exact else view.reached - view.reached % COARSE,
+        is_reached_outdated=view.is_reached_outdated,
         policy=stored.policy,
         is_confirmed=state.is_confirmed,
         lacks_standbys=_lacks_standbys(view),

@@ -12,6 +12,14 @@ from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, 
 UNKILLED_MS: Final = 3_000
 """How long a primary may keep running after its lease has ended, before the keeper stops it. While
 it runs, no standby is eligible, so no node would fence this one."""
+ReliesOnData = (
+    actions.Promote
+    | actions.StartPrimary
+    | actions.RestartPrimary
+    | actions.StartStandby
+    | actions.Rejoin
+)
+"""The actions that could publish or destroy a restore which the latest poll was unable to see."""
 
 
 def next_action(state: KeeperState) -> Action | None:
@@ -19,9 +27,8 @@ def next_action(state: KeeperState) -> Action | None:
         return None
     if _must_stop(state):
         return actions.StopServer()
-    if state.is_operator_in_control:
-        return state.hold.due_action(state.view)
-    return next((action for action in _by_urgency(state) if action is not None), None)
+    due = (action for action in _by_urgency(state) if action is not None)
+    return next((x for x in due if state.view.is_readable or not isinstance(x, ReliesOnData)), None)
 
 
 def may_recover(state: KeeperState) -> bool:
@@ -49,6 +56,9 @@ def _must_stop(state: KeeperState) -> bool:
 
 def _by_urgency(state: KeeperState) -> Iterator[Action | None]:
     view = state.view
+    if state.is_operator_in_control:
+        yield state.hold.due_action(view)
+        return
     yield _first_start(state)
     yield handover.due_action(state)
     yield state.pair.due_action(view)

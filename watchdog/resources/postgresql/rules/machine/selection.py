@@ -101,13 +101,13 @@ def profile(state: KeeperState) -> CandidateProfile:
     """Return what the peers need besides the WAL position to rank this server in a failover."""
     view, failed_ms = state.view, state.standby.failed_ms
     server, stored, cluster = view.server, view.stored, view.cluster
-    is_stalled = server.disk.bars_promotion(is_elected=view.leads)
+    is_unusable = server.disk.bars_promotion(is_elected=view.leads) or not view.is_readable
     facts = {
         Drawback.SLOW: not server.has_caught_up or cluster.provider_fails,
         Drawback.PAUSED: server.replay is ReplayState.PAUSED,
         Drawback.FAILED: failed_ms is not None and not view.has_lasted(failed_ms, FAILURE_MS),
         Drawback.DELAYED: bool(server.apply_delay or stored.suspended_delay),
-        Drawback.INELIGIBLE: not cluster.eligible or bool(server.why) or is_stalled,
+        Drawback.INELIGIBLE: not cluster.eligible or bool(server.why) or is_unusable,
     }
     drawbacks = Drawback(sum(drawback.value for drawback, is_so in facts.items() if is_so))
     name = (server.policy.application_name or view.node) if server.is_known else ""
@@ -176,7 +176,9 @@ def _choice_among(
     view, end = state.view, detached.end
     records: list[KeeperRecord | KeeperPayload] = [view.stored, *view.payloads.values()]
     policies = {one.policy for one in records if one.policy and is_same(record, one.record)}
-    last = LastPrimary(record, end.synchronous, view.reached, policies, view.is_stopped)
+    last = LastPrimary(
+        record, end.synchronous, view.reached, policies, view.is_stopped, view.is_reached_outdated
+    )
     chosen = choose(answers, last, view.config.members, view.config.lag_max)
     # The last primary has become a standby, with no more WAL than this one.
     has_its_wal = record.node != view.node and any(
@@ -255,7 +257,12 @@ def blocker_without_peer(state: KeeperState, record: PrimaryRecord) -> Blocker |
     if state.standby.detached or not server.is_end_known:
         return None
     own = _candidate(state, record, (server.system, server.timeline, server.position))
-    last = LastPrimary(record, position=view.reached, policies=[view.policy])
+    last = LastPrimary(
+        record,
+        position=view.reached,
+        policies=[view.policy],
+        is_position_outdated=view.is_reached_outdated,
+    )
     chosen = choose([own], last, view.config.members, view.config.lag_max)
     return Blocker(chosen.why) if chosen.node is None else None
 

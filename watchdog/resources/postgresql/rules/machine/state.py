@@ -29,6 +29,10 @@ class RunningAction(NamedTuple):
 class PollHistory(NamedTuple):
     silent_ms: int | None = None
     """Since when the server has been starting or not responding."""
+    unmeasured_ms: int | None = None
+    """Since when the server has been running without showing its WAL position."""
+    has_concluded: bool = False
+    """Some poll of this process has shown the server's role, or that the server has failed."""
     rival_polls: int = 0
     """Consecutive polls that showed an unrecorded primary while another node was coordinator."""
     sampled_ms: int | None = None

@@ -7,7 +7,7 @@ every later claim is checked by at least one voter that has stored this one. In 
 they need not intersect; see `pair_proof`.
 """
 
-from typing import Final, assert_never
+from typing import assert_never
 
 from watchdog.child.resource_api import ClusterView
 from watchdog.resources.postgresql.rules import actions, payload
@@ -16,6 +16,7 @@ from watchdog.resources.postgresql.rules.machine import (
     events,
     handover,
     invariants,
+    primary_position,
     schedule,
     selection,
     transitions,
@@ -36,14 +37,10 @@ from watchdog.resources.postgresql.rules.server import (
     is_same,
 )
 
-SAMPLE_MS: Final = 1000
-"""The primary publishes its WAL position at this interval, which is therefore the precision of
-`lag_max_mib`."""
-
 
 def step(state: KeeperState, event: events.Event) -> KeeperState:
     before = state.view
-    state = _with_primary_position(_with_event(state, event))
+    state = primary_position.updated(_with_event(state, event))
     state = _with_histories(state, event, before)
     state = transitions.settled(handover.with_event(state, event), event)
     if _is_agreed(state):
@@ -96,7 +93,13 @@ def _with_poll(state: KeeperState, polled: ServerState, now_ms: int) -> KeeperSt
     own, peer_leads = view.own_record, view.cluster.coordinator not in (None, view.node)
     is_rival = own is not None and peer_leads and not is_same(own, view.stored.record)
     rival_polls = state.polls.rival_polls + 1 if is_rival else 0
-    polls = PollHistory(silent_ms, rival_polls, state.polls.sampled_ms)
+    polls = PollHistory(
+        silent_ms,
+        unmeasured_ms=view.since(state.polls.unmeasured_ms, holds=not is_conclusive),
+        has_concluded=state.polls.has_concluded or is_conclusive or is_given_up,
+        rival_polls=rival_polls,
+        sampled_ms=state.polls.sampled_ms,
+    )
     return state._replace(view=view, polls=polls)
 
 
@@ -115,7 +118,8 @@ def _with_cluster(state: KeeperState, cluster: ClusterView) -> KeeperState:
 def _with_stored(state: KeeperState, stored: KeeperRecord) -> KeeperState:
     view, polls, rejoined = state.view._replace(stored=stored), state.polls, state.rejoined
     if stored.record is None or not is_same(stored.record, state.view.stored.record):
-        view, polls = view._replace(reached=0), polls._replace(sampled_ms=None)
+        view = view._replace(reached=0, is_reached_outdated=False)
+        polls = polls._replace(sampled_ms=None)
     if not stored.fork:
         rejoined = rejoined._replace(clears_fork=False)
     return state._replace(view=view, polls=polls, rejoined=rejoined, writing=None)
@@ -131,23 +135,6 @@ def _with_success(state: KeeperState, action: actions.Action) -> KeeperState:
         case actions.Rejoin(), RunningAction(record=source) if source is not None:
             member_in = source.epoch if view.is_superseded else state.rejoined.member_in
             return state._replace(rejoined=Rejoined(view.stored.fork > 0, member_in))
-    return state
-
-
-def _with_primary_position(state: KeeperState) -> KeeperState:
-    """Track how far the recorded primary's WAL has advanced.
-
-    All keepers relay the highest position that they know, so that they choose the same standby.
-    """
-    view, record, polls = state.view, state.view.stored.record, state.polls
-    if record is None:
-        return state
-    if record.node != view.node or not view.is_primary:
-        known = (one.reached for one in view.payloads.values() if is_same(one.record, record))
-        return state._replace(view=view._replace(reached=max([view.reached, *known])))
-    if polls.sampled_ms is None or view.has_lasted(polls.sampled_ms, SAMPLE_MS):
-        view = view._replace(reached=view.server.position)
-        return state._replace(view=view, polls=polls._replace(sampled_ms=view.now_ms))
     return state
 
 

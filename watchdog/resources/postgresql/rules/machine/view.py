@@ -76,6 +76,8 @@ class KeeperView(NamedTuple):
     """The time of the latest poll."""
     reached: int = 0
     """The highest known WAL position of the recorded primary."""
+    is_reached_outdated: bool = False
+    """The primary kept running while its keeper could not measure it, so any lag is possible."""
 
     @property
     def node(self) -> str:
@@ -102,6 +104,11 @@ class KeeperView(NamedTuple):
     @property
     def is_standby(self) -> bool:
         return self.server.role is ServerRole.STANDBY
+
+    @property
+    def is_readable(self) -> bool:
+        """False if the latest poll could not read the data, which may then have been restored."""
+        return self.poll.unreadable is None
 
     @property
     def own_record(self) -> PrimaryRecord | None:

@@ -221,12 +221,18 @@ def test_a_primary_whose_commits_cannot_be_held_promises_briefly() -> None:
 
 
 def obstacle(
-    *reports: PairReport, now_ms: int = 60_000, node: str = "b", names="", lag_max=1000, **cluster
+    *reports: PairReport,
+    now_ms: int = 60_000,
+    node: str = "b",
+    names="",
+    lag_max=1000,
+    waits=True,
+    **cluster,
 ) -> str:
     """The verdict of `node` after it has received `reports`, and then nothing."""
     peer = "a" if node == "b" else "b"
     facts = ClusterView(two_node="manual", pair_peer=peer, incarnation="B")._replace(**cluster)
-    stored = KeeperRecord(RECORD, policy=CommitPolicy(names))
+    stored = KeeperRecord(RECORD, policy=CommitPolicy(names, waits))
     config = KeeperConfig(node, lag_max=lag_max, times=TakeoverTimes(1000, 5000, 10_000))
     view = KeeperView(config, stored=stored, cluster=facts, now_ms=now_ms)
     proof = PairProof()
@@ -264,6 +270,11 @@ def test_an_expired_promise_needs_the_loss_accepted_unless_any_loss_is_allowed()
     assert obstacle(PROMISE, lag_max=None).endswith("run `quorumdog form --without a` here")
     assert obstacle(PROMISE, lag_max=None, **vote) == ""
     assert obstacle(PROMISE, lag_max=None, vote_source="fence", vote_since_ms=50_000) != ""
+
+
+def test_one_asynchronous_role_does_not_put_the_commits_of_the_others_at_risk() -> None:
+    vote = {"vote_source": "operator", "vote_since_ms": 50_000}
+    assert "--accept-loss" in obstacle(PROMISE, names="b", waits=False, lag_max=None, **vote)
 
 
 @pytest.mark.parametrize(("node", "lag_max"), [("a", 1000), ("b", 1000), ("b", None)])

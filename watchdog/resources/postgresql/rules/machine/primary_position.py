@@ -1,0 +1,46 @@
+"""Tracks how far the recorded primary's WAL has advanced, so that a failover can limit its loss.
+
+All keepers relay the highest position that they know, so that they choose the same standby. A
+primary that does not respond is given up after HUNG_MS. But one that merely refuses its keeper's
+login, cannot be inspected or has lost its keeper may serve clients indefinitely. Its last position
+is then *outdated*, and proves nothing about the lag of a standby.
+"""
+
+from typing import Final
+
+from watchdog.resources.postgresql.rules.machine.state import KeeperState
+from watchdog.resources.postgresql.rules.server import HUNG_MS, PrimaryRecord, ServerRole, is_same
+
+SAMPLE_MS: Final = 1000
+"""The interval at which the primary publishes its WAL position."""
+
+
+def updated(state: KeeperState) -> KeeperState:
+    view, record, polls = state.view, state.view.stored.record, state.polls
+    if record is None:
+        return state
+    if record.node != view.node or not view.is_primary:
+        known = (one.reached for one in view.payloads.values() if is_same(one.record, record))
+        reached = max([view.reached, *known])
+    elif polls.sampled_ms is None or view.has_lasted(polls.sampled_ms, SAMPLE_MS):
+        reached, polls = view.server.position, polls._replace(sampled_ms=view.now_ms)
+    else:
+        reached = view.reached
+    view = view._replace(reached=reached, is_reached_outdated=_is_outdated(state, record))
+    return state._replace(view=view, polls=polls)
+
+
+def _is_outdated(state: KeeperState, record: PrimaryRecord) -> bool:
+    """Only a new measurement ends this, because a failover needs to know it afterwards."""
+    view = state.view
+    if record.node == view.node:
+        if view.poll.role is ServerRole.PRIMARY:
+            return False
+        may_serve = view.poll.role in (ServerRole.REFUSING, ServerRole.UNKNOWN)
+        if may_serve and view.has_lasted(state.polls.unmeasured_ms, HUNG_MS):
+            return True
+    elif view.has_primary(record):
+        payload = view.payloads[record.node]
+        return payload.is_reached_outdated or payload.is_keeper_down
+    peers = (one for one in view.payloads.values() if is_same(one.record, record))
+    return view.is_reached_outdated or any(one.is_reached_outdated for one in peers)
