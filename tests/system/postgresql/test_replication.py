@@ -368,6 +368,33 @@ def test_a_long_call_blocks_replay_only_if_its_segment_does_not_grow(
     busy.unlink()
 
 
+@pytest.mark.postgresql_min(14)
+def test_an_archive_that_is_busy_delivering_missing_wal_is_not_skipped(pair, monkeypatch) -> None:
+    monkeypatch.setattr(wal, "ARCHIVE_HUNG_S", 1.0)
+    busy, data, keeper = pair.servers.folder / "busy", pair.servers.data("b"), pair.keepers["b"]
+    fetch = f"while [ -e '{busy}' ]; do head -c 8192 /dev/zero >>%p.tmp; sleep 0.1; done"
+    pair.restart("b", restore_command=f"case %f in 0*.history) ;; *) {fetch} ;; esac; exit 1")
+    pair.servers.wait("b", "SELECT status FROM pg_stat_wal_receiver", "streaming")
+    probe = ArchiveProbe(str(data), "postgres", keeper.replication, log=None)
+
+    async def story():
+        with closing(await PgSession.log_in(keeper.server, "postgres")) as session:
+            await probe.suspend(session, keeper.server)
+            async with asyncio.TaskGroup() as group:
+                waiting = group.create_task(probe.await_response(session, is_promoting=True))
+                for _ in range(3):
+                    await probe.probe(keeper.server)
+                assert not waiting.done()
+                busy.unlink()
+                await probe.probe(keeper.server)
+            assert not await waiting
+
+    busy.touch()
+    pair.servers.ask("a", "SELECT pg_terminate_backend(pid) FROM pg_stat_replication")
+    pair.until("a call", (data / "pg_wal/RECOVERYXLOG.tmp").exists)
+    asyncio.run(story())
+
+
 def archive_ahead_of_standby(pair) -> ArchiveProbe:
     """Stop `a`, whose table `archived` reaches `b` only through the archive. Return b's probe."""
     servers, keeper = pair.servers, pair.keepers["b"]

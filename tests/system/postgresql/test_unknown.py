@@ -1,5 +1,6 @@
 """A real server that cannot be seen in the usual way is never taken for a stopped one."""
 
+import asyncio
 import os
 import pwd
 import shutil
@@ -17,6 +18,7 @@ from watchdog.resources.postgresql.admin import lifecycle
 from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, owner_of
 from watchdog.resources.postgresql.admin.installation import AdoptionFile
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
+from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.system import procfs
 
 OTHER_GROUP = 4242
@@ -137,3 +139,14 @@ def test_a_primary_with_an_unreadable_pid_file_keeps_running_and_is_reported():
         assert postmaster.find(data) == before
         databases.fleet.kill("alpha")
         wait("a failover", lambda: databases.primaries() - {"alpha"})
+
+
+def test_a_stopped_server_never_hides_its_promotion(make_servers):
+    servers = make_servers()
+    servers.copy()
+    servers.ask("b", "select pg_promote()")
+    servers.stop("b", "immediate")
+    monitor = ServerMonitor(str(servers.data("b")), "postgres")
+    assert asyncio.run(monitor.poll()).extent.timeline == 2
+    (servers.data("b") / "global/pg_control").write_bytes(bytes(8192))
+    assert "pg_control" in str(asyncio.run(monitor.poll()).unreadable)

@@ -26,6 +26,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from watchdog.observation import Unknown, UnknownError
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.postmaster import LAST_START
 from watchdog.resources.postgresql.rules.server import (
@@ -229,7 +230,9 @@ def _stopped(data: Path) -> tuple[WalExtent, bool]:
     """Read a stopped server's WAL position from `pg_control`, and whether it was a primary."""
     try:
         found = files.control_of(data)
-    except (FileNotFoundError, ValueError):  # incomplete or damaged, so it cannot be started
+    except (FileNotFoundError, ValueError) as error:
+        if (data / CONTROL_FILE).exists() and (data / "PG_VERSION").exists():
+            raise UnknownError(Unknown(str(data / CONTROL_FILE), str(error))) from None
         return WalExtent(), False
     return WalExtent(found.system, *replayed_up_to(found)), found.was_primary
 

@@ -18,7 +18,7 @@ from watchdog.observation import Unknown, UnknownError
 from watchdog.resources.postgresql import files, markers, postmaster
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
-from watchdog.resources.postgresql.rules import archive, conninfo, wal
+from watchdog.resources.postgresql.rules import conninfo, wal
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.protocol import PgProtocolError
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
@@ -74,7 +74,6 @@ CASE WHEN pg_is_in_recovery() THEN json_build_object(
   'timeline', greatest((SELECT timeline_id FROM pg_control_checkpoint()),
                        (SELECT min_recovery_end_timeline FROM pg_control_recovery())),
   'segment_size', pg_size_bytes(current_setting('wal_segment_size')),
-  'archive_suspended', current_setting('restore_command') = '{wal.SUSPENDED_RESTORE}',
   'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
   'replay', (SELECT CASE
      WHEN {IS_CONFLICT} THEN 'blocked'
@@ -124,7 +123,6 @@ class ServerMonitor:
         reports as unprepared is left alone. What cannot be read becomes a problem in `state`.
         """
         self._state = state or ClusterState()
-        self._position = archive.PositionWatch()
         self._last_found: Postmaster | None = None
         self._setup_of = setup_of
         self._registration = registration
@@ -142,8 +140,6 @@ class ServerMonitor:
         except TimeoutError:
             self.close()
             server = ServerState(ServerRole.STARTING, f"no answer within {POLL_TIMEOUT_S:g} s")
-        self._position.on_poll(server, asyncio.get_running_loop().time())
-        self._state.publish(archive.UNOBSERVED_KEY, self._position.is_unobserved or None)
         unknown = server.unreadable
         self._state.set_problems("poll", [] if unknown is None else [unreadable_problem(unknown)])
         return server
@@ -325,7 +321,6 @@ def _server(facts: dict[str, Any], data: Path) -> ServerState:
         backlog=position - replayed,
         replay=ReplayState(facts["replay"] or ReplayState.RUNNING),
         is_streaming=facts["streaming"],
-        is_archive_suspended=facts.get("archive_suspended", False),
     )
 
 

@@ -163,8 +163,6 @@ class ServerState(NamedTuple):
     disk: DiskState = DiskState()
     origin: DataOrigin = DataOrigin()
     setup: SetupState = SetupState.PREPARED
-    is_archive_suspended: bool = False
-    """The standby has a `restore_command`, but a promotion would not call it now."""
     unreadable: Unknown | None = None
     """What the poll could not read. `origin` is then empty, and does not rule out a restore."""
     announced_lists: frozenset[str] = frozenset()

@@ -191,7 +191,7 @@ class ArchiveProbe:
         if not (calls or is_promoting):
             return False
         is_stuck = False
-        if not await self._responds():
+        if not await self._responds(calls if is_promoting else set()):
             is_stuck = bool(calls & await restore_calls(session))
         elif is_promoting:
             await self._set(session, is_suspended=False)
@@ -210,20 +210,25 @@ class ArchiveProbe:
             self._is_due.set()
         return bool(calls & self._hung_calls)
 
-    async def _responds(self) -> bool:
+    async def _responds(self, calls: set[int]) -> bool:
+        """Wait for the probe, which may be queued behind `calls` that are fetching missing WAL."""
         state, loop = self._state, asyncio.get_running_loop()
         may_lack_wal = not 0 < state.reached <= state.flushed
         limit_s = wal.response_timeout_s(
             self._usual_s.get(self._command), may_lack_wal=may_lack_wal
         )
         call_due = loop.time() + wal.ARCHIVE_HUNG_S
+        written, progressed_at = _written_by(calls), 0.0
         while self._suspended_at is not None:
             if self._skipped == (self._suspended_at, limit_s):
                 return False  # `restart_replay` has since interrupted the probe, too
             if self._called_at is None:
                 if loop.time() > call_due:
                     raise OSError(f"cannot test restore_command: {self._error}")
-            elif loop.time() > max(self._suspended_at, self._called_at) + limit_s:
+            elif loop.time() > max(self._suspended_at, self._called_at, progressed_at) + limit_s:
+                if may_lack_wal and not _is_idle(written, latest := _written_by(calls)):
+                    written, progressed_at = latest, loop.time()
+                    continue
                 why = f"restore_command did not respond within {limit_s:.1f} s"
                 self._log.warning("archive_skipped", why=why)
                 self._skipped = self._suspended_at, limit_s
