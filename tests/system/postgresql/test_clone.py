@@ -293,6 +293,16 @@ def test_the_timeouts_of_the_primary_do_not_end_the_session_that_retains_wal(ser
         servers.wait("a", f"select count(*) from {holder} where {is_old}", "1")
 
 
+def test_a_copied_file_is_as_private_and_as_executable_as_the_original(servers):
+    make_directory(servers.data("b"), 0o750)
+    modes = {"server.keytab": 0o600, "archive.sh": 0o700}
+    for name, mode in modes.items():
+        put(servers.data("a") / name, "secret")
+        (servers.data("a") / name).chmod(mode)
+    clone(servers)
+    assert {name: (servers.data("b") / name).stat().st_mode & 0o777 for name in modes} == modes
+
+
 def test_a_file_that_the_primary_cannot_read_is_reported_with_its_node(servers):
     (servers.data("a") / "postgresql.conf.bak").touch(0o600)
     output = clone(servers, code=1)

@@ -22,10 +22,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from watchdog.observation import Unknown, unreadable
+from watchdog.observation import Unknown
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.admin import durable
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
+from watchdog.system import access
 
 PREFIX: Final = "pgsql_tmp.quorumdog-"
 STAMP: Final = f"{PREFIX}volume"
@@ -237,7 +238,8 @@ def fault_of(data: Path, pid: int | None = None) -> VolumeFault | Unknown | None
             return VolumeFault(f"the data directory {data} has no database")
         faults = [*(one.fault() for one in tablespaces(data, pid)), wal_fault(data, pid)]
     except OSError as error:
-        return unreadable(str(error.filename or data).removeprefix(f"/proc/{pid}/root"), error)
+        texts = access.explain(data, error)
+        return Unknown(*(text.replace(f"/proc/{pid}/root/", "/") for text in texts))
     except ValueError as error:
         return Unknown(f"the volumes of {data}", str(error))
     found = filter(None, faults)

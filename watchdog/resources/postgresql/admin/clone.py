@@ -272,6 +272,7 @@ SHARED: Final = (
     "the primary uses the same storage for {}; give this server its own directory with "
     "`quorumdog postgresql clone --tablespace-mapping`"
 )
+ANY_MODE: Final = 0o666
 RENEW_S: Final = 30.0
 """How often the temporary slot that retains the primary's WAL is replaced, so that a long copy does
 not fill the primary's disk."""
@@ -427,11 +428,12 @@ class BaseBackup:
                 raise AdminError(f"the primary has removed WAL segment {name}; raise wal_keep_mib")
             durable.write(directory / name, content.ljust(size, b"\0"))
 
-    def commit(self, writes: Mapping[Path, str | None]) -> None:
+    def commit(self, writes: Mapping[Path, str | None], modes: Mapping[Path, int]) -> None:
         """Make the swap of old and new data final by writing its journal. Stop the server first.
 
         `install` then performs the swap, in this process or, after a crash, in a later one.
-        `writes` maps additional files to their contents; None creates a directory.
+        `writes` maps additional files to their contents; None creates a directory. `modes` has
+        the widest permissions that some of them may get.
         """
         data = self._data
         lifecycle.block_starts(data)  # the entries must not change once they are listed
@@ -451,7 +453,8 @@ class BaseBackup:
                 raise AdminError(f"{volume / min(taken)} belongs to another server; move it away")
             renames += [(volume / name, volume / old / name) for name in sorted(own)]
             renames += [(volume / NEW / name, volume / name) for name in sorted(new)]
-        durable.write(data / WRITES, json.dumps(list(writes.items()), default=str))
+        rows = [(path, content, modes.get(path, ANY_MODE)) for path, content in writes.items()]
+        durable.write(data / WRITES, json.dumps(rows, default=str), 0o600)
         durable.write(data / JOURNAL, json.dumps(renames, default=str))
 
 
@@ -480,14 +483,14 @@ def install(data: Path, on_installed: Callable[[], None]) -> None:
     for origin, target in json.loads(durable.read(data / JOURNAL)):
         if not os.path.lexists(data / target):
             durable.rename(data / origin, data / target)
-    for name, content in json.loads(durable.read(data / WRITES) or "[]"):
-        _write(Path(name), content)
+    for name, *details in json.loads(durable.read(data / WRITES) or "[]"):
+        _write(Path(name), *details)
     on_installed()
     (data / JOURNAL).unlink()
     durable.sync(data / STAGE)
 
 
-def _write(path: Path, content: str | None) -> None:
+def _write(path: Path, content: str | None, widest: int = ANY_MODE) -> None:
     """Write a file durably, or create a directory if `content` is None.
 
     Keys and password files are private. A new postgresql.conf may be world-readable, because
@@ -498,11 +501,14 @@ def _write(path: Path, content: str | None) -> None:
     inherited = path.parent.stat().st_mode
     if content is None:
         durable.make_directory(path, inherited & 0o755)
-    elif "pgpass" in path.name or "PRIVATE KEY" in content:
-        durable.write(path, content, 0o600)
+        return
+    if "pgpass" in path.name or "PRIVATE KEY" in content:
+        usual = 0o600
+    elif path.exists():
+        usual = path.stat().st_mode
     else:
-        is_public = path.name in ("postgresql.conf", "start.conf") and not path.exists()
-        durable.write(path, content, inherited & 0o644 if is_public else 0)
+        usual = inherited & (0o755 if path.name in ("postgresql.conf", "start.conf") else 0o750)
+    durable.write(path, content, (usual | 0o700) & (widest | 0o600))
 
 
 def discard_unfinished(data: Path) -> None:

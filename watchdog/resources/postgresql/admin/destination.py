@@ -183,6 +183,9 @@ LOCAL_FILES: Final = (
     "*pgpass*",
 )
 """Files that are copied from the primary only if this node lacks them."""
+_secret: Final = re.compile(
+    r"^[^#\n]*(pass(?!word_encryption)|secret|token|key(?!_file)|://)", re.IGNORECASE | re.MULTILINE
+)
 DEPTH_MAX: Final = 10
 FILE_SIZE_MAX: Final = 1 << 20
 Writes = dict[Path, str | None]
@@ -242,6 +245,8 @@ class StandbyConfiguration:
         self._export = export
         self._node_settings = node_settings
         self._is_kept = is_kept
+        self.modes: dict[Path, int] = {}
+        """The permissions of the primary's files, by local path. No copy gets wider ones."""
         self.is_complete = True
         """False if the primary's postgresql.conf has turned out to be unavailable."""
 
@@ -306,12 +311,15 @@ class StandbyConfiguration:
         for entry in filter(clone.is_node_file, backup.iterdir()):
             for file in filter(_is_configuration, (entry, *entry.rglob("*"))):
                 is_moved = is_inside and file.suffix == ".conf" and file.name != AUTO_CONF
-                name = file.relative_to(backup)
-                found[(home if is_moved else instance.data) / name] = os.fsdecode(file.read_bytes())
+                path = (home if is_moved else instance.data) / file.relative_to(backup)
+                found[path] = os.fsdecode(file.read_bytes())
+                self.modes[path] = file.stat().st_mode & 0o777
         if export:
             found |= {home / name: text for name, text in export.files.items()}
+            self.modes |= {home / x: _assumed_mode(x, text) for x, text in export.files.items()}
         if (main := home / (export.config if export else CONFIGURATION)) in found:
             found[instance.config] = found.pop(main)
+            self.modes[instance.config] = self.modes[main]
         return {
             path: self._relocated(text) if path.suffix == ".conf" else text
             for path, text in found.items()
@@ -406,6 +414,16 @@ class StandbyConfiguration:
             durable.make_directory(copy.parent)
             durable.write(copy, path.read_bytes())
         return target
+
+
+def _assumed_mode(name: str, text: str) -> int:
+    """Return the permissions for an exported file, whose own are not visible through SQL.
+
+    It is private, except for configuration without secrets: Debian's tools read that as any user.
+    """
+    if name.endswith(".conf") and not _secret.search(text):
+        return 0o644
+    return 0o700 if text.startswith("#!") else 0o600
 
 
 def _is_configuration(file: Path) -> bool:

@@ -403,7 +403,7 @@ class NewStandby:
                 if not postmaster.last_start(data, instance.owner.uid):
                     command = [instance.program("postgres"), *instance.location_args]
                     writes[data / postmaster.LAST_START] = settings.join_command_line(command)
-                self.backup.commit(writes)
+                self.backup.commit(writes, self._configuration.modes)
         finally:
             rejoin.finish_interrupted(data, self._state)
 

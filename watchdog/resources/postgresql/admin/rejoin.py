@@ -136,7 +136,7 @@ class DataRebuild:
         self._on_progress(RejoinStep.COPY.report("pg_basebackup copies the data"))
         try:
             with backup.staged(self._report_copy):
-                backup.commit({})
+                backup.commit({}, {})
         except AdminError as error:
             raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
         finish_interrupted(instance.data, self._state)

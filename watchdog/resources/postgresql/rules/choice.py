@@ -9,7 +9,6 @@ from collections.abc import Collection, Sequence
 from enum import Flag
 from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, SynchronousStandbys
 
@@ -100,7 +99,7 @@ class LastPrimary(NamedTuple):
     @property
     def standby_lists(self) -> set[SynchronousStandbys]:
         """Every value that the primary's `synchronous_standby_names` may have had."""
-        return {self.synchronous, *(synchronous.read(policy.names) for policy in self.policies)}
+        return {self.synchronous, *(policy.standbys for policy in self.policies)}
 
 
 class CandidateChoice(NamedTuple):

@@ -407,7 +407,8 @@ class ReadinessRules:
             if node != self._node and listed & {ANY_NAME, node, names.get(node, node)}
         ]
         waits = self._always_waits(facts)
-        return ConfirmingMembers(max(1, need - len(strangers)), tuple(nodes), need if waits else 0)
+        others = len(strangers) + sum(x.lower() not in strangers for x in facts["outsiders"])
+        return ConfirmingMembers(max(1, need - others), tuple(nodes), need if waits else 0)
 
     def _non_members(self, listed: set[str], names: Mapping[str, str]) -> set[str] | None:
         """Return the `listed` standby names that belong to no member, given the members' `names`.

@@ -120,6 +120,16 @@ def space_problems(free: int, segment_size: int, *, is_primary: bool) -> Iterato
         )
 
 
+def mode_problems(data: str, mode: int) -> Iterator[ReadinessProblem]:
+    """Yield a problem if the data directory has a mode that PostgreSQL rejects when it starts."""
+    if mode & 0o027:
+        yield ReadinessProblem(
+            "configuration_invalid",
+            f"the server could not restart: {data} has mode {mode & 0o777:04o}",
+            f"run `chmod g-w,o= {data}` there",
+        )
+
+
 def tls_files(settings: Mapping[str, str]) -> dict[str, str]:
     """Return the TLS files that the server needs in order to start, by setting name."""
     if settings.get("ssl", "off").lower() in FALSE:

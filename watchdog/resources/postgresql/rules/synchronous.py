@@ -230,6 +230,14 @@ class CommitPolicy(NamedTuple):
     """A server, database or role default sets `synchronous_commit = remote_apply`."""
     aliases: tuple[tuple[str, str], ...] = ()
     """The pairs (node name, `application_name`) of the members whose two names differ."""
+    unlisted: int = 0
+    """How many non-members can confirm commits, because they match `*` or use a member's name."""
+
+    @property
+    def standbys(self) -> SynchronousStandbys:
+        """The listed standbys, and how many of them are sure to have an acknowledged commit."""
+        need, names = read(self.names)
+        return SynchronousStandbys(need and max(1, need - self.unlisted), names)
 
     @property
     def is_synchronous(self) -> bool:
@@ -253,7 +261,10 @@ class CommitPolicy(NamedTuple):
         aliases = sorted((node, name) for node, name in standbys.items() if name != node)
         outsiders = Counter(map(str.lower, senders)) - Counter(map(str.lower, standbys.values()))
         is_bypassed = outsiders.total() >= read(self.names).need > 0
-        return self._replace(waits=self.waits and not is_bypassed, aliases=tuple(aliases))
+        listed = {*map(str.lower, read(self.names).names)} - {*map(str.lower, standbys.values())}
+        unlisted = (outsiders - Counter(listed)).total()
+        waits = self.waits and not is_bypassed
+        return self._replace(waits=waits, aliases=tuple(aliases), unlisted=unlisted)
 
     def lacks_standbys(self, senders: Collection[str], held_back: Collection[str]) -> bool:
         """Return True if commits hang because too few synchronous standbys can confirm them.
@@ -268,7 +279,7 @@ class CommitPolicy(NamedTuple):
 def policy_of(value: object) -> CommitPolicy | None:
     """Decode a primary's synchronous replication settings from JSON; None if they are invalid."""
     match value:
-        case [str(names), bool(waits), str(name), bool(awaits_replay), [*pairs], *_]:
+        case [str(names), bool(waits), str(name), bool(awaits_replay), [*pairs], *more]:
             aliases = tuple(filter(None, map(_alias_of, pairs)))
             if len(ascii((names, name, aliases))) > NAMES_SIZE_MAX or len(aliases) < len(pairs):
                 return None
@@ -276,7 +287,8 @@ def policy_of(value: object) -> CommitPolicy | None:
                 read(names)
             except ValueError:
                 return None
-            return CommitPolicy(names, waits, name, awaits_replay, aliases)
+            unlisted = more[0] if more and isinstance(more[0], int) else 0
+            return CommitPolicy(names, waits, name, awaits_replay, aliases, max(0, unlisted))
     return None
 
 

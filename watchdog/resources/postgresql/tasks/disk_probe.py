@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql import files, postmaster, volumes
+from watchdog.resources.postgresql.monitor import unreadable_problem
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import HUNG_MS, DiskState
@@ -111,8 +112,7 @@ class DiskProbe:
         elif self._error and self._is_failing:
             problems = [ReadinessProblem("disk_failing", f"it {self._error}", REMEDY)]
         elif isinstance(fault, Unknown):
-            remedy = "check its mount, owner and mode"
-            problems = [ReadinessProblem("data_unreadable", str(fault), remedy)]
+            problems = [unreadable_problem(fault)]
         elif fault is not None:
             problems = [ReadinessProblem("data_incomplete", fault.cause, fault.remedy)]
         elif self._error:

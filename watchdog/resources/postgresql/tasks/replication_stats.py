@@ -293,18 +293,22 @@ class ReplicationStats:
     def _inspect_installation(self) -> None:
         found = list(requirements.version_problems(postmaster.major_version(self._data)))
         server = self._sampler.server
+        if self._plan.takes_over and not (server is None and self._state.is_unprepared):
+            with contextlib.suppress(OSError, ValueError):  # reported as `data_unreadable`
+                control = files.control_of(self._data)
+                if not files.is_blocked(self._data):
+                    found += requirements.mode_problems(self._plan.data, self._data.stat().st_mode)
+                found += requirements.space_problems(
+                    files.free_space(self._data),
+                    control.segment_size,
+                    is_primary=self._state.primary == self._node,
+                )
         if self._plan.takes_over and server is not None:
             self._memory = postmaster.memory_of(server.pid)
             with contextlib.suppress(OSError, ValueError):
                 installed = postmaster.installed_programs(self._data)
                 found += requirements.program_problems(installed, self._plan.rejoin)
-                control = files.control_of(self._data)
-                self._can_rewind = control.can_rewind
-                free = files.free_space(self._data)
-                is_primary = self._state.primary == self._node
-                found += requirements.space_problems(
-                    free, control.segment_size, is_primary=is_primary
-                )
+                self._can_rewind = files.control_of(self._data).can_rewind
                 found += requirements.rejoin_problems(
                     self._plan.rejoin,
                     files.unreadable_entries(self._data),

@@ -1,11 +1,16 @@
 """The server statistics that the keeper collects for `status`."""
 
+import asyncio
 import json
+import shutil
 from pathlib import Path
 from typing import cast
 
+import pytest
+
 from tests.integration.scripted_postgresql import FakeServer, play
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
+from tests.unit.watchdog.resources.postgresql.rules.test_wal import pg_control
 from tests.unit.watchdog.resources.postgresql.server_messages import READY, row_of
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
@@ -126,3 +131,19 @@ def test_problems_are_published_only_with_automatic_failover(tmp_path: Path) -> 
         assert "PostgreSQL 19 is not supported" in manual["advice"][0]
 
     play(tmp_path, story)
+
+
+@pytest.mark.usefixtures("fake_controldata")
+@pytest.mark.parametrize(
+    ("mode", "free", "codes"),
+    [(0o750, 0, ["disk_full"]), (0o770, 1 << 30, ["configuration_invalid"]), (0o702, 1 << 30, [])],
+    ids=["full", "writable by the group", "blocked for a rewind"],
+)
+def test_what_keeps_a_stopped_server_down_is_reported(tmp_path, monkeypatch, mode, free, codes):
+    (tmp_path / "global").mkdir()
+    (tmp_path / "global/pg_control").write_bytes(pg_control(0x28))
+    tmp_path.chmod(mode)
+    usage = shutil.disk_usage(tmp_path)._replace(free=free)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+    found = asyncio.run(survey(tmp_path, ends_it=True).poll(0))
+    assert [row["code"] for row in found["problems"]] == codes

@@ -2,7 +2,13 @@
 
 import pytest
 
-from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys, read, turned
+from watchdog.resources.postgresql.rules.synchronous import (
+    CommitPolicy,
+    SynchronousStandbys,
+    policy_of,
+    read,
+    turned,
+)
 
 
 @pytest.mark.parametrize(
@@ -70,3 +76,19 @@ def test_a_promoted_standby_lists_the_old_primary_in_place_of_itself(
 ) -> None:
     """It takes over the rule of the last primary, a."""
     assert turned(setting, "a", "b") == changed
+
+
+@pytest.mark.parametrize(
+    ("names", "senders", "missing"),
+    [
+        ("ANY 2 (*)", "bcd", ()),
+        ("ANY 2 (*)", "bcdx", ("d",)),
+        ("ANY 2 (b, c, d)", "bbcd", ("d",)),
+        ("ANY 2 (b, c, x)", "bcx", ()),
+    ],
+)
+def test_a_standby_is_awaited_if_it_and_a_non_member_could_confirm_a_commit(
+    names, senders, missing
+):
+    policy = CommitPolicy(names).with_members({node: node for node in "bcd"}, senders)
+    assert policy_of(policy).standbys.missing("bc", "a", "abcd") == missing
