@@ -11,8 +11,9 @@ from tests.fuzz.engine import PAST, REFUSED, VALID, Target
 from tests.fuzz.mutate import Mutator, Sample, damaged
 from tests.fuzz.texts import JsonMutator, pieces_sample
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
+from tests.unit.watchdog.resources.postgresql.rules.test_control_data import pg_control
 from tests.unit.watchdog.resources.postgresql.rules.test_drift import APP, CLIENTS, server
-from tests.unit.watchdog.resources.postgresql.rules.test_wal import HISTORY, pg_control
+from tests.unit.watchdog.resources.postgresql.rules.test_timelines import HISTORY
 from tests.unit.watchdog.resources.postgresql.server_messages import (
     AUTHENTICATION_OK,
     READY,
@@ -22,13 +23,14 @@ from tests.unit.watchdog.resources.postgresql.server_messages import (
 )
 from watchdog.resources.postgresql.rules import (
     conninfo,
+    control_data,
     drift,
     payload,
     protocol,
     settings,
     stats,
     synchronous,
-    wal,
+    timelines,
 )
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.protocol import PgMessageSplitter, PgProtocolError
@@ -156,8 +158,8 @@ def server_texts() -> Target:
         (connection, b"postgresql://user:p%40ss@[::1]:5432,db/postgres?sslmode=require&ssl=true"),
         (standby_names, b'ANY 2 (b, "c""d", *)'),
         (standby_names, b"b, c"),
-        (wal.parse_control_data, pg_control()),
-        (lambda text: wal.parse_lineage(3, text), HISTORY.encode()),
+        (control_data.parse_control_data, pg_control()),
+        (lambda text: timelines.parse_lineage(3, text), HISTORY.encode()),
         (
             lambda text: settings.options_of(settings.split_command_line(text)[1:]),
             b'/usr/bin/postgres "-D" "/data" "-c" "config_file=/etc/pg.conf" "--port=5433"\n',

@@ -27,7 +27,7 @@ from watchdog.resources.postgresql import (
     registration,
     volumes,
 )
-from watchdog.resources.postgresql.rules import synchronous, wal
+from watchdog.resources.postgresql.rules import control_data, synchronous
 from watchdog.resources.postgresql.rules.protocol import PgErrorResponse
 from watchdog.resources.postgresql.rules.server import (
     DataOrigin,
@@ -302,7 +302,7 @@ def _find_postmaster(_: object) -> postmaster.Postmaster | None:
 def _control_of(_: object) -> SimpleNamespace:
     data = local_machine().postgres.data
     timeline, end = data.checkpoint
-    state = wal.STATES.index(data.cluster_state)
+    state = control_data.STATES.index(data.cluster_state)
     return SimpleNamespace(state=state, system=SYSTEM, timeline=timeline.number, end=end)
 
 

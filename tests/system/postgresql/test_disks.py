@@ -27,7 +27,7 @@ from tests.system.postgresql.test_cluster import TABLE, all_follow, lose, rows, 
 from tests.system.postgresql.test_replay import configure, cut_off_receiver, wait_for
 from watchdog.cli.demo.lab import VIP
 from watchdog.guardian.resources.database import SEARCH_GAP_NS, ProcessKiller
-from watchdog.resources.postgresql.rules.wal import ABSENT_FILE
+from watchdog.resources.postgresql.rules.archive import ABSENT_FILE
 from watchdog.system import procfs
 
 AUTO = TABLE % "auto"

@@ -18,7 +18,7 @@ from harness.safety import expect_safe
 from tests.system.postgresql.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
 from tests.system.postgresql.servers import Servers, wait
 from watchdog.resources.postgresql import controller, session
-from watchdog.resources.postgresql.rules import conninfo, streaming, wal
+from watchdog.resources.postgresql.rules import archive, conninfo, streaming
 from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 from watchdog.resources.postgresql.tasks import archive_probe, logins
@@ -309,7 +309,7 @@ def test_a_slot_name_that_a_base_backup_has_copied_from_the_primary_is_replaced(
 
 @pytest.mark.postgresql_short
 def test_a_slow_archive_is_a_problem_until_it_responds(pair, monkeypatch) -> None:
-    monkeypatch.setattr(wal, "ARCHIVE_SLOW_S", 1.0)
+    monkeypatch.setattr(archive, "ARCHIVE_SLOW_S", 1.0)
     slow, keeper = pair.servers.folder / "slow", pair.keepers["a"]
     pair.restart("a", restore_command=f"test -e '{slow}' && sleep 1.1; cp /absent/%f %p")
     probe = ArchiveProbe(str(pair.servers.data("a")), "postgres", keeper.replication, log=None)
@@ -325,8 +325,8 @@ def test_a_slow_archive_is_a_problem_until_it_responds(pair, monkeypatch) -> Non
 
 @pytest.mark.parametrize("command", ["sleep 600", "exit 127"])
 def test_an_archive_that_hangs_or_fails_fatally_is_a_problem(pair, monkeypatch, command) -> None:
-    monkeypatch.setattr(wal, "ARCHIVE_SLOW_S", 0.5)
-    monkeypatch.setattr(wal, "ARCHIVE_HUNG_S", 1.0)
+    monkeypatch.setattr(archive, "ARCHIVE_SLOW_S", 0.5)
+    monkeypatch.setattr(archive, "ARCHIVE_HUNG_S", 1.0)
     keeper = pair.keepers["a"]
     pair.restart("a", restore_command=command)
     probe = ArchiveProbe(str(pair.servers.data("a")), "postgres", keeper.replication, log=None)
@@ -348,7 +348,7 @@ def test_a_long_call_blocks_replay_only_if_its_segment_does_not_grow(
     pair, monkeypatch, step, is_blocked
 ) -> None:
     """The probe hangs in both cases, as it does if the archive serves one client at a time."""
-    monkeypatch.setattr(wal, "ARCHIVE_HUNG_S", 1.0)
+    monkeypatch.setattr(archive, "ARCHIVE_HUNG_S", 1.0)
     busy, data, keeper = pair.servers.folder / "busy", pair.servers.data("b"), pair.keepers["b"]
     fetch = f"while [ -e '{busy}' ]; do touch %p; {step}; sleep 0.1; done"
     pair.restart("b", restore_command=f"case %f in 0*.history) ;; *) {fetch} ;; esac; exit 1")
@@ -370,7 +370,7 @@ def test_a_long_call_blocks_replay_only_if_its_segment_does_not_grow(
 
 @pytest.mark.postgresql_min(14)
 def test_an_archive_that_is_busy_delivering_missing_wal_is_not_skipped(pair, monkeypatch) -> None:
-    monkeypatch.setattr(wal, "ARCHIVE_HUNG_S", 1.0)
+    monkeypatch.setattr(archive, "ARCHIVE_HUNG_S", 1.0)
     busy, data, keeper = pair.servers.folder / "busy", pair.servers.data("b"), pair.keepers["b"]
     fetch = f"while [ -e '{busy}' ]; do head -c 8192 /dev/zero >>%p.tmp; sleep 0.1; done"
     pair.restart("b", restore_command=f"case %f in 0*.history) ;; *) {fetch} ;; esac; exit 1")
@@ -400,15 +400,15 @@ def archive_ahead_of_standby(pair) -> ArchiveProbe:
     servers, keeper = pair.servers, pair.keepers["b"]
     servers.ask("a", "CREATE ROLE app LOGIN")
     servers.wait("b", "SELECT count(*) FROM pg_roles WHERE rolname = 'app'", "1")
-    archive = servers.folder / "archive"
-    pair.restart("b", primary_conninfo="", restore_command=f"cp '{archive}/%f' %p")
+    folder = servers.folder / "archive"
+    pair.restart("b", primary_conninfo="", restore_command=f"cp '{folder}/%f' %p")
     servers.ask("a", "CREATE TABLE archived AS SELECT 1")
     servers.stop("a")
     log = SimpleNamespace(warning=lambda *_, **__: None)
     probe = ArchiveProbe(str(servers.data("b")), "postgres", keeper.replication, log)
     asyncio.run(keeper.in_session(probe.suspend))
-    shutil.copytree(servers.data("a") / "pg_wal", archive)
-    subprocess.run(["chown", "-R", "postgres", archive], check=True)
+    shutil.copytree(servers.data("a") / "pg_wal", folder)
+    subprocess.run(["chown", "-R", "postgres", folder], check=True)
     return probe
 
 
@@ -454,7 +454,7 @@ def test_a_probe_that_gets_no_connection_does_not_skip_the_archive(
 
     async def fail_over(session, server):
         with ExitStack() as sessions, monkeypatch.context() as patch:
-            patch.setattr(wal, "ARCHIVE_HUNG_S", 1.0)
+            patch.setattr(archive, "ARCHIVE_HUNG_S", 1.0)
             with suppress(PgRefusedError):
                 while True:
                     sessions.enter_context(closing(await PgSession.log_in(server, "app")))
@@ -488,7 +488,9 @@ def test_a_standby_that_turns_out_to_lack_wal_waits_for_the_archive_again(pair) 
 def test_the_probe_is_not_among_the_queries_that_are_terminated_for_replay(pair) -> None:
     keeper = pair.keepers["b"]
     called, answer = (pair.servers.data("b") / name for name in ("called", "answer"))
-    waits = f"[ %f = {wal.ABSENT_FILE} ] && touch called && until [ -e answer ]; do sleep 0.1; done"
+    waits = (
+        f"[ %f = {archive.ABSENT_FILE} ] && touch called && until [ -e answer ]; do sleep 0.1; done"
+    )
     pair.restart("b", restore_command=f"{waits}; false")
     probe = ArchiveProbe(str(pair.servers.data("b")), "postgres", keeper.replication, log=None)
 

@@ -3,7 +3,7 @@
 from harness.safety import expect_rows
 from tests.system.postgresql.test_cluster import insert, rows, site, wait_for_insert
 from watchdog.resources.postgresql import files, postmaster
-from watchdog.resources.postgresql.rules.wal import SHUT_DOWN
+from watchdog.resources.postgresql.rules.control_data import SHUT_DOWN
 
 
 def test_stopping_the_standbys_first_writes_a_shutdown_checkpoint():

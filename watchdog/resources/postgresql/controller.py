@@ -26,8 +26,8 @@ from watchdog.resources.postgresql.registration import AdminRequests, Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import actions, synchronous
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult
+from watchdog.resources.postgresql.rules.control_data import SHUT_DOWN, ControlData
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
-from watchdog.resources.postgresql.rules.wal import SHUT_DOWN, ControlData
 from watchdog.resources.postgresql.session import (
     PgRefusedError,
     PgSession,

@@ -18,8 +18,8 @@ from typing import Any, Final
 
 from watchdog.log.writer import LogWriter
 from watchdog.resources.postgresql import postmaster
-from watchdog.resources.postgresql.rules import wal
-from watchdog.resources.postgresql.rules.wal import ControlData
+from watchdog.resources.postgresql.rules import control_data, timelines
+from watchdog.resources.postgresql.rules.control_data import ControlData
 
 BACKUP_LABEL: Final = "backup_label"
 BLOCKED: Final = stat.S_IWOTH
@@ -84,13 +84,13 @@ def control_of(data: Path) -> ControlData:
 
 
 def _content(data: Path) -> bytes:
-    with (data / wal.CONTROL_FILE).open("rb") as file:
+    with (data / control_data.CONTROL_FILE).open("rb") as file:
         return file.read(CONTROL_SIZE)
 
 
 @lru_cache(maxsize=1)
 def _cached(data: Path, _key: bytes) -> ControlData:
-    return wal.parse_control_data(run_controldata(data))
+    return control_data.parse_control_data(run_controldata(data))
 
 
 def run_controldata(data: Path) -> str:
@@ -150,9 +150,9 @@ def timeline_at(data: Path, position: int, segment_size: int, lowest: int) -> in
     segment = (position - 1) // segment_size
     for history in sorted(entries(directory, "*.history"), reverse=True):
         timeline = int(history.stem, 16) if _history_name.fullmatch(history.stem) else 0
-        name = wal.segment_name(timeline, segment, segment_size)
+        name = timelines.segment_name(timeline, segment, segment_size)
         if timeline > lowest and (directory / name).exists():
-            spans = wal.parse_lineage(timeline, history.read_bytes().decode(errors="replace"))
+            spans = timelines.parse_lineage(timeline, history.read_bytes().decode(errors="replace"))
             if spans[-1].begin <= position:
                 return timeline
     return lowest

@@ -29,6 +29,7 @@ from typing import Final
 from watchdog.observation import Unknown, UnknownError
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.postmaster import LAST_START
+from watchdog.resources.postgresql.rules.control_data import CONTROL_FILE, IN_PRODUCTION
 from watchdog.resources.postgresql.rules.server import (
     DataOrigin,
     ServerRole,
@@ -37,9 +38,7 @@ from watchdog.resources.postgresql.rules.server import (
     WalExtent,
     position_of,
 )
-from watchdog.resources.postgresql.rules.wal import (
-    CONTROL_FILE,
-    IN_PRODUCTION,
+from watchdog.resources.postgresql.rules.timelines import (
     history_name,
     parse_lineage,
     replayed_up_to,

@@ -18,7 +18,7 @@ from watchdog.observation import Unknown, UnknownError
 from watchdog.resources.postgresql import files, markers, postmaster
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
-from watchdog.resources.postgresql.rules import conninfo, wal
+from watchdog.resources.postgresql.rules import conninfo, control_data
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.protocol import PgProtocolError
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
@@ -329,7 +329,7 @@ def _absent(data: Path) -> ServerState:
     server = ServerState(ServerRole.ABSENT, "it does not run")
     with contextlib.suppress(OSError, ValueError):
         found = files.control_of(data)
-        if found.state == wal.SHUT_DOWN:
+        if found.state == control_data.SHUT_DOWN:
             position = found.system, found.timeline, found.end
             return ServerState(ServerRole.ABSENT, server.why, *position, is_shut_down=True)
     return server

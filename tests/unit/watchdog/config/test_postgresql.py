@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, errors, loaded
-from tests.unit.watchdog.resources.postgresql.rules.test_wal import pg_control
+from tests.unit.watchdog.resources.postgresql.rules.test_control_data import pg_control
 from watchdog.config import postgresql
 from watchdog.config.plan import resolve, table_digests
 from watchdog.config.postgresql import owner_of, postgresql_warnings

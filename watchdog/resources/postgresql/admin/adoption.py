@@ -34,7 +34,7 @@ from watchdog.resources.postgresql.admin.installation import (
     Installation,
     LastStart,
 )
-from watchdog.resources.postgresql.rules.wal import CONTROL_FILE
+from watchdog.resources.postgresql.rules.control_data import CONTROL_FILE
 
 START: Final = "start.conf"
 _auto: Final = re.compile(r"^([ \t]*)auto\b", re.MULTILINE)

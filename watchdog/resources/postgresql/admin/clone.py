@@ -30,7 +30,7 @@ from watchdog.resources.postgresql.admin import completeness, durable, lifecycle
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
-from watchdog.resources.postgresql.rules import wal
+from watchdog.resources.postgresql.rules import timelines
 from watchdog.resources.postgresql.volumes import tablespace_links
 
 # --- node files
@@ -421,7 +421,7 @@ class BaseBackup:
         directory = self._data / "pg_wal" / NEW
         last = max(directory.glob("[0-9A-F]" * 24))
         size = last.stat().st_size
-        for number in range(wal.segment_number(last.name, size), (end - 1) // size + 1):
+        for number in range(timelines.segment_number(last.name, size), (end - 1) // size + 1):
             name = self._source.name_of(number, size)
             content = self._source.read_wal(min(end, (number + 1) * size), size)
             if content is None:

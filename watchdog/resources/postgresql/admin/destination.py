@@ -33,7 +33,13 @@ from watchdog.resources.postgresql.admin.installation import (
     AdoptionFile,
     Installation,
 )
-from watchdog.resources.postgresql.rules import conninfo, requirements, settings, wal
+from watchdog.resources.postgresql.rules import (
+    conninfo,
+    control_data,
+    requirements,
+    settings,
+    timelines,
+)
 from watchdog.resources.postgresql.rules.cloning import ExportedConfiguration, LocalData
 from watchdog.resources.postgresql.rules.settings import AUTO_CONF
 
@@ -89,9 +95,12 @@ def inspect(data: Path) -> LocalData:
     )
     with suppress(OSError, ValueError):
         found = files.control_of(data)
-        in_recovery = found.state in (wal.SHUT_DOWN_IN_RECOVERY, wal.IN_ARCHIVE_RECOVERY)
+        in_recovery = found.state in (
+            control_data.SHUT_DOWN_IN_RECOVERY,
+            control_data.IN_ARCHIVE_RECOVERY,
+        )
         was_primary = local.was_primary or not (in_recovery or (data / files.BACKUP_LABEL).exists())
-        timeline, _ = wal.replayed_up_to(found)
+        timeline, _ = timelines.replayed_up_to(found)
         return local._replace(system=found.system, timeline=timeline, was_primary=was_primary)
     return local
 

@@ -30,9 +30,9 @@ from watchdog.resources.postgresql.admin.commands import (
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.files import BLOCKED
 from watchdog.resources.postgresql.postmaster import PROCESS_NAMES
-from watchdog.resources.postgresql.rules import conninfo, settings, wal
+from watchdog.resources.postgresql.rules import archive, conninfo, settings
+from watchdog.resources.postgresql.rules.control_data import SHUT_DOWN
 from watchdog.resources.postgresql.rules.settings import AUTO_CONF
-from watchdog.resources.postgresql.rules.wal import SHUT_DOWN
 
 # --- the files of a server that is down
 
@@ -106,8 +106,8 @@ def set_archive_suspended(data: Path, *, is_suspended: bool) -> None:
     """Suspend `restore_command`, or undo that. Raises OSError."""
     file = data / AUTO_CONF
     before = durable.read(file)
-    if is_suspended or wal.SUSPENDED_RESTORE in before:
-        durable.write(file, wal.with_suspension(before, is_suspended=is_suspended))
+    if is_suspended or archive.SUSPENDED_RESTORE in before:
+        durable.write(file, archive.with_suspension(before, is_suspended=is_suspended))
         if server := postmaster.find(data):
             os.kill(server.pid, signal.SIGHUP)
 

@@ -33,13 +33,13 @@ from watchdog.resources.postgresql.admin.commands import (
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.files import BACKUP_LABEL
-from watchdog.resources.postgresql.rules import wal
+from watchdog.resources.postgresql.rules import archive, timelines
 from watchdog.resources.postgresql.rules.actions import RejoinStep
+from watchdog.resources.postgresql.rules.archive import expand_command
 from watchdog.resources.postgresql.rules.server import position_of, text_of
-from watchdog.resources.postgresql.rules.wal import (
+from watchdog.resources.postgresql.rules.timelines import (
     Lineage,
     TimelineSpan,
-    expand_command,
     history_name,
     last_shared,
     parse_lineage,
@@ -68,16 +68,18 @@ class LocalWal:
         self.size = self.control.segment_size
         self.segments = set(filter(_segment.fullmatch, (x.name for x in self.directory.iterdir())))
         on_disk = map(self.lineage_of, {int(name[:8], 16) for name in self.segments})
-        self.timeline = wal.newest_reachable(self.control, on_disk)
+        self.timeline = timelines.newest_reachable(self.control, on_disk)
         self.lineage = self.lineage_of(self.timeline)
 
     def lineage_of(self, timeline: int) -> Lineage:
         """Return the ancestry of `timeline` according to its history file in `pg_wal`."""
-        return wal.parse_lineage(timeline, durable.read(self.directory / history_name(timeline)))
+        return timelines.parse_lineage(
+            timeline, durable.read(self.directory / history_name(timeline))
+        )
 
     def name_of(self, number: int) -> str:
         """Return the name of the file that replay reads for segment `number`."""
-        return wal.segment_name_in(self.lineage, number, self.size)
+        return timelines.segment_name_in(self.lineage, number, self.size)
 
     def has_record_from(self, position: int) -> bool:
         """True if a valid record begins at or after `position`. A recycled segment has none."""
@@ -86,7 +88,7 @@ class LocalWal:
         if first not in self.segments:
             return False
         timeline = int(first[:8], 16)
-        while (name := wal.segment_name(timeline, number + 1, self.size)) in self.segments:
+        while (name := timelines.segment_name(timeline, number + 1, self.size)) in self.segments:
             last, number = name, number + 1
         where = "-p", str(self.directory), "-s", text_of(position), "-n", "1", first, last
         try:
@@ -132,7 +134,7 @@ class LocalWal:
 
     def latest_timeline(self) -> int | None:
         """Return what `recovery_target_timeline = latest` selects; None if the archive fails."""
-        timeline, _ = wal.replayed_up_to(self.control)
+        timeline, _ = timelines.replayed_up_to(self.control)
         try:
             while True:
                 name = history_name(timeline + 1)
@@ -149,18 +151,18 @@ class LocalWal:
     def has_responsive_archive(self, limit_s: float) -> bool:
         """Return False if `restore_command` exceeds `limit_s` or fails fatally."""
         try:
-            self.archived(wal.ABSENT_FILE, limit_s)
+            self.archived(archive.ABSENT_FILE, limit_s)
         except AdminError:
             return False
         return True
 
-    def archived(self, name: str, history_s: float = wal.ARCHIVE_HUNG_S) -> bytes | None:
+    def archived(self, name: str, history_s: float = archive.ARCHIVE_HUNG_S) -> bytes | None:
         """Fetch a file from the WAL archive; None if absent. Raises AdminError on a failure."""
         if not self.restore_command:
             return None
         with TemporaryDirectory(prefix="quorumdog-") as scratch:
             file = Path(scratch) / name
-            command = wal.expand_command(self.restore_command, {"f": name, "p": str(file)})
+            command = archive.expand_command(self.restore_command, {"f": name, "p": str(file)})
             limit_s = SEGMENT_S if _segment.fullmatch(name) else history_s
             try:
                 self._instance.run("/bin/sh", "-c", command, limit_s=limit_s)

@@ -34,16 +34,13 @@ from watchdog.resources.postgresql.admin.source import ForeignClusterError, Sour
 from watchdog.resources.postgresql.files import BACKUP_LABEL
 from watchdog.resources.postgresql.rules import requirements
 from watchdog.resources.postgresql.rules.actions import RejoinStep
-from watchdog.resources.postgresql.rules.wal import (
+from watchdog.resources.postgresql.rules.archive import (
     ARCHIVE_HUNG_S,
     ARCHIVE_SLOW_S,
-    IN_PRODUCTION,
-    SHUT_DOWN,
     SUSPENDED_RESTORE,
-    history_name,
-    last_shared,
-    replayed_up_to,
 )
+from watchdog.resources.postgresql.rules.control_data import IN_PRODUCTION, SHUT_DOWN
+from watchdog.resources.postgresql.rules.timelines import history_name, last_shared, replayed_up_to
 
 NEW: Final = ".quorumdog-new"
 OLD: Final = ".quorumdog-old"

@@ -17,7 +17,7 @@ from watchdog.resources.postgresql.admin import commands
 from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, ExitStatusError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.remote_login import MAY_REWIND, RemoteLogin
-from watchdog.resources.postgresql.rules import conninfo, synchronous, wal
+from watchdog.resources.postgresql.rules import conninfo, synchronous, timelines
 from watchdog.resources.postgresql.rules.server import position_of, text_of
 from watchdog.resources.postgresql.rules.settings import (
     SAVED_STANDBY_NAMES,
@@ -153,7 +153,7 @@ class SourceServer:
             raise NotPrimaryError(f"the server at {address} is not a primary")
         self.timeline, self.position = int(timeline), position_of(position)
         self.history = self.history_of(self.timeline) if self.timeline > 1 else ""
-        self.lineage = wal.parse_lineage(self.timeline, self.history)
+        self.lineage = timelines.parse_lineage(self.timeline, self.history)
 
     def history_of(self, timeline: int) -> str:
         """Return the contents of a history file. Raises AdminError."""
@@ -162,7 +162,7 @@ class SourceServer:
 
     def name_of(self, number: int, size: int) -> str:
         """Return the name of the primary's file for segment `number`."""
-        return wal.segment_name_in(self.lineage, number, size)
+        return timelines.segment_name_in(self.lineage, number, size)
 
     def read_wal(self, end: int, size: int) -> bytes | None:
         """Fetch the primary's WAL from the start of a segment up to the position `end`.
@@ -176,7 +176,7 @@ class SourceServer:
         with TemporaryDirectory(prefix="quorumdog-") as scratch:
             # pg_receivewal continues after the newest file that it finds, but never after segment
             # 0.
-            previous = Path(scratch) / wal.segment_name(int(name[:8], 16), number - 1, size)
+            previous = Path(scratch) / timelines.segment_name(int(name[:8], 16), number - 1, size)
             if number == 1:
                 previous = Path(scratch) / f"{name}.partial"
             previous.touch()

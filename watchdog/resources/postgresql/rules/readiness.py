@@ -12,7 +12,7 @@ import ipaddress
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from watchdog.resources.postgresql.rules import conninfo, requirements, synchronous, wal
+from watchdog.resources.postgresql.rules import conninfo, control_data, requirements, synchronous
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import STALLED_MS
@@ -162,7 +162,7 @@ server in a crash loop alternates between them, and would otherwise never be rep
 
 _NAMES: Final = (
     *requirements.SETTINGS,
-    *wal.LIMITS,
+    *control_data.LIMITS,
     "recovery_min_apply_delay",
     "primary_conninfo",
     "restore_command",
@@ -328,14 +328,14 @@ def login_refused(sqlstate: str, reason: str) -> ReadinessProblem:
 
 def limits_of(settings: Mapping[str, str]) -> list[int | None]:
     """Return `max_connections` and the other limits in which a standby must match its primary."""
-    return [requirements.number(settings.get(name, "")) for name in wal.LIMITS]
+    return [requirements.number(settings.get(name, "")) for name in control_data.LIMITS]
 
 
 def _shortfall(settings: Mapping[str, str], published: object) -> str:
     theirs = published if isinstance(published, list) else []
     return ", ".join(
         f"{name} ({own} < {other})"
-        for name, own, other in zip(wal.LIMITS, limits_of(settings), theirs, strict=False)
+        for name, own, other in zip(control_data.LIMITS, limits_of(settings), theirs, strict=False)
         if own is not None and isinstance(other, int) and own < other
     )
 
@@ -449,7 +449,9 @@ class ReadinessRules:
         # necessary.
         running = {k: v for k, v in settings.running.items() if k != "recovery_target_timeline"}
         if is_primary:  # a primary restarts before its recovery settings matter again
-            running = {name: value for name, value in running.items() if name in wal.LIMITS}
+            running = {
+                name: value for name, value in running.items() if name in control_data.LIMITS
+            }
         for values in (running, settings.in_files):
             yield from requirements.setting_problems(values, len(self._members))
         required = self._state.peers.get(self._state.primary or "", {}).get(LIMITS_KEY)

@@ -22,7 +22,7 @@ from watchdog.resources.postgresql import markers, postmaster
 from watchdog.resources.postgresql.monitor import in_thread, query_state
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules import wal
+from watchdog.resources.postgresql.rules import archive
 from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.rules.server import ReplayState
 from watchdog.resources.postgresql.session import (
@@ -46,11 +46,11 @@ PROBE_NAME: Final = "quorumdog archive probe"
 """The `application_name` of a probe's session while it calls the command."""
 COMMAND: Final = f"""
 SELECT coalesce(
-         nullif(current_setting('restore_command'), '{wal.SUSPENDED_RESTORE}'),
+         nullif(current_setting('restore_command'), '{archive.SUSPENDED_RESTORE}'),
          (SELECT setting FROM pg_file_settings
-          WHERE lower(name) = 'restore_command' AND setting <> '{wal.SUSPENDED_RESTORE}'
+          WHERE lower(name) = 'restore_command' AND setting <> '{archive.SUSPENDED_RESTORE}'
           ORDER BY seqno DESC LIMIT 1)),
-       current_setting('restore_command') = '{wal.SUSPENDED_RESTORE}',
+       current_setting('restore_command') = '{archive.SUSPENDED_RESTORE}',
        NOT EXISTS (SELECT FROM pg_stat_activity
                    WHERE application_name = '{PROBE_NAME}' AND usename = session_user)
 """  # noqa: S608 only constants are inserted
@@ -139,9 +139,13 @@ class ArchiveProbe:
                 # The probe may only have been queued behind a call that makes progress.
                 is_stalled = fetched == await in_thread(_fetched_size, self._data)
                 is_stalled &= _is_idle(written, _written_by(calls))
-                self._hung_calls = calls if is_stalled and took_s >= wal.ARCHIVE_HUNG_S else set()
+                self._hung_calls = (
+                    calls if is_stalled and took_s >= archive.ARCHIVE_HUNG_S else set()
+                )
                 # A call that began before a failover proves nothing about the archive since then.
-                if took_s >= wal.ARCHIVE_HUNG_S or (suspended_at is None and self._suspended_at):
+                if took_s >= archive.ARCHIVE_HUNG_S or (
+                    suspended_at is None and self._suspended_at
+                ):
                     return
                 self._usual_s, self._suspended_at = {command: took_s}, None
                 self._state.archive_sync_ms = int(1000 * CALLS_PER_SYNC * took_s)
@@ -152,18 +156,18 @@ class ArchiveProbe:
         """Return the archive's response time in seconds."""
         self._called_at = self._called_at or asyncio.get_running_loop().time()
         try:
-            took_s = await _time_command(session, command) if is_alone else wal.ARCHIVE_HUNG_S
+            took_s = await _time_command(session, command) if is_alone else archive.ARCHIVE_HUNG_S
         except PgRefusedError:
             self._count(has_failed=True)
             raise
-        self._count(has_failed=took_s > wal.ARCHIVE_SLOW_S)
-        if took_s < wal.ARCHIVE_HUNG_S:
+        self._count(has_failed=took_s > archive.ARCHIVE_SLOW_S)
+        if took_s < archive.ARCHIVE_HUNG_S:
             self._called_at = None
         return took_s
 
     def _count(self, *, has_failed: bool) -> None:
         self._failures = self._failures + 1 if has_failed else 0
-        problems = [wal.ARCHIVE_UNRESPONSIVE] * (self._failures >= FAILURES_MIN)
+        problems = [archive.ARCHIVE_UNRESPONSIVE] * (self._failures >= FAILURES_MIN)
         self._state.set_problems("archive", problems)
 
     async def suspend(self, session: PgSession, server: Postmaster) -> None:
@@ -171,11 +175,11 @@ class ArchiveProbe:
         (command,) = await session.ask(SETTING)
         if not command or server.version < RELOADS_SINCE:
             return
-        if command != wal.SUSPENDED_RESTORE:
+        if command != archive.SUSPENDED_RESTORE:
             self._command = command
             await self._set(session, is_suspended=True)
         now = asyncio.get_running_loop().time()
-        if self._suspended_at is None or now - self._suspended_at > wal.ARCHIVE_HUNG_S:
+        if self._suspended_at is None or now - self._suspended_at > archive.ARCHIVE_HUNG_S:
             self._suspended_at = now
         self.was_suspended = True
         self._is_due.set()
@@ -214,10 +218,10 @@ class ArchiveProbe:
         """Wait for the probe, which may be queued behind `calls` that are fetching missing WAL."""
         state, loop = self._state, asyncio.get_running_loop()
         may_lack_wal = not 0 < state.reached <= state.flushed
-        limit_s = wal.response_timeout_s(
+        limit_s = archive.response_timeout_s(
             self._usual_s.get(self._command), may_lack_wal=may_lack_wal
         )
-        call_due = loop.time() + wal.ARCHIVE_HUNG_S
+        call_due = loop.time() + archive.ARCHIVE_HUNG_S
         written, progressed_at = _written_by(calls), 0.0
         while self._suspended_at is not None:
             if self._skipped == (self._suspended_at, limit_s):
@@ -237,7 +241,7 @@ class ArchiveProbe:
         return True
 
     async def _set(self, session: PgSession, *, is_suspended: bool) -> None:
-        edit = partial(wal.with_suspension, is_suspended=is_suspended)
+        edit = partial(archive.with_suspension, is_suspended=is_suspended)
         async with self._replication.locked(session):
             await rewrite_auto_conf(session, edit, always_reloads=True)
 
@@ -278,10 +282,10 @@ def _is_idle(before: int | Unknown, after: int | Unknown) -> bool:
 async def _time_command(session: PgSession, command: str | None) -> float:
     if not command:
         return 0.0
-    call = shlex.quote(wal.expand_command(command, {"f": wal.ABSENT_FILE, "p": TARGET}))
+    call = shlex.quote(archive.expand_command(command, {"f": archive.ABSENT_FILE, "p": TARGET}))
     # A status above 125 stops the server, so it counts as a hang: the program then waits for the
     # `sleep`. It must not fail instead, because a failing COPY would log `call`.
-    limit = f"{wal.ARCHIVE_HUNG_S:g}"
+    limit = f"{archive.ARCHIVE_HUNG_S:g}"
     program = (
         f"(PATH=$PATH:/usr/bin:/bin; sleep {limit} & timeout -s KILL {limit} sh -c {call}; "
         f"[ $? -gt 125 ] || kill -s KILL $!; wait; rm -f {TARGET}) >/dev/null 2>&1"
@@ -304,7 +308,7 @@ async def restore_calls(session: PgSession) -> set[int]:
         for pid in children
         # Until its exec, a child has the title of the startup process.
         if (command := procfs.command(pid)) and not command.startswith(b"postgres: ")
-        if wal.SUSPENDED_RESTORE.encode() not in command
+        if archive.SUSPENDED_RESTORE.encode() not in command
     }
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play, standby_row
-from tests.unit.watchdog.resources.postgresql.rules.test_wal import pg_control
+from tests.unit.watchdog.resources.postgresql.rules.test_control_data import pg_control
 from watchdog.resources.postgresql.admin import lifecycle
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play
-from tests.unit.watchdog.resources.postgresql.rules.test_wal import pg_control
+from tests.unit.watchdog.resources.postgresql.rules.test_control_data import pg_control
 from tests.unit.watchdog.resources.postgresql.server_messages import READY, row_of
 from watchdog.resources.postgresql import controller
 from watchdog.resources.postgresql.controller import shut_down

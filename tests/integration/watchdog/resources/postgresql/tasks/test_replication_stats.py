@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, play
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
-from tests.unit.watchdog.resources.postgresql.rules.test_wal import pg_control
+from tests.unit.watchdog.resources.postgresql.rules.test_control_data import pg_control
 from tests.unit.watchdog.resources.postgresql.server_messages import READY, row_of
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan

@@ -5,7 +5,7 @@ The configured `synchronous_standby_names` survives every override.
 
 import pytest
 
-from watchdog.resources.postgresql.rules import settings, wal
+from watchdog.resources.postgresql.rules import archive, settings
 from watchdog.resources.postgresql.rules.settings import (
     SAVED_STANDBY_NAMES,
     STANDBY_NAMES,
@@ -88,4 +88,4 @@ def test_a_later_edit_splits_no_value_into_lines(character: str) -> None:
     """PostgreSQL ends a line only at a newline, so ALTER SYSTEM stores these characters."""
     text = settings.changed("", {"primary_conninfo": f"user=a{character}port = 1 #"})
     assert settings.changed(text, {"port": None}) == text
-    assert wal.with_suspension(text, is_suspended=False) == text
+    assert archive.with_suspension(text, is_suspended=False) == text

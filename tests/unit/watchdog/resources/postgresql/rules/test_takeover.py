@@ -8,7 +8,7 @@ from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster, Node
 from tests.unit.watchdog.resources.postgresql.rules.driver import KeeperDriver
 from tests.unit.watchdog.resources.postgresql.rules.random_faults import run_story
 from watchdog.child.resource_api import ClusterView, PeerView
-from watchdog.resources.postgresql.rules import actions, payload, wal
+from watchdog.resources.postgresql.rules import actions, archive, payload
 from watchdog.resources.postgresql.rules import payload as payload_format
 from watchdog.resources.postgresql.rules.actions import Action, Promote, ReleaseServer, StopServer
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateChoice, LastPrimary
@@ -135,7 +135,7 @@ def test_time_limits_grow_during_a_failover_and_shrink_only_after_it():
     [(0.01, False, 1), (2, False, 6), (9, False, 10), (0.01, True, 10), (None, False, 10)],
 )
 def test_an_archive_gets_more_time_if_it_is_slow_or_needed(usual_s, may_lack_wal, expected_s):
-    assert wal.response_timeout_s(usual_s, may_lack_wal=may_lack_wal) == expected_s
+    assert archive.response_timeout_s(usual_s, may_lack_wal=may_lack_wal) == expected_s
 
 
 @pytest.mark.parametrize("payloads", [{"b": FIT}, {}], ids=["successor", "none"])

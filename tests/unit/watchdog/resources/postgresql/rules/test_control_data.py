@@ -1,14 +1,11 @@
-"""What `pg_control` and the histories of timelines say about a server that is down."""
+"""What `pg_control` says about a server that is down."""
 
 import pytest
 
-from watchdog.resources.postgresql.rules import wal
-from watchdog.resources.postgresql.rules.wal import SHUT_DOWN
+from watchdog.resources.postgresql.rules import control_data
+from watchdog.resources.postgresql.rules.control_data import SHUT_DOWN
 
 PAGE, FILE = 8192, 16 << 20
-HISTORY = (
-    "1\t0/3000060\tno recovery target specified\n\n2\t0/5000000\tno recovery target specified\n"
-)
 
 
 def pg_control(
@@ -23,7 +20,7 @@ def pg_control(
     return f"""\
 pg_control version number:            {layout}
 Database system identifier:           7
-Database cluster state:               {wal.STATES[state]}
+Database cluster state:               {control_data.STATES[state]}
 pg_control last modified:             Mon Jan  5 10:00:00 2026
 Latest checkpoint location:           0/{checkpoint:X}
 Latest checkpoint's REDO location:    0/{checkpoint:X}
@@ -45,7 +42,7 @@ Data page checksum version:           {sums}
 @pytest.mark.parametrize("layout", [1300, 1700, 1800])
 def test_a_cleanly_stopped_server_reports_the_end_of_its_wal(layout: int) -> None:
     """A standby with this position lacks nothing."""
-    found = wal.parse_control_data(pg_control(0x28, layout=layout).decode())
+    found = control_data.parse_control_data(pg_control(0x28, layout=layout).decode())
     assert found[:5] == (7, SHUT_DOWN, 3, 0x28 + 120, False)
 
 
@@ -59,26 +56,17 @@ def test_a_cleanly_stopped_server_reports_the_end_of_its_wal(layout: int) -> Non
 )
 def test_a_checkpoint_record_may_continue_on_the_next_wal_page(checkpoint: int, end: int) -> None:
     """Each page begins with a head, and that of a new file is longer."""
-    assert wal.parse_control_data(pg_control(checkpoint).decode()).end == end
+    assert control_data.parse_control_data(pg_control(checkpoint).decode()).end == end
 
 
 @pytest.mark.parametrize(("hints", "sums"), [(1, 0), (0, 1)])
 def test_checksums_or_wal_log_hints_suffice_for_a_rewind(hints: int, sums: int) -> None:
     """Checksums write the same records as `wal_log_hints`."""
-    assert wal.parse_control_data(pg_control(hints=hints, sums=sums).decode()).can_rewind
+    assert control_data.parse_control_data(pg_control(hints=hints, sums=sums).decode()).can_rewind
 
 
 @pytest.mark.parametrize("data", [b"", b"WARNING: Calculated CRC checksum\n" + pg_control()])
 def test_control_data_of_another_version_is_refused(data: bytes) -> None:
     """Its fields may be elsewhere."""
     with pytest.raises(ValueError, match="pg_control"):
-        wal.parse_control_data(data.decode())
-
-
-def test_the_history_gives_the_switch_point_of_a_timeline() -> None:
-    """A server with WAL beyond that point cannot follow."""
-    assert [span.end for span in wal.parse_lineage(3, HISTORY)] == [
-        0x3000060,
-        0x5000000,
-        None,
-    ]
+        control_data.parse_control_data(data.decode())
