@@ -17,6 +17,7 @@ class FakeAdminRequests:
     def __init__(self) -> None:
         self.ordered: list[str] = []
         self.failures = 0
+        self.has_worked = asyncio.Event()
 
     async def run(self, work: str, node: str = "") -> None:
         """Do nothing."""
@@ -25,6 +26,7 @@ class FakeAdminRequests:
             self.failures -= 1
             raise OSError("no rights")
         self.ordered.append(work)
+        self.has_worked.set()
 
 
 class FakeLog:
@@ -38,11 +40,13 @@ class FakeLog:
         self.lines.append(f"{event} {why}")
 
 
-async def run_for(work: ServerAdopter, seconds: float) -> None:
-    """Let it work."""
-    with pytest.raises(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await work.run()
+async def run_for(work: ServerAdopter, admin: FakeAdminRequests, seconds: float) -> None:
+    """Let it work until its first job is done, and then for `seconds` more."""
+    async with asyncio.timeout(60), asyncio.TaskGroup() as group:
+        running = group.create_task(work.run())
+        await admin.has_worked.wait()
+        await asyncio.sleep(seconds)
+        running.cancel()
 
 
 def test_a_running_server_is_adopted_once(tmp_path: Path) -> None:
@@ -51,7 +55,7 @@ def test_a_running_server_is_adopted_once(tmp_path: Path) -> None:
     async def story(_: FakeServer) -> None:
         admin = FakeAdminRequests()
         work = ServerAdopter(str(tmp_path), Replication("a", {}), admin, FakeLog())
-        await run_for(work, 0.4)
+        await run_for(work, admin, 0.4)
         assert admin.ordered == ["adopt"]
 
     play(tmp_path, story)
@@ -65,7 +69,7 @@ def test_a_failure_is_logged_once_and_tried_again(
     admin, log = FakeAdminRequests(), FakeLog()
     admin.failures = 3
     work = ServerAdopter(str(tmp_path), Replication("a", {}), admin, log)
-    asyncio.run(run_for(work, 0.2))
+    asyncio.run(run_for(work, admin, 0.2))
     assert admin.ordered == ["adopt"]
     assert log.lines == ["server_not_tended no rights"]
 
@@ -73,5 +77,5 @@ def test_a_failure_is_logged_once_and_tried_again(
 def test_a_primary_that_stopped_unadopted_in_a_pause_loses_only_its_autostart(tmp_path):
     admin, replication = FakeAdminRequests(), Replication("a", {})
     replication.state.restart_epoch = 3
-    asyncio.run(run_for(ServerAdopter(str(tmp_path), replication, admin, FakeLog()), 1))
+    asyncio.run(run_for(ServerAdopter(str(tmp_path), replication, admin, FakeLog()), admin, 1))
     assert admin.ordered == ["guard"]
