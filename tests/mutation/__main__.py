@@ -78,7 +78,7 @@ def main() -> str | int | None:
         survivors.append(mutant)
         place = f"{mutant.module.replace('.', '/')}.py:{mutant.node.lineno}"
         why = explanations.get(mutant.key) or "UNEXPLAINED"
-        print(f"{mutant.key}\n    {place}, reached by {tests} tests: {why}", flush=True)
+        print(f"{mutant.key}\n    {place}, could affect {tests} tests: {why}", flush=True)
 
     with tempfile.TemporaryDirectory() as scratch:
         arguments = [*PYTEST.split(), "-m", "not slow", f"--basetemp={scratch}/t", options.tests]

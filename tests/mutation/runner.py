@@ -1,7 +1,7 @@
 """A pytest plugin that collects the tests once, and runs each mutant in a fork.
 
 The fork replaces the code of the loaded functions, so no file changes. A first run without a
-mutation records which tests evaluate each mutated expression. Only those run against the mutant.
+mutation records which tests each mutant could affect. Only those run against it.
 """
 
 import ast
@@ -24,6 +24,8 @@ from tests.mutation.mutants import Mutant
 
 SLOWDOWN_MAX = 10
 """A test that needs this multiple of its usual CPU time, plus 2 s, is in an endless loop."""
+Sign = tuple[int, bool | None]
+"""The ID of a node that was evaluated, and its value if that was a boolean."""
 
 
 class Runner:
@@ -33,7 +35,7 @@ class Runner:
         mutants: list[Mutant],
         report: Callable[[Mutant, int], None],
     ) -> None:
-        """`report` receives each survivor, and the number of tests that reach it."""
+        """`report` receives each survivor, and the number of tests that it could affect."""
         self._trees, self._mutants, self._report = trees, mutants, report
         self._functions: list[FunctionType] = []
         self._items: list[pytest.Item] = []
@@ -55,7 +57,7 @@ class Runner:
             ranked = sorted(
                 (-kills[mutant.function, test], cost_s / (1 + 5 * kills[mutant.module, test]), test)
                 for test, cost_s, reached in measured
-                if id(mutant.node) in reached
+                if _signs(mutant) & reached
             )
             killers, status = _in_fork(self._try, mutant, [test for *_, test in ranked])
             if status not in (0, -signal.SIGPROF):
@@ -66,11 +68,17 @@ class Runner:
                 self._report(mutant, len(ranked))
         return True
 
-    def _measure(self) -> Iterator[tuple[int, float, set[int]]]:
-        reached: set[int] = set()
+    def _measure(self) -> Iterator[tuple[int, float, set[Sign]]]:
+        reached: set[Sign] = set()
+
+        def reach(node: int, value: object = None) -> object:
+            reached.add((node, value if isinstance(value, bool) else None))
+            return value
+
+        probes = {node: _probed(node) for node in map(_subject, self._mutants)}
         for module in self._trees:
-            vars(sys.modules[module])["_reach"] = reached.add
-            self._install(module, {each.node: _probed(each.node) for each in self._mutants})
+            vars(sys.modules[module])["_reach"] = reach
+            self._install(module, probes)
         for test, item in enumerate(self._items):
             reached.clear()
             start = time.process_time()
@@ -108,10 +116,28 @@ class _Replacer(ast.NodeTransformer):
         return self._replacements.get(self.generic_visit(node), node)
 
 
+def _subject(mutant: Mutant) -> ast.expr | ast.stmt:
+    """Return the dropped operand, or else the changed node."""
+    if mutant.operator != "operand":
+        return mutant.node
+    kept = set(ast.walk(mutant.replacement))
+    return next(operand for operand in mutant.node.values if operand not in kept)
+
+
+def _signs(mutant: Mutant) -> set[Sign]:
+    """Dropping `and x` changes nothing while x is True, nor `or x` while it is False."""
+    subject, values = _subject(mutant), {True, False, None}
+    assigns = any(isinstance(node, ast.NamedExpr) for node in ast.walk(subject))
+    if mutant.operator == "operand" and not assigns:
+        values.remove(isinstance(mutant.node.op, ast.And))
+    return {(id(subject), value) for value in values}
+
+
 def _probed(node: ast.expr | ast.stmt) -> ast.AST:
     probe = ast.Call(ast.Name("_reach", ast.Load()), [ast.Constant(id(node))], [])
     if isinstance(node, ast.expr):
-        return ast.BoolOp(ast.Or(), [probe, node])
+        probe.args.append(node)
+        return probe
     return ast.If(probe, [ast.Pass()], [node])
 
 
