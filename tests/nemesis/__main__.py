@@ -22,6 +22,7 @@ from tests.nemesis.faults import FAULTS
 from tests.nemesis.latent import command as latent
 from tests.nemesis.latent.trial import NOTICE_S
 from tests.nemesis.pooler_faults import WITH_POOLER
+from tests.nemesis.power_faults import POWER_FAULTS
 from tests.nemesis.production_faults import IN_PRODUCTION
 from tests.nemesis.provider import command as provider
 from tests.nemesis.server_faults import WITH_SERVERS
@@ -31,10 +32,10 @@ from tests.nemesis.testbed import PAIR, Topology
 from watchdog.cli.demo import host
 from watchdog.config.timing import PROFILES
 
+WITH_POSTGRESQL: Final = (*WITH_SERVERS, *STALE_PRIMARY, *POWER_FAULTS)
 CATALOGUES: Final = (
     FAULTS,
-    WITH_SERVERS,
-    STALE_PRIMARY,
+    WITH_POSTGRESQL,
     IN_PRODUCTION,
     WITH_POOLER,
     pair_faults.faults_of("manual"),
@@ -58,7 +59,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _run_mode(parser, options, "latent", latent.main, "gate", "release")
     if options.service:
         return _run_mode(parser, options, "service", services.main)
-    options.catalogue = (*WITH_SERVERS, *STALE_PRIMARY) if options.postgresql else FAULTS
+    options.catalogue = WITH_POSTGRESQL if options.postgresql else FAULTS
     if options.release:  # no release has `second_address`
         options.catalogue = [fault for fault in options.catalogue if fault.kind != "links"]
     short = plan.SHORT_SERVERS if options.postgresql else plan.SHORT

@@ -21,6 +21,8 @@ SERVERS: Final = "servers"
 """The kind of cluster with PostgreSQL."""
 SERVER_DISKS: Final = "server-disks"
 """The same, with data disks that can be frozen."""
+SERVER_VOLUMES: Final = "server-volumes"
+"""The same, with a tablespace, a WAL volume, and disks that can lose power."""
 STORM_FACTOR: Final = 8
 FLAP_S: Final = 0.4
 FLAPS: Final = 8

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tests.nemesis.faults import FAULTS, SERVER_DISKS, SERVERS, Fault
+from tests.nemesis.faults import FAULTS, SERVER_DISKS, SERVER_VOLUMES, SERVERS, Fault
 
 KINDS: Final = ("plain", "hooks", "disk", "clock", "links")
 SHORT: Final = (
@@ -95,7 +95,8 @@ def steps(
         found = _all(nodes, dice, count, faults)
     if wrong := [s.name for s in found for f in s.faults if nodes not in f.nodes]:
         raise PlanError(f"{', '.join(wrong)}: not with --nodes {nodes}")
-    return sorted(found, key=lambda one: (*KINDS, SERVERS, SERVER_DISKS).index(one.kind))
+    kinds = (*KINDS, SERVERS, SERVER_DISKS, SERVER_VOLUMES)
+    return sorted(found, key=lambda one: kinds.index(one.kind))
 
 
 def step(name: str, seed: int, faults: Sequence[Fault] = FAULTS) -> Step:

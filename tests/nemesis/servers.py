@@ -1,8 +1,8 @@
 """The PostgreSQL servers of a nemesis cluster, their writing clients, and the check of the rows.
 
 The first node starts as the primary. Each data directory is on a small in-memory disk that can be
-filled, or on a loop device that can be frozen. `DatabaseWorkload.faults` compares the clients'
-journals with the tables of all servers.
+filled, or on a loop device that can freeze or lose power. `DatabaseWorkload.faults` compares the
+clients' journals with the tables of all servers.
 """
 
 import random
@@ -21,6 +21,7 @@ from harness.disks import Disk
 from harness.postgresql import USER
 from tests.nemesis import rows
 from tests.nemesis.production import ProductionDatabases
+from tests.nemesis.volumes import DatabasesWithVolumes
 from tests.nemesis.writer import CREATE, SELECT, Target, Writer
 from watchdog.cli.demo.lab import VIP, TooLateError, run
 from watchdog.cli.demo.observer import now_ns
@@ -75,24 +76,33 @@ class DatabaseWorkload:
         return self._databases
 
     def create(
-        self, *, is_synchronous: bool, is_production: bool, can_freeze: bool, settings: str
+        self,
+        *,
+        is_synchronous: bool,
+        is_production: bool,
+        can_freeze: bool,
+        settings: str,
+        has_volumes: bool = False,
     ) -> None:
         """Start all servers, before the nodes."""
         self.is_synchronous = is_synchronous
         names = ", ".join(self._cluster.names)
         setting = f"ANY 1 ({names})" if is_synchronous else ""
-        settings += "fsync = on\n" if can_freeze else ""
+        settings += "fsync = on\n" if can_freeze or has_volumes else ""
         kind = ProductionDatabases if is_production else Databases
+        kind = DatabasesWithVolumes if has_volumes else kind
         self._databases = kind(self._cluster, setting, self._witnesses, "disk/pg", settings)
         for name in self._databases.names:
             place = self._disk(name)
-            if can_freeze:
+            if can_freeze or has_volumes:
                 self.disks[name] = Disk(place.with_suffix(".img"), place)
-                self.disks[name].make(DISK_MIB << 20)
+                self.disks[name].make(DISK_MIB << 20, has_journal=has_volumes)
                 continue
             place.mkdir()
             run(["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m,mode=755", "tmpfs", str(place)])
         self._databases.create()
+        for disk in self.disks.values():
+            disk.sync()
 
     def _disk(self, name: str) -> Path:
         return self._cluster.cluster.folder / name / "disk"

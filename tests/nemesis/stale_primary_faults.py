@@ -1,4 +1,4 @@
-"""Faults that could leave the old primary writable: manual starts, and a frozen data disk.
+"""Faults that could leave the old primary writable: manual starts, a frozen daemon or disk.
 
 A manual start may fail, or give a standby. The clients that connect to each server's own address
 find a second primary (rows.py).
@@ -12,7 +12,7 @@ from typing import Final
 
 from tests.nemesis import victims
 from tests.nemesis.faults import MUST, NEVER, SERVER_DISKS, SERVERS, Does, Fault, Injection, killed
-from tests.nemesis.server_faults import FREE, RECOVERY_S, operate, restart, signalled
+from tests.nemesis.server_faults import FREE, RECOVERY_S, operate, processes, restart, signalled
 from tests.nemesis.victims import NotInjectedError
 from watchdog.cli.demo.lab import LabError
 
@@ -90,6 +90,23 @@ def start_after_resume(start: Does, it: Injection) -> Iterator[None]:
 
 
 @contextmanager
+def frozen_daemon(it: Injection) -> Iterator[None]:
+    """The old primary keeps running, and only the gate on its port stops the direct clients."""
+    with victims.stopped(it.testbed, it.victim, "daemon"):
+        _wait_for_failover(it)
+        processes(it)  # without a server, the gate would not be tested
+        yield
+
+
+@contextmanager
+def frozen_daemon_restarted(it: Injection) -> Iterator[None]:
+    """The gate must outlive the daemon, and a new guardian must kill the server to remove it."""
+    with frozen_daemon(it), killed("daemon")(it):
+        yield
+        processes(it)
+
+
+@contextmanager
 def frozen_disk(it: Injection) -> Iterator[None]:
     """The file system with the data directory completes no write."""
     disk = it.testbed.site.disks[it.victim]
@@ -126,6 +143,8 @@ STALE_PRIMARY: Final = (
     _start("start-after-keeper-kill", start_after_keeper_kill),
     _start("start-after-resume", partial(start_after_resume, start_after_kill)),
     _start("start-after-resume-without-daemon", partial(start_after_resume, WITHOUT_DAEMON)),
+    _start("frozen-daemon", frozen_daemon),
+    _start("frozen-daemon-restarted", frozen_daemon_restarted),
     _disk("frozen-server-disk@leader", frozen_until_failover, MUST, WATCH_S),
     _disk("stalled-server-disk@leader", frozen_disk, NEVER, 5.0),
     _disk("stalled-server-disk@follower", frozen_disk, NEVER, 5.0),

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.cluster import VIPS, SystemCluster, open_cluster
-from harness.disks import Disk
+from harness.disks import SIZE, Disk
 from harness.hosts import NAMES, create_hosts
 from harness.pair import has_deciding_vote
 from harness.postgresql import PORT
@@ -70,7 +70,8 @@ class Topology:
     nodes: str = "3"
     kind: str = "plain"
     """plain | hooks | disk (data on small disks of their own) | clock (under libfaketime) |
-    servers (PostgreSQL) | server-disks (PostgreSQL on disks that can be frozen)"""
+    servers (PostgreSQL) | server-disks (PostgreSQL on disks that can be frozen) |
+    server-volumes (PostgreSQL with several volumes, on disks that can lose power)"""
     gate: str = "auto"
     timing: str = "default"
     postgresql: str = ""
@@ -332,15 +333,16 @@ def _ping_check(mode: str, gateway: str) -> str:
 
 
 def _running(testbed: NemesisTestbed, cleanup: ExitStack) -> Iterator[NemesisTestbed]:
+    has_volumes = testbed.shape.kind == "server-volumes"
     for name in testbed.names:
         home = testbed.home(name)
         (home / "wall").write_text("+0", encoding="ascii")
         (home / "hook").write_text(HOOK, encoding="ascii")
         (home / "hook").chmod(0o755)
-        if testbed.shape.kind == "disk":
-            testbed.disks[name] = Disk(home / "disk", home / "data")
+        if testbed.shape.kind == "disk" or has_volumes:
+            testbed.disks[name] = Disk(home / "data.img", home / "data")
             cleanup.callback(testbed.disks[name].remove)
-            testbed.disks[name].make()
+            testbed.disks[name].make(64 << 20 if has_volumes else SIZE, has_journal=has_volumes)
     if testbed.shape.kind == "links":
         testbed.cluster.lab.add_second_network(testbed.names)
         for name in testbed.names:
@@ -359,6 +361,7 @@ def _running(testbed: NemesisTestbed, cleanup: ExitStack) -> Iterator[NemesisTes
                 is_synchronous=testbed.shape.postgresql == "sync",
                 is_production=testbed.shape.is_production,
                 can_freeze=testbed.shape.kind == "server-disks",
+                has_volumes=has_volumes,
                 settings=pooler.SERVER_SETTINGS if testbed.pooler else "",
             )
         for name in testbed.names:

@@ -36,6 +36,8 @@ def pids_of(testbed: NemesisTestbed, name: str, what: str) -> list[int]:
     guardian = testbed.cluster.guardian_pid(name)
     if what == "everything":
         return sorted(testbed.pids(name), key=lambda pid: pid != guardian)
+    if what == "daemon":
+        return [pid for pid in pids_of(testbed, name, "everything") if _comm(pid) != "postgres"]
     if what == "guardian":
         return [guardian]
     if what == "sentinel":
