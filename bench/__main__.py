@@ -77,7 +77,9 @@ def _peers(chosen: argparse.Namespace) -> dict[str, Any]:
 
 def _ha(chosen: argparse.Namespace) -> dict[str, Any]:
     wanted, idle_s = frozenset(chosen.peer or ()), min(chosen.idle, ha.IDLE_S)
-    return ha.measure(chosen.reps or ha.REPS, chosen.buffers, wanted, chosen.release, idle_s)
+    return ha.measure(
+        chosen.reps or ha.REPS, chosen.buffers, wanted, chosen.release, idle_s, rounds=chosen.rounds
+    )
 
 
 MORE: Final = {
@@ -140,6 +142,12 @@ def options() -> argparse.Namespace:
         default="",
         metavar="COMMIT",
         help="also measure this version (outages, idle comparison, memory, postgres ha)",
+    )
+    parser.add_argument(
+        "--rounds",
+        type=int,
+        default=1,
+        help="of postgres ha: the variants take turns, each with --reps faults on a new cluster",
     )
     parser.add_argument("--out", type=Path, default=FOLDER, help="folder of the raw figures")
     chosen = parser.parse_args()

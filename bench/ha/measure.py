@@ -89,6 +89,8 @@ def measure(
     wanted: frozenset[str] = frozenset(),
     release: str = "",
     idle_s: float = IDLE_S,
+    *,
+    rounds: int = 1,
 ) -> dict[str, Any]:
     """Measure all variants, or those wanted as PEER or PEER-NAME. `release` adds a commit."""
     variants = [one for one in VARIANTS if not wanted or wanted & {one.peer, one.label}]
@@ -104,19 +106,32 @@ def measure(
     try:
         template = folder / "pg"
         make_template(template, buffers_mib)
-        rows = [_measure_variant(one, reps, idle_s, template, interrupt) for one in variants]
+        turns: dict[str, list[dict[str, Any]]] = {one.label: [] for one in variants}
+        for number in range(rounds):
+            # The order alternates, so that a drift in the machine's speed favours no variant.
+            for one in reversed(variants) if number % 2 else variants:
+                turn = _measure_variant(one, reps, 0 if number else idle_s, template, interrupt)
+                turns[one.label].append(turn)
         interrupt.check()
     finally:
         interrupt.release()
         shutil.rmtree(folder, ignore_errors=True)
     return {
-        "reps": reps,
+        "reps": reps * rounds,
         "idle_s": idle_s,
         "shared_buffers_mib": buffers_mib,
         "load": LOAD_SAYS,
         "client_inserts_every_ms": EVERY_MS,
         "holders_most": 1,
-        "rows": rows,
+        "rows": [_merged(rows) for rows in turns.values()],
+    }
+
+
+def _merged(rows: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    return rows[0] | {
+        "faults": {name: [one for row in rows for one in row["faults"][name]] for name in FAULTS},
+        "problems": [problem for row in rows for problem in row["problems"]],
+        "seconds": round(sum(row["seconds"] for row in rows), 1),
     }
 
 
