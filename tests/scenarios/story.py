@@ -350,6 +350,10 @@ class Story:
             machine.post(ev.StandingReported(KEEPER, 0, "", elsewhere=why))
             machine.post(ev.PreparationReported(is_needed=is_here, can_succeed=not is_here))
 
+    def do_serve(self, name: str) -> None:
+        """`serve a`: like `work a`, but the other nodes stay eligible."""
+        self.machine(name).post(ev.PreparationReported(is_needed=True))
+
     def do_worked(self, name: str, successor: str = "", failure: str = "") -> None:
         """`worked a b`: the work on a has ended, and b can follow. `worked a b slow`: it could not.
 

@@ -226,7 +226,8 @@ class NodeComponents:
             )
             self.probe.holder_released()
         self.candidacy.redraw()
-        self.verdicts.promise_ended(holder, now)
+        was_deposed = release.reason_code == ReasonCode.CALLED_DEAD.value
+        self.verdicts.promise_ended(holder, now, was_deposed=was_deposed)
 
     def take_over(self, source: VoteSource, now: Instant) -> None:
         """Take the deciding vote from a silent peer, and probe the VIPs before adding them.

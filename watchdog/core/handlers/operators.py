@@ -193,7 +193,7 @@ class OperatorHandler:
         if leadership is None or request.rid != leadership.tenure.no:
             return
         if parts.verdicts.resign_requested(peer, leadership.tenure, now):
-            parts.resign(Reason.of(ReasonCode.CALLED_DEAD), now)
+            parts.leave(Reason.of(ReasonCode.CALLED_DEAD), now, is_pausable=True)
 
     def resign_answered(self, reply: ResignReply) -> None:
         if self._waiting.pop(reply.rid, None) is not None:

@@ -205,8 +205,10 @@ class PeerHandler:
         if reason:
             self._ctx.send(peer, Nack(store.term, leading=False, reason=reason), now)
             return
-        if parts.verdicts.decide_to_withhold(peer, now):
+        is_withheld = parts.verdicts.decide_to_withhold(peer, now)
+        if is_withheld or parts.verdicts.awaits_handover(now):
             parts.verdicts.ask_to_resign(peer, beacon.tenure, now)
+        if is_withheld:
             return
         parts.candidacy.abandon(now)
         if beacon.term > store.term:

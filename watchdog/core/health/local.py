@@ -206,6 +206,8 @@ class LocalHealth:
                 return Reason.of(ReasonCode.UNHEALTHY, eligibility.health_reason)
             if eligibility.elsewhere:
                 return eligibility.elsewhere
+            if leadership.phase is LeadershipPhase.ESCALATED and self._is_deposed(now):
+                return Reason.of(ReasonCode.CALLED_DEAD)
         if leadership.phase is LeadershipPhase.ELECTED and self._vetoed is not None:
             return self._why_replaced(now)  # no VIPs yet, so nothing is interrupted
         if leadership.phase is not LeadershipPhase.ESCALATED or not leadership.is_armed:
@@ -217,6 +219,19 @@ class LocalHealth:
             self._penalised = leadership.tenure.no
             eligibility.start_penalty(now)
         return Reason.of(ReasonCode.UNHEALTHY, fault) if fault else None
+
+    def _is_deposed(self, now: Instant) -> bool:
+        """Return True if this leader should hand its workloads over on a quorum's verdict.
+
+        The voters do not ask for that if the standbys can lead only after a catch-up. A failed
+        attempt must not hide the other reasons to leave.
+        """
+        parts = self._parts
+        return (
+            parts.ctx.settings.has_keeper
+            and parts.verdicts.decide_to_depose(parts.ctx.me, now)
+            and not parts.preparation.is_backing_off(Reason.of(ReasonCode.CALLED_DEAD), now)
+        )
 
     def _veto_settled_ns(self) -> int | None:
         """Return the BOOTTIME at which a lasting health problem makes us hand over, if any."""

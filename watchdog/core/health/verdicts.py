@@ -11,6 +11,10 @@ shortens a lease. A voter may only *stop renewing* the lease, which is always sa
 a quorum reports the leader dead and some eligible node is not reported dead, but for at most twice
 `timing.promise_ns`. If the next leader is also reported dead within a minute, only an alarm is
 raised, because a blocked health-check port must not cause repeated failovers.
+
+An expired lease kills the workloads before their replicas have caught up. So a leader with
+workloads applies the same rule to itself, and hands over as after a failed local check. Its voters
+keep renewing the lease for as long as that may take.
 """
 
 from collections.abc import Collection
@@ -30,7 +34,7 @@ from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.messages import ResignRequest, Tenure
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
-from watchdog.timing.instant import SECOND, Instant
+from watchdog.timing.instant import MS, SECOND, Instant
 
 SOURCES_MAX: Final = 64
 """The limit on health reporters, which exceeds the control socket's limit on clients."""
@@ -183,7 +187,7 @@ class PeerHealthPolicy:
         self._ctx = ctx
         self._eligibility = eligibility
         self.dead: set[str] = set()
-        self._withholding: tuple[str, int] | None = None
+        self._deposing: tuple[str, int] | None = None
         self._deposed_ns: int | None = None
         self._requests: dict[str, tuple[Tenure, int]] = {}
         self._asked_ns = -QUIET_NS
@@ -213,24 +217,42 @@ class PeerHealthPolicy:
             for name in others
         )
 
-    def decide_to_withhold(self, leader: str, now: Instant) -> bool:
-        """Return True if this voter should stop renewing the lease of a leader reported dead."""
+    def decide_to_depose(self, leader: str, now: Instant) -> bool:
+        """Return True if `leader`, which may be this node, should resign as it is reported dead."""
         if self._eligibility.maintenance.is_paused or not self.is_called_dead(leader, now):
             self._ctx.out.clear_alarm(WANDERING)
-            self._withholding = None
+            self._deposing = None
             return False
         if not self._has_alternative(leader, now):
-            self._withholding = None
+            self._deposing = None
             return False
-        if self._withholding is None or self._withholding[0] != leader:
+        if self._deposing is None or self._deposing[0] != leader:
             quiet_since = self._deposed_ns
             if quiet_since is not None and now.boot_ns - quiet_since < QUIET_NS:
                 text = f"{leader} is called dead by a quorum, soon after another leader: ignored"
                 self._ctx.out.alarm(WANDERING, text)
                 return False
-            self._withholding = (leader, now.boot_ns)
-        began_ns = self._withholding[1]
-        return now.boot_ns - began_ns <= 2 * self._ctx.timing.promise_ns
+            self._ctx.out.clear_alarm(WANDERING)
+            self._deposing = (leader, now.boot_ns)
+        return True
+
+    def decide_to_withhold(self, leader: str, now: Instant) -> bool:
+        """Return True if this voter should stop renewing the lease of a leader reported dead."""
+        if not self.decide_to_depose(leader, now):
+            return False
+        return 0 <= self._overdue_ns(now) <= 2 * self._ctx.timing.promise_ns
+
+    def awaits_handover(self, now: Instant) -> bool:
+        """Return True while a leader that should resign still has time to stop its workloads."""
+        return self._deposing is not None and self._overdue_ns(now) < 0
+
+    def _overdue_ns(self, now: Instant) -> int:
+        assert self._deposing is not None, "no leader is being deposed"
+        leader, began_ns = self._deposing
+        hello = self._ctx.roster.peers[leader].hello
+        return (
+            now.boot_ns - began_ns - self._ctx.store.stretched(hello.stop_ms * MS if hello else 0)
+        )
 
     def ask_to_resign(self, leader: str, tenure: Tenure, now: Instant) -> None:
         """Ask a leader that is reported dead to resign, at most once per heartbeat interval."""
@@ -241,7 +263,10 @@ class PeerHealthPolicy:
         self._ctx.send(leader, request, now)
 
     def resign_requested(self, peer: str, tenure: Tenure, now: Instant) -> bool:
-        """Count a voter's request that this leader resign. Return True once a quorum has asked."""
+        """Count a voter's request that this leader resign. Return True once it should.
+
+        That is when a quorum has asked, or the other voters could not renew the lease.
+        """
         if self._eligibility.maintenance.is_paused:
             return False  # the voter does not know of the pause yet
         self._requests[peer] = (tenure, now.boot_ns)
@@ -250,14 +275,17 @@ class PeerHealthPolicy:
             for name, (asked, at_ns) in self._requests.items()
             if asked == tenure and now.boot_ns - at_ns < REQUEST_VALID_NS
         }
-        return self._ctx.roster.weights.has_quorum(fresh | (self.dead & {self._ctx.me}))
+        roster, me = self._ctx.roster, {self._ctx.me}
+        others = {name for name in roster.peers if roster.is_reachable(name, now)} - fresh
+        has_quorum = roster.weights.has_quorum
+        return has_quorum(fresh | (self.dead & me)) or not has_quorum(others | me)
 
-    def promise_ended(self, holder: str, now: Instant) -> None:
+    def promise_ended(self, holder: str, now: Instant, *, was_deposed: bool = False) -> None:
         """Record whether `holder` lost its lease because it was reported dead."""
         self._ctx.out.clear_alarm(WANDERING)
-        is_withheld = self._withholding is not None and self._withholding[0] == holder
-        if is_withheld or self._was_asked(holder, now):
-            self._withholding = self._asked = None
+        is_deposing = self._deposing is not None and self._deposing[0] == holder
+        if was_deposed or is_deposing or self._was_asked(holder, now):
+            self._deposing = self._asked = None
             self._deposed_ns = now.boot_ns
 
     def _was_asked(self, holder: str, now: Instant) -> bool:

@@ -298,12 +298,29 @@ def test_the_leader_gets_one_request_per_beacon_interval_at_most() -> None:
 
 def test_a_leader_resigns_when_voters_of_quorum_weight_ask() -> None:
     """Only recent requests for this tenure count, and its own verdict."""
-    verdicts = fit_parts().verdicts
-    mine = tenure("a")
+    parts = fit_parts()
+    verdicts, mine = parts.verdicts, tenure("a")
     assert not verdicts.resign_requested("b", mine, READY)
     assert not verdicts.resign_requested("c", tenure("a", 2), ready(1))
+    parts.roster.hello_received("b", hello("b"), ready(2000))
     assert not verdicts.resign_requested("c", mine, ready(2000))
     assert verdicts.resign_requested("b", mine, ready(2001))
+
+
+def test_one_request_suffices_if_the_lease_depends_on_that_voter() -> None:
+    """Otherwise the lease would expire, and the workloads be killed without a catch-up."""
+    parts = fit_parts()
+    parts.roster.hello_received("b", hello("b"), ready(60_000))
+    assert parts.verdicts.resign_requested("b", tenure("a"), ready(60_000))
+
+
+def test_the_lease_is_renewed_while_the_leader_may_be_stopping_its_workloads() -> None:
+    parts = parts_with(own=True)
+    for ms, is_overdue in [(0, False), (29_999, False), (30_000, True)]:
+        parts.roster.hello_received("b", hello("b", stop_ms=30_000), ready(ms))
+        parts.roster.hello_received("c", hello("c", verdicts=("b",)), ready(ms))
+        assert parts.verdicts.decide_to_withhold("b", ready(ms)) is is_overdue
+        assert parts.verdicts.awaits_handover(ready(ms)) is not is_overdue
 
 
 def test_the_leaders_own_verdict_on_itself_counts() -> None:
