@@ -207,6 +207,7 @@ def subscribe(
     name: str = "client",
     *,
     native: bool = False,
+    lease: bool = False,
     key: str | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> Subscription:
@@ -218,7 +219,7 @@ def subscribe(
         connection = _Connection(path, timeout_s)
     subscription = Subscription(connection, key, timeout_s)
     try:
-        body = {"Name": name, "Native": int(native)}
+        body = {"Name": name, "Native": int(native), "Lease": int(lease)}
         subscription.nodes = subscription.request(REGISTER, body)
     except (UnreachableError, RefusedError):
         connection.close()

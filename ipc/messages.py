@@ -68,6 +68,8 @@ class Register:
 
     name: str
     native: bool
+    lease: bool = False
+    """Repeat `armed` with its validity at each renewal of the lease."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -137,7 +137,8 @@ def parse_request(kind: str, body: dict[str, object]) -> Request:
                 raise BadRequestError("requested variable name is null")
             return Variable(_clean(name))
         case "0":
-            return Register(_text(body, "Name", NAME_MAX) or DEFAULT_NAME, _flag(body, "Native"))
+            name = _text(body, "Name", NAME_MAX) or DEFAULT_NAME
+            return Register(name, _flag(body, "Native"), _flag(body, "Lease"))
         case "q":
             return Native(parse_verb(body))
         case _ if kind in INTERNAL:

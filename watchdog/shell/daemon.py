@@ -216,7 +216,9 @@ class NodeDaemon:
             log=log,
         )
         self._peers.on_tickles = self._resetter.received
-        self._subscribers = Subscribers(self._summary, self._nodes, self._cluster_view)
+        self._subscribers = Subscribers(
+            self._summary, self._nodes, self._cluster_view, self._lease_end_ns
+        )
         self._feed = inputs.feed
         self._reloads = ReloadHandler(self._feed, lambda: self._plan, self._core_status, log)
         if self._feed is not None and plan.node.watched_files:
@@ -455,6 +457,9 @@ class NodeDaemon:
 
     def _cluster_view(self, manager: str) -> ClusterView:
         return self._election.node.cluster_view(manager)
+
+    def _lease_end_ns(self) -> int | None:
+        return self._election.node.lease_end_ns()
 
     def _nodes(self) -> dict[str, object]:
         return self._control.nodes()

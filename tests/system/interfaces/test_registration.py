@@ -1,11 +1,13 @@
 """Registered clients of a real cluster, and the commands `wait`, `nodes` and `inform`."""
 
 import json
+import os
+import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -14,7 +16,9 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
+from harness.safety import expect_safe
 from ipc.client import UnreachableError
+from ipc.lease import Lease
 from tests.system.ipc_clients import callers, events, line, unmoved, until
 from tests.system.observers import PATIENCE_S, scenario
 from tests.system.operator_actions import is_back, quorumdog, restart
@@ -55,6 +59,28 @@ def _lose(cluster: SystemCluster, name: str) -> None:
 
 
 # --- pushes
+
+
+def test_a_program_stops_leading_beside_a_frozen_daemon(cluster: SystemCluster) -> None:
+    with scenario(cluster) as run, ExitStack() as stack:
+        old, *standbys = (
+            stack.enter_context(closing(Lease(cluster.cluster.socket(name))))
+            for name in (run.leader, *run.others)
+        )
+        until(cluster, "the program leads", lambda: bool(old))
+        epoch = old.epoch()
+        cluster.mark("daemon frozen")
+        with ExitStack() as frozen:
+            for pid in (cluster.guardian_pid(run.leader), cluster.node_pid(run.leader)):
+                process = os.pidfd_open(pid)
+                frozen.callback(os.close, process)
+                frozen.enter_context(suppress(ProcessLookupError))
+                frozen.callback(signal.pidfd_send_signal, process, signal.SIGCONT)
+                signal.pidfd_send_signal(process, signal.SIGSTOP)
+            until(cluster, "another program leads", lambda: any(standbys))
+            expect_safe(not old, "two programs lead")
+            assert max(lease.epoch() or 0 for lease in standbys) > epoch
+        cluster.wait_healthy()
 
 
 def test_a_switchover_is_pushed_to_all_clients(cluster: SystemCluster) -> None:

@@ -77,6 +77,7 @@ from watchdog.shell.views import pgpool
 from watchdog.status import switchover
 from watchdog.status.parse import normalize
 from watchdog.timing import clock
+from watchdog.timing.instant import MS
 from watchdog.wire.fields import BY_SIZE_MAX
 
 NO_EPOCH: Final = 0
@@ -90,6 +91,7 @@ class Subscribers:
         summary: Callable[[], StatusSummary],
         listing: Callable[[], dict[str, object]],
         cluster_view: Callable[[str], ClusterView],
+        lease_end_ns: Callable[[], int | None],
     ) -> None:
         """Store the callbacks that supply the data for the clients.
 
@@ -101,6 +103,9 @@ class Subscribers:
         self._summary = summary
         self._listing = listing
         self._cluster_view = cluster_view
+        self._lease_end_ns = lease_end_ns
+        self._leases: dict[int, dict[str, object]] = {}
+        """Maps the channel ID of each client that follows the lease to its last push."""
         self._managers: dict[int, tuple[str, ClusterView | None]] = {}
         """Maps a channel ID to a resource manager's name and the cluster state last sent to it."""
         self._channels: dict[int, Channel] = {}
@@ -111,11 +116,16 @@ class Subscribers:
     def __len__(self) -> int:
         return len(self._channels)
 
-    def add(self, channel: Channel, *, native: bool, source: str = "") -> dict[str, object]:
+    def add(
+        self, channel: Channel, *, native: bool, lease: bool = False, source: str = ""
+    ) -> dict[str, object]:
         if not self._channels:
             self._last = self._summary()
         self._channels[channel.id] = channel
-        if native:
+        if lease:
+            self._leases[channel.id] = {}
+            self._update_leases()
+        elif native:
             self._natives.add(channel.id)
             channel.push(NATIVE_PUSH, _armed(self._summary().armed_epoch))
         if source in (KEEPER, RUNNER):
@@ -126,6 +136,7 @@ class Subscribers:
     def remove(self, channel: Channel) -> None:
         self._channels.pop(channel.id, None)
         self._natives.discard(channel.id)
+        self._leases.pop(channel.id, None)
         self._managers.pop(channel.id, None)
         if not self._channels:
             self._last = None
@@ -140,6 +151,8 @@ class Subscribers:
         if not self._channels:
             return
         self._update_managers()
+        if self._leases:
+            self._update_leases()
         old, new = self._last, self._summary()
         if old is None or old == new:
             return
@@ -153,6 +166,17 @@ class Subscribers:
             for event in events:
                 for channel in tuple(self._channels.values()):
                     channel.push(NODES_PUSH, {**nodes, "Event": event})
+
+    def _update_leases(self) -> None:
+        epoch, end_ns = self._summary().armed_epoch, self._lease_end_ns()
+        state, validity = _armed(NO_EPOCH), {}
+        if epoch != NO_EPOCH and end_ns is not None:
+            state = _armed(epoch) | {"until_boottime_ns": end_ns}
+            validity = {"valid_ms": max(0, end_ns - clock.boot_ns()) // MS}
+        for number, sent in tuple(self._leases.items()):
+            if sent != state:
+                self._leases[number] = state
+                self._channels[number].push(NATIVE_PUSH, state | validity)
 
     def _update_managers(self) -> None:
         for number, (name, sent) in tuple(self._managers.items()):
@@ -265,9 +289,11 @@ class ControlHandler:
 
     def registered(self, client: Client, request: Register, channel: Channel) -> Reply:
         name = ""
-        if self._may_report(client):
+        if self._may_report(client) and not request.lease:  # it must not pass for a monitor
             name = self._lifecheck.register(client, request, channel)
-        listing = self._subscribers.add(channel, native=request.native, source=name)
+        listing = self._subscribers.add(
+            channel, native=request.native, lease=request.lease, source=name
+        )
         return ok(listing)
 
     def gone(self, channel: Channel) -> None:

@@ -194,6 +194,19 @@ def test_the_summary_agrees_with_the_status() -> None:
     assert rig.node.summary() == summary._replace(states=(None, "STANDBY"))
 
 
+def test_the_end_of_the_lease_advances_only_while_a_quorum_renews_it() -> None:
+    rig = leader()
+    first_ns = rig.node.lease_end_ns()
+    rig.advance(1000)
+    renewed_ns = rig.node.lease_end_ns()
+    assert renewed_ns > first_ns
+    rig.cut.update("bc")
+    rig.advance(250)
+    assert rig.node.lease_end_ns() == renewed_ns
+    rig.advance(1000)
+    assert rig.node.lease_end_ns() is None
+
+
 def test_the_summary_shows_a_candidate() -> None:
     """Clients of pgpool know a state for it."""
     rig = standby()

@@ -85,7 +85,7 @@ class ControlRig:
         self.inbox = Inbox()
         self.status: dict[str, Any] = samples.core_status()
         self.lifecheck = HealthRegistry(plan, self.inbox, self.log)
-        self.subscribers = Subscribers(lambda: CALM, self._nodes, lambda: VIEW)
+        self.subscribers = Subscribers(lambda: CALM, self._nodes, lambda: VIEW, lambda: None)
         self.control = ControlHandler(
             plan=plan,
             inbox=self.inbox,

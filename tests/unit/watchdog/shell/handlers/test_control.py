@@ -21,7 +21,10 @@ class SubscribersRig:
         self.glance = CALM
         self.glances = self.listings = 0
         self.cluster_view = ClusterView(0, "beta", 2, (PeerView("beta", 1, ""),), 1)
-        self.subscribers = Subscribers(self._glance, self._listing, lambda _: self.cluster_view)
+        self.lease_end_ns = None
+        self.subscribers = Subscribers(
+            self._glance, self._listing, lambda _: self.cluster_view, lambda: self.lease_end_ns
+        )
 
     def _glance(self) -> StatusSummary:
         self.glances += 1
@@ -108,6 +111,22 @@ def test_a_native_client_gets_the_armed_epoch_and_its_end() -> None:
     ]
     assert plain.bodies("q") == []
     assert [body["Event"] for body in plain.bodies("4")] == ["escalation", "escalation"]
+
+
+def test_only_a_client_that_asks_for_the_lease_gets_each_renewal() -> None:
+    rig, leased, native = SubscribersRig(), FakeChannel(1), FakeChannel(2)
+    rig.subscribers.add(leased, native=True, lease=True)
+    rig.subscribers.add(native, native=True)
+    for end_ns in (1, 1, 2, None):
+        rig.lease_end_ns = end_ns
+        rig.change(armed_epoch=7)
+    assert leased.bodies("q") == [
+        {"event": "disarmed"},
+        {"event": "armed", "epoch": 7, "until_boottime_ns": 1, "valid_ms": 0},
+        {"event": "armed", "epoch": 7, "until_boottime_ns": 2, "valid_ms": 0},
+        {"event": "disarmed"},
+    ]
+    assert native.bodies("q") == [{"event": "disarmed"}, {"event": "armed", "epoch": 7}]
 
 
 def test_a_client_that_registers_late_gets_the_armed_epoch() -> None:
