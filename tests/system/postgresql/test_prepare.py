@@ -158,6 +158,14 @@ def test_what_a_clone_would_fail_on_or_omit_is_pointed_out(site):
     assert f"the WAL is kept apart, in {wal}" in output
 
 
+def test_a_server_that_lacks_a_volume_is_not_stopped_for_a_restart(site):
+    site.create()
+    pid = site.alpha.postmaster_pid()
+    (site.alpha.data / "pg_tblspc/16384").symlink_to(site.alpha.data.with_name("space"))
+    assert "space is missing or empty" in site.prepare("--yes", code=1)
+    assert site.alpha.postmaster_pid() == pid
+
+
 def test_a_server_that_patroni_has_left_keeps_its_role(site):
     site.create("synchronous_standby_names = absent\n", "-o", "--listen_addresses=localhost")
     md5 = "set synchronous_commit = local; set password_encryption = md5"

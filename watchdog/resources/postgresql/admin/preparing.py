@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from watchdog.observation import Unknown
-from watchdog.resources.postgresql import files, markers, postmaster, wal_volume
+from watchdog.resources.postgresql import files, markers, postmaster, volumes, wal_volume
 from watchdog.resources.postgresql.admin import commands, destination, durable, lifecycle
 from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, as_root
 from watchdog.resources.postgresql.admin.installation import CONFIGURATION, DEBIAN, Installation
@@ -149,6 +149,7 @@ def without_options(instance: Installation, names: Collection[str]) -> Installat
 
 def stop_primary(instance: Installation, unit: str) -> None:
     """Shut the server down cleanly, and wait briefly for the daemon to allow its restart."""
+    volumes.require_complete(instance.data)  # otherwise it would not be started again
     if unit:
         commands.run("systemctl", "stop", unit, limit_s=SERVER_LIMIT_S)
     elif server := postmaster.find(instance.data):
