@@ -155,6 +155,7 @@ def test_a_default_cluster_becomes_a_standby_with_tablespaces_that_a_rejoin_copi
     servers.wait("b", ROWS, "1 3")
     assert list(tablespace_links(data).values()) == [ours]
     assert not list(servers.folder.rglob(STAGE))
+    assert "primary_slot_name" not in (data / "postgresql.auto.conf").read_text()
 
 
 def test_a_tablespace_that_the_old_standby_shares_with_the_primary_is_left_alone(servers):
