@@ -32,7 +32,7 @@ from watchdog.resources.postgresql.rules.server import (
     ServerState,
     describe_record,
 )
-from watchdog.resources.postgresql.rules.synchronous import policy_of
+from watchdog.resources.postgresql.rules.synchronous import encoded_policy, policy_of
 from watchdog.resources.postgresql.session import PG_ERRORS
 from watchdog.status import postgresql
 from watchdog.system.slot_file import SlotFile
@@ -56,7 +56,7 @@ class KeeperStateFile:
 
     def save(self, stored: KeeperRecord) -> None:
         """Write the state durably. Raises OSError."""
-        values = stored._asdict()
+        values = stored._asdict() | {"policy": encoded_policy(stored.policy)}
         values = {RECORD_KEY: values.pop("record"), **values}
         self._file.write(json.dumps(values, ensure_ascii=False).encode())
 

@@ -22,7 +22,7 @@ from watchdog.resources.postgresql.rules.server import (
     PrimaryRecord,
     WalExtent,
 )
-from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, policy_of
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, encoded_policy, policy_of
 from watchdog.status import postgresql
 
 # --- the part for a two-node cluster
@@ -218,7 +218,7 @@ def write(payload: KeeperPayload) -> str:
     extension = {
         "published": payload.published,
         "profile": payload.profile and [payload.profile.drawbacks.value, *payload.profile[1:]],
-        "policy": payload.policy,
+        "policy": encoded_policy(payload.policy),
         "disk": payload.disk,
         "confirmed": payload.is_confirmed,
         "lacks_standbys": payload.lacks_standbys,

@@ -276,6 +276,11 @@ class CommitPolicy(NamedTuple):
         return confirming.total() < read(self.names).need
 
 
+def encoded_policy(policy: CommitPolicy | None) -> tuple[object, ...] | None:
+    """Return the value for JSON. Without unlisted standbys, it is that of earlier versions."""
+    return policy if policy is None or policy.unlisted else policy[:-1]
+
+
 def policy_of(value: object) -> CommitPolicy | None:
     """Decode a primary's synchronous replication settings from JSON; None if they are invalid."""
     match value:

@@ -5,6 +5,7 @@ import pytest
 from watchdog.resources.postgresql.rules.synchronous import (
     CommitPolicy,
     SynchronousStandbys,
+    encoded_policy,
     policy_of,
     read,
     turned,
@@ -91,4 +92,4 @@ def test_a_standby_is_awaited_if_it_and_a_non_member_could_confirm_a_commit(
     names, senders, missing
 ):
     policy = CommitPolicy(names).with_members({node: node for node in "bcd"}, senders)
-    assert policy_of(policy).standbys.missing("bc", "a", "abcd") == missing
+    assert policy_of(encoded_policy(policy)).standbys.missing("bc", "a", "abcd") == missing
