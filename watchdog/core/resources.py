@@ -19,6 +19,7 @@ from watchdog.timing.instant import MS, Instant
 ALARMS: Final = (
     "SERVICE_FAILED",
     "SERVICE_REPLICATION",
+    "SERVICE_SETTINGS",
     "SERVICE_STRAY",
     "SERVICE_UNCONTAINED",
     "SERVICE_STOP_FAILED",

@@ -21,7 +21,7 @@ BEYOND_KILL: Final = {
     "a part of another daemon": ("ipsec", "smb-share", "Xinetd"),
 }
 """OCF agents whose resource survives killing their processes, by the kind of resource."""
-LAG_UNITS: Final = {"redis": "bytes", "mariadb": "transactions"}
+LAG_UNITS: Final = {"redis": "bytes", "mariadb": "transactions", "mysql": "transactions"}
 """The OCF agents whose replication lag can be measured, with its unit."""
 CATCH_UP_MS: Final = 5_000
 """How long a replica may take to catch up, in each phase of a handover."""

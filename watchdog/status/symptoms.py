@@ -24,6 +24,11 @@ _REMEDY: Final = (
 """Separates the cause from the remedy in the text of an alarm or a warning."""
 
 
+def severity_of(alarm: str) -> Severity:
+    """Settings that trade durability for speed may be deliberate, so they do not fail `status`."""
+    return Severity.WARNING if alarm == "SERVICE_SETTINGS" else Severity.PROBLEM
+
+
 def is_removed(body: StatusReply) -> bool:
     return bool(body["membership"] and body["membership"]["standing"] == "removed")
 
@@ -251,7 +256,7 @@ def _of_node(body: StatusReply, row: NodeStatus) -> Iterator[Problem]:
         if alarm == "LEFT_OUT":  # its text begins with the list of the nodes without a vote
             text = text.removeprefix(f"on {name}, ")
         code = ALARM_CODES.get(alarm, alarm.lower())
-        yield Problem(name, code, Impact.NONE, text, remedy or see_log)
+        yield Problem(name, code, Impact.NONE, text, remedy or see_log, severity_of(alarm))
     for beat in body["lifecheck"]["heartbeat"]:
         if (beat["node"], beat["verdict"], beat["heard_by_it"]) == (name, "alive", False):
             text = f"{name} reaches {body['local']}, but receives nothing from it"

@@ -18,6 +18,7 @@ server_id = {server_id}
 log_bin = binlog
 relay_log = relay
 log_slave_updates = ON
+sync_binlog = 1
 read_only = ON
 rpl_semi_sync_slave_enabled = ON
 rpl_semi_sync_master_timeout = 4294967295

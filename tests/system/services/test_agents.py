@@ -280,4 +280,14 @@ def test_redis_is_promoted_at_the_vip_and_the_other_one_follows() -> None:
         kill(lab, first, "/run/redis/redis-server.pid")
         lab.wait(lambda: lab.row(second, "redis").get("state") == "promoted")
         write_and_read("abcd", first)
+        wait_complete(lab, second, first)
+        shown = f"warning: on {first}, redis can lose writes in a power failure"
+        lab.wait(lambda: shown in quorumdog(lab.cluster, first, "status").stdout)
+        # Without its stamp, the data of the last master counts as replaced.
+        lab.command(second, "service", "stop", "redis")
+        lab.wait(lambda: {lab.row(x, "redis").get("state") for x in (first, second)} == {"stopped"})
+        seen_by(lab, second, "/run/redis/quorumdog-dump.rdb.stamp").unlink()
+        lab.command(second, "service", "start", "redis")
+        lab.wait(lambda: lab.row(first, "redis").get("state") == "promoted")
+        write_and_read("abcde", second)
         lab.cluster.expect_one_holder()

@@ -17,6 +17,7 @@ from watchdog.resources.agents.agent_files import provide_tools
 from watchdog.resources.agents.calls import AgentContext, CloneEvent, call_for
 from watchdog.resources.services.installation import local_only
 from watchdog.resources.services.replication_watch import MariadbServer, RedisServer
+from watchdog.resources.services.rules.durability import MARIADB_SETTINGS
 
 WAIT_S = 60
 SMALL = "--no-defaults --user=root --innodb-log-file-size=8M --innodb-buffer-pool-size=16M"
@@ -250,6 +251,64 @@ def test_the_text_of_a_statement_does_not_protect_its_session_from_a_demotion(pa
             agent.communicate(timeout=WAIT_S)
         primary.sql("SET GLOBAL read_only = OFF")
         assert (agent.returncode, client.wait(WAIT_S)) == (0, 1)
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_mariadb_keeps_a_relay_log_that_it_has_fetched_without_gtids(pair, workers):
+    """The mysql agent has set up the replicas of version 0.4.0 in this way."""
+    primary, replica = pair
+    file, offset = primary.sql("SHOW MASTER STATUS").split()
+    replica.sql(
+        f"STOP SLAVE; SET GLOBAL slave_parallel_threads = {workers};"
+        f"CHANGE MASTER TO MASTER_LOG_FILE = '{file}', MASTER_LOG_POS = {offset}; START SLAVE"
+    )
+    with replica.backup():
+        primary.sql("INSERT INTO test.t VALUES (1)")
+        until("the lock", lambda: "lock" in replica.sample().why, WAIT_S)
+        assert replica.sample().backlog
+        assert not replica.has_applied()
+    until("the relay log", replica.has_applied, WAIT_S)
+    assert replica.sql(ROWS) == "1"
+
+
+@pytest.mark.parametrize("author", [1, 2], ids=["by the primary", "by the replica before a loss"])
+def test_the_mysql_agent_does_not_skip_a_write_from_before_the_promotion(pair, author, tmp_path):
+    primary, replica = pair
+    replica.sql("STOP SLAVE; SET GLOBAL gtid_strict_mode = OFF, rpl_semi_sync_slave_enabled = OFF")
+    assert replica.sample().is_detached
+    primary.sql(f"SET server_id = {author}; " + "INSERT INTO test.t VALUES (1)")
+    file, offset = primary.sql("SHOW MASTER STATUS").split()
+    provide_tools(tmp_path)
+    plan = ServicePlan("db", "", "ocf", "/mysql", where="promoted")
+    env = call_for(plan, AgentContext("b", {"b": "127.0.0.1"}, str(tmp_path)), "start").env
+    change = f"CHANGE MASTER TO MASTER_LOG_FILE='{file}', MASTER_LOG_POS={offset} "
+    for text in (change, "START SLAVE"):
+        subprocess.check_call((env["OCF_RESKEY_client_binary"], *replica.client[1:], text), env=env)
+    until("the row", lambda: replica.sql(ROWS) == "1", WAIT_S)
+
+
+def test_mariadb_reports_its_tables_directory_and_settings(pair):
+    primary, run, server = pair[0], pair[0].run, pair[0].server
+    assert not primary.sample().is_empty
+    primary.sql("DROP TABLE IF EXISTS test.t, test.other")
+    assert primary.sample().is_empty
+    assert run(server.has_position())
+    assert run(server.stamp_path()).parent == Path(primary.socket).parent
+    settings = run(server.settings())
+    assert settings.keys() == {*MARIADB_SETTINGS, "Rpl_status"}
+    assert (settings["sync_binlog"], settings["slave_skip_errors"]) == ("0", "OFF")
+
+
+@pytest.mark.parametrize(
+    "options", ["", "--rename-command CONFIG hidden", "--user default on nopass +@all -config"]
+)
+def test_the_directory_of_redis_is_found_even_without_config(tmp_path, options):
+    words = f"--port 0 --unixsocket {tmp_path}/redis.sock --dir {tmp_path} {options}"
+    with running("redis-server", *words.split()):
+        until("the server", (tmp_path / "redis.sock").exists, WAIT_S)
+        server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": str(tmp_path)}))
+        assert asyncio.run(server.stamp_path()).parent.samefile(tmp_path)
+        assert asyncio.run(server.settings())["appendonly"] == ("" if options else "no")
 
 
 def test_mariadb_reports_why_it_refuses_a_login(servers):

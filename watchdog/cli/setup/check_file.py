@@ -234,7 +234,7 @@ def _audit(report: ConfigReport) -> None:
 
 
 def _measured(report: ConfigReport) -> None:
-    """Add the warnings that need a running daemon: slow round trips and PostgreSQL problems."""
+    """Add the warnings that need a running daemon: slow round trips and database problems."""
     if not report.is_here:
         return
     try:
@@ -252,6 +252,8 @@ def _measured(report: ConfigReport) -> None:
         OptionProblem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
         for one in postgresql.in_status(body)
     )
+    unsafe = (alarm["text"] for alarm in body["alarms"] if alarm["name"] == "SERVICE_SETTINGS")
+    report.warn(OptionProblem(("service",), text) for text in unsafe)
 
 
 def _providers(report: ConfigReport) -> None:

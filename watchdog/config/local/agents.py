@@ -18,6 +18,7 @@ import difflib
 import functools
 import os
 import re
+import shutil
 import stat
 from collections.abc import Collection, Iterator
 from dataclasses import replace
@@ -182,11 +183,12 @@ def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
     """Yield a notice for each replicated service whose replication lag quorumdog cannot measure."""
     for name, service in () if config.is_witness(node) else config.service.items():
         plan = service_plan(name, service)
-        if plan.where == "promoted" and not plan.lag_unit:
+        is_oracle = plan.target.endswith("/mysql") and not shutil.which("mariadb")
+        if plan.where == "promoted" and (is_oracle or not plan.lag_unit):
             yield OptionProblem(
                 ("service", name, "agent"),
                 f"the replication lag of [service.{name}] cannot be measured",
-                "only the agents redis and mariadb are measured; with any other, "
+                "only Redis and MariaDB are measured; with any other server, "
                 "a switchover can lose the writes that a replica has not received",
                 "replicate synchronously, or check the replica before a switchover",
             )

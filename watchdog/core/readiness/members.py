@@ -334,7 +334,8 @@ def _of_alarm(row: CoreNodeStatus, code: str, message: str) -> Problem:
     """Return the problem for an alarm, or for a finding of a newer version."""
     name, (impact, usual) = row["name"], ALARMS.get(code, (Impact.NONE, SEE_LOG))
     text, remedy = attributed(name, message)
-    severity = Severity.PROBLEM if code.upper() in row["alarms"] else Severity.WARNING
+    alarm = code.upper()
+    severity = symptoms.severity_of(alarm) if alarm in row["alarms"] else Severity.WARNING
     return Problem(name, code, impact, text, remedy or usual.format(node=name), severity)
 
 

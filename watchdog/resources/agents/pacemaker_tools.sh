@@ -223,6 +223,11 @@ locate() {
 # The agents mariadb and mysql search the client's vertical output, which quotes the statements of
 # applications unescaped, and pass what they find to `test` and to shell arithmetic. So they get
 # process lists without statements, and a status in which no value contains ": ".
+#
+# The agent mysql starts a replica at the binary log position of the promotion. That skips whatever
+# the replica lacked then, so it is made to use its GTID. A restored server would also skip the
+# transactions that it once wrote itself, unless it has two settings that only the agent mariadb
+# makes. Oracle's MySQL ignores both comments.
 sql_client() {
     is_status=''
     for word; do
@@ -236,6 +241,11 @@ sql_client() {
             word="$word WHERE id <> CONNECTION_ID()"
             ;;
         'SHOW '*' STATUS\G') word=${word%??} is_status=yes ;;
+        'CHANGE MASTER TO '*MASTER_LOG_POS=*) word="$word /*M! , MASTER_USE_GTID=current_pos */" ;;
+        'START SLAVE')
+            word='SET GLOBAL gtid_strict_mode = ON, GLOBAL rpl_semi_sync_slave_enabled = ON'
+            word="/*M!100600 $word */; START SLAVE"
+            ;;
         esac
         set -- "$@" "$word"
     done

@@ -53,7 +53,10 @@ class OcfEnvironment:
         log: LogWriter,
         tasks: asyncio.TaskGroup,
         wake: Callable[[], None],
+        *,
+        cluster_id: bytes = b"",
     ) -> None:
+        self._owner = f"{planner.me}@{cluster_id.hex()}"
         self._planner, self._workers = planner, workers
         self._log, self._tasks, self._wake = log, tasks, wake
         self._files = ToolFiles(Path(directory))
@@ -107,7 +110,7 @@ class OcfEnvironment:
         """Start or adjust the sampling of each Redis or MariaDB service, and log lag warnings."""
         for name, service in self._planner.services.items():
             if service.plan.lag_unit and name not in self._watches:
-                watch = ReplicationWatch(service, self._planner, self._log, self._wake)
+                watch = ReplicationWatch(service, self._planner, self._log, self._wake, self._owner)
                 self._watches[name] = watch, self._tasks.create_task(watch.run())
         for watch, _ in self._watches.values():
             watch.step()

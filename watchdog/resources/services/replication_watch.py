@@ -7,28 +7,33 @@ socket and the account that its agent uses.
 
 `ReplicationWatch` samples the server regularly, and at the end of every agent job. So whenever a
 node reports the result of a monitor or a demotion, it also reports a position that was read after
-that action.
+that action. It also keeps the stamp of the data, and reads the settings that can lose writes.
 """
 
 import asyncio
 import contextlib
+import os
 import re
 from asyncio.subprocess import PIPE, Process
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from lifecheck.probes import outcomes
 from watchdog.log.writer import LogWriter
+from watchdog.observation import Unknown
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import ENVIRONMENT
+from watchdog.resources.services import stamp_file
+from watchdog.resources.services.rules import durability
 from watchdog.resources.services.rules.payload import cut
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.promotion import PromotionChoice
 from watchdog.resources.services.rules.state import (
     DIVERGED,
     AgentJob,
+    DataStamp,
     LagMeter,
     Position,
     ReplicationSample,
@@ -42,6 +47,7 @@ from watchdog.timing import clock
 
 # --- MariaDB
 
+DETACHED: Final = "it is not connected to the primary"
 LOCK_WAIT_S: Final = 4
 RETRY_MS: Final = 5_000
 """The interval at which an SQL thread that stops with an error is started again."""
@@ -54,7 +60,13 @@ CLIENTS: Final = "user NOT IN ('system user', 'event_scheduler') AND command <> 
 STATUS: Final = f"""SHOW SLAVE STATUS;
 SELECT @@gtid_binlog_pos AS written, CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied,
   @@read_only IN ('0', 'OFF') AS is_writable;
+SELECT COUNT(*) AS busy {THREADS} {APPLIERS} AND state NOT RLIKE 'read all relay|for work from';
 SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT 1"""
+TABLES: Final = """SELECT COUNT(*) AS count FROM information_schema.tables
+  WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')"""
+TABLES_PERIOD_MS: Final = 10_000
+FEW_TABLES: Final = 100
+"""From this number on, the tables are counted only every `TABLES_PERIOD_MS`."""
 KILL: Final = f"""BEGIN NOT ATOMIC
   DECLARE CONTINUE HANDLER FOR 1094 BEGIN END;
   FOR one IN (SELECT id {THREADS} id <> CONNECTION_ID() AND {{}}) DO KILL one.id; END FOR;
@@ -73,10 +85,27 @@ class MariadbServer:
         self._params = plan.params
         self._client: Process | None = None
         self._has_lock = False
-        self._retry_ms = 0
+        self._retry_ms = self._count_ms = self._tables = 0
 
     async def sample(self) -> ReplicationSample:
-        return sample_of(await self._status())
+        sample = sample_of(await self._status())
+        if self._tables < FEW_TABLES or clock.now_ms() >= self._count_ms:
+            self._tables = int((await self._query(TABLES))["count"])
+            self._count_ms = clock.now_ms() + TABLES_PERIOD_MS
+        return sample._replace(tables=self._tables, is_empty=not self._tables)
+
+    async def has_position(self) -> bool:
+        """Return False for Oracle's MySQL, which ignores the comment, and has other GTIDs."""
+        return (await self._query("SELECT 0 /*M! + 1 */ AS is_mariadb")).get("is_mariadb") != "0"
+
+    async def stamp_path(self) -> Path:
+        directory = (await self._query("SELECT HEX(@@datadir) AS path"))["path"]
+        return Path(os.fsdecode(bytes.fromhex(directory)), "quorumdog.stamp")
+
+    async def settings(self) -> dict[str, str]:
+        kinds = dict.fromkeys(durability.MARIADB_SETTINGS, "VARIABLES") | {"Rpl_status": "STATUS"}
+        rows = {x: await self._query(f"SHOW GLOBAL {kind} LIKE '{x}'") for x, kind in kinds.items()}
+        return {name: row["Value"] for name, row in rows.items() if row}
 
     async def block_writes(self) -> None:
         """Block all commits with a global read lock, which lasts until our session ends.
@@ -122,6 +151,7 @@ class MariadbServer:
 
     def close(self) -> None:
         client, self._client, self._has_lock = self._client, None, False
+        self._count_ms = 0
         if client is not None and client.stdin is not None:
             client.stdin.close()
             with contextlib.suppress(ProcessLookupError):
@@ -214,7 +244,9 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
     received = _position(f"{status.get('written')},{relayed}")
     applied = _position(status.get("applied", ""))
     if not is_replica:
-        return ReplicationSample(received, applied, is_known=True)
+        is_detached = status.get("is_writable") == "0"
+        why = DETACHED if is_detached else ""
+        return ReplicationSample(received, applied, is_known=True, why=why, is_detached=is_detached)
     io, sql = status.get("Slave_IO_Running"), status["Slave_SQL_Running"]
     why = status.get("obstacle", "")
     if sql == "No":  # the text of an error would show the data of a row
@@ -225,8 +257,13 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
             else f"its SQL thread fails with error {code}; see SHOW SLAVE STATUS"
         )
     elif io != "Yes" and not missing(received, applied):
-        why = "it is not connected to the primary"
-    has_relay_log = (io, sql) != ("No", "No") or missing(received, applied) > 0
+        code = status.get("Last_IO_Errno", "0")
+        why = DETACHED if code == "0" else f"{DETACHED}: error {code}; see SHOW SLAVE STATUS"
+    read = status.get("Master_Log_File"), status.get("Read_Master_Log_Pos")
+    executed = status.get("Relay_Master_Log_File"), status.get("Exec_Master_Log_Pos")
+    is_idle = sql == "Yes" and status.get("busy") == "0"  # the rest is a partial transaction
+    has_uncounted = status.get("Using_Gtid") == "No" and read != executed and not is_idle
+    has_relay_log = (io, sql) != ("No", "No") or missing(received, applied) > 0 or has_uncounted
     return ReplicationSample(
         received,
         applied,
@@ -235,6 +272,8 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
         is_receiving=io != "No",
         has_relay_log=has_relay_log,
         is_stopped=sql == "No",
+        is_detached=io != "Yes",
+        has_uncounted=has_uncounted,
     )
 
 
@@ -259,6 +298,8 @@ OFFSET: Final = re.compile(r"^master_repl_offset:(\d{1,19})\r$", re.MULTILINE)
 READ_OFFSET: Final = re.compile(r"^slave_read_repl_offset:(\d{1,19})\r$", re.MULTILINE)
 HAS_KEYS: Final = re.compile(r"^(?:db\d+:keys=|loading:1)", re.MULTILINE)
 BLOCKED: Final = re.compile(r" flags=\w*b")
+PID: Final = re.compile(r"^process_id:(\d+)", re.MULTILINE)
+SETTING: Final = re.compile(r"\*2\r\n.*\n.*\n.*\n(.*)\r\n")
 STREAM: Final = re.compile(r"^master_replid:([0-9a-f]{16})", re.MULTILINE)
 
 
@@ -298,6 +339,30 @@ class RedisServer:
             is_receiving=not is_down,
             is_empty=not HAS_KEYS.search(info),
         )
+
+    async def has_position(self) -> bool:
+        return True
+
+    async def stamp_path(self) -> Path:
+        """Several servers can share a directory, so the stamp is named after the snapshot."""
+        if not (directory := await self._setting("dir")):
+            if not (pid := PID.search(await self._ask("INFO server"))):
+                raise OSError("Redis reports neither its directory nor its process ID")
+            return Path(f"/proc/{pid[1]}/cwd/quorumdog-{self._params.get('port', '6379')}.stamp")
+        return Path(directory, f"quorumdog-{Path(await self._setting('dbfilename')).name}.stamp")
+
+    async def settings(self) -> dict[str, str]:
+        return {name: await self._setting(name) for name in durability.REDIS_SETTINGS}
+
+    async def _setting(self, name: str) -> str:
+        """Return the value of a setting; "" if CONFIG is renamed or forbidden."""
+        try:
+            found = SETTING.match(await self._ask(f"CONFIG GET {name}", may_fail=True))
+        except OSError as error:
+            if str(error).startswith("NOPERM"):
+                return ""
+            raise
+        return found[1] if found else ""
 
     async def block_writes(self) -> None:
         """Block writes with CLIENT PAUSE. The pause expires unless renewed within `PAUSE_MS`.
@@ -350,7 +415,7 @@ class RedisServer:
         if reply.startswith("-NOAUTH"):
             self._password = await asyncio.to_thread(self._read_password)
             reply = await self._send(command)
-        if not reply.startswith(("+", "$")) and not (may_fail and reply.startswith("-ERR")):
+        if not reply.startswith(("+", "$", "*")) and not (may_fail and reply.startswith("-ERR")):
             raise OSError(reply[1:].partition("\r")[0] or "Redis has closed the connection")
         return reply
 
@@ -382,6 +447,7 @@ class RedisServer:
 
 # --- sampling
 
+T = TypeVar("T")
 PERIOD_MS: Final = 1_000
 URGENT_PERIOD_MS: Final = 50
 """The interval between two readings of the replication position during a handover, and in the first
@@ -389,12 +455,14 @@ URGENT_PERIOD_MS: Final = 50
 URGENT_MS: Final = 10_000
 TIMEOUT_S: Final = 10
 WHY_SIZE_MAX: Final = 100
+SETTINGS_PERIOD_MS: Final = 10_000
 
 
 class ReplicationWatch:
     """Polls the replication state of a Redis or MariaDB server into `service.replication`.
 
-    It calls `wake` after a change, so that the main loop reacts at once.
+    It calls `wake` after a change, so that the main loop reacts at once. `owner` identifies this
+    node and its cluster in the stamp.
     """
 
     def __init__(
@@ -403,10 +471,15 @@ class ReplicationWatch:
         planner: ServicePlanner,
         log: LogWriter,
         wake: Callable[[], None],
+        owner: str,
     ) -> None:
         self._service, self._planner, self._log, self._wake = service, planner, log, wake
-        plan = service.plan
+        plan, self._owner = service.plan, owner
         self._server = RedisServer(plan) if plan.is_redis else MariadbServer(plan)
+        self._settings_ms = 0
+        self._stamp_path: Path | None = None
+        self._stamp_failure = ""
+        self._forget_stamp("the server has not answered yet")
         self._lock = asyncio.Lock()
         self._due = asyncio.Event()
         self._meter = LagMeter()
@@ -416,6 +489,67 @@ class ReplicationWatch:
         """The node to which the Redis replica has no link, and since when."""
 
     async def run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._keep_stamp())  # a slow disk must not delay the samples
+            await self._keep_polling()
+
+    async def _keep_stamp(self) -> None:
+        """Write a new stamp whenever the data of a live instance has changed."""
+        service = self._service
+        stamped: object = None
+        while True:
+            await asyncio.sleep(PERIOD_MS / 1000)
+            rank = self._choice.tracker.rank if self._choice else None
+            if not (rank and rank.is_live and service.is_up) or service.is_changing:
+                continue
+            old = service.stamp
+            data = service.starts, rank.generation, service.replication.applied
+            if data == stamped or not (path := self._stamp_path):
+                continue
+            serial = max(rank.stamp, old.serial if isinstance(old, DataStamp) else 0) + 1
+            new = DataStamp(serial, rank.generation, rank.is_source)
+            try:
+                await asyncio.to_thread(stamp_file.write, path, self._owner, new)
+            except OSError as error:
+                self._log_stamp_failure(f"cannot write the stamp of {service.plan.name}: {error}")
+                continue
+            if service.stamp is old:  # else the server has restarted meanwhile
+                service.stamp, stamped, self._stamp_failure = new, data, ""
+                self._wake()
+
+    async def _inspect(self) -> None:
+        """Find out what kind of server has started, and with which data."""
+        service = self._service
+        try:
+            service.is_measured = await self._ask(self._server.has_position)
+            path = self._stamp_path = await self._ask(self._server.stamp_path)
+            service.stamp = await asyncio.to_thread(stamp_file.read, path, self._owner)
+        except OSError as error:
+            self._forget_stamp(str(error) or f"no answer within {TIMEOUT_S} s")
+            self._log_stamp_failure(str(service.stamp))
+
+    def _forget_stamp(self, cause: str) -> None:
+        subject = f"the stamp of {self._service.plan.name}"
+        self._service.stamp = Unknown(subject, outcomes.clean(cause))
+
+    def _log_stamp_failure(self, why: str) -> None:
+        if why != self._stamp_failure:
+            self._stamp_failure = why
+            self._log.warning("services_not_stored", why=why)
+
+    async def _read_settings(self) -> None:
+        if clock.now_ms() < self._settings_ms or self._was_urgent:
+            return
+        self._settings_ms = clock.now_ms() + SETTINGS_PERIOD_MS
+        with suppress(OSError):  # the last findings stay, and a silent server has its own alarm
+            values = await self._ask(self._server.settings)
+            self._service.unsafe_settings = durability.unsafe_settings(self._service.plan, values)
+
+    async def _ask(self, question: Callable[[], Awaitable[T]]) -> T:
+        async with self._lock, asyncio.timeout(TIMEOUT_S):
+            return await question()
+
+    async def _keep_polling(self) -> None:
         try:
             while True:
                 self._due.clear()
@@ -451,6 +585,8 @@ class ReplicationWatch:
             if self._must_apply:
                 service.monitor_now()
                 self._wake()
+            if service.replication.is_known or not service.is_measured:
+                await self._read_settings()
 
     async def execute(self, job: AgentJob, run: Callable[[], Awaitable[Outcome]]) -> Outcome:
         """Run the agent action `job` by calling `run`, with extra steps that prevent lost writes.
@@ -466,7 +602,13 @@ class ReplicationWatch:
         if job.verb == "demote" and self._may_be_blocked:
             await self._sample(self._server.reject_writes)
         loss = await self._prepare_promotion() if job.verb == "promote" else ""
+        if job.verb == "start" or not service.is_up:
+            self._stamp_path, self._settings_ms = None, 0
+            self._server.close()
+            self._forget_stamp("the server has not answered yet")
         state, why = await run()
+        if state in ("running", "promoted") and isinstance(service.stamp, Unknown):
+            await self._inspect()
         if state in ("running", "promoted") or (job.verb, state) == ("monitor", "failed"):
             await self._sample()
         if state == "promoted" and loss:
@@ -483,6 +625,8 @@ class ReplicationWatch:
 
     async def apply_relay_log(self) -> bool:
         """Stop receiving from a former primary. Return True if nothing is left to apply."""
+        if not self._service.is_measured:
+            return True
         if not isinstance(self._server, MariadbServer):
             await self._sample(self._server.resume_replication)
             return not self._service.replication.backlog
@@ -521,6 +665,9 @@ class ReplicationWatch:
     async def _sample(self, action: Callable[[], Awaitable[None]] | None = None) -> None:
         """Run `action`, block or unblock the writes as the planner wants, and read the position."""
         service, server = self._service, self._server
+        if not service.is_measured:
+            service.replication, service.broken_ms = ReplicationSample(), None
+            return
         async with self._lock:
             now, choice = clock.now_ms(), self._choice
             source = choice.source_position if choice and choice.promoted else {}
@@ -540,18 +687,30 @@ class ReplicationWatch:
             is_redis = isinstance(server, RedisServer)
             if sample.is_known and has_diverged(source, sample.applied, is_redis=is_redis):
                 sample = sample._replace(is_diverged=True, why=sample.why or DIVERGED)
+            sample = sample._replace(why=sample.why or self._missing_tables(sample))
             why = sample.why and cut(outcomes.clean(sample.why), WHY_SIZE_MAX)
             sample = sample._replace(is_final=is_final, why=why)
             if sample != service.replication or self._was_urgent:
                 self._wake()
             is_broken = not sample.is_known or (sample.is_stopped and sample.lag > 0)
             is_broken |= sample.is_diverged and sample.is_receiving  # else it may be re-copying
+            is_broken |= sample.is_detached and bool(self._followed)
             service.broken_ms = (service.broken_ms or now) if is_broken else None
             service.replication, service.sampled_ms = sample, now
             service.is_blocked, service.acknowledged = (
                 blocks and sample.is_known,
                 server.acknowledged,
             )
+
+    def _missing_tables(self, own: ReplicationSample) -> str:
+        """Explain why a new MariaDB replica stays incomplete although it has no lag."""
+        choice = self._choice
+        if not (choice and choice.promoted) or choice.tracker.rank.generation or own.lag:
+            return ""
+        source = choice.instances[choice.promoted].sample
+        if source is None or own.tables >= source.tables:
+            return ""
+        return f"it has {own.tables} of {source.tables} tables; restore a backup of the primary"
 
     async def _act(self, action: Callable[[], Awaitable[None]] | None, *, blocks: bool) -> None:
         was_blocked, self._may_be_blocked = self._may_be_blocked, blocks

@@ -261,6 +261,7 @@ class ServiceRunner:
             log,
             self._tasks,
             self._changed.set,
+            cluster_id=node.cluster_id,
         )
         self._may_save = asyncio.Event()
         self._vips_epoch = 0

@@ -29,7 +29,6 @@ Phase = Literal["serving", "blocked", "demoted"]
 OVERDUE_BLOCK_MS: Final = 500
 """How long a stopping daemon blocks writes if the replica has already failed to catch up while
 writes were allowed. The time is short, because a longer outage is unlikely to help."""
-NOT_RUNNING: Final = ReplicationSample(why="it is not running")
 
 
 @dataclass(slots=True)
@@ -73,9 +72,7 @@ class CatchUp:
 
     def update(self, services: Collection[ServiceState], election: ElectionState, now: int) -> None:
         self._election, self._now = election, now
-        leaving = [
-            x for x in services if x.plan.lag_unit and (election.is_leaving or x.must_restart)
-        ]
+        leaving = [x for x in services if x.is_measured and (election.is_leaving or x.must_restart)]
         is_probing = any(x.state == "unknown" for x in leaving)
         handover_key = election.epoch, election.preparation, bool(leaving), is_probing
         if handover_key != self._handover_key:
@@ -209,8 +206,8 @@ class CatchUp:
         Versions before 0.4.0 send no position. Until the demotion, the position that their replica
         has acknowledged to the local server is used instead.
         """
-        if peer.payload and peer.payload.replication:
-            return peer.payload.replication.get(progress.service.plan.name, NOT_RUNNING)
+        if peer.payload and (sample := peer.payload.replication.get(progress.service.plan.name)):
+            return sample
         position = progress.acknowledged.get(self._election.servers.get(peer.name, ""))
         if position is None or progress.phase == "demoted":
             return None

@@ -24,6 +24,8 @@ from watchdog.resources.services.rules.state import ReplicationSample
 WHY_SIZE_MAX: Final = 160
 ROW_ITEMS_MIN: Final = 7
 """The fewest items that a peer's `ServiceRow` may have; version 0.2.0 sends this many."""
+RANK_ITEMS_MIN: Final = 8
+SAMPLE_ITEMS_MIN: Final = 10
 GENERATION_MAX: Final = 2**96
 is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fullmatch
 
@@ -69,6 +71,12 @@ class DataRank(NamedTuple):
     """The agent has set a promotion score on some node."""
     is_forced: bool = False
     """An operator has chosen this instance with `quorumdog service promote`."""
+    stamp: int = 0
+    """The serial number of the last stamp that was written beside the data; see `evidence`."""
+    source_stamp: int = 0
+    """For a replica: the last `stamp` that it has seen of the primary of `generation`."""
+    was_empty: bool = False
+    """The instance had no keys or tables when it was last live."""
 
 
 class LegacyOrder(NamedTuple):
@@ -283,20 +291,20 @@ def _row(items: list[Any]) -> ServiceRow:
 
 
 def _rank(row: list[Any]) -> DataRank:
-    rank = DataRank(*_typed(DataRank(), row))
+    rank = DataRank(*_padded(DataRank(), row, RANK_ITEMS_MIN))
     if not all(0 <= number <= GENERATION_MAX for number in rank):
         raise ValueError(row)
     return rank
 
 
 def _sample(row: list[Any]) -> ReplicationSample:
-    padded = [*row, False, False]  # `is_diverged` and `is_empty` are optional
-    sample = ReplicationSample(*_typed(ReplicationSample(), padded))
+    sample = ReplicationSample(*_padded(ReplicationSample(), row, SAMPLE_ITEMS_MIN))
     counts: tuple[Any, ...] = (
         *sample.received.values(),
         *sample.applied.values(),
         sample.lag,
         sample.lag_s,
+        sample.tables,
     )
     if not all(type(count) is int and 0 <= count <= GENERATION_MAX for count in counts):
         raise ValueError(row)
@@ -312,6 +320,11 @@ def _command(row: list[Any]) -> LegacyOrder:
     """Decode a peer's `quorumdog service` command, truncating its texts to fit the state file."""
     stamp, *texts = _typed(LegacyOrder(), row)
     return LegacyOrder(stamp, *map(cut, texts))
+
+
+def _padded(defaults: tuple[object, ...], row: list[Any], items_min: int) -> list[Any]:
+    """Like `_typed`, with `defaults` for the items that an older version does not send."""
+    return _typed(defaults, [*row, *defaults[max(len(row), items_min) :]])
 
 
 def _typed(sample: tuple[object, ...], row: list[Any]) -> list[Any]:

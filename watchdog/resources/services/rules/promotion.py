@@ -9,7 +9,7 @@ No agent reports how recent its data is, so `RankTracker` derives that from what
 instance. Data is numbered in *generations*. Every promotion begins a new one. The promoted instance
 also begins one when it loses a replica, so that this replica ranks behind those that stayed. A
 replica has the generation of the promoted instance from the time that its post-promote notification
-returns successfully.
+returns successfully. Redis and MariaDB must also prove their rank; see `evidence`.
 
 An instance is *live* until it stops. After a restart it has only what it had saved, which for Redis
 may be an old snapshot. A generation counts as *saved* after a clean stop, or after one to two
@@ -19,6 +19,8 @@ minutes.
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
+from watchdog.observation import Unknown
+from watchdog.resources.services.rules.evidence import Mark, ReplicaProgress, verified
 from watchdog.resources.services.rules.payload import (
     DataRank,
     ElectionState,
@@ -26,6 +28,7 @@ from watchdog.resources.services.rules.payload import (
     ServiceRow,
 )
 from watchdog.resources.services.rules.state import (
+    DataStamp,
     Position,
     ReplicationSample,
     ServiceState,
@@ -64,14 +67,21 @@ def promotion_of(rank: DataRank) -> int:
     return rank.generation // GENERATIONS_PER_PROMOTION
 
 
+def _unverified(service: ServiceState, rank: DataRank) -> str:
+    """Return why `rank` could not be compared with the local data; "" if it was, or need not be."""
+    is_needed = rank.stamp and not rank.is_live and service.is_up
+    return str(service.stamp) if is_needed and isinstance(service.stamp, Unknown) else ""
+
+
 class RankTracker:
     """Tracks how recent the data of the local instance is (its `DataRank`).
 
     Call `update` between any two agent actions, so that no stop or promotion is missed.
     """
 
-    def __init__(self, rank: DataRank) -> None:
+    def __init__(self, rank: DataRank, *, is_redis: bool) -> None:
         self.rank = rank
+        self._progress = ReplicaProgress(is_redis=is_redis)
         self._status, self._now = "unknown", 0
         self._stops_cleanly = False
         self._source: tuple[str, int] | None = None
@@ -108,10 +118,12 @@ class RankTracker:
             has_scores=has_scores,
         )
         self._track_restarts(service, peers)
+        self._track_data(service, peers)
         if service.status == "promoted" and service.epoch:
             self._track_replicas(service, peers, is_disabled=is_disabled)
         self._keep_up(peers, now)
-        self._track_source(service, leader, peers.get(leader))
+        self._track_source(service, leader, peers.get(leader), now)
+        self._track_completion(service)
         self._track_saving(now)
         self._status, self._now = service.status, now
 
@@ -125,9 +137,9 @@ class RankTracker:
         self._advance(max(epoch * PROMOTIONS_PER_EPOCH, known + 1) * GENERATIONS_PER_PROMOTION)
         self.rank = self.rank._replace(is_source=True, is_syncing=False, is_forced=False)
 
-    def _advance(self, generation: int) -> None:
+    def _advance(self, generation: int, stamp: int = 0) -> None:
         newest = max(generation, self.rank.newest)
-        self.rank = self.rank._replace(generation=generation, newest=newest)
+        self.rank = self.rank._replace(generation=generation, newest=newest, source_stamp=stamp)
 
     def _track_restarts(self, service: ServiceState, peers: Mapping[str, Instance]) -> None:
         rank, status = self.rank, service.status
@@ -151,6 +163,20 @@ class RankTracker:
             rank = rank._replace(is_live=False)
         self.rank = rank
 
+    def _track_data(self, service: ServiceState, peers: Mapping[str, Instance]) -> None:
+        rank, stamp = self.rank, service.stamp
+        if rank.is_live and service.replication.is_known:
+            rank = rank._replace(was_empty=service.replication.is_empty)
+        if rank.is_source:  # a snapshot of the whole machine restores the state file too
+            same = (x.rank for x in peers.values() if promotion_of(x.rank) == promotion_of(rank))
+            rank = rank._replace(stamp=max([rank.stamp, *(x.source_stamp for x in same)]))
+        if service.is_up and isinstance(stamp, DataStamp):
+            if rank.is_live:
+                rank = rank._replace(stamp=max(rank.stamp, stamp.serial))
+            elif not rank.is_forced:
+                rank = verified(rank, stamp)
+        self.rank = rank
+
     def _track_replicas(
         self, service: ServiceState, peers: Mapping[str, Instance], *, is_disabled: bool
     ) -> None:
@@ -172,11 +198,15 @@ class RankTracker:
         if source is None or promotion_of(source.rank) != promotion:
             return
         if now - self._now < STALL_MS:
-            self._advance(source.rank.generation)
+            self._advance(source.rank.generation, source.rank.stamp)
         elif source.rank.generation != self.rank.generation:
             self._source = None
 
-    def _track_source(self, service: ServiceState, leader: str, source: Instance | None) -> None:
+    def _track_source(
+        self, service: ServiceState, leader: str, source: Instance | None, now: int
+    ) -> None:
+        if service.status != "running" or self.rank.is_forced:
+            self._progress.reset()
         if source is None or service.status != "running":
             self._source = None
             if source is not None:
@@ -186,14 +216,31 @@ class RankTracker:
         if self._source != (leader, promotion_of(source.rank)):
             self._source = leader, promotion_of(source.rank)
             self.rank = self.rank._replace(is_syncing=True, is_forced=False)
+            self._progress.reset()
             service.followed = ""
             if is_notifying:
                 service.job = None
         elif service.followed != leader or is_notifying:  # also after a lost replication link
             self.rank = self.rank._replace(is_syncing=True)
+            self._progress.reset()
+        elif service.is_measured:
+            latest = Mark(source.rank.generation, source.sample, now)
+            self._progress.observe(service.replication, latest, is_syncing=self.rank.is_syncing)
+            if self._progress.is_left_behind:
+                self.rank = self.rank._replace(is_live=False, is_syncing=True)
         elif self.rank.is_syncing:
-            self.rank = self.rank._replace(is_live=True, is_source=False, is_syncing=False)
-            self._advance(source.rank.generation)
+            self._complete(source.rank.generation)
+
+    def _track_completion(self, service: ServiceState) -> None:
+        """Complete a replica that has reached the primary's position, even if that is now gone."""
+        if not self.rank.is_syncing or _unverified(service, self.rank):
+            return
+        if generation := self._progress.reached(service.replication, self.rank):
+            self._complete(generation)
+
+    def _complete(self, generation: int) -> None:
+        self.rank = self.rank._replace(is_live=True, is_source=False, is_syncing=False)
+        self._advance(generation)
 
     def _track_saving(self, now: int) -> None:
         rank = self.rank
@@ -258,7 +305,7 @@ class PromotionChoice:
     """Compares the instances of one promotable service, to decide which may be promoted."""
 
     def __init__(self, me: str, service: ServiceState, rank: DataRank) -> None:
-        self.tracker = RankTracker(rank)
+        self.tracker = RankTracker(rank, is_redis=service.plan.is_redis)
         self.service = service
         self.instances: dict[str, Instance] = {}
         self.promoted = ""
@@ -274,6 +321,9 @@ class PromotionChoice:
         self._me, self._name = me, service.plan.name
         self._since_ms = 0
         self._has_quorum = False
+        self._is_uninformed = False
+        """True if an absent Redis or MariaDB can have been the primary without any reachable server
+        knowing of it, because witnesses store no ranks."""
         self._absent: Mapping[str, int] = {}
         self._unread: list[str] = []
         """The other data nodes that are silent, lack this service, or cannot query its server."""
@@ -309,7 +359,7 @@ class PromotionChoice:
         state = peers[coordinator].row.state if coordinator in peers else ""
         leader = coordinator if state == "promoted" else ""
         self.tracker.update(service, peers, leader, now, is_disabled=is_disabled)
-        sample = service.replication if service.plan.lag_unit else None
+        sample = service.replication if service.is_measured else None
         own = Instance(ServiceRow(service.status, score=service.score), self.tracker.rank, sample)
         if service.state != "running":
             self.source_position = {}
@@ -321,6 +371,9 @@ class PromotionChoice:
         # Versions before 0.4.0 never send a sample, so they cannot be waited for.
         answering = {x for x, one in peers.items() if not one.sample or one.sample.is_known}
         self._unread = sorted(others - answering)
+        has_led = 0 < election.epoch * PROMOTIONS_PER_EPOCH <= promotion_of(own.rank)
+        is_informed = has_led or election.pair_peer or election.is_quorum(peers)
+        self._is_uninformed = bool(service.plan.lag_unit) and not is_informed
         is_behind = not is_current or own.rank.generation < own.rank.newest
         self.unseen = election.pair_peer if is_behind and election.pair_peer in absent else ""
         promoted = coordinator if state in ("promoting", "promoted") else ""
@@ -371,10 +424,14 @@ class PromotionChoice:
         if self.promoted:
             source = self.instances[self.promoted]
             if source.row.state == "promoted" and not one.follows(source):
-                doing = "is still syncing" if one.row.state == "running" else "is not running"
-                return f"{name} {doing} on {node}"
+                if one.row.state != "running":
+                    return f"{name} is not running on {node}"
+                cause = f" ({one.sample.why})" if one.sample and one.sample.why else ""
+                return f"{name} is still syncing on {node}{cause}"
         elif better := self.better_than(node) or self._ahead_of(node):
             return f"{name} has more recent data on {better} than on {node}"
+        elif self.service.plan.lag_unit and one.rank.newest and not one.rank.generation:
+            return f"the data of {name} on {node} is incomplete, or was lost or replaced"
         if (score := one.row.score) is not None and score < 0 and not one.rank.is_forced:
             return f"the agent of {name} forbids a promotion on {node} (score {score})"
         if self._lacks_score(node):
@@ -388,25 +445,40 @@ class PromotionChoice:
         return best if self._quality(best) > self._quality(node) else ""
 
     def _ahead_of(self, node: str) -> str:
-        return self._further_than(node) or self._scored_above(node) or self._has_keys_unlike(node)
+        further = self._further_than(node) or self._kept_more_than(node)
+        return further or self._scored_above(node) or self._has_data_unlike(node)
 
-    def _may_lack_first_data(self, node: str) -> bool:
-        """Return True if Redis was never promoted, and is not known to have keys on `node`.
+    def _may_lack_data(self, node: str) -> bool:
+        """Return True if the instance on `node` may be empty, although the service is not.
 
-        Before the first promotion all ranks are equal, although one server may have data from
-        before it was managed. An empty primary would erase that data.
+        Before the first promotion all ranks are equal, but one server may have data from before it
+        was managed. Later, a server can restart without its data, and still have its stamp.
         """
-        sample = self.instances[node].sample
-        if self.tracker.rank.newest or not sample or not self.service.plan.is_redis:
+        _, rank, sample = self.instances[node]
+        if not sample or rank.is_live or rank.is_forced or (rank.was_empty and rank.generation):
             return False
-        return sample.is_empty or not sample.is_known
+        return sample.is_empty if sample.is_known else not self.tracker.rank.newest
 
-    def _has_keys_unlike(self, node: str) -> str:
-        """Return a node whose existing data a first promotion of `node` could erase, or ""."""
-        if not self._may_lack_first_data(node):
+    def _has_data_unlike(self, node: str) -> str:
+        """Return a node with data that the promotion of an empty `node` would discard, or ""."""
+        samples = {name: one.sample for name, one in self.instances.items() if one.sample}
+        filled = (name for name, x in samples.items() if x.is_known and not x.is_empty)
+        return next(filled, "") if self._may_lack_data(node) else ""
+
+    def _kept_more_than(self, node: str) -> str:
+        """Return a replica with all that the restarted MariaDB on `node` has, and more; or ""."""
+        _, rank, own = self.instances[node]
+        if rank.is_live or rank.is_forced or self.service.plan.is_redis:
             return ""
-        reporting = (name for name, one in self.instances.items() if one.sample)
-        return next((name for name in reporting if not self._may_lack_first_data(name)), "")
+        ahead = (
+            name
+            for name, (row, theirs, sample) in self.instances.items()
+            if row.state == "running" and theirs.generation and (row.score or 0) >= 0
+            if theirs.is_live or not theirs.is_source
+            if own and own.received and sample
+            if is_ahead(sample, own) and not sample.lacks(own.received)
+        )
+        return next(ahead, "")
 
     def _comparable_with(self, node: str) -> dict[str, ReplicationSample]:
         """Return the replication positions that can be compared with that of `node`, by node.
@@ -443,7 +515,7 @@ class PromotionChoice:
             name
             for name, one in self.instances.items()
             if one.row.state == "running" and not one.rank.is_source
-            if promotion_of(one.rank) >= promotion_of(rank)
+            if promotion_of(one.rank) >= promotion_of(rank) and not self._has_data_unlike(name)
             if (one.row.score or 0) > (row.score or 0)
         )
         return next(ahead, "")
@@ -496,10 +568,15 @@ class PromotionChoice:
         if missing := self._missing:
             is_stale = rank.generation < rank.newest
             how = "has" if is_stale and len(missing) == 1 else "may have"
-            limit = "" if is_stale or self.unseen else f" up to {ABSENT_MS // 1000} s"
+            is_unlimited = is_stale or self.unseen or self._is_uninformed
+            limit = "" if is_unlimited else f" up to {ABSENT_MS // 1000} s"
             nodes = ", ".join(missing)
             return f"waiting{limit} for {nodes}, which {how} newer data of {self._name}"
-        if self._may_lack_first_data(self._me) and self._unread:
+        if why := _unverified(self.service, rank):
+            return why
+        if self._is_newest_lost:
+            return f"the newest data of {self._name} was lost or replaced; waiting until it is back"
+        if self._may_lack_data(self._me) and self._unread:
             nodes = ", ".join(self._unread)
             return f"waiting until {self._name} answers on {nodes}, where it may have existing data"
         is_scored = rank.has_scores and not rank.is_source
@@ -515,11 +592,20 @@ class PromotionChoice:
         return ""
 
     @property
+    def _is_newest_lost(self) -> bool:
+        """True if no instance has the newest data, and the local one cannot stand in for it."""
+        kept = (x.rank for name, x in self.instances.items() if not self._has_data_unlike(name))
+        is_lost = all(rank.generation < self.tracker.rank.newest for rank in kept)
+        return is_lost and bool(self.service.plan.lag_unit) and not self._quality(self._me)[0]
+
+    @property
     def undecided(self) -> str:
         """The message while a promotion waits for the peers' positions or scores; else ""."""
+        own = self.instances[self._me].sample
+        samples = self._comparable_with(self._me) | ({self._me: own} if own else {})
         unknown = (
             f"waiting for the position of {self._name} on {node} ({x.why or 'not read yet'})"
-            for node, x in self._comparable_with(self._me).items()
+            for node, x in samples.items()
             if not (x.is_known and x.is_final)
         )
         return self._unless_forced(next(unknown, self.service.promotion_wait))
@@ -544,8 +630,8 @@ class PromotionChoice:
     def _missing(self) -> list[str]:
         """The unreachable nodes that a promotion must wait for, as they may have newer data.
 
-        The wait ends after `ABSENT_MS`, unless newer data is known to exist or the peer of a
-        two-node cluster may have run alone.
+        The wait ends after `ABSENT_MS`, unless newer data is known to exist, or an absent node may
+        have run alone: in a two-node cluster, or with a witness.
         """
         rank = self.tracker.rank
         if self.unseen:
@@ -553,7 +639,8 @@ class PromotionChoice:
         if not rank.newest or self._quality(self._me)[0]:
             return []
         is_stale = all(one.rank.generation < rank.newest for one in self.instances.values())
-        return [x for x, waited_ms in self._absent.items() if is_stale or waited_ms < ABSENT_MS]
+        is_unlimited = is_stale or self._is_uninformed
+        return [x for x, waited in self._absent.items() if is_unlimited or waited < ABSENT_MS]
 
     @property
     def must_stay_stopped(self) -> bool:

@@ -15,7 +15,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple
 
+from watchdog.observation import Unknown
 from watchdog.plan.services import MonitorPlan, ServicePlan
+from watchdog.resources.services.rules.durability import UnsafeSetting
 from watchdog.timing.instant import RestartBudget
 
 # --- replication positions of Redis and MariaDB
@@ -50,16 +52,30 @@ class ReplicationSample(NamedTuple):
     """True if the server's history differs from that of its primary. `lag` is then not a meaningful
     amount."""
     is_empty: bool = False
-    """True if Redis has no keys. It is never set for MariaDB."""
+    """True if Redis has no keys, or MariaDB has only its system tables."""
+    tables: int = 0
+    """The number of MariaDB's tables, without its system tables."""
+    is_detached: bool = False
+    """MariaDB is read-only, and has no connection to a primary."""
+    has_uncounted: bool = False
+    """MariaDB has transactions to apply that are not in `received`, as it does not use GTIDs."""
 
     @property
     def backlog(self) -> int:
         """How much the server has received, but not applied."""
-        return missing(self.received, self.applied)
+        return missing(self.received, self.applied) or int(self.has_uncounted)
 
     def lacks(self, position: Position) -> int:
         """Return how much of `position` the server has not even received."""
         return missing(position, merged(self.applied, self.received))
+
+
+class DataStamp(NamedTuple):
+    """What a data directory records about its data; see `evidence`. Serial 0 means no stamp."""
+
+    serial: int = 0
+    generation: int = 0
+    is_source: bool = False
 
 
 def merged(*positions: Position) -> dict[str, int]:
@@ -193,6 +209,11 @@ class ServiceState:
         self.notify_wait = ""
         """The unfinished notification that a promotion here must wait for; "" if there is none."""
         self.replication = ReplicationSample()
+        self.is_measured = bool(plan.lag_unit)
+        """The server has a position that can be read. Oracle's MySQL turns out not to."""
+        self.stamp: DataStamp | Unknown | None = None
+        """The stamp of the running server's data; None if none is kept for this service."""
+        self.unsafe_settings: list[UnsafeSetting] = []
         self.sampled_ms = 0
         """The time at which the server's replication position was last read."""
         self.broken_ms: int | None = None

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from watchdog.child.resource_api import ClusterView, HandoverProgress, ResourceReport
+from watchdog.resources.services.rules import durability
 from watchdog.resources.services.rules.operator_commands import orders_of
 from watchdog.resources.services.rules.payload import (
     WHY_SIZE_MAX,
@@ -19,9 +20,9 @@ from watchdog.status.failover import RESET_REMEDY
 STRAY_MS: Final = 60_000
 """How long the alarm SERVICE_STRAY stays raised."""
 BROKEN_MS: Final = 30_000
-"""How long replication must be broken before the alarm SERVICE_REPLICATION is raised."""
-DIVERGED_MS: Final = 5_000
-"""How long a replica must have diverged from its primary before SERVICE_REPLICATION is raised.
+"""How long a server must be silent before the alarm SERVICE_REPLICATION is raised."""
+STOPPED_MS: Final = 5_000
+"""How long a replica must have stopped replicating, or have diverged, before that alarm is raised.
 Every replica appears so for a moment after a promotion."""
 REASONS_SIZE: Final = 640
 """The number of characters that is divided among the services' failure messages in the state sent
@@ -59,7 +60,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         ranks=planner.promotion.ranks,
         active=tuple(name for name, service in planner.services.items() if service.is_active),
         is_cut_off=planner.fencing.is_cut_off,
-        replication={n: x.replication for n, x in planner.services.items() if x.plan.lag_unit},
+        replication={n: x.replication for n, x in planner.services.items() if x.is_measured},
         is_catching_up=planner.catch_up.is_active,
     )
 
@@ -118,12 +119,15 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
                 f"{name} has failed here (fail count {service.fail_count}): {service.why}"
                 f"{RESET_REMEDY}{name}"
             )
-        grace_ms = DIVERGED_MS if service.replication.is_diverged else BROKEN_MS
+        grace_ms = STOPPED_MS if service.replication.is_known else BROKEN_MS
         if service.broken_ms is not None and planner.now - service.broken_ms >= grace_ms:
             what = "does not replicate" if service.replication.is_known else "reports no position"
             found["SERVICE_REPLICATION"] = (
                 f"{name} {what} here, which can block a failover: {service.replication.why}"
             )
+        if service.unsafe_settings:
+            risk, remedy = durability.describe(service.unsafe_settings)
+            found["SERVICE_SETTINGS"] = f"{name} {risk}; {remedy}"
         if service.stray_ms is not None and planner.now - service.stray_ms < STRAY_MS:
             found["SERVICE_STRAY"] = (
                 f"{name} was active here, but quorumdog had not started it, and is stopping it; "

@@ -1,15 +1,16 @@
-"""The replication link of Redis, read from a fake server on a Unix socket."""
+"""What the watch reads from a fake Redis on a Unix socket, and from a fake SQL client."""
 
 import asyncio
 
 import pytest
 
+from harness.processes import put_script
 from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.services.replication_watch import ReplicationWatch
 from watchdog.resources.services.rules.payload import ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.state import ServiceState
+from watchdog.resources.services.rules.state import AgentJob, DataStamp, ServiceState
 
 
 def followed_after(folder, links, *, password=b"", agent="redis"):
@@ -34,7 +35,7 @@ def followed_after(folder, links, *, password=b"", agent="redis"):
         nonlocal link
         log = LogWriter("alpha", "runner")
         planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
-        watch = ReplicationWatch(service, planner, log, lambda: None)
+        watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
         async with await asyncio.start_unix_server(answer, folder / "s"):
             for link in links:  # noqa: B007 `answer` reads it
                 await watch.poll()
@@ -61,3 +62,46 @@ def test_a_link_that_drops_for_one_poll_or_a_silent_server_changes_nothing(tmp_p
 
 def test_the_replication_link_is_checked_only_for_redis(tmp_path):
     assert followed_after(tmp_path, [b"down", b"down"], agent="mariadb") == "beta"
+
+
+ORACLE = r"""
+while read -r line; do
+    case $line in
+    *is_mariadb*) printf 'is_mariadb\n0\n' ;;
+    *datadir*) printf 'path\n{directory}\n' ;;
+    *sync_binlog*) printf 'Value\n0\n' ;;
+    *gtid*) exit 1 ;;
+    esac
+    printf 'end_of_reply\n1\n'
+done
+"""
+
+
+def test_the_mysql_of_oracle_has_a_stamp_and_settings_but_no_position_to_wait_for(tmp_path):
+    put_script(tmp_path / "client", ORACLE.format(directory=bytes(tmp_path).hex()))
+    params = {"client_binary": str(tmp_path / "client"), "socket": str(tmp_path / "s")}
+    service = ServiceState(ServicePlan("db", "", "ocf", "/mysql", params, where="promoted"))
+
+    async def start():
+        service.state = "running"
+        return "running", ""
+
+    async def stop():
+        return "stopped", ""
+
+    async def story():
+        log = LogWriter("alpha", "runner")
+        planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
+        watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
+        await watch.execute(AgentJob("start"), start)
+        await watch.poll()
+        assert (service.is_measured, service.broken_ms, service.stamp) == (False, None, DataStamp())
+        assert [one.correction for one in service.unsafe_settings] == ["sync_binlog = 1"]
+        assert await watch.apply_relay_log()
+        service.state = "failed"
+        await watch.execute(AgentJob("stop"), stop)
+        assert not isinstance(service.stamp, DataStamp)
+        await asyncio.sleep(1)  # the loop reaps the client
+        log.close()
+
+    asyncio.run(story())

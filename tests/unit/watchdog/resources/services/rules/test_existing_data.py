@@ -1,5 +1,6 @@
-"""The first promotion of Redis, when some servers have data from before they were managed."""
+"""The first promotion, when some servers have data from before they were managed."""
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -12,8 +13,8 @@ HOUR_MS = 3_600_000
 
 
 class AdoptedCluster(Cluster):
-    def __init__(self, with_keys):
-        super().__init__(DB)
+    def __init__(self, with_keys, agent="/redis"):
+        super().__init__(replace(DB, target=agent))
         self.with_keys, self.unreadable = with_keys, set()
 
     def _run_job(self, name, instance):
@@ -32,8 +33,9 @@ class AdoptedCluster(Cluster):
 @pytest.mark.parametrize(
     ("with_keys", "promoted"), [("", "a"), ("a", "a"), ("c", "c"), ("bc", "b")]
 )
-def test_a_server_with_keys_is_promoted_before_an_empty_one(with_keys, promoted):
-    assert AdoptedCluster(with_keys).promotions() == promoted
+@pytest.mark.parametrize("agent", ["/redis", "/mariadb", "/mysql"])
+def test_a_server_with_keys_is_promoted_before_an_empty_one(with_keys, promoted, agent):
+    assert AdoptedCluster(with_keys, agent).promotions() == promoted
 
 
 @pytest.mark.parametrize("obstacle", ["away", "silent", "unreadable", "drained"])

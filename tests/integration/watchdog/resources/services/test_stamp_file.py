@@ -1,0 +1,30 @@
+"""The stamp in a directory that belongs to the server's account."""
+
+import pytest
+
+from watchdog.resources.services import stamp_file
+from watchdog.resources.services.rules.state import DataStamp
+
+STAMP = DataStamp(3, 7, is_source=True)
+
+
+def test_a_stamp_counts_only_for_the_node_that_wrote_it(tmp_path):
+    path = tmp_path / "a.stamp"
+    assert stamp_file.read(path, "a") == DataStamp()
+    stamp_file.write(path, "a", STAMP)
+    assert (stamp_file.read(path, "a"), stamp_file.read(path, "b")) == (STAMP, DataStamp())
+
+
+@pytest.mark.parametrize("data", [b"", b"\xff", b"[" * 2000, b'{"serial": 1.5, "generation": 1}'])
+def test_a_damaged_stamp_does_not_count_as_missing(tmp_path, data):
+    (tmp_path / "a.stamp").write_bytes(data)
+    with pytest.raises(OSError, match="damaged"):
+        stamp_file.read(tmp_path / "a.stamp", "a")
+
+
+@pytest.mark.parametrize("name", ["a.stamp", "a.new"])
+def test_a_link_is_replaced_and_not_followed(tmp_path, name):
+    (tmp_path / "other").write_text("kept")
+    (tmp_path / name).symlink_to("other")
+    stamp_file.write(tmp_path / "a.stamp", "a", STAMP)
+    assert (tmp_path / "other").read_text() == "kept"

@@ -1,0 +1,37 @@
+"""The settings that lose writes raise an alarm that names their correction."""
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.cluster import running, service
+from watchdog.resources.services.rules import summary
+from watchdog.resources.services.rules.durability import unsafe_settings
+
+
+@pytest.mark.parametrize(
+    ("agent", "name", "unsafe", "safe"),
+    [
+        ("redis", "appendonly", "no", "yes"),
+        ("redis", "appendfsync", "no", "everysec"),
+        ("redis", "no-appendfsync-on-rewrite", "yes", "no"),
+        ("mysql", "sync_binlog", "100", "1"),
+        ("mysql", "innodb_flush_log_at_trx_commit", "2", "1"),
+        ("mysql", "log_slave_updates", "OFF", "ON"),
+        ("mariadb", "slave_skip_errors", "1062", "OFF"),
+        ("mariadb", "rpl_semi_sync_master_enabled", "OFF", "ON"),
+        ("mariadb", "rpl_semi_sync_master_timeout", "10000", "4294967295"),
+    ],
+)
+def test_the_proposed_value_is_safe(agent, name, unsafe, safe):
+    plan = service("db", target=f"/{agent}")
+    (found,) = unsafe_settings(plan, {name: unsafe})
+    assert found.correction.replace(" =", "") == f"{name} {safe}"
+    assert not unsafe_settings(plan, {name: safe})
+
+
+@pytest.mark.parametrize("agent", ["mysql", "mariadb"])
+def test_init_rpl_role_is_unsafe_only_with_the_mysql_agent(agent):
+    planner = running(service("db", target=f"/{agent}")).nodes["a"]
+    db = planner.services["db"]
+    db.unsafe_settings = unsafe_settings(db.plan, {"Rpl_status": "IDLE_SLAVE"})
+    alarm = {"SERVICE_SETTINGS": "db can lose writes in a crash; set `init_rpl_role = MASTER`"}
+    assert summary.alarms_of(planner) == (alarm if agent == "mysql" else {})

@@ -1,0 +1,209 @@
+"""Only data that supports its rank is promoted."""
+
+import json
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, service
+from watchdog.observation import Unknown
+from watchdog.plan.services import CATCH_UP_MS
+from watchdog.resources.services.rules import payload
+from watchdog.resources.services.rules.evidence import BEHIND_MS, Mark, ReplicaProgress
+from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
+from watchdog.resources.services.rules.state import DataStamp, ReplicationSample
+
+HOUR_MS = 3_600_000
+
+
+def at(count, **more):
+    return ReplicationSample({"0-1": count}, {"0-1": count}, is_known=True, **more)
+
+
+class StampedCluster(Cluster):
+    """Servers a and b, and the witness c. Only the test changes their positions."""
+
+    def __init__(self, agent):
+        super().__init__(service("db", kind="ocf", target=f"/{agent}", where="promoted"))
+        self.witnesses, self.silent = {"c"}, {"c"}
+        self.samples = dict.fromkeys(NAMES, at(10, tables=2))
+        self.stamps: dict[str, DataStamp | Unknown] = dict.fromkeys(NAMES, DataStamp())
+        self.settle()
+        self.stamp("ab")
+
+    def _run_job(self, name, instance):
+        super()._run_job(name, instance)
+        choice = self.nodes[name].promotion.choices.get("db")
+        sample = self.samples[name]._replace(is_final=not (choice and choice.promoted))
+        instance.replication = sample if instance.is_up else ReplicationSample()
+        instance.stamp = self.stamps[name]
+
+    def rank(self, node):
+        return self.nodes[node].promotion.ranks["db"]
+
+    def stamp(self, nodes):
+        for node in nodes:
+            rank = self.rank(node)
+            self.stamps[node] = DataStamp(rank.stamp + 1, rank.generation, rank.is_source)
+        self.settle()
+
+    def wipe(self, node):
+        self.stamps[node], self.samples[node] = DataStamp(), at(0, is_empty=True)
+
+    def blackout(self):
+        for node in "ab":
+            self.reboot(node)
+
+    def lose(self, node):
+        self.reboot(node)
+        self.away.add(node)
+
+    def promoted(self):
+        for after_ms in (0, HOUR_MS, HOUR_MS):
+            self.run_elections(after_ms)
+        return self.data["db"].promoted
+
+
+@pytest.fixture(params=["redis", "mysql"])
+def cluster(request):
+    return StampedCluster(request.param)
+
+
+@pytest.mark.parametrize("order", ["ab", "ba"])
+@pytest.mark.parametrize("loss", ["directory", "files", "backup", "snapshot"])
+def test_a_primary_that_returns_without_its_data_is_not_promoted(cluster, loss, order):
+    old_stamp, old_state = cluster.stamps["a"], cluster.payloads["a"]
+    cluster.stamp("a")
+    if loss == "directory":
+        cluster.wipe("a")
+    elif loss == "files":
+        cluster.samples["a"] = at(0, is_empty=True)
+    else:
+        cluster.stamps["a"] = old_stamp
+    if loss == "snapshot":
+        cluster.payloads["a"] = old_state
+    cluster.blackout()
+    cluster.away = {order[1]}
+    assert cluster.promoted() == ""
+    cluster.away = set()
+    assert cluster.promoted() == "b"
+
+
+def test_a_primary_that_returns_with_its_data_is_promoted_again(cluster):
+    cluster.blackout()
+    assert cluster.promoted() == "a"
+
+
+def test_the_only_server_restarts_in_place(cluster):
+    cluster.lose("b")
+    cluster.settle()
+    cluster.crash("a", "db")
+    assert cluster.promoted() == "a"
+
+
+def test_a_primary_that_its_clients_have_emptied_keeps_its_rank(cluster):
+    cluster.samples["a"] = at(11, is_empty=True)
+    cluster.settle()
+    cluster.blackout()
+    assert cluster.promoted() == "a"
+
+
+def test_without_any_data_only_an_operator_ends_the_wait(cluster):
+    cluster.blackout()
+    cluster.wipe("a")
+    cluster.wipe("b")
+    assert cluster.promoted() == ""
+    assert "lost or replaced" in cluster.nodes["a"].waiting
+    assert cluster.order("b", "promote", "db")[0]
+    assert cluster.promoted() == "b"
+
+
+def test_an_outdated_replica_waits_until_the_disk_of_the_primary_is_mounted_again(cluster):
+    cluster.lose("b")
+    cluster.settle()
+    cluster.stamp("a")
+    disk = cluster.stamps["a"], cluster.samples["a"]
+    cluster.blackout()
+    cluster.wipe("a")
+    cluster.away.clear()
+    assert cluster.promoted() == ""
+    assert "the newest data of db was lost" in cluster.nodes["b"].waiting
+    cluster.reboot("a")
+    cluster.stamps["a"], cluster.samples["a"] = disk
+    assert cluster.promoted() == "a"
+
+
+def test_data_keeps_its_rank_when_the_state_file_is_lost(cluster):
+    cluster.lose("a")
+    assert cluster.promoted() == "b"
+    cluster.stamp("b")
+    cluster.payloads["b"] = None
+    cluster.blackout()
+    cluster.away.clear()
+    assert cluster.promoted() == "b"
+
+
+def test_an_unreadable_stamp_neither_proves_nor_voids_a_rank(cluster):
+    cluster.blackout()
+    stamp, cluster.stamps["a"] = cluster.stamps["a"], Unknown("the stamp", "I/O error")
+    assert cluster.promoted() == ""
+    assert "cannot read the stamp" in cluster.nodes["a"].waiting
+    cluster.stamps["a"] = stamp
+    assert cluster.promoted() == "a"
+
+
+def test_a_rank_of_version_0_4_needs_no_stamp(cluster):
+    for node in "ab":
+        stored = json.loads(ServicesPayload().text) | {"ranks": {"db": cluster.rank(node)[:8]}}
+        cluster.payloads[node], cluster.stamps[node] = payload.read(json.dumps(stored)), DataStamp()
+    cluster.blackout()
+    assert cluster.promoted() == "a"
+
+
+@pytest.mark.parametrize(
+    ("sample", "promoted"),
+    [
+        (at(9, tables=2), ""),
+        (at(10, tables=1), ""),
+        (at(10, tables=2, is_detached=True), ""),
+        (at(10, tables=2)._replace(applied={"0-1": 3}), ""),
+        (at(10, tables=2), "b"),
+    ],
+)
+def test_a_reinstalled_replica_takes_over_only_with_all_data(sample, promoted):
+    cluster = StampedCluster("mysql")
+    cluster.reboot("b")
+    cluster.stamps["b"], cluster.samples["b"] = DataStamp(), sample
+    cluster.promoted()
+    assert bool(cluster.nodes["b"].ineligible) == (not promoted)
+    cluster.lose("a")
+    assert cluster.promoted() == promoted
+
+
+@pytest.mark.parametrize(("is_repaired", "promoted"), [(False, ""), (True, "b")])
+def test_a_replica_that_has_stopped_receiving_does_not_take_over(is_repaired, promoted):
+    cluster = StampedCluster("mysql")
+    cluster.samples |= {"a": at(200), "b": at(10, is_detached=True)}
+    cluster.settle()
+    cluster.settle(BEHIND_MS)
+    assert cluster.nodes["b"].ineligible
+    if is_repaired:
+        cluster.samples["b"] = at(200)
+    cluster.settle()
+    cluster.lose("a")
+    assert cluster.promoted() == promoted
+
+
+def test_a_primary_that_lost_its_last_commits_in_a_crash_yields_to_its_replica():
+    cluster = StampedCluster("mysql")
+    cluster.blackout()
+    cluster.samples["a"] = at(9)
+    assert cluster.promoted() == "b"
+
+
+@pytest.mark.parametrize(("lag_ms", "generation"), [(1_000, 7), (CATCH_UP_MS + 1_000, 0)])
+def test_under_load_a_replica_must_reach_a_recent_position(lag_ms, generation):
+    progress, reached = ReplicaProgress(is_redis=False), []
+    for now in range(10_000, 60_000, 250):
+        progress.observe(at(now - lag_ms), Mark(7, at(now), now), is_syncing=True)
+        reached.append(progress.reached(at(now - lag_ms), DataRank()))
+    assert max(reached) == generation

@@ -1,0 +1,69 @@
+"""Finds the settings with which a running Redis or MariaDB server can lose acknowledged writes."""
+
+from collections.abc import Iterator, Mapping
+from typing import Final, NamedTuple
+
+from watchdog.plan.services import ServicePlan
+
+REDIS_SETTINGS: Final = ("appendonly", "appendfsync", "no-appendfsync-on-rewrite")
+MARIADB_SETTINGS: Final = (
+    "sync_binlog",
+    "innodb_flush_log_at_trx_commit",
+    "log_slave_updates",
+    "slave_skip_errors",
+    "rpl_semi_sync_master_enabled",
+    "rpl_semi_sync_master_timeout",
+)
+FOREVER_MS: Final = 4_294_967_295
+LONG_MS: Final = 86_400_000
+"""A semi-synchronous timeout from which an operator is assumed to react first."""
+POWER: Final = "a power failure"
+
+
+class UnsafeSetting(NamedTuple):
+    event: str
+    """What loses the writes."""
+    correction: str
+    """The line that the server's configuration needs."""
+
+
+def unsafe_settings(plan: ServicePlan, values: Mapping[str, str]) -> list[UnsafeSetting]:
+    """Judge the `values` that the server has reported. It may not have every setting."""
+    return list(_of_redis(values) if plan.is_redis else _of_mariadb(plan, values))
+
+
+def describe(found: list[UnsafeSetting]) -> tuple[str, str]:
+    """Return the risk and the remedy, as phrases."""
+    events = " or ".join(dict.fromkeys(one.event for one in found))
+    lines = ", ".join(f"`{one.correction}`" for one in found)
+    return f"can lose writes in {events}", f"set {lines}"
+
+
+def _of_redis(values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
+    if values.get("appendonly") == "no":
+        yield UnsafeSetting(POWER, "appendonly yes")
+    if values.get("appendfsync") == "no":
+        yield UnsafeSetting(POWER, "appendfsync everysec")
+    if values.get("no-appendfsync-on-rewrite") == "yes":
+        yield UnsafeSetting(POWER, "no-appendfsync-on-rewrite no")
+
+
+def _of_mariadb(plan: ServicePlan, values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
+    if values.get("sync_binlog", "1") != "1":
+        yield UnsafeSetting(POWER, "sync_binlog = 1")
+    if values.get("innodb_flush_log_at_trx_commit") in ("0", "2"):
+        yield UnsafeSetting(POWER, "innodb_flush_log_at_trx_commit = 1")
+    if values.get("log_slave_updates") == "OFF":
+        yield UnsafeSetting("a failover", "log_slave_updates = ON")
+    if values.get("slave_skip_errors", "OFF") != "OFF":
+        yield UnsafeSetting("a failover", "slave_skip_errors = OFF")
+    if not plan.target.endswith("/mariadb"):
+        # `init_rpl_role` is not a variable. It shows only in this status.
+        if values.get("Rpl_status", "").endswith("SLAVE"):
+            yield UnsafeSetting("a crash", "init_rpl_role = MASTER")
+        return
+    if values.get("rpl_semi_sync_master_enabled") == "OFF":
+        yield UnsafeSetting("a failover", "rpl_semi_sync_master_enabled = ON")
+    timeout = values.get("rpl_semi_sync_master_timeout", "")
+    if timeout.isdecimal() and int(timeout) < LONG_MS:
+        yield UnsafeSetting("a failover", f"rpl_semi_sync_master_timeout = {FOREVER_MS}")

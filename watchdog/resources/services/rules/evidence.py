@@ -1,0 +1,90 @@
+"""Ties the rank of a Redis or MariaDB instance to what its data shows.
+
+A rank is stored apart from the data, so after a restart it is only a claim. The *stamp*, a file in
+the data directory, supports that claim. Its serial number grows while the data changes, and enters
+the rank only once the file is durable. A stamp that is missing, or older than the rank, therefore
+proves that the directory was emptied, replaced or restored from a backup. The rank keeps the serial
+number that it expects, so data that was only unmounted regains its rank.
+
+A replica gets a rank only by reaching a recent position of the primary (`ReplicaProgress`).
+"""
+
+from typing import Final, NamedTuple
+
+from watchdog.plan.services import CATCH_UP_MS
+from watchdog.resources.services.rules.payload import DataRank
+from watchdog.resources.services.rules.state import (
+    DataStamp,
+    ReplicationSample,
+    has_diverged,
+    missing,
+)
+
+BEHIND_MS: Final = 2_000
+"""How long a replica must lack writes before it counts as left behind. Its link also drops just
+before its node learns that the primary has failed."""
+
+
+def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
+    """Return the rank of a restarted instance whose data directory has `stamp`.
+
+    A rank that expects no stamp, as those of version 0.4.0, stays valid.
+    """
+    if stamp.serial < rank.stamp:
+        return rank._replace(generation=0, is_source=False)
+    if stamp.generation > rank.generation:
+        # Without a stored rank, this could be a backup. So it ranks behind its equals.
+        generation = stamp.generation - (not rank.stamp)
+        newest = max(rank.newest, generation)
+        return rank._replace(generation=generation, newest=newest, is_source=stamp.is_source)
+    return rank
+
+
+class Mark(NamedTuple):
+    """The primary's data at one time. `sample` is None if its node reports no position."""
+
+    generation: int
+    sample: ReplicationSample | None
+    seen_ms: int
+
+
+class ReplicaProgress:
+    """Measures whether the local replica has caught up with one primary, or is left behind."""
+
+    def __init__(self, *, is_redis: bool) -> None:
+        self.is_left_behind = False
+        self._is_redis = is_redis
+        self._marks: tuple[Mark, ...] = ()
+        """One of up to `CATCH_UP_MS` ago, which is within reach under load, and the latest."""
+        self._behind_ms: int | None = None
+
+    def reset(self) -> None:
+        self._marks, self._behind_ms, self.is_left_behind = (), None, False
+
+    def observe(self, own: ReplicationSample, latest: Mark, *, is_syncing: bool) -> None:
+        """Note the primary's `latest` data, once the agent has pointed the replica at it."""
+        now = latest.seen_ms
+        recent = [x for x in self._marks if now - x.seen_ms < CATCH_UP_MS]
+        self._marks = () if own.is_detached else (*recent[:1], latest)
+        lacks = own.is_known and latest.sample and own.lacks(latest.sample.received)
+        # A Redis replica that is behind may still have more than the primary's disk.
+        is_behind = lacks and (is_syncing or own.is_detached) and not self._is_redis
+        self._behind_ms = (self._behind_ms or now) if is_behind else None
+        self.is_left_behind = now - (self._behind_ms or now) >= BEHIND_MS
+
+    def reached(self, own: ReplicationSample, rank: DataRank) -> int:
+        """Return the primary's generation that the replica is known to have; 0 if none."""
+        found = (x.generation for x in self._marks if self._has(own, x.sample, rank))
+        return max(found, default=0)
+
+    def _has(self, own: ReplicationSample, mark: ReplicationSample | None, rank: DataRank) -> bool:
+        if mark is None:
+            return own.is_known and not own.is_stopped
+        if not (own.is_known and mark.is_known):
+            return False
+        if has_diverged(mark.received, own.applied, is_redis=self._is_redis):
+            return False
+        if rank.generation:  # a promotion waits until the rest is applied
+            return not own.lacks(mark.received)
+        # The binary log does not have the tables that are older than it.
+        return not missing(mark.received, own.applied) and own.tables >= mark.tables
