@@ -16,7 +16,8 @@ from harness.safety import expect_safe
 from tests.nemesis.faults import MUST, NEVER, SERVER_VOLUMES, STOP_S, Does, Fault, Injection
 from tests.nemesis.server_faults import FREE, RECOVERY_S
 from tests.nemesis.stale_primary_faults import FAILOVER_S
-from tests.nemesis.victims import NotInjectedError
+from tests.nemesis.testbed import START_S
+from tests.nemesis.victims import NotInjectedError, pids_of
 from tests.nemesis.volumes import TABLESPACE, WAL
 from watchdog.cli.demo.lab import VIP, run
 
@@ -99,6 +100,9 @@ def missing_volume(volume: str, it: Injection) -> Iterator[None]:
     with databases.unmounted(it.victim, volume):
         site.disks[it.victim].sync()
         _power_on(it)
+        it.testbed.wait(
+            "the keeper runs", partial(pids_of, it.testbed, it.victim, "keeper"), START_S
+        )
         it.testbed.wait(f"the status of {it.victim} names {path}", is_reported, NOTICE_S)
         site.wait_commit(FAILOVER_S, other_than=it.victim)
         yield
