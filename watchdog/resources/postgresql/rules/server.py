@@ -302,10 +302,10 @@ def newest(*records: PrimaryRecord | None) -> PrimaryRecord | None:
     return max((record for record in records if record is not None), default=None)
 
 
-def conflict(record: PrimaryRecord, known: PrimaryRecord | None) -> str:
-    """Return why the `known` record rules out `record` as the primary; "" if it does not."""
+def conflict(record: PrimaryRecord, known: PrimaryRecord | None) -> str | None:
+    """Return why the `known` record rules out `record` as the primary; None if it does not."""
     if known is None or is_same(record, known):
-        return ""
+        return None
     if record.system != known.system:
         return (
             f"another database cluster: its system identifier is {record.system}, and {known.node} "
@@ -318,7 +318,7 @@ def conflict(record: PrimaryRecord, known: PrimaryRecord | None) -> str:
         )
     if record.timeline == known.timeline:
         return f"{known.node} has written on the same timeline {record.timeline}"
-    return ""
+    return None
 
 
 def is_fork(server: ServerState, stored: KeeperRecord) -> bool:

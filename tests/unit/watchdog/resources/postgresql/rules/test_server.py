@@ -41,20 +41,20 @@ def test_the_record_of_the_last_election_is_the_newest() -> None:
 @pytest.mark.parametrize(
     ("known", "why"),
     [
-        (None, ""),
-        (RECORD._replace(epoch=8), ""),
-        (PrimaryRecord(8, 7, 2, "beta"), ""),
+        (None, None),
+        (RECORD._replace(epoch=8), None),
+        (PrimaryRecord(8, 7, 2, "beta"), None),
         (PrimaryRecord(8, 7, 4, "beta"), "an old primary"),
         (PrimaryRecord(8, 7, 3, "beta"), "beta has written on the same timeline 3"),
         (PrimaryRecord(8, 8, 3, "alpha"), "another database cluster"),
     ],
 )
 def test_a_server_with_older_or_foreign_data_conflicts_with_the_record(
-    known: PrimaryRecord | None, why: str
+    known: PrimaryRecord | None, why: str | None
 ) -> None:
     """`known` is the newest record that any keeper has stored."""
-    assert why in conflict(RECORD, known)
-    assert bool(why) == bool(conflict(RECORD, known))
+    found = conflict(RECORD, known)
+    assert (found is None) if why is None else (why in found)
 
 
 def test_a_record_has_a_description_for_the_log() -> None:
