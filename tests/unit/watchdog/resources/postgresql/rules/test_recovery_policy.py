@@ -6,9 +6,8 @@ Restored data is kept until an operator has chosen, and either choice is carried
 import pytest
 
 from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster
-from watchdog.resources.postgresql.rules.machine.commands import describe_loss
 from watchdog.resources.postgresql.rules.machine.recovery import RIVAL_POLLS
-from watchdog.resources.postgresql.rules.server import DataOrigin, Provenance, ServerRole, WalExtent
+from watchdog.resources.postgresql.rules.server import DataOrigin, Provenance, ServerRole
 from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 
 
@@ -334,21 +333,6 @@ def test_an_old_primary_with_the_state_of_an_earlier_release_rejoins():
     start(cluster, "a")
     settle_often(cluster)
     assert node.orders == ["rejoin", "follow"]
-
-
-@pytest.mark.parametrize(
-    ("lost", "text"),
-    [
-        (WalExtent(7, 1, 116), "after 0/10: at least 100 bytes"),
-        (WalExtent(7, 2, 116, ((2, 80),)), "after 0/10: at least 100 bytes"),
-        (WalExtent(7, 2, 116, ((2, 16),)), "its copy of timeline 2"),
-        (WalExtent(7, 1, 8), "none is known"),
-        (WalExtent(8, 1, 8), "another database cluster"),
-        (None, "unknown"),
-    ],
-)
-def test_the_loss_is_counted_from_where_the_timelines_diverge(lost, text):
-    assert text in describe_loss("b", lost, WalExtent(7, 2, 30, ((2, 16),)))
 
 
 @pytest.mark.parametrize("is_stop_seen", [True, False])

@@ -8,12 +8,11 @@ from tests.unit.watchdog.resources.postgresql.rules.cluster import Cluster, Node
 from tests.unit.watchdog.resources.postgresql.rules.driver import KeeperDriver
 from tests.unit.watchdog.resources.postgresql.rules.random_faults import run_story
 from watchdog.child.resource_api import ClusterView, PeerView
-from watchdog.resources.postgresql.rules import actions, archive, payload
+from watchdog.resources.postgresql.rules import actions, archive
 from watchdog.resources.postgresql.rules import payload as payload_format
 from watchdog.resources.postgresql.rules.actions import Action, Promote, ReleaseServer, StopServer
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateChoice, LastPrimary
 from watchdog.resources.postgresql.rules.machine import (
-    disks,
     eligibility,
     events,
     handover,
@@ -22,112 +21,25 @@ from watchdog.resources.postgresql.rules.machine import (
     standby,
     storage,
 )
-from watchdog.resources.postgresql.rules.machine.disks import DISK_HUNG, SUCCESSOR_MS, DiskWatch
 from watchdog.resources.postgresql.rules.machine.schedule import UNKILLED_MS
-from watchdog.resources.postgresql.rules.machine.view import KeeperConfig, KeeperView
+from watchdog.resources.postgresql.rules.machine.view import KeeperConfig
 from watchdog.resources.postgresql.rules.payload import (
     DetachedState,
     KeeperPayload,
-    StandbyDisk,
     WalPosition,
 )
 from watchdog.resources.postgresql.rules.server import (
-    HUNG_MS,
-    STALLED_MS,
-    DiskState,
     KeeperRecord,
     PrimaryRecord,
     ServerRole,
     ServerState,
 )
-from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, SynchronousStandbys
+from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
 
 RECORD = PrimaryRecord(5, 7, 1, "a")
 PRIMARY = ServerState(ServerRole.PRIMARY, "", 7, 1, 100)
-FIT = KeeperPayload(RECORD, disk=StandbyDisk(0, can_succeed=True))
 CONFIG = KeeperConfig("a", ("a", "b", "c"), lag_max=1000)
-LEADING = KeeperView(
-    CONFIG, PRIMARY, PRIMARY, KeeperRecord(RECORD), ClusterView(5, "a"), {"b": FIT}, 1, 100
-)
 REPLICA = PRIMARY._replace(role=ServerRole.STANDBY)
-STANDBY = KeeperView(CONFIG._replace(node="b"), REPLICA, REPLICA, KeeperRecord(RECORD))
-SYNCHRONOUS = KeeperRecord(RECORD, policy=CommitPolicy("ANY 1 (b, c)", waits=True))
-KEEPER_DOWN = {"problems": [{"node": "b", "code": "keeper_down", "cause": "", "remedy": ""}]}
-WORKING = DiskState(is_tested=True)
-
-
-def with_disk(view, disk):
-    return view._replace(poll=view.poll._replace(disk=disk))
-
-
-def watch_after(*views, watch=None):
-    for view in views:
-        watch = (watch or DiskWatch()).after(events.Polled(view.poll, view.now_ms), view)
-    return watch
-
-
-def offer(view, disk):
-    return watch_after(with_disk(view, disk)).published(with_disk(view, disk), RECORD)
-
-
-def is_given_up(view, stalled_ms=HUNG_MS, available_ms=SUCCESSOR_MS):
-    view = with_disk(view, WORKING._replace(stalled_ms=stalled_ms))
-    later = view._replace(now_ms=view.now_ms + available_ms)
-    return watch_after(view, later).effective_poll(later, view.poll).why == DISK_HUNG
-
-
-def test_a_primary_is_given_up_after_30_s_if_a_standby_has_been_available():
-    assert is_given_up(LEADING)
-    assert is_given_up(LEADING._replace(stored=SYNCHRONOUS, payloads={"b": FIT, "c": FIT}))
-    assert not is_given_up(LEADING, stalled_ms=HUNG_MS - 1)
-    assert not is_given_up(LEADING, available_ms=SUCCESSOR_MS - 1)
-
-
-@pytest.mark.parametrize(
-    "change",
-    [
-        {"payloads": {}},
-        {"payloads": {"b": KeeperPayload(RECORD)}},
-        {"payloads": {"b": FIT._replace(disk=StandbyDisk(0, can_succeed=False))}},
-        {"payloads": {"b": FIT._replace(published=KEEPER_DOWN)}},
-        {"stored": SYNCHRONOUS},
-        {"stored": KeeperRecord(RECORD, is_alone=True)},
-        {"cluster": ClusterView(5, "a", paused=True)},
-    ],
-    ids=["no peer", "unknown disk", "unfit", "stale report", "c is needed", "alone", "paused"],
-)
-def test_a_primary_is_kept_if_no_failover_would_follow(change):
-    assert not is_given_up(LEADING._replace(**change))
-
-
-@pytest.mark.parametrize(
-    ("view", "has_lost_tables", "may_lead"),
-    [(STANDBY, False, False), (LEADING, True, False), (LEADING, False, True)],
-)
-def test_doubt_about_a_volume_bars_a_standby_but_only_lost_tables_depose_a_primary(
-    view, has_lost_tables, may_lead
-):
-    disk = WORKING._replace(is_complete=False, has_lost_tables=has_lost_tables)
-    server = DiskWatch().effective_poll(view, view.server._replace(disk=disk))
-    assert server.is_known == may_lead
-
-
-def test_a_standby_offers_itself_only_with_a_working_disk_and_enough_wal():
-    assert offer(STANDBY, WORKING) == FIT.disk
-    assert not offer(STANDBY._replace(reached=2000), WORKING).can_succeed
-    assert offer(STANDBY, DiskState()) is None
-    stalled = WORKING._replace(stalled_ms=STALLED_MS)
-    assert offer(STANDBY, stalled) is None
-    assert disks.blocker(with_disk(STANDBY, stalled))
-    assert payload.read(payload.write(FIT), "b") == FIT
-
-
-def test_time_limits_grow_during_a_failover_and_shrink_only_after_it():
-    watch = watch_after(with_disk(STANDBY, WORKING._replace(sync_ms=1100)), STANDBY)
-    assert watch.sync_ms == 2000
-    watch = watch.after(events.ActionFailed(actions.Detach(6), "slow", is_timeout=True), STANDBY)
-    assert watch.sync_ms == 4000
-    assert watch_after(LEADING, watch=watch).sync_ms == 0
 
 
 @pytest.mark.parametrize(
@@ -138,19 +50,8 @@ def test_an_archive_gets_more_time_if_it_is_slow_or_needed(usual_s, may_lack_wal
     assert archive.response_timeout_s(usual_s, may_lack_wal=may_lack_wal) == expected_s
 
 
-@pytest.mark.parametrize("payloads", [{"b": FIT}, {}], ids=["successor", "none"])
-def test_an_unresponsive_primary_on_a_stalled_disk_is_kept_only_without_a_successor(payloads):
-    """Otherwise a disk that completes one write every 20 s would prevent any failover."""
-    view = LEADING._replace(payloads=payloads)
-    disk = WORKING._replace(stalled_ms=STALLED_MS)
-    later = with_disk(view, disk)._replace(now_ms=STALLED_MS)
-    watch = watch_after(with_disk(view, WORKING._replace(stalled_ms=1000)), later)
-    silent = ServerState(ServerRole.STARTING, disk=disk)
-    assert watch.must_keep_primary(later, silent) == (not payloads)
-
-
 def test_wal_from_the_archive_advances_the_position_of_a_detached_standby():
-    keeper = KeeperDriver(STANDBY.config, STANDBY.stored)
+    keeper = KeeperDriver(CONFIG._replace(node="b"), KeeperRecord(RECORD))
     keeper.on_poll(REPLICA, 1)
     keeper.done(actions.Detach(6), actions.DetachResult(7, 1, 100, SynchronousStandbys()))
     keeper.on_poll(REPLICA._replace(position=5000), 2)

@@ -1,0 +1,240 @@
+"""What a keeper tells the election, its peers and its background tasks."""
+
+from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    CRASHED,
+    POSITION,
+    PRIMARY,
+    RECORD,
+    SILENT,
+    STANDBY,
+    cases,
+    leader,
+    standby,
+    vary,
+)
+from watchdog.observation import Unknown
+from watchdog.resources.postgresql.rules import actions, payload
+from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawback
+from watchdog.resources.postgresql.rules.cluster_state import PairState
+from watchdog.resources.postgresql.rules.machine import report
+from watchdog.resources.postgresql.rules.machine.restore import Declared
+from watchdog.resources.postgresql.rules.machine.standby import Detached
+from watchdog.resources.postgresql.rules.machine.storage import FORK_POLLS
+from watchdog.resources.postgresql.rules.payload import DetachedState, PairReport, Token
+from watchdog.resources.postgresql.rules.server import (
+    KeeperRecord,
+    ServerRole,
+    ServerState,
+    WalExtent,
+)
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, SynchronousStandbys
+
+REFUSING = ServerState(ServerRole.REFUSING, "too many clients")
+PAUSED = leader(paused=True)
+RIVAL = standby(server=PRIMARY, polls={"rival_polls": FORK_POLLS})
+MANUAL_RIVAL = vary(RIVAL, is_automatic=False)
+HELD = vary(RIVAL, hold={"provenance": {"restored_in": 5}})
+DETACHED = Detached(6, actions.DetachResult(7, 2, POSITION, SynchronousStandbys()))
+
+
+def sent(state):
+    return payload.read(report.report_of(state).payload, state.view.node)
+
+
+# --- for the election
+
+
+def test_only_a_confirmed_primary_completes_its_epoch():
+    leading, follower = report.report_of(leader()), report.report_of(standby())
+    assert (leading.ineligible, leading.ready_epoch, leading.completed_epoch) == (None, 5, 5)
+    assert (follower.ready_epoch, follower.completed_epoch) == (0, 0)
+    assert follower.ineligible.text == "PostgreSQL: a standby of a"
+    assert follower.record == payload.header(RECORD)
+    assert report.report_of(leader(confirmed=None)).completed_epoch == 0
+
+
+@cases(
+    ("state", "text"),
+    down_in_a_pause=(vary(PAUSED, server=CRASHED), "nothing moves during the pause"),
+    a_second_primary_with_failover_off=(MANUAL_RIVAL, "two primaries run, on b and on a"),
+    a_second_primary_that_is_no_member=(vary(RIVAL, member_in=0), "two primaries"),
+    a_refused_login=(leader(poll=REFUSING), "login: too many clients"),
+)
+def test_the_operator_is_warned_of_what_quorumdog_will_not_repair(state, text):
+    assert text in report.report_of(state).warning
+
+
+@cases(
+    "state",
+    running_in_a_pause=PAUSED,
+    a_standby_is_down_in_a_pause=standby(server=CRASHED, paused=True),
+    the_pause_has_just_ended=leader(server=CRASHED, polls={"predates_resume": True}),
+    a_second_primary_that_will_be_stopped=RIVAL,
+    just_promoted=vary(MANUAL_RIVAL, polls={"rival_polls": FORK_POLLS - 1}),
+    an_unrelated_database=vary(MANUAL_RIVAL, system=8),
+    the_login_already_makes_the_node_ineligible=standby(server=REFUSING),
+)
+def test_there_is_no_false_alarm(state):
+    assert report.report_of(state).warning == ""
+
+
+# --- for the other keepers
+
+NEW = standby(stored=KeeperRecord())
+
+
+@cases(
+    ("state", "timeline"),
+    running=(NEW, 2),
+    stopped=(vary(NEW, server=CRASHED, origin={"wal": WalExtent(7, 3)}), 3),
+    unreadable=(vary(NEW, server=CRASHED, poll={"unreadable": Unknown("data", "I/O error")}), None),
+    starting=(vary(NEW, server=SILENT), None),
+    a_witness=(vary(NEW, server=SILENT, has_server=False), 0),
+)
+def test_a_new_node_does_not_hide_an_earlier_promotion(state, timeline):
+    assert report.report_of(state).payload == payload.without_record(timeline)
+
+
+@cases(
+    ("state", "rest"),
+    the_primary=(leader(), 5),
+    in_a_failover=(standby(receiver=DETACHED), 5),
+    a_following_standby=(standby(), 0),
+)
+def test_the_primarys_position_is_exact_where_a_failover_needs_it(state, rest):
+    assert sent(vary(state, reached=report.COARSE + 5)).reached == report.COARSE + rest
+
+
+def test_the_wal_history_is_sent_only_while_a_peer_has_restored_data():
+    assert sent(leader()).extent is None
+    assert sent(leader(c={"is_restored": True})).extent == WalExtent(7, 2, POSITION)
+
+
+def test_a_declared_node_that_cannot_lead_does_not_depose_the_others():
+    declared = vary(HELD, hold={"decision": Declared(RECORD)})
+    assert sent(declared).is_declared
+    assert not sent(vary(declared, eligible=False)).is_declared
+    assert not sent(HELD).is_declared
+
+
+def test_with_failover_off_a_conflicting_primary_is_reported_as_restored():
+    assert (sent(MANUAL_RIVAL).is_manual, sent(MANUAL_RIVAL).is_restored) == (True, True)
+    assert not sent(vary(MANUAL_RIVAL, server=STANDBY)).is_restored
+
+
+def test_restored_data_neither_counts_in_a_failover_nor_delays_it():
+    assert sent(HELD).answered == DetachedState(5, None)
+    assert sent(vary(HELD, a={"asks_in": 6})).answered == DetachedState(6, None)
+    assert sent(standby()).answered is None
+
+
+def test_an_elected_restored_primary_is_reported_as_running():
+    assert sent(leader(hold={"provenance": {"restored_in": 4}})).has_primary(RECORD)
+
+
+def test_a_coordinator_without_a_primary_asks_for_the_positions():
+    assert sent(standby(epoch=6, coordinator="b", a=None)).asks_in == 6
+
+
+APPLYING = leader(
+    server={"policy": CommitPolicy("*", awaits_replay=True)},
+    senders=("b",),
+    b={"profile": CandidateProfile()},
+)
+ABANDONED = vary(APPLYING, senders=())
+
+
+@cases(
+    ("state", "hangs"),
+    a_standby_confirms=(APPLYING, False),
+    none_is_connected=(ABANDONED, True),
+    fallen_back=(vary(ABANDONED, names_override=""), False),
+    no_primary=(vary(ABANDONED, role=ServerRole.STANDBY), False),
+    its_replay_is_paused=(vary(APPLYING, b={"profile": {"drawbacks": Drawback.PAUSED}}), True),
+    delayed_under_another_name=(
+        vary(APPLYING, senders=("db2",), b={"profile": CandidateProfile(Drawback.DELAYED, "db2")}),
+        True,
+    ),
+)
+def test_the_standbys_learn_that_commits_hang(state, hangs):
+    assert sent(state).lacks_standbys == hangs
+
+
+def test_pair_reports_continue_in_a_grown_cluster_until_the_standby_has_caught_up():
+    assert sent(leader()).pair is None
+    alone = sent(leader(is_alone=True)).pair
+    assert alone.is_alone
+    assert sent(standby(a={"pair": alone})).pair is not None
+
+
+STREAMING = standby(two_node="manual", is_streaming=True, backlog=30)
+
+
+@cases(
+    ("state", "position"),
+    flushed=(STREAMING, POSITION),
+    remote_apply=(vary(STREAMING, policy=CommitPolicy(awaits_replay=True)), POSITION - 30),
+    disconnected=(vary(STREAMING, is_streaming=False), 0),
+    an_old_timeline=(vary(STREAMING, timeline=1), 0),
+)
+def test_the_standby_of_a_pair_confirms_only_what_would_release_a_commit(state, position):
+    assert sent(state).pair.streamed == position
+
+
+def test_a_promise_goes_only_to_a_standby_of_the_same_primary():
+    state = leader(
+        two_node="manual",
+        pair={"record": RECORD},
+        promise_ms=9000,
+        b={"pair": PairReport(Token("B", 1))},
+    )
+    assert (sent(state).pair.echo, sent(state).pair.promise_ms) == (Token("B", 1), 9000)
+    assert sent(vary(state, b={"record": {"timeline": 1}})).pair.promise_ms == 0
+
+
+# --- for the background tasks
+
+
+@cases(
+    ("state", "node"),
+    the_local_one=(leader(), "a"),
+    a_peers=(standby(), "a"),
+    failover_off=(standby(a={"answered": None}, is_automatic=False), "a"),
+    not_confirmed=(leader(confirmed=None), None),
+    down=(standby(a={"answered": None}), None),
+    deposed=(standby(coordinator="c"), None),
+    no_record=(NEW, None),
+    restored_local_data=(HELD, None),
+)
+def test_tasks_work_only_with_a_confirmed_primary(state, node):
+    assert report.primary_node(state) == node
+
+
+@cases(
+    "state",
+    the_cluster_is_not_paused=leader(),
+    it_is_not_claimed=vary(PAUSED, epoch=6),
+    it_is_being_handed_over=vary(PAUSED, preparation=1),
+    its_timeline_is_unconfirmed=vary(PAUSED, fork=2),
+)
+def test_an_operator_cannot_restart_a_server_as_a_primary_if(state):
+    assert report.restart_epoch(PAUSED.view) == 5
+    assert report.restart_epoch(state.view) is None
+
+
+UNHELD = leader(two_node="fence", lag_max=1000, policy=CommitPolicy(waits=False))
+READY = PairState(is_pair=True)
+
+
+@cases(
+    ("state", "expected"),
+    no_pair=(leader(), PairState()),
+    failover_off=(vary(UNHELD, is_automatic=False), PairState()),
+    commits_continue_during_a_fence=(UNHELD, READY._replace(is_unbounded=True)),
+    no_fence=(vary(UNHELD, two_node="manual"), READY),
+    commits_can_be_held=(vary(UNHELD, policy={"waits": True}), READY),
+    not_the_primary=(vary(UNHELD, confirmed=None), READY),
+    alone=(vary(UNHELD, is_alone=True), READY._replace(is_alone=True)),
+)
+def test_status_learns_why_the_standby_of_a_pair_could_not_take_over(state, expected):
+    assert report.pair_state(state) == expected
