@@ -2,10 +2,14 @@
 
 import pytest
 
+from tests.unit.watchdog.resources.postgresql.rules.machine.situations import cases
 from tests.unit.watchdog.resources.postgresql.rules.world import NAMES, Chooser, play
 from watchdog.resources.postgresql.rules.choice import (
+    TORN_RECORD_MAX,
     Candidate,
     CandidateChoice,
+    CandidateProfile,
+    Drawback,
     LastPrimary,
     choose,
 )
@@ -155,3 +159,138 @@ def test_random_scenarios_find_a_planted_bug_with_asynchronous_replication(
 ) -> None:
     """Losing recent commits is then allowed, but promoting stale data is not."""
     assert any(play(seed, ASYNCHRONOUS, planted).broken for seed in range(SEEDS))
+
+
+# --- one case for each rule
+
+WAITS = CommitPolicy("ANY 1 (b, c)")
+LAST = LastPrimary(A_WROTE)
+LAST_SYNCHRONOUS = LastPrimary(A_WROTE, policies=[WAITS])
+DRAINED = Drawback.INELIGIBLE
+
+
+def ranked(node, position=10, drawbacks=Drawback.NONE, timeline=2, **profile):
+    """An answer with a profile, as all versions after 0.2.0 send it."""
+    return Candidate(node, 7, timeline, position, profile=CandidateProfile(drawbacks, **profile))
+
+
+def promoted(node, epoch, at=10, drawbacks=Drawback.NONE):
+    """A server whose promotion no quorum has confirmed."""
+    found = ranked(node, 99, drawbacks, 3, promoted_in=epoch, promoted_at=at)
+    return found._replace(is_fork=True)
+
+
+@cases(
+    ("answers", "node"),
+    wal_outranks_a_pause=([ranked("b"), ranked("c", 11, Drawback.PAUSED)], "c"),
+    fewer_drawbacks=([ranked("b", 10, Drawback.SLOW), ranked("c")], "c"),
+    version_0_2_0_ignores_drawbacks=([ranked("b", 10, Drawback.SLOW), answer("c", 10)], "b"),
+    all_are_delayed=([ranked("b", 9, Drawback.DELAYED), ranked("c", 10, Drawback.DELAYED)], "c"),
+    transfer_from_a_delayed_one_failed=(
+        [ranked("b", 9, has_fetched=True), ranked("c", 10, Drawback.DELAYED)],
+        "c",
+    ),
+    transfer_from_a_drained_one_failed=(
+        [ranked("b", 9, has_fetched=True), ranked("c", 10, DRAINED), ranked("d", 8)],
+        "b",
+    ),
+    primary_still_runs=([ranked("a", 0), ranked("b", 2 * TORN_RECORD_MAX)], "a"),
+    primary_is_drained=([ranked("a", 10, DRAINED), ranked("b")], "b"),
+    primary_lost_a_torn_record=([ranked("a"), answer("b", 10 + TORN_RECORD_MAX)], "a"),
+    primary_was_restored=([ranked("a"), answer("b", 11 + TORN_RECORD_MAX)], "b"),
+    interrupted_promotion=([ranked("b"), promoted("c", 9)], "c"),
+    later_of_two_promotions=([promoted("b", 10), promoted("c", 11)], "c"),
+    promotion_before_the_last_primary=([ranked("b"), promoted("c", 8)], "b"),
+    promotion_never_began=([ranked("b"), ranked("c", 9, promoted_in=10)], "b"),
+    promoted_but_drained=([ranked("b"), promoted("c", 10, 10, DRAINED)], "b"),
+    drained_but_had_more_wal=([ranked("b"), promoted("c", 10, 11, DRAINED)], "c"),
+    drained_but_may_have_had_more=([ranked("b"), promoted("c", 10, 0, DRAINED)], "c"),
+    drained_but_was_the_last_primary=([ranked("b"), promoted("a", 10, 10, DRAINED)], "a"),
+    one_saw_the_primary=([answer("b", 10, was_there=False), answer("c", 9)], "b"),
+)
+def test_the_best_server_is_chosen(answers, node):
+    assert choose(answers, LAST, NAMES).node == node
+
+
+@cases(
+    ("last", "drawback", "has_fetched"),
+    drained=(LAST, DRAINED, False),
+    delayed=(LAST, Drawback.DELAYED, False),
+    failed=(LAST, Drawback.FAILED, False),
+    synchronous_commits_are_never_given_up=(LAST_SYNCHRONOUS, DRAINED, True),
+)
+def test_the_next_best_standby_first_fetches_the_missing_wal(last, drawback, has_fetched):
+    best = ranked("c", 11, drawback)
+    found = choose([ranked("d", 9), ranked("b", has_fetched=has_fetched), best], last, NAMES)
+    assert (found.node, found.transfer) == (None, (best, "b"))
+
+
+@cases(
+    ("other", "node"),
+    older_timeline=(ranked("c", timeline=1), "b"),
+    abandoned_promotion=(promoted("c", 8), "b"),
+    not_if_it_had_more_wal=(promoted("c", 8, 11), None),
+    not_if_promoted_by_hand=(promoted("c", 0, 0), None),
+    not_on_a_later_timeline=(ranked("c", timeline=3), None),
+    not_if_it_has_diverged=(ranked("c", timeline=1)._replace(is_fork=True), None),
+    not_from_version_0_2_0=(answer("c", 10, 1), None),
+)
+def test_an_unusable_standby_can_show_that_it_holds_no_other_commit(other, node):
+    assert choose([ranked("b"), other], LAST_SYNCHRONOUS, [*"abc"]).node == node
+
+
+@cases(
+    ("last", "name", "awaited"),
+    own_node_name=(LastPrimary(A_WROTE, SynchronousStandbys(1, ("b",))), "b", None),
+    name_may_be_shared=(LastPrimary(A_WROTE, SynchronousStandbys(1, ("two",))), "two", "c"),
+    name_is_known_to_be_unique=(LastPrimary(A_WROTE, policies=[CommitPolicy("Two")]), "two", None),
+    name_of_another_member=(LastPrimary(A_WROTE, policies=[CommitPolicy("c")]), "c", "c"),
+    name_of_a_removed_member=(
+        LastPrimary(A_WROTE, policies=[CommitPolicy("old", aliases=(("x", "old"),))]),
+        "b",
+        "old",
+    ),
+)
+def test_every_server_that_may_use_a_listed_name_is_awaited(last, name, awaited):
+    found = choose([ranked("b", application_name=name)], last, [*"abc"])
+    assert found.why.startswith(f"waits for {awaited} or a" if awaited else "it is ahead")
+
+
+@cases(
+    ("last", "why"),
+    synchronous=(LAST_SYNCHRONOUS, "it is ahead"),
+    asynchronous=(LAST, "commits may be missing"),
+    policies_differ=(LastPrimary(A_WROTE, policies=[WAITS, CommitPolicy()]), "may be missing"),
+    planned_stop=(LAST_SYNCHRONOUS._replace(is_stopped=True), "stopped on purpose"),
+)
+def test_after_an_outage_of_all_nodes_only_synchronous_standbys_replace_the_primary(last, why):
+    assert why in choose([answer(node, 10, was_there=False) for node in "bc"], last, NAMES).why
+
+
+@cases(
+    ("last", "lag_max", "why"),
+    limited=(LAST, 99, "c may lack any amount"),
+    unlimited=(LAST, None, "it is ahead"),
+    synchronous=(LAST_SYNCHRONOUS, 99, "it is ahead"),
+)
+def test_an_unmeasured_primary_is_awaited_if_the_loss_could_exceed_the_limit(last, lag_max, why):
+    last = last._replace(is_position_outdated=True)
+    assert why in choose([ranked("b", 9), ranked("c")], last, NAMES, lag_max).why
+
+
+@cases(
+    ("answers", "last", "lost"),
+    primary_still_runs=([ranked("a", 0)], LAST_SYNCHRONOUS._replace(position=10), 0),
+    primary_has_all_its_wal=([ranked("a")], LAST_SYNCHRONOUS._replace(position=10), 0),
+    primary_has_lost_wal=([ranked("a")], LAST_SYNCHRONOUS._replace(position=11), None),
+    peer_may_have_been_promoted=(
+        [ranked("a"), ranked("b"), ranked("c", promoted_in=10)],
+        LAST,
+        None,
+    ),
+    commit_level_is_unknown=([ranked("b"), ranked("c")], LastPrimary(A_WROTE, ONE_OF_ALL), None),
+    transfer_failed=([ranked("b", has_fetched=True), ranked("c", 13, DRAINED)], LAST, 3),
+)
+def test_no_loss_is_reported_only_with_a_proof(answers, last, lost):
+    found = choose(answers, last, [*"abc"])
+    assert (found.node, found.lost) == (answers[0].node, lost)

@@ -6,8 +6,9 @@ Every builder takes the keywords of `vary`.
 import pytest
 
 from watchdog.child.resource_api import ClusterView, PeerView
+from watchdog.observation import Unknown
 from watchdog.resources.postgresql.rules import payload
-from watchdog.resources.postgresql.rules.actions import DetachResult, Follow
+from watchdog.resources.postgresql.rules.actions import DetachResult, Follow, Promote
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateProfile
 from watchdog.resources.postgresql.rules.machine import phases
 from watchdog.resources.postgresql.rules.machine.pair_proof import PeerRecord
@@ -17,9 +18,11 @@ from watchdog.resources.postgresql.rules.machine.state import KeeperState, PollH
 from watchdog.resources.postgresql.rules.machine.view import KeeperConfig, KeeperView
 from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload
 from watchdog.resources.postgresql.rules.server import (
+    BACKLOG_SMALL,
     KeeperRecord,
     PrimaryRecord,
     Provenance,
+    ReplayState,
     ServerRole,
     ServerState,
 )
@@ -35,6 +38,12 @@ CRASHED = ServerState(ServerRole.ABSENT, "it does not run")
 SILENT = ServerState(ServerRole.STARTING, "it does not respond")
 HELD = RestoreHold(Provenance(restored_in=EPOCH))
 DECLARED = HELD._replace(decision=Declared(RECORD))
+UNREADABLE = Unknown("pg_control", "Permission denied")
+OLDER = RECORD._replace(epoch=EPOCH - 1)
+REPLAYING = {"backlog": BACKLOG_SMALL + 1, "replay": ReplayState.RUNNING}
+PROMOTION = phases.Promotion(Promote(NEXT, "it is ahead on timeline 2"))
+REQUEST = 3
+HANDOVER = phases.Handover(REQUEST, NOW, POSITION, is_position_current=True)
 _PARTS = ("", "view", "view.cluster", "view.config", "view.stored", "view.server", "standby")
 
 
@@ -129,6 +138,34 @@ def elected(**changes):
     """Node b as the coordinator of a failover, in which b and c have reported the same WAL."""
     state = orphan(epoch=NEXT, coordinator="b", last_asked=NEXT, phase=phases.Collecting())
     return vary(vary(state, receiver=detached(), c=answered("c")), **changes)
+
+
+def asked(**changes):
+    """Like `elected`, but c is the coordinator."""
+    return vary(elected(epoch=0, coordinator="c"), **changes)
+
+
+def successor(**changes):
+    """Node b, elected after a has resigned for it in a switchover."""
+    return vary(orphan(epoch=NEXT, coordinator="b", inherited=EPOCH, a={}), **changes)
+
+
+def promoting(phase, /, **changes):
+    """Node b in a phase of its promotion, with the next timeline on disk."""
+    state = elected(phase=phase(NEXT, PROMOTION), promoted_in=NEXT, fork=TIMELINE + 1)
+    return vary(state, **changes)
+
+
+def handing_over(phase, /, handover=None, **changes):
+    """Node a in a phase of a switchover, before any standby has replied."""
+    server = SHUT_DOWN if phase is phases.AwaitingSuccessor else PRIMARY
+    state = leader(phase=phase(EPOCH, _patched(HANDOVER, handover or {})), server=server)
+    return vary(vary(state, preparation=REQUEST), **changes)
+
+
+def resuming(**changes):
+    """Node a, whose switchover was cancelled after the shutdown."""
+    return vary(leader(phase=phases.Resuming(EPOCH, NOW), server=SHUT_DOWN), **changes)
 
 
 def pair(state, **changes):
