@@ -171,7 +171,7 @@ planted: $(STAMP) ## plant each known bug; a checker, or a fuzzer, must find it
 	$(PY) -m pytest -q -n $(JOBS) --dist worksteal tests/simulation
 	$(PY) -m pytest -q -p no:randomly tests/fuzz tests/mutation
 
-mutate: $(STAMP) ## test MUTANTS=100 (or all) mutants of the promotion rules; SEED=1 repeats, FILES=pair selects
+mutate: $(STAMP) ## test MUTANTS=100 (or all) mutants of the promotion rules; SEED=1 repeats, FILES=choice selects
 	$(PY) -m tests.mutation --mutants $(MUTANTS) $(if $(SEED),--seed $(SEED)) $(ARGS) $(FILES)
 
 golden: $(STAMP) ## rewrite the scenarios' output: review the diff, explain it in the commit
