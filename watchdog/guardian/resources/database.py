@@ -142,6 +142,8 @@ class ProcessKiller:
         self._killed_at = 0
         """Time of the last kill in clock ticks since boot; 0 if there was none."""
         self._searched_ns = 0
+        self._found: set[tuple[int, int]] = set()
+        """The (pid, start time) of all processes that a search has found."""
         self._inspected_ns = 0
         self.blocked: list[int] = []
         """The pids of killed processes that are stuck in uninterruptible sleep. They count as dead,
@@ -185,7 +187,6 @@ class ProcessKiller:
         server, blocked, attached = self._server, [], 0
         self._searched_ns = 0
         remaining = {(server.pid, server.start), *self._programs()}
-        self._searched_ns = 0  # this search kills nothing, so it must not delay one that does
         for pid, start in remaining:
             with scheduling.lowest_priority():
                 is_killed = procfs.has_pending(pid, signal.SIGKILL)
@@ -302,14 +303,20 @@ class ProcessKiller:
         """Yield (pid, start time) of the server's processes, found by their working directory.
 
         Processes with a terminal belong to an operator, and those started after the kill may belong
-        to a new server. Both are skipped. A search within SEARCH_GAP_NS of the last one yields
-        nothing.
+        to a new server. Both are skipped. A process that was found once is yielded until it has
+        exited; new ones are looked for every SEARCH_GAP_NS.
         """
         now_ns = clock.boot_ns()
+        if self._server.directory and now_ns - self._searched_ns >= SEARCH_GAP_NS:
+            self._searched_ns = now_ns
+            self._found.update(self._in_directory())
+        for pid, start in self._found:
+            known = processes.checked_stat_of(pid)
+            if known and known.start == start and known.state != "Z":
+                yield pid, start
+
+    def _in_directory(self) -> Iterator[tuple[int, int]]:
         server = self._server
-        if not server.directory or now_ns - self._searched_ns < SEARCH_GAP_NS:
-            return
-        self._searched_ns = now_ns
         with scheduling.lowest_priority():
             pids = [pid for pid in procfs.pids() if _owner_of(pid) == server.uid]
             with libc.as_user(server.uid, server.gid):

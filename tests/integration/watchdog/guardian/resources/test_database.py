@@ -15,6 +15,7 @@ from tests.integration.sentinel_rig import is_alive, wait_for
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.processes import find_cgroup_mount
 from watchdog.guardian.resources.database import ProcessKiller, ServerIdentity, identify, read
+from watchdog.timing import clock
 
 CHILDREN = 3
 
@@ -125,6 +126,23 @@ def test_processes_without_their_postmaster_are_killed(tmp_path: Path, group: Pa
         server.first.kill()
         server.first.wait()
         assert len(server.alive) == 2 * CHILDREN
+        kill_until_gone(killer)
+        assert server.alive == []
+
+
+def test_a_program_that_is_slow_to_exit_is_awaited_between_two_searches(tmp_path, monkeypatch):
+    with running(tmp_path) as server:
+        now_ns = clock.boot_ns()
+        monkeypatch.setattr(clock, "boot_ns", lambda: now_ns)
+        killer, kill = ProcessKiller(found(server, None)), processes.kill
+        server.first.kill()
+        server.first.wait()
+        slow = next(x for x in server.alive if "SYSV" not in Path(f"/proc/{x}/maps").read_text())
+        with monkeypatch.context() as patch:
+            patch.setattr(processes, "kill", lambda pid, start: pid == slow or kill(pid, start))
+            killer.kill()
+            wait_for("the exit of the others", lambda: server.alive == [slow])
+            assert killer.kill() == "programs that the database server has started"
         kill_until_gone(killer)
         assert server.alive == []
 
