@@ -367,16 +367,21 @@ def test_a_copy_outlasts_a_long_checkpoint_and_is_no_synchronous_standby(servers
     servers.ask("a", "select pg_reload_conf()")
     activity = "select {} from pg_stat_activity where {}".format
     checkpointer = int(servers.ask("a", activity("pid", "backend_type = 'checkpointer'")))
-    short = "from watchdog.resources.postgresql.admin import commands; commands.STALL_S = 3"
+    short = "from watchdog.resources.postgresql.admin import clone, commands"
+    short += "; commands.STALL_S = 3; clone.RENEW_S = 1"
+    slots = "select slot_name from pg_replication_slots"
     os.kill(checkpointer, signal.SIGSTOP)
     with cloning(servers, "--yes", "--max-rate=256k", prelude=short) as process:
         try:
             is_waiting = "wait_event = 'CheckpointStart' and now() - backend_start > '5s'"
             servers.wait("a", activity("count(*)", is_waiting), "1")
+            retaining = servers.ask("a", slots)
         finally:
             os.kill(checkpointer, signal.SIGCONT)
         replied = "select sync_state, flush_lsn from pg_stat_replication where write_lsn > '0/0'"
         servers.wait("a", replied, "async|")
+        servers.wait("a", "select backup_streamed > 1e6 from pg_stat_progress_basebackup", "t")
+        assert servers.ask("a", slots) == retaining != ""
         sender = int(servers.ask("a", "select pid from pg_stat_progress_basebackup"))
         os.kill(sender, signal.SIGSTOP)
         try:

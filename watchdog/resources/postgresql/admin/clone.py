@@ -377,16 +377,19 @@ class BaseBackup:
 
         The slot of `pg_basebackup` is dropped when it exits. So a second slot is created beforehand
         if the primary has one to spare, and otherwise right afterwards. Without a slot of its own,
-        `pg_basebackup` reports no flush position, and so cannot confirm a synchronous commit.
+        `pg_basebackup` reports no flush position, and so cannot confirm a synchronous commit. The
+        second slot is then not renewed, because nothing else retains the WAL that the copy lacks.
         """
         overlaps, retained_at = self._source.has_spare_slot(), time.monotonic()
+        has_own_slot = not self._source.could_await_copy()
+        renews = overlaps and has_own_slot
         if overlaps:
             self._source.retain_wal()
 
         def report(output: str) -> None:
             nonlocal retained_at
             for done_kib, total_kib in _progress.findall(output[-1000:])[-1:]:
-                if overlaps and done_kib != total_kib and time.monotonic() > retained_at + RENEW_S:
+                if renews and done_kib != total_kib and time.monotonic() > retained_at + RENEW_S:
                     self._source.retain_wal()
                     retained_at = time.monotonic()
                 require_free(self._data, self._free, int(total_kib) << 10)
@@ -397,7 +400,7 @@ class BaseBackup:
 
         args = ["-D", str(self._data / NEW), f"--waldir={self._data / 'pg_wal' / NEW}"]
         args += ["-X", "stream", "-c", "fast", "-P", "-w", "--no-sync"]
-        args += ["--no-slot"] if self._source.could_await_copy() else []
+        args += [] if has_own_slot else ["--no-slot"]
         args += [f"--max-rate={max_rate_kib}"] if max_rate_kib else []
         for one in self.tablespaces:
             paths = (str(path).replace("=", r"\=") for path in (one.origin, one.directory / NEW))
