@@ -15,6 +15,7 @@ from tests.integration.sentinel_rig import is_alive, wait_for
 from watchdog.guardian.programs import processes
 from watchdog.guardian.programs.processes import find_cgroup_mount
 from watchdog.guardian.resources.database import ProcessKiller, ServerIdentity, identify, read
+from watchdog.system import procfs
 from watchdog.timing import clock
 
 CHILDREN = 3
@@ -35,8 +36,9 @@ class Running:
 
     @property
     def alive(self) -> list[int]:
-        """The processes that run."""
-        return [pid for pid in self.pids if is_alive(pid)]
+        """The processes that can still run their own code, unlike one inside the kernel's exit."""
+        stats = {pid: processes.checked_stat_of(pid) for pid in self.pids}
+        return [pid for pid, stat in stats.items() if stat and not stat.flags & procfs.PF_EXITING]
 
     def close(self) -> None:
         """Kill all of the server's processes."""
@@ -141,7 +143,7 @@ def test_a_program_that_is_slow_to_exit_is_awaited_between_two_searches(tmp_path
         with monkeypatch.context() as patch:
             patch.setattr(processes, "kill", lambda pid, start: pid == slow or kill(pid, start))
             killer.kill()
-            wait_for("the exit of the others", lambda: server.alive == [slow])
+            wait_for("the exit of the others", lambda: [*filter(is_alive, server.pids)] == [slow])
             assert killer.kill() == "programs that the database server has started"
         kill_until_gone(killer)
         assert server.alive == []
