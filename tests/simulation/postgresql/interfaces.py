@@ -26,6 +26,7 @@ from watchdog.resources.postgresql import (
     postmaster,
     registration,
     volumes,
+    wal_files,
 )
 from watchdog.resources.postgresql.rules import control_data, synchronous
 from watchdog.resources.postgresql.rules.protocol import PgErrorResponse
@@ -317,6 +318,11 @@ def _origin_of(_: object, server: ServerState) -> DataOrigin:
     )
 
 
+def _written_end(_: object) -> WalExtent:
+    written = local_machine().postgres.data.written
+    return max(WalExtent(SYSTEM, one.number, end - end % 8192) for one, end in written.items())
+
+
 def _kill(pid: int, number: int) -> None:
     server = local_machine().postgres
     instance = server.instance
@@ -343,6 +349,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (files, "control_of", _control_of),
     (files, "entries", SimulatedPath.glob),
     (volumes, "fault_of", lambda *_: None),
+    (wal_files, "written_end", _written_end),
     (markers, "origin_of", _origin_of),
     (monitor, "Path", SimulatedPath),
     (controller, "Path", SimulatedPath),

@@ -100,6 +100,35 @@ def primary_is_lost_after_it_has_served_unmeasured(world, alpha, beta):
         raise Violation(EXPECTATION, "a standby with an unknown lag was promoted")
 
 
+def _expect_no_promotion(world: PostgresWorld, server: PostgresServer, duration_ns: int) -> None:
+    world.advance(duration_ns)
+    if server.accepts_writes:
+        raise Violation(EXPECTATION, f"{server.name} was promoted: {server.describe()}")
+
+
+@scenario("2w", standby_count=0, lag_max=12 << 20)
+def backends_of_a_hung_postmaster_exceed_the_lag_limit(world, alpha, beta):
+    alpha.instance.is_hung = beta.is_cut_off = True
+    _expect_no_promotion(world, beta, 45 * SECOND)
+    _expect_primary(world, alpha)
+
+
+@scenario("2w", standby_count=0, lag_max=1 << 20)
+def hung_postmaster_is_replaced_by_a_standby_that_kept_up(world, alpha, beta):
+    alpha.instance.is_hung = True
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 48 * SECOND)
+
+
+@scenario("2w", standby_count=0, lag_max=4 << 20)
+def primary_exceeds_the_lag_limit_during_a_brief_refusal(world, alpha, beta):
+    alpha.instance.refuses_logins = beta.is_cut_off = True
+    alpha.machine.keeper.stop()
+    alpha.machine.keeper.start()
+    world.advance(15 * SECOND)
+    alpha.machine.lose_power()
+    _expect_no_promotion(world, beta, FAILOVER_NS)
+
+
 @scenario()
 def restart_with_replay_backlog(world, alpha, beta, gamma):
     """Only gamma has the last commits, and after a reboot it does not know that yet."""

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from watchdog.observation import Unknown, UnknownError
-from watchdog.resources.postgresql import files, markers, postmaster
+from watchdog.resources.postgresql import files, markers, postmaster, wal_files
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules import conninfo, control_data
@@ -28,6 +28,7 @@ from watchdog.resources.postgresql.rules.server import (
     ServerRole,
     ServerState,
     SetupState,
+    WalExtent,
     position_of,
 )
 from watchdog.resources.postgresql.rules.settings import SAVED_STANDBY_NAMES, split_override
@@ -41,6 +42,7 @@ from watchdog.status.postgresql import NOT_PREPARED
 from watchdog.system import access
 
 POLL_TIMEOUT_S: Final = 5.0
+WAL_TIMEOUT_S: Final = 0.5
 LOGIN_EVERY_S: Final = 5.0
 """How often a new connection is tried. Open sessions keep working while the postmaster hangs."""
 NOT_YET: Final = ("57P01", "57P02", "57P03")
@@ -94,6 +96,8 @@ ELSE json_build_object(
 standby that has reconnected may still have its old WAL sender, so those are grouped.
 """
 _reader: Final = ThreadPoolExecutor(1)
+_wal_reader: Final = ThreadPoolExecutor(1)
+"""A separate thread, so that a hung WAL volume cannot hide that the server has exited."""
 Result = TypeVar("Result")
 
 
@@ -142,7 +146,15 @@ class ServerMonitor:
             server = ServerState(ServerRole.STARTING, f"no answer within {POLL_TIMEOUT_S:g} s")
         unknown = server.unreadable
         self._state.set_problems("poll", [] if unknown is None else [unreadable_problem(unknown)])
-        return server
+        return server if server.is_known else server._replace(written=await self._written())
+
+    async def _written(self) -> WalExtent | None:
+        loop, directory = asyncio.get_running_loop(), self._data / "pg_wal"
+        try:
+            async with asyncio.timeout(WAL_TIMEOUT_S):
+                return await loop.run_in_executor(_wal_reader, wal_files.written_end, directory)
+        except OSError:
+            return None
 
     async def _with_origin(self, server: ServerState) -> ServerState:
         if server.setup is SetupState.UNPREPARED or server.unreadable is not None:

@@ -276,3 +276,13 @@ def test_unreadable_traces_do_not_rule_out_a_restore(name, tmp_path):
     make_unreadable(tmp_path / name)
     found = asyncio.run(ServerMonitor(str(tmp_path), "postgres").poll())
     assert (found.role, found.unreadable.subject) == (ServerRole.ABSENT, str(tmp_path / name))
+
+
+def test_a_hung_wal_volume_does_not_hide_that_the_server_has_exited(tmp_path, monkeypatch):
+    monkeypatch.setattr(monitor, "WAL_TIMEOUT_S", 0.05)
+    (tmp_path / "pg_wal").mkdir()
+    os.mkfifo(segment := tmp_path / "pg_wal" / ("1" * 24))
+    polls = [asyncio.run(ServerMonitor(str(tmp_path), "postgres").poll()) for _ in range(2)]
+    with segment.open("r+b", buffering=0):
+        segment.unlink()
+    assert {(one.role, one.written) for one in polls} == {(ServerRole.ABSENT, None)}

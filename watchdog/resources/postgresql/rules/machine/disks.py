@@ -60,11 +60,11 @@ class DiskWatch(NamedTuple):
 
     def effective_poll(self, view: KeeperView, poll: ServerState) -> ServerState:
         """Return `poll`, or "not responding" if a missing volume or a hung disk rules it out."""
+        silent = ServerState(ServerRole.STARTING, disk=poll.disk, written=poll.written)
         if poll.lacks_data:
-            why = "its data is incomplete"
-            return ServerState(ServerRole.STARTING, why, disk=poll.disk, origin=poll.origin)
+            return silent._replace(why="its data is incomplete", origin=poll.origin)
         if poll.disk.is_hung and self.will_replace_primary(view):
-            return ServerState(ServerRole.STARTING, DISK_HUNG, disk=poll.disk)
+            return silent._replace(why=DISK_HUNG)
         return poll
 
     def must_keep_primary(self, view: KeeperView, poll: ServerState) -> bool:

@@ -1,14 +1,18 @@
 """Tracks how far the recorded primary's WAL has advanced, so that a failover can limit its loss.
 
-All keepers relay the highest position that they know, so that they choose the same standby. A
-primary that does not respond is given up after HUNG_MS. But one that merely refuses its keeper's
+All keepers relay the highest position that they know, so that they choose the same standby. Open
+sessions can commit while the primary does not answer its keeper, so its WAL files are read then.
+
+A primary that does not respond is given up after HUNG_MS. But one that merely refuses its keeper's
 login, cannot be inspected or has lost its keeper may serve clients indefinitely. Its last position
 is then *outdated*, and proves nothing about the lag of a standby.
 """
 
 from typing import Final
 
+from watchdog.resources.postgresql.rules.choice import TORN_RECORD_MAX
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
+from watchdog.resources.postgresql.rules.machine.view import KeeperView
 from watchdog.resources.postgresql.rules.server import HUNG_MS, PrimaryRecord, ServerRole, is_same
 
 SAMPLE_MS: Final = 1000
@@ -19,15 +23,27 @@ def updated(state: KeeperState) -> KeeperState:
     view, record, polls = state.view, state.view.stored.record, state.polls
     if record is None:
         return state
-    if record.node != view.node or not view.is_primary:
+    if record.node != view.node or view.poll.role is not ServerRole.PRIMARY:
         known = (one.reached for one in view.payloads.values() if is_same(one.record, record))
-        reached = max([view.reached, *known])
+        reached = max([view.reached, _written(view, record), *known])
     elif polls.sampled_ms is None or view.has_lasted(polls.sampled_ms, SAMPLE_MS):
         reached, polls = view.server.position, polls._replace(sampled_ms=view.now_ms)
     else:
         reached = view.reached
     view = view._replace(reached=reached, is_reached_outdated=_is_outdated(state, record))
     return state._replace(view=view, polls=polls)
+
+
+def _written(view: KeeperView, record: PrimaryRecord) -> int:
+    """Return the position that the local files prove for the primary of `record`; else 0.
+
+    With synchronous replication, the WAL that was in transit at a crash is unacknowledged. It must
+    neither hold up the failover nor be reported as lost.
+    """
+    wal = view.poll.written
+    if wal is None or record != PrimaryRecord(record.epoch, wal.system, wal.timeline, view.node):
+        return 0
+    return wal.position - (TORN_RECORD_MAX if view.policy.is_synchronous else 0)
 
 
 def _is_outdated(state: KeeperState, record: PrimaryRecord) -> bool:

@@ -7,13 +7,17 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     POSITION,
     PRIMARY,
     SILENT,
+    SYSTEM,
+    TIMELINE,
     cases,
     leader,
     orphan,
     standby,
 )
+from watchdog.resources.postgresql.rules.choice import TORN_RECORD_MAX
 from watchdog.resources.postgresql.rules.machine import primary_position
-from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState, WalExtent
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
 MORE = POSITION + 9
 SAMPLED = {"sampled_ms": NOW - primary_position.SAMPLE_MS}
@@ -24,8 +28,22 @@ FORMER = OLDER._replace(timeline=1)
 KEEPER_DOWN = {"problems": [{"node": "a", "code": "keeper_down", "cause": "", "remedy": ""}]}
 
 
+def on_disk(server, **changes):
+    return server._replace(written=WalExtent(SYSTEM, TIMELINE, MORE)._replace(**changes))
+
+
 @cases(
     ("state", "reached"),
+    written_while_hung=(leader(poll=on_disk(SILENT)), MORE),
+    written_before_a_crash=(leader(server=on_disk(CRASHED)), MORE),
+    kept_if_the_files_become_unreadable=(leader(poll=SILENT, reached=MORE), MORE),
+    not_from_another_timeline=(leader(poll=on_disk(SILENT, timeline=9)), POSITION),
+    not_from_another_database=(leader(poll=on_disk(SILENT, system=9)), POSITION),
+    not_from_the_files_of_a_standby=(standby(poll=on_disk(SILENT)), POSITION),
+    without_synchronous_wal_in_transit=(
+        leader(poll=on_disk(SILENT, position=MORE + TORN_RECORD_MAX), policy=CommitPolicy("b")),
+        MORE,
+    ),
     first_sample=(leader(position=MORE), MORE),
     next_sample=(leader(position=MORE, polls=SAMPLED), MORE),
     not_between_samples=(leader(position=MORE, polls=SAMPLED, now_ms=NOW - 1), POSITION),

@@ -1,0 +1,65 @@
+"""Finds out from the files in `pg_wal` how far a server has written, without its help.
+
+Each WAL page begins with its own position (`XLogPageHeaderData`). A page that has not been written
+yet has zeros there, or in a recycled segment an earlier position. Pages are written in order, so a
+binary search finds the last one. `pg_waldump` would have to read every record instead.
+
+All functions raise OSError.
+"""
+
+import os
+import re
+import struct
+from bisect import bisect_left
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql.rules.server import WalExtent
+from watchdog.resources.postgresql.rules.timelines import segment_number
+
+HEADER: Final = struct.Struct("@8xQ4xQII")
+"""The position of a page. A segment's first page also has the system identifier, the segment size
+and the page size."""
+_name: Final = re.compile(r"[0-9A-F]{24}")
+
+
+class _Segment(NamedTuple):
+    file: Path
+    begin: int
+    system: int
+    size: int
+    page_size: int
+
+    def last_page(self) -> int:
+        def is_unwritten(page: int) -> bool:
+            return _header(self.file, page - self.begin)[0] != page
+
+        pages = range(self.begin, self.begin + self.size, self.page_size)
+        return pages[bisect_left(pages, True, lo=1, key=is_unwritten) - 1]
+
+
+def _header(file: Path, offset: int) -> tuple[int, ...]:
+    with file.open("rb", buffering=0) as opened:
+        content = os.pread(opened.fileno(), HEADER.size, offset)
+    return HEADER.unpack(content.ljust(HEADER.size, b"\0"))
+
+
+def _segment(file: Path) -> _Segment | None:
+    """Return None if the segment is only reserved for future WAL."""
+    one = _Segment(file, *_header(file, 0))
+    is_valid = 0 < one.page_size <= one.size
+    return one if is_valid and one.begin == segment_number(file.name, one.size) * one.size else None
+
+
+def _names(directory: Path) -> list[str]:
+    return sorted(filter(_name.fullmatch, os.listdir(directory)))  # noqa: PTH208 thousands of names
+
+
+def written_end(directory: Path) -> WalExtent | None:
+    """Return where the last written page of the newest timeline begins; None if there is none."""
+    names = _names(directory)
+    newest = [name for name in names if name[:8] == names[-1][:8]]
+    used = bisect_left(newest, True, key=lambda name: _segment(directory / name) is None)
+    if not used or (last := _segment(directory / newest[used - 1])) is None:
+        return None
+    return WalExtent(last.system, int(last.file.name[:8], 16), last.last_page())
