@@ -421,7 +421,7 @@ class Keeper:
         shared.restore_problem = UNPREPARED if machine.is_unprepared else machine.hold.problem(view)
         shared.pair = report.pair_state(machine)
         shared.known_lists = view.known_lists
-        shared.reached = view.reached
+        shared.reached = 0 if view.is_reached_outdated else view.reached
         shared.sync_s = max(view.cluster.sync_ms, machine.disks.sync_ms) / 1000
 
     def _report(self) -> None:

@@ -16,7 +16,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.resources.postgresql.keeper import Keeper, KeeperStateFile
 from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartStandby
 from watchdog.resources.postgresql.rules.machine import schedule
-from watchdog.resources.postgresql.rules.machine.events import Polled
+from watchdog.resources.postgresql.rules.machine.events import Polled, Saved
 from watchdog.resources.postgresql.rules.machine.state import initial_state
 from watchdog.resources.postgresql.rules.machine.view import KeeperConfig
 from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperPayload, WalPosition, write
@@ -379,3 +379,16 @@ def test_a_damaged_slot_is_reported_and_rewritten(descriptor: int) -> None:
     assert f"slot {newest}" in why
     again.save(KNOWN)
     assert opened(descriptor).load() == (KNOWN, "")
+
+
+@pytest.mark.parametrize(("is_outdated", "reached"), [(False, 50), (True, 0)])
+def test_an_outdated_position_does_not_shorten_the_wait_for_the_archive(
+    descriptor, is_outdated, reached
+):
+    async def story(harness):
+        sent = write(KeeperPayload(A_CLAIMS, reached=50, is_reached_outdated=is_outdated))
+        harness.keeper._step(Saved(KeeperRecord(A_CLAIMS)))
+        harness.node.pushed(VIEW | {"others": [{"node": "b", "weight": 1, "note": sent}]})
+        assert harness.keeper._state.reached == reached
+
+    play(descriptor, story)
