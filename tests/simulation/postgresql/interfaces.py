@@ -144,7 +144,7 @@ def _primary_facts(server: PostgresServer) -> dict[str, object]:
     return {
         "flushed": text_of(position),
         "wal_file": f"{timeline.number:08X}{position // SEGMENT:016X}",
-        "senders": sorted(server.wal_senders()),
+        "senders": sorted((name, text_of(x.confirmed)) for name, x in server.wal_senders().items()),
     }
 
 

@@ -197,6 +197,33 @@ def synchronous_replication_is_requested_while_the_standby_is_cut_off(world, alp
 
 
 @scenario()
+def the_old_standby_list_outlasts_an_edit_and_a_keeper_restart(world, alpha, beta, gamma):
+    """Under the new list beta alone would suffice, but it lacks commits of the old one."""
+    _fall_behind(world, beta)
+    world.make_synchronous(2)
+    world.advance(2 * SECOND)
+    alpha.machine.keeper.stop()
+    alpha.machine.keeper.start()
+    world.advance(3 * SECOND)
+    alpha.machine.lose_power()
+    gamma.kill()
+    beta.is_cut_off, gamma.is_disk_hung = False, True
+    world.advance(10 * SECOND)
+    gamma.is_disk_hung = False
+    world.wait_until(EXPECTATION, lambda: world.holder, FAILOVER_NS)
+
+
+@scenario()
+def the_old_standby_list_is_forgotten_once_the_new_one_has_its_commits(world, alpha, beta, gamma):
+    world.make_synchronous(2)
+    world.advance(4 * SECOND)
+    alpha.machine.lose_power()
+    gamma.is_disk_hung = True
+    gamma.kill()
+    world.wait_until(EXPECTATION, lambda: beta.machine.is_serving, FAILOVER_NS)
+
+
+@scenario()
 def old_primary_is_started_during_the_promotion(world, alpha, *_):
     """A supervisor or an operator restarts the crashed server before quorumdog does."""
     alpha.kill()

@@ -93,12 +93,12 @@ class PostgresWorld(World):
             server.is_cut_off, server.has_clients = False, True
             server.continue_postmaster()
 
-    def make_synchronous(self) -> None:
-        """From now on commits wait for one standby, and none may be lost."""
-        self.database = replace(self.database, standby_count=1)
+    def make_synchronous(self, count: int = 1) -> None:
+        """From now on commits wait for `count` standbys, and none may be lost."""
+        self.database = replace(self.database, standby_count=count)
         self.checker.is_synchronous = True
         for server in self.servers:
-            server.machine.database, server.need = self.database, 1
+            server.machine.database, server.need = self.database, count
 
     def expect_progress(self) -> None:
         """Commits must resume without an operator, and reach every standby."""

@@ -86,9 +86,9 @@ CASE WHEN pg_is_in_recovery() THEN json_build_object(
 ELSE json_build_object(
   'flushed', pg_current_wal_flush_lsn(),
   'wal_file', pg_walfile_name(pg_current_wal_lsn()),
-  'senders', ARRAY(SELECT application_name FROM pg_stat_replication
-                   WHERE sync_priority > 0 AND state = 'streaming'
-                   GROUP BY application_name, client_addr ORDER BY 1)) END
+  'senders', ARRAY(SELECT json_build_array(application_name, coalesce(max(flush_lsn), '0/0'))
+                   FROM pg_stat_replication WHERE sync_priority > 0 AND state = 'streaming'
+                   GROUP BY application_name, client_addr ORDER BY application_name)) END
 """  # noqa: S608 only constants are inserted
 """SQL: the server's settings, and the WAL positions for its role.
 
@@ -321,7 +321,8 @@ def _server(facts: dict[str, Any], data: Path) -> ServerState:
         return server._replace(
             timeline=int(facts["wal_file"][:8], 16),
             position=position_of(facts["flushed"]),
-            senders=tuple(facts["senders"]),
+            senders=tuple(name for name, _ in facts["senders"]),
+            flushed_by=tuple((name, position_of(lsn)) for name, lsn in facts["senders"]),
         )
     replayed = position_of(facts["replayed"])
     position = max(replayed, position_of(facts["received"] or "0/0"))

@@ -99,7 +99,7 @@ class LastPrimary(NamedTuple):
     @property
     def standby_lists(self) -> set[SynchronousStandbys]:
         """Every value that the primary's `synchronous_standby_names` may have had."""
-        return {self.synchronous, *(policy.standbys for policy in self.policies)}
+        return {self.synchronous, *(one for policy in self.policies for one in policy.lists)}
 
 
 class CandidateChoice(NamedTuple):

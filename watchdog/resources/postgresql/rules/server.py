@@ -167,6 +167,8 @@ class ServerState(NamedTuple):
     """What the poll could not read. `origin` is then empty, and does not rule out a restore."""
     announced_lists: frozenset[str] = frozenset()
     """Other values of `synchronous_standby_names` that a failover must allow for."""
+    flushed_by: tuple[tuple[str, int], ...] = ()
+    """The name and the flush position of each of the `senders`."""
     written: WalExtent | None = None
     """The last page in `pg_wal`, if the server did not answer and its files could be read."""
 

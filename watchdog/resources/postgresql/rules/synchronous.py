@@ -26,6 +26,11 @@ class SynchronousStandbys(NamedTuple):
     need: int = 0
     names: tuple[str, ...] = ()
 
+    def is_met_by(self, standbys: Iterable[str]) -> bool:
+        """Return True if the `standbys` with these application names can confirm a commit."""
+        names = {name.lower() for name in self.names}
+        return sum(ANY_NAME in names or one.lower() in names for one in standbys) >= self.need
+
     def missing(
         self, answering: Collection[str], primary: str, members: Iterable[str]
     ) -> tuple[str, ...]:
@@ -131,7 +136,7 @@ class StandbyList:
     2. The primary *announces* both lists: its `CommitPolicy` has all their names, and the lower
        number. The new list takes effect once a quorum has stored that.
     3. The announcement ends once enough standbys of the new list have flushed all WAL from before
-       the change.
+       the change. Unlike `CommitPolicy.earlier`, this also reaches peers of version 0.4.0.
 
     A member that is merely down stays listed, and the number is never lowered for lack of standbys.
     """
@@ -232,6 +237,14 @@ class CommitPolicy(NamedTuple):
     """The pairs (node name, `application_name`) of the members whose two names differ."""
     unlisted: int = 0
     """How many non-members can confirm commits, because they match `*` or use a member's name."""
+    earlier: str = ""
+    """A list that covers the commits from before a change, while the present standbys may lack
+    them. It is separate from `names`, which a promoted standby inherits."""
+
+    @property
+    def lists(self) -> set[SynchronousStandbys]:
+        """The standby lists under which a commit may have been confirmed."""
+        return {one for one in (self.standbys, read(self.earlier)) if one.need}
 
     @property
     def standbys(self) -> SynchronousStandbys:
@@ -250,6 +263,12 @@ class CommitPolicy(NamedTuple):
             return self
         possible = {self.names, *lists}
         return self._replace(names=covering(possible), waits=self.waits and all(possible))
+
+    def succeeding(self, old: "CommitPolicy") -> "CommitPolicy":
+        """Return a policy that also holds for the commits that were made under `old`."""
+        others = [managed(*one) for one in old.lists - self.lists]
+        earlier = covering(others) if others else ""
+        return self._replace(waits=self.waits and old.is_synchronous, earlier=earlier)
 
     def with_members(self, standbys: Mapping[str, str], senders: Collection[str]) -> "CommitPolicy":
         """Return a copy of this policy with the members' `application_name`s (`standbys`).
@@ -277,8 +296,8 @@ class CommitPolicy(NamedTuple):
 
 
 def encoded_policy(policy: CommitPolicy | None) -> tuple[object, ...] | None:
-    """Return the value for JSON. Without unlisted standbys, it is that of earlier versions."""
-    return policy if policy is None or policy.unlisted else policy[:-1]
+    """Return the value for JSON. Unless the last two fields are set, it is that of 0.4.0."""
+    return policy if policy is None or policy.unlisted or policy.earlier else policy[:-2]
 
 
 def policy_of(value: object) -> CommitPolicy | None:
@@ -286,14 +305,19 @@ def policy_of(value: object) -> CommitPolicy | None:
     match value:
         case [str(names), bool(waits), str(name), bool(awaits_replay), [*pairs], *more]:
             aliases = tuple(filter(None, map(_alias_of, pairs)))
-            if len(ascii((names, name, aliases))) > NAMES_SIZE_MAX or len(aliases) < len(pairs):
+            earlier = more[1] if more[1:] and isinstance(more[1], str) else ""
+            size = len(ascii((names + earlier, name, aliases)))
+            if size > NAMES_SIZE_MAX or len(aliases) < len(pairs):
                 return None
             try:
                 read(names)
+                read(earlier)
             except ValueError:
                 return None
             unlisted = more[0] if more and isinstance(more[0], int) else 0
-            return CommitPolicy(names, waits, name, awaits_replay, aliases, max(0, unlisted))
+            return CommitPolicy(
+                names, waits, name, awaits_replay, aliases, max(0, unlisted), earlier
+            )
     return None
 
 

@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from watchdog.resources.postgresql.rules.actions import Action
+from watchdog.resources.postgresql.rules.machine.commit_policy import PolicyBarrier
 from watchdog.resources.postgresql.rules.machine.disks import DiskWatch
 from watchdog.resources.postgresql.rules.machine.pair_primary import PairPrimary
 from watchdog.resources.postgresql.rules.machine.pair_proof import PairProof, PeerRecord
@@ -70,6 +71,7 @@ class KeeperState(NamedTuple):
     recovery: Recovery = Recovery()
     hold: RestoreHold = RestoreHold()
     disks: DiskWatch = DiskWatch()
+    barrier: PolicyBarrier | None = None
     # two-node clusters
     token: Token = Token()
     pair: PairPrimary = PairPrimary()

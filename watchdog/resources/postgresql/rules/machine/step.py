@@ -12,6 +12,7 @@ from typing import assert_never
 from watchdog.child.resource_api import ClusterView
 from watchdog.resources.postgresql.rules import actions, payload
 from watchdog.resources.postgresql.rules.machine import (
+    commit_policy,
     eligibility,
     events,
     handover,
@@ -141,6 +142,7 @@ def _with_success(state: KeeperState, action: actions.Action) -> KeeperState:
 def _with_histories(state: KeeperState, event: events.Event, before: KeeperView) -> KeeperState:
     """Update everything that is remembered regardless of the phase."""
     view = state.view
+    state = state._replace(barrier=commit_policy.updated(state.barrier, view))
     hold = state.hold.after(event, view)
     peer_record = state.peer_record.after(event, view, before)
     if not view.config.is_automatic:

@@ -2,7 +2,13 @@
 
 from typing import Final
 
-from watchdog.resources.postgresql.rules.machine import eligibility, pair_primary, phases, replay
+from watchdog.resources.postgresql.rules.machine import (
+    commit_policy,
+    eligibility,
+    pair_primary,
+    phases,
+    replay,
+)
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
 from watchdog.resources.postgresql.rules.server import (
@@ -38,7 +44,7 @@ def wanted_record(state: KeeperState) -> KeeperRecord:
         fork,
         member_in=_member_in(state, record) if record else 0,
         promoted_in=promoted_in,
-        policy=_policy(view, record, is_alone=is_alone) if record else None,
+        policy=_policy(state, record, is_alone=is_alone) if record else None,
         suspended_delay=replay.delay_to_store(state),
         promoted_at=_promoted_at(view, fork) if promoted_in else 0,
         is_alone=is_alone,
@@ -121,27 +127,17 @@ def _is_stopped(state: KeeperState, record: PrimaryRecord | None) -> bool:
     return is_planned or cluster.paused or (was_stopped and not is_running)
 
 
-def _policy(view: KeeperView, record: PrimaryRecord, *, is_alone: bool) -> CommitPolicy | None:
+def _policy(state: KeeperState, record: PrimaryRecord, *, is_alone: bool) -> CommitPolicy | None:
     """Return the synchronous replication settings of the primary that `record` names."""
+    view = state.view
     if is_same(record, view.own_record):
-        policy = view.server.policy.announcing(view.server.announced_lists)
-        policy = policy.with_members(_standby_names(view), view.server.senders)
+        policy = commit_policy.published(state.barrier, view, record)
         has_fallen_back = is_alone and pair_primary.falls_back(view)
         return policy_of(policy._replace(waits=False) if has_fallen_back else policy)
     payload = view.payloads.get(record.node)
     if payload is not None and payload.record == record:
         return payload.policy
     return view.stored.policy if is_same(record, view.stored.record) else None
-
-
-def _standby_names(view: KeeperView) -> dict[str, str]:
-    """Return the last known `application_name` of each other member."""
-    members = view.config.members if view.config.is_automatic else view.payloads
-    names = dict(view.stored.policy.aliases if view.stored.policy else ())
-    for node, payload in view.payloads.items():
-        if payload.profile and payload.profile.application_name:
-            names[node] = payload.profile.application_name
-    return {node: names.get(node) or node for node in members if node != view.node}
 
 
 # --- the local server

@@ -104,6 +104,7 @@ class Node:
             seen = seen._replace(policy=seen.policy._replace(names=names))
         if seen.role is ServerRole.PRIMARY and self.has_standbys and not seen.senders:
             seen = seen._replace(senders=tuple(sorted({*self.members} - {self.name})))
+        seen = seen._replace(flushed_by=tuple((name, seen.position) for name in seen.senders))
         if seen.role is ServerRole.ABSENT:
             why = "it does not run"
             seen = (

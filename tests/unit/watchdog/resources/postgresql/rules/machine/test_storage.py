@@ -142,7 +142,10 @@ INFORMED = standby(policy=OLD, a={"policy": NEW})
 
 @cases(
     ("state", "policy"),
-    the_local_primary=(leader(server={"policy": NEW}, policy=OLD), NEW),
+    the_local_primary=(
+        leader(server={"policy": NEW}, policy=OLD, flushed_by=(("b", POSITION),)),
+        NEW,
+    ),
     a_peers_primary=(INFORMED, NEW),
     it_is_unreachable=(vary(INFORMED, a=None), OLD),
     its_node_reports_on_an_earlier_epoch=(vary(INFORMED, a={"record": {"epoch": 4}}), OLD),

@@ -1,0 +1,70 @@
+"""A primary's policy covers the commits from before a change of its settings."""
+
+from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    CRASHED,
+    NOW,
+    OLDER,
+    POSITION,
+    PRIMARY,
+    cases,
+    leader,
+)
+from watchdog.resources.postgresql.rules.machine import events, storage
+from watchdog.resources.postgresql.rules.machine.step import step
+from watchdog.resources.postgresql.rules.synchronous import (
+    CommitPolicy,
+    encoded_policy,
+    managed,
+    policy_of,
+)
+
+OLD, NEW = CommitPolicy("b"), CommitPolicy("c")
+BOTH = NEW._replace(earlier=managed(1, "b"))
+LATER = POSITION + 9
+
+
+def poll(names="c", position=POSITION, **flushed):
+    return PRIMARY._replace(
+        policy=CommitPolicy(names), position=position, flushed_by=tuple(flushed.items())
+    )
+
+
+def stored_after(state, polls):
+    for server in polls:
+        state = step(state, events.Polled(server, NOW))
+        state = step(state, events.Saved(storage.wanted_record(state)))
+    return policy_of(encoded_policy(state.view.stored.policy))
+
+
+@cases(
+    ("stored", "polls", "expected"),
+    unchanged=(NEW, [poll()], NEW),
+    new_standby_is_behind=(OLD, [poll(c=POSITION - 1)] * 2, BOTH),
+    only_the_old_one_has_it=(OLD, [poll(b=POSITION)], BOTH),
+    caught_up=(OLD, [poll(C=POSITION)], NEW),
+    later_wal_is_not_awaited=(OLD, [poll(), poll(position=LATER, c=POSITION)], NEW),
+    new_barrier_for_each_change=(OLD, [poll("b", b=POSITION), poll("c", LATER, c=POSITION)], BOTH),
+    new_barrier_after_a_crash=(OLD, [poll(), CRASHED, poll("c", LATER, c=POSITION)], BOTH),
+    restarted_keeper=(BOTH, [poll()], BOTH),
+    restarted_during_an_announcement=(
+        CommitPolicy(managed(1, "bc")),
+        [poll()],
+        NEW._replace(earlier=managed(1, "bc")),
+    ),
+    two_changes=(BOTH, [poll("d")], CommitPolicy("d", earlier=managed(1, "bc"))),
+    was_asynchronous=(CommitPolicy(), [poll()] * 2, NEW._replace(waits=False)),
+    has_become_synchronous=(CommitPolicy(), [poll("*"), poll("*", c=POSITION)], CommitPolicy("*")),
+    list_was_cleared=(BOTH, [poll("")], CommitPolicy()),
+)
+def test_the_old_list_counts_until_the_new_standbys_have_its_commits(stored, polls, expected):
+    assert stored_after(leader(policy=stored), polls) == expected
+
+
+def test_a_new_primary_inherits_no_list_from_the_record_of_the_old_one():
+    state = leader(policy=OLD, record=OLDER._replace(timeline=1, node="c"))
+    assert stored_after(state, [poll()]) == NEW
+
+
+def test_a_standby_that_has_caught_up_need_not_stay_connected():
+    state = step(leader(policy=OLD), events.Polled(poll(c=POSITION), NOW))
+    assert stored_after(state, [poll()]) == NEW

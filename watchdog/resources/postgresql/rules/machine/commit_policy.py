@@ -1,0 +1,55 @@
+"""Derives the commit policy that the local primary publishes.
+
+New settings describe only later commits. An earlier one may exist only on a standby that is no
+longer listed, or on none. So the published policy also covers the stored one, until enough of the
+listed standbys have flushed all WAL from before the change. As that is in the state file, it does
+not matter who made the change, or whether the keeper has restarted since.
+"""
+
+from typing import NamedTuple
+
+from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules.machine.view import KeeperView
+from watchdog.resources.postgresql.rules.server import PrimaryRecord, is_same
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
+
+
+class PolicyBarrier(NamedTuple):
+    policy: CommitPolicy
+    """The primary's present settings."""
+    position: int
+    """Its WAL position when this process first saw them."""
+    is_passed: bool = False
+
+
+def updated(barrier: PolicyBarrier | None, view: KeeperView) -> PolicyBarrier | None:
+    return _current(barrier, view) if view.is_primary else None
+
+
+def published(barrier: PolicyBarrier | None, view: KeeperView, own: PrimaryRecord) -> CommitPolicy:
+    """Return the policy to store with `own`, a record that names the local primary."""
+    barrier, stored = _current(barrier, view), view.stored
+    if barrier.is_passed or stored.policy is None or not is_same(own, stored.record):
+        return barrier.policy
+    return barrier.policy.succeeding(stored.policy)
+
+
+def _current(barrier: PolicyBarrier | None, view: KeeperView) -> PolicyBarrier:
+    server = view.server
+    policy = server.policy.announcing(server.announced_lists)
+    policy = policy.with_members(_standby_names(view), server.senders)
+    if barrier is None or barrier.policy != policy:
+        barrier = PolicyBarrier(policy, server.position)
+    caught_up = [name for name, flushed in server.flushed_by if flushed >= barrier.position]
+    is_passed = barrier.is_passed or synchronous.read(policy.names).is_met_by(caught_up)
+    return barrier._replace(is_passed=is_passed)
+
+
+def _standby_names(view: KeeperView) -> dict[str, str]:
+    """Return the last known `application_name` of each other member."""
+    members = view.config.members if view.config.is_automatic else view.payloads
+    names = dict(view.stored.policy.aliases if view.stored.policy else ())
+    for node, payload in view.payloads.items():
+        if payload.profile and payload.profile.application_name:
+            names[node] = payload.profile.application_name
+    return {node: names.get(node) or node for node in members if node != view.node}
