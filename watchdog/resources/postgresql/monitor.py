@@ -42,7 +42,8 @@ from watchdog.status.postgresql import NOT_PREPARED
 from watchdog.system import access
 
 POLL_TIMEOUT_S: Final = 5.0
-WAL_TIMEOUT_S: Final = 0.5
+FILES_TIMEOUT_S: Final = 0.5
+"""How long a poll may spend on reading the files of a server that has not answered."""
 LOGIN_EVERY_S: Final = 5.0
 """How often a new connection is tried. Open sessions keep working while the postmaster hangs."""
 NOT_YET: Final = ("57P01", "57P02", "57P03")
@@ -143,15 +144,24 @@ class ServerMonitor:
                 server = await self._with_origin(await self._poll_or_explain())
         except TimeoutError:
             self.close()
-            server = ServerState(ServerRole.STARTING, f"no answer within {POLL_TIMEOUT_S:g} s")
+            server = await self._timed_out()
         unknown = server.unreadable
         self._state.set_problems("poll", [] if unknown is None else [unreadable_problem(unknown)])
         return server if server.is_known else server._replace(written=await self._written())
 
+    async def _timed_out(self) -> ServerState:
+        """Tell a hung server, which may be restarted, from hung reads, which may hide a restore."""
+        server = ServerState(ServerRole.STARTING, f"no answer within {POLL_TIMEOUT_S:g} s")
+        if self._last_found is not None:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(FILES_TIMEOUT_S):
+                    return await self._with_origin(server)
+        return server._replace(unreadable=Unknown(str(self._data), server.why))
+
     async def _written(self) -> WalExtent | None:
         loop, directory = asyncio.get_running_loop(), self._data / "pg_wal"
         try:
-            async with asyncio.timeout(WAL_TIMEOUT_S):
+            async with asyncio.timeout(FILES_TIMEOUT_S):
                 return await loop.run_in_executor(_wal_reader, wal_files.written_end, directory)
         except OSError:
             return None

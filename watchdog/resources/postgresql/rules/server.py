@@ -164,7 +164,7 @@ class ServerState(NamedTuple):
     origin: DataOrigin = DataOrigin()
     setup: SetupState = SetupState.PREPARED
     unreadable: Unknown | None = None
-    """What the poll could not read. `origin` is then empty, and does not rule out a restore."""
+    """What the poll could not read. The rules then keep the last `origin`, which may be stale."""
     announced_lists: frozenset[str] = frozenset()
     """Other values of `synchronous_standby_names` that a failover must allow for."""
     flushed_by: tuple[tuple[str, int], ...] = ()

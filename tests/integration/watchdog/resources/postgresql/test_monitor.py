@@ -199,6 +199,23 @@ def test_a_poll_times_out_if_reading_the_data_directory_hangs(tmp_path, monkeypa
         found = asyncio.run(ServerMonitor(str(tmp_path), "postgres").poll())
         file.unlink()
     assert found.why == "no answer within 0.05 s"
+    assert found.unreadable is not None
+
+
+def test_a_hung_server_does_not_hide_its_unfinished_restore(tmp_path, monkeypatch):
+    monkeypatch.setattr(monitor, "FILES_TIMEOUT_S", 30)
+    (tmp_path / "recovery.signal").touch()
+
+    async def story(server):
+        server.answer = STANDBY
+        poller = ServerMonitor(str(tmp_path), "postgres")
+        await poller.poll()
+        server.answer = b""
+        monkeypatch.setattr(monitor, "POLL_TIMEOUT_S", 0.1)
+        found = await poller.poll()
+        assert (found.is_known, found.origin.is_restoring, found.unreadable) == (False, True, None)
+
+    play(tmp_path, story)
 
 
 def test_a_server_that_dies_during_the_login_is_down_in_the_same_poll(tmp_path):
@@ -279,7 +296,7 @@ def test_unreadable_traces_do_not_rule_out_a_restore(name, tmp_path):
 
 
 def test_a_hung_wal_volume_does_not_hide_that_the_server_has_exited(tmp_path, monkeypatch):
-    monkeypatch.setattr(monitor, "WAL_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(monitor, "FILES_TIMEOUT_S", 0.05)
     (tmp_path / "pg_wal").mkdir()
     os.mkfifo(segment := tmp_path / "pg_wal" / ("1" * 24))
     polls = [asyncio.run(ServerMonitor(str(tmp_path), "postgres").poll()) for _ in range(2)]

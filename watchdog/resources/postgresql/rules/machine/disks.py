@@ -60,9 +60,15 @@ class DiskWatch(NamedTuple):
 
     def effective_poll(self, view: KeeperView, poll: ServerState) -> ServerState:
         """Return `poll`, or "not responding" if a missing volume or a hung disk rules it out."""
-        silent = ServerState(ServerRole.STARTING, disk=poll.disk, written=poll.written)
+        silent = ServerState(
+            ServerRole.STARTING,
+            disk=poll.disk,
+            origin=poll.origin,
+            unreadable=poll.unreadable,
+            written=poll.written,
+        )
         if poll.lacks_data:
-            return silent._replace(why="its data is incomplete", origin=poll.origin)
+            return silent._replace(why="its data is incomplete")
         if poll.disk.is_hung and self.will_replace_primary(view):
             return silent._replace(why=DISK_HUNG)
         return poll

@@ -6,7 +6,9 @@
     failover, other standby: Following, Detaching, Collecting, Following
     switchover, old primary: Primary, Comparing, ShuttingDown, AwaitingSuccessor, Following
     switchover, new primary: Following, Chosen, then the promotion
-    the promotion:           Registering, AwaitingLease, Promoting, Promoted, Claiming, Primary
+    the promotion:           Registering, AwaitingLease, Promoting, Claiming, Primary
+
+Promoted comes before Claiming only if the poll that follows `pg_promote()` shows no primary.
 
 A phase with an `epoch` exists only while this node is the coordinator of that epoch. A witness and
 a node with `failover = "off"` take no part in failovers, switchovers and promotions.

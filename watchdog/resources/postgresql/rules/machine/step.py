@@ -81,6 +81,8 @@ def _with_event(state: KeeperState, event: events.Event) -> KeeperState:
 def _with_poll(state: KeeperState, polled: ServerState, now_ms: int) -> KeeperState:
     view, disks = state.view, state.disks
     polled = polled.with_idle_carried_over(view.poll)
+    if polled.unreadable is not None:
+        polled = polled._replace(origin=view.poll.origin)
     poll = disks.effective_poll(view, polled)
     is_silent = poll.role is ServerRole.STARTING and not disks.must_keep_primary(view, poll)
     view = view._replace(poll=poll, now_ms=now_ms)

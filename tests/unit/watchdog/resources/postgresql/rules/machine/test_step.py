@@ -9,6 +9,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     RECORD,
     SILENT,
     STANDBY,
+    UNREADABLE,
     cases,
     leader,
     standby,
@@ -30,6 +31,7 @@ from watchdog.resources.postgresql.rules.machine.state import Rejoined
 from watchdog.resources.postgresql.rules.machine.step import step
 from watchdog.resources.postgresql.rules.server import (
     HUNG_MS,
+    DataOrigin,
     DiskState,
     KeeperRecord,
     PrimaryRecord,
@@ -220,3 +222,16 @@ def test_a_released_primary_may_outlive_the_lease_unless_the_handover_is_cancell
 def test_an_impossible_state_ends_the_keeper_before_it_acts():
     with pytest.raises(AssertionError, match="without a quorum"):
         told(leader(server=SILENT, confirmed=None))
+
+
+@cases(
+    "unread",
+    stopped=CRASHED._replace(unreadable=UNREADABLE),
+    timed_out=SILENT._replace(unreadable=UNREADABLE),
+    incomplete=INCOMPLETE._replace(unreadable=UNREADABLE),
+)
+def test_only_a_poll_that_has_read_the_files_ends_the_hold_of_an_unfinished_restore(unread):
+    restoring = CRASHED._replace(origin=DataOrigin(55, needs_recovery=True, is_restoring=True))
+    state = polled(standby(), restoring, unread, unread)
+    assert (state.is_held, state.view.is_readable) == (True, False)
+    assert not polled(state, CRASHED).is_held
