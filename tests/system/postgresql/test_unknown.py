@@ -6,6 +6,7 @@ import pwd
 import shutil
 import signal
 import subprocess
+import sys
 
 import pytest
 
@@ -150,3 +151,28 @@ def test_a_stopped_server_never_hides_its_promotion(make_servers):
     assert asyncio.run(monitor.poll()).extent.timeline == 2
     (servers.data("b") / "global/pg_control").write_bytes(bytes(8192))
     assert "pg_control" in str(asyncio.run(monitor.poll()).unreadable)
+
+
+MAY_RUN = """
+import os, pathlib, pwd, sys
+from watchdog.resources.postgresql import postmaster
+account = pwd.getpwnam(sys.argv[1])
+os.setgroups([]), os.setgid(account.pw_gid), os.setuid(account.pw_uid)
+print(postmaster.may_run(pathlib.Path(sys.argv[2])))
+"""
+
+
+@pytest.mark.parametrize("hidepid", [0, 1, 2])
+def test_the_processes_of_other_users_do_not_hide_that_a_server_has_exited(hidepid, make_servers):
+    def may_run(user, data):
+        mount = f'mount -t proc -o hidepid={hidepid} proc /proc && exec "$@"'
+        argv = ["unshare", "-m", "sh", "-c", mount, "-", sys.executable, "-c", MAY_RUN, user, data]
+        return subprocess.check_output(argv, text=True) == "True\n"
+
+    servers = make_servers()
+    (other := servers.folder / "other").mkdir()
+    shutil.chown(other, "nobody")
+    assert not may_run("nobody", other)
+    assert may_run("postgres", servers.data("a"))
+    restart_with_other_group(servers)
+    assert may_run("postgres", servers.data("a"))

@@ -203,10 +203,14 @@ def _has_start_time(file: PidFile) -> bool:
 def _segment_creators() -> dict[str, str]:
     """Map the ID of each attached System V segment to its creator's pid. Anyone may read this."""
     try:
-        rows = [line.split() for line in SEGMENTS.read_text(encoding="ascii").splitlines()[1:]]
+        return {row[1]: row[4] for row in _attached_segments()}
     except FileNotFoundError:  # ProcSubset=pid hides it
         return {}
-    return {row[1]: row[4] for row in rows if row[6] != "0"}
+
+
+def _attached_segments() -> list[list[str]]:
+    rows = (line.split() for line in SEGMENTS.read_text(encoding="ascii").splitlines()[1:])
+    return [row for row in rows if row[6] != "0"]
 
 
 def _unlisted_server(data: Path) -> int | None:
@@ -222,16 +226,33 @@ def _unlisted_server(data: Path) -> int | None:
 
 
 def may_run(data: Path) -> bool:
-    """Return False if the process table alone shows that the unreadable `data` has no server."""
+    """Return False if the process table alone shows that the unreadable `data` has no server.
+
+    Only its owner can run one. If hidepid hides that process, its shared memory still shows it.
+    """
+    owners = {os.geteuid()}
+    for path in (data, data / FILE):
+        with contextlib.suppress(OSError):
+            owners.add(path.stat().st_uid)
+
+    def is_owner(uid: int) -> bool:
+        return uid in owners or owners == {0}
+
     try:
         for pid in procfs.pids():
             with contextlib.suppress(*GONE):
-                is_named = Path(f"/proc/{pid}/comm").read_bytes().endswith(PROCESS_NAMES)
-                if is_named and not is_child(pid) and is_alive(pid) and works_in(pid, data):
+                if is_owner(Path(f"/proc/{pid}").stat().st_uid) and _is_postmaster_of(pid, data):
                     return True
+        rows = _attached_segments() if procfs.hides_others() else []
     except OSError:
         return True
-    return procfs.hides_others()
+    creators = (int(row[4]) for row in rows if is_owner(int(row[7])))
+    return any(is_alive(pid) and procfs.stat(pid) is None for pid in creators)
+
+
+def _is_postmaster_of(pid: int, data: Path) -> bool:
+    is_named = Path(f"/proc/{pid}/comm").read_bytes().endswith(PROCESS_NAMES)
+    return is_named and not is_child(pid) and is_alive(pid) and works_in(pid, data)
 
 
 def is_up(data: Path) -> bool:
