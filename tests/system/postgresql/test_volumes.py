@@ -9,6 +9,7 @@ from harness.postgresql import Instance, make_directory
 from harness.safety import expect_safe
 from tests.system.postgresql import test_clone
 from tests.system.postgresql.test_clone import clone, replication_role
+from watchdog.cli.demo.lab import LabError
 from watchdog.resources.postgresql import postmaster, volumes
 
 servers = test_clone.servers
@@ -143,3 +144,20 @@ def test_a_rewind_and_an_empty_or_dropped_tablespace_raise_no_alarm(servers, vol
     servers.stop("b")
     assert servers.work("start", "b") == ""
     assert not list(volume.place.iterdir())
+
+
+def catch_up(servers):
+    servers.start("b")
+    end = servers.ask("a", "checkpoint; select pg_current_wal_flush_lsn()")
+    servers.wait("b", f"select pg_last_wal_replay_lsn() >= '{end}'", "t")
+    servers.stop("b")
+
+
+def test_a_failed_index_build_is_no_sign_of_a_missing_volume(servers, volume):
+    keys = "select {} k from generate_series(1, {}) n".format
+    servers.ask("a", "create table keys as " + keys("md5(n::text)", 5000))
+    servers.ask("a", "insert into keys " + keys("'z' || string_agg(md5(n::text), '')", 120))
+    with pytest.raises(LabError):
+        servers.ask("a", "create index concurrently on keys (k) tablespace space")
+    catch_up(servers)
+    assert volumes.fault_of(servers.data("b")) is None

@@ -32,8 +32,8 @@ PREFIX: Final = "pgsql_tmp.quorumdog-"
 STAMP: Final = f"{PREFIX}volume"
 RECORD: Final = f"global/{PREFIX}tablespace-{{}}"
 DAMAGE: Final = f"{RECORD}.damaged"
-PAGE_HEADER: Final = struct.Struct("=II16x")
-"""The beginning of a page, with the two halves of its LSN."""
+PAGE_HEADER: Final = struct.Struct("=II8xH6x")
+"""The beginning of a page, with the two halves of its LSN and the offset of its special space."""
 BLANK: Final = bytes(PAGE_HEADER.size)
 PAGE_SIZE: Final = 8192
 SAMPLE_MAX: Final = 500
@@ -122,19 +122,13 @@ class Tablespace:
         return VolumeFault(cause, affects_tables=self.record is not None)
 
     def _has_holes(self) -> bool:
-        """Return True if replay has recreated a standby's file before there was a stamp.
-
-        A file's first page is in use before its last one, so a checkpoint writes both.
-        """
+        """Return True if replay has recreated a standby's file before there was a stamp."""
         is_copy = (self._data / files.BACKUP_LABEL).exists()
         if self.record is not None or is_copy or not self._is_standby():
             return False
         sample = self._sample()
         redo = files.control_of(self._data).redo if sample else 0
-        return any(
-            read_header(file) == BLANK and 0 < lsn_of(read_header(file, size - PAGE_SIZE)) <= redo
-            for size, file in sample
-        )
+        return any(_is_recreated_table(file, size, redo) for size, file in sample)
 
     def _is_standby(self) -> bool:
         return (self._data / STANDBY_SIGNAL).exists()
@@ -193,6 +187,18 @@ class Tablespace:
             durable.write(self._record_file, json.dumps(new))
 
 
+def _is_recreated_table(file: Path, size: int, redo: int) -> bool:
+    """A table's pages come into use in order, so a checkpoint that wrote the last one wrote all.
+
+    A session that fails just after it has added a page leaves that blank, so one is no evidence.
+    Nor is an index, which has special space: its build writes out of order, and may have failed.
+    """
+    last = read_header(file, size - PAGE_SIZE)
+    if not 0 < lsn_of(last) <= redo or PAGE_HEADER.unpack(last)[2] != PAGE_SIZE:
+        return False
+    return read_header(file) == read_header(file, PAGE_SIZE) == BLANK
+
+
 def _read_record(file: Path) -> _Record | None:
     match json.loads(durable.read(file) or "null"):
         case [str(directory), int(stamp), str(identity), int(since_ns), *_]:
@@ -214,7 +220,7 @@ def read_header(file: Path, offset: int = 0) -> bytes:
 
 
 def lsn_of(header: bytes) -> int:
-    high, low = PAGE_HEADER.unpack(header.ljust(PAGE_HEADER.size, b"\0"))
+    high, low, _ = PAGE_HEADER.unpack(header.ljust(PAGE_HEADER.size, b"\0"))
     return int(high << 32 | low)
 
 
