@@ -161,3 +161,14 @@ def test_a_failed_index_build_is_no_sign_of_a_missing_volume(servers, volume):
         servers.ask("a", "create index concurrently on keys (k) tablespace space")
     catch_up(servers)
     assert volumes.fault_of(servers.data("b")) is None
+
+
+def test_a_table_that_was_emptied_and_refilled_is_no_sign_of_an_incomplete_primary(servers, volume):
+    for statement in (
+        "delete from rows",
+        "vacuum rows",
+        "insert into rows select generate_series(1, 900)",
+    ):
+        servers.ask("a", statement)
+    clone(servers, "--yes")
+    assert servers.ask("b", COUNT) == "900"

@@ -1,8 +1,9 @@
 """Checks both servers for missing volumes before a start, a rewind or a clone.
 
 The primary may run an older version of quorumdog, or none, so its files are examined from here. A
-tablespace that replay has recreated shows in blank pages: once a checkpoint has passed, the primary
-has written every page that the local data had before it.
+file that replay has recreated has a blank first page, although the local data had that page before
+the primary's last checkpoint. So has a table that VACUUM has emptied and that grows again, but none
+of its pages is older than that checkpoint.
 
 All functions raise AdminError, OSError and ValueError.
 """
@@ -20,7 +21,7 @@ from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.rules.server import position_of
-from watchdog.resources.postgresql.volumes import BLANK, DAMAGE, RECORD, STAMP
+from watchdog.resources.postgresql.volumes import BLANK, DAMAGE, PAGE_SIZE, RECORD, STAMP
 from watchdog.system import libc
 
 INCOMPLETE: Final = f"""
@@ -37,10 +38,18 @@ WHERE spcname NOT IN ('pg_default', 'pg_global') AND (
       AND (record::json->>1)::numeric > coalesce(stamp, '0')::numeric))
 """  # noqa: S608 only constants are inserted
 """SQL: the tablespaces for which `volumes.Tablespace.fault` would report a fault."""
-HAS_BLANK_PAGE: Final = f"""
-SELECT pg_tablespace_location(split_part(file, '/', 2)::oid) FROM unnest(ARRAY[{{}}]::text[]) file
-WHERE pg_read_binary_file(file, 0, {len(BLANK)}, true) = decode('{BLANK.hex()}', 'hex') LIMIT 1
+TAIL_SIZE: Final = 256 * PAGE_SIZE
+TAILS: Final = f"""
+WITH blank AS MATERIALIZED (
+  SELECT file FROM unnest(ARRAY[{{}}]::text[]) file
+  WHERE pg_read_binary_file(file, 0, {len(BLANK)}, true) = decode('{BLANK.hex()}', 'hex'))
+SELECT DISTINCT pg_tablespace_location(split_part(file, '/', 2)::oid),
+       encode(pg_read_binary_file(file, page, {len(BLANK)}, true), 'hex')
+FROM blank, pg_stat_file(file, true),
+     generate_series(greatest(0, size - {TAIL_SIZE}), size - 1, {PAGE_SIZE}) page
+LIMIT 10000
 """  # noqa: S608 only constants are inserted
+"""SQL: the tablespace and the last page headers of each file whose first page is blank."""
 REDO: Final = "SELECT redo_lsn FROM pg_control_checkpoint()"
 LACKS: Final = (
     "the primary lacks data in its tablespace {}, so the data here is kept; check that volume there"
@@ -108,8 +117,10 @@ def require_complete_source(instance: Installation, source: SourceServer) -> boo
         return False
     found = source.query(INCOMPLETE).splitlines()
     for one in _comparable(instance, source):
-        names = one.files_begun_before(position_of(source.query(REDO).strip()))
-        found += source.query(HAS_BLANK_PAGE.format(",".join(map(literal, names)))).splitlines()
+        redo = position_of(source.query(REDO).strip())
+        names = ",".join(map(literal, one.files_begun_before(redo)))
+        rows = (row.rpartition("|") for row in source.query(TAILS.format(names)).splitlines())
+        found += [place for place, _, page in rows if _predates(bytes.fromhex(page), redo)]
     if found:
         raise AdminError(LACKS.format(found[0]))
     return True
@@ -122,9 +133,19 @@ def require_complete_copy(instance: Installation, copy: Path, source: SourceServ
     found = [x for x in links if not volumes.version_directories(links[x], instance.version)]
     for one in _comparable(instance, source):
         names = one.files_begun_before(source.position)  # the backup's checkpoint came later
-        found += [one.oid for name in names if volumes.read_header(copy / name) == BLANK]
+        found += [one.oid for name in names if _is_recreated(copy / name, source.position)]
     if found:
         raise AdminError(LACKS.format(source.tablespaces().get(found[0], found[0])))
+
+
+def _predates(header: bytes, position: int) -> bool:
+    return 0 < volumes.lsn_of(header) <= position
+
+
+def _is_recreated(file: Path, position: int) -> bool:
+    size = file.stat().st_size if volumes.read_header(file) == BLANK else 0
+    tail = range(max(0, size - TAIL_SIZE), size, PAGE_SIZE)
+    return any(_predates(volumes.read_header(file, page), position) for page in tail)
 
 
 def _comparable(instance: Installation, source: SourceServer) -> list[volumes.Tablespace]:
