@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+from functools import partial
 
 import pytest
 
@@ -172,3 +173,24 @@ def test_a_table_that_was_emptied_and_refilled_is_no_sign_of_an_incomplete_prima
         servers.ask("a", statement)
     clone(servers, "--yes")
     assert servers.ask("b", COUNT) == "900"
+
+
+@pytest.mark.parametrize("is_dropped", [True, False])
+@pytest.mark.parametrize("user", ["postgres", "plain"])
+def test_a_table_file_may_be_missing_on_the_primary_only_if_it_was_dropped(
+    servers, volume, user, is_dropped
+):
+    """Replay recreates only the files that change, so this leaves no blank page."""
+    servers.ask("a", "create role plain login replication")
+    servers.ask("a", 'create database "it\'s|x=1"')
+    login = f"host={servers.address('a')} port={servers.port} user=postgres dbname=it\\'s|x=1"
+    ask = partial(servers.run, "psql", "-XAtq", login, "-c")
+    ask("create table old tablespace space as select 1")
+    catch_up(servers)
+    if is_dropped:
+        ask("drop table old")
+        ask("checkpoint")
+    else:
+        (servers.data("a") / ask("select pg_relation_filepath('old')").strip()).unlink()
+    output = clone(servers, "--yes", code=0 if is_dropped else 1, login=f"user={user}")
+    assert ("lacks data in its tablespace" in output) != is_dropped

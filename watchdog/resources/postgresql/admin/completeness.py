@@ -3,7 +3,8 @@
 The primary may run an older version of quorumdog, or none, so its files are examined from here. A
 file that replay has recreated has a blank first page, although the local data had that page before
 the primary's last checkpoint. So has a table that VACUUM has emptied and that grows again, but none
-of its pages is older than that checkpoint.
+of its pages is older than that checkpoint. A file that replay has not touched is missing, and only
+the catalog of its database tells that from a dropped table.
 
 All functions raise AdminError, OSError and ValueError.
 """
@@ -16,7 +17,7 @@ from typing import Final
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql import files, markers, postmaster, volumes
 from watchdog.resources.postgresql.admin import lifecycle
-from watchdog.resources.postgresql.admin.commands import AdminError, as_root
+from watchdog.resources.postgresql.admin.commands import AdminError, ExitStatusError, as_root
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.rules.conninfo import literal
@@ -50,6 +51,14 @@ FROM blank, pg_stat_file(file, true),
 LIMIT 10000
 """  # noqa: S608 only constants are inserted
 """SQL: the tablespace and the last page headers of each file whose first page is blank."""
+MISSING: Final = """
+SELECT file FROM unnest(ARRAY[{}]::text[]) file WHERE (pg_stat_file(file, true)).size IS NULL
+"""
+DATABASE: Final = "SELECT datname FROM pg_database WHERE oid = {} AND datallowconn"
+IN_CATALOG: Final = """
+SELECT file FROM pg_catalog.unnest(ARRAY[{}]::pg_catalog.oid[]) file
+WHERE pg_catalog.pg_filenode_relation({}, file) IS NOT NULL
+"""
 REDO: Final = "SELECT redo_lsn FROM pg_control_checkpoint()"
 LACKS: Final = (
     "the primary lacks data in its tablespace {}, so the data here is kept; check that volume there"
@@ -121,6 +130,8 @@ def require_complete_source(instance: Installation, source: SourceServer) -> boo
         names = ",".join(map(literal, one.files_begun_before(redo)))
         rows = (row.rpartition("|") for row in source.query(TAILS.format(names)).splitlines())
         found += [place for place, _, page in rows if _predates(bytes.fromhex(page), redo)]
+        if _is_any_in_use(source, one.oid, source.query(MISSING.format(names)).splitlines()):
+            found.append(str(source.tablespaces().get(one.oid, one.oid)))
     if found:
         raise AdminError(LACKS.format(found[0]))
     return True
@@ -134,8 +145,22 @@ def require_complete_copy(instance: Installation, copy: Path, source: SourceServ
     for one in _comparable(instance, source):
         names = one.files_begun_before(source.position)  # the backup's checkpoint came later
         found += [one.oid for name in names if _is_recreated(copy / name, source.position)]
+        if _is_any_in_use(source, one.oid, [x for x in names if not (copy / x).exists()]):
+            found.append(one.oid)
     if found:
         raise AdminError(LACKS.format(source.tablespaces().get(found[0], found[0])))
+
+
+def _is_any_in_use(source: SourceServer, tablespace: str, missing: list[str]) -> bool:
+    """Return True if a catalog that our login may read still lists one of the `missing` files."""
+    paths = list(map(Path, missing))
+    for oid in {path.parent.name for path in paths}:
+        numbers = ",".join(path.name for path in paths if path.parent.name == oid)
+        with suppress(ExitStatusError):
+            name = source.query(DATABASE.format(literal(oid))).removesuffix("\n")
+            if name and source.query_in(name, IN_CATALOG.format(numbers, literal(tablespace))):
+                return True
+    return False
 
 
 def _predates(header: bytes, position: int) -> bool:

@@ -299,6 +299,10 @@ class SourceServer:
     def query(self, *statements: str) -> str:
         return self._psql(self.login.database, *statements)
 
+    def query_in(self, database: str, statement: str) -> str:
+        options = conninfo.read(self.login.database) | {"dbname": database}
+        return self._psql(conninfo.write(options), statement)
+
     def replication(self, *statements: str) -> str:
         return self._psql(f"{self.login.replication} connect_timeout={CONNECT_S}", *statements)
 
