@@ -388,3 +388,18 @@ def test_a_copy_outlasts_a_long_checkpoint_and_is_no_synchronous_standby(servers
             assert "stalled for 3 s" in process.communicate(timeout=PATIENCE_S)[0]
         finally:
             os.kill(sender, signal.SIGCONT)
+
+
+def test_a_copy_confirms_no_commit_if_any_standby_becomes_synchronous_meanwhile(servers):
+    slots = "select string_agg(slot_name, ' ') from pg_replication_slots"
+    short = "from watchdog.resources.postgresql.admin import clone; clone.RENEW_S = 0.5"
+    with cloning(servers, "--yes", "--max-rate=256k", prelude=short):
+        servers.wait("a", STREAMING, "quorumdog")
+        first = servers.ask("a", slots)
+        servers.ask("a", "alter system set synchronous_standby_names = '*'")
+        servers.ask("a", "select pg_reload_conf(), pg_switch_wal()")
+        replied = "select sync_state, flush_lsn from pg_stat_replication where write_lsn > '0/0'"
+        wait("a reply", lambda: servers.ask("a", replied))
+        assert servers.ask("a", replied) == "async|"
+        servers.ask("a", "checkpoint; set synchronous_commit = local; " + TABLE)
+        wait("the release of copied WAL", lambda: servers.ask("a", slots) not in ("", first))

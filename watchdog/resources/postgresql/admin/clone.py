@@ -20,17 +20,18 @@ import re
 import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from fnmatch import fnmatch
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql import files, markers, volumes
+from watchdog.resources.postgresql import files, markers, volumes, wal_files
 from watchdog.resources.postgresql.admin import completeness, durable, lifecycle
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.rules import timelines
+from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.volumes import tablespace_links
 
 # --- node files
@@ -375,22 +376,21 @@ class BaseBackup:
     def _fetch(self, on_progress: CopyProgress, max_rate_kib: int) -> None:
         """Run `pg_basebackup`, and make the primary retain the WAL that follows the backup.
 
-        The slot of `pg_basebackup` is dropped when it exits. So a second slot is created beforehand
-        if the primary has one to spare, and otherwise right afterwards. Without a slot of its own,
-        `pg_basebackup` reports no flush position, and so cannot confirm a synchronous commit. The
-        second slot is then not renewed, because nothing else retains the WAL that the copy lacks.
+        With a slot of its own, `pg_basebackup` reports a flush position, and so confirms commits as
+        soon as `synchronous_standby_names` matches it. That slot is also dropped when it exits. So
+        a separate one is created beforehand if the primary has a WAL sender to spare, and otherwise
+        right afterwards. A renewed slot retains only the WAL since the last checkpoint.
         """
         overlaps, retained_at = self._source.has_spare_slot(), time.monotonic()
-        has_own_slot = not self._source.could_await_copy()
-        renews = overlaps and has_own_slot
+        has_own_slot = not (overlaps or self._source.could_await_copy())
         if overlaps:
             self._source.retain_wal()
 
         def report(output: str) -> None:
             nonlocal retained_at
             for done_kib, total_kib in _progress.findall(output[-1000:])[-1:]:
-                if renews and done_kib != total_kib and time.monotonic() > retained_at + RENEW_S:
-                    self._source.retain_wal()
+                if overlaps and done_kib != total_kib and time.monotonic() > retained_at + RENEW_S:
+                    self._release_copied_wal()
                     retained_at = time.monotonic()
                 require_free(self._data, self._free, int(total_kib) << 10)
                 on_progress(int(done_kib) << 10, int(total_kib) << 10)
@@ -411,6 +411,13 @@ class BaseBackup:
         )
         if not overlaps:
             self._source.retain_wal()
+
+    def _release_copied_wal(self) -> None:
+        with suppress(AdminError, FileNotFoundError):  # the present slot stays
+            redo = position_of(self._source.query(completeness.REDO).strip())
+            copied = wal_files.written_end(self._data / "pg_wal" / NEW)
+            if copied is not None and copied.position >= redo:
+                self._source.retain_wal()
 
     def _relink_tablespaces(self) -> None:
         for oid, target in tablespace_links(self._data / NEW).items():
