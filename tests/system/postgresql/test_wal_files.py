@@ -3,12 +3,16 @@
 import asyncio
 import os
 import signal
+import subprocess
 
 import pytest
 
 from tests.system.postgresql import test_clone
 from watchdog.resources.postgresql import files, monitor, postmaster, wal_files
+from watchdog.resources.postgresql.admin.commands import owner_of
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.server import ServerRole, position_of
+from watchdog.resources.postgresql.tasks.disk_probe import FILE, DiskProbe
 
 servers = test_clone.servers
 pytestmark = pytest.mark.postgresql_short
@@ -47,3 +51,39 @@ def test_a_poll_measures_a_hung_and_a_crashed_primary(servers, monkeypatch):
         os.kill(pid, signal.SIGCONT)
     servers.stop("a", "immediate")
     expect_measured(ServerRole.ABSENT)
+
+
+@pytest.mark.parametrize("name", ["a", "b"], ids=["primary", "standby"])
+def test_a_server_is_not_started_on_an_older_snapshot_of_its_wal_volume(servers, name):
+    """The snapshot has the last checkpoint, so PostgreSQL would not notice."""
+    servers.copy()
+    wal, state = servers.data(name) / "pg_wal", ClusterState()
+    subprocess.run(["cp", "-a", wal, servers.folder / "snapshot"], check=True)
+    state.flushed = write(servers, "a")
+    servers.wait("b", f"select pg_last_wal_receive_lsn() - '0/0' >= {state.flushed}", "t")
+    with owner_of(wal.parent).privileges():
+        DiskProbe(str(wal.parent), state).probe()
+    servers.stop(name, "immediate")
+    wal.rename(servers.folder / "current")
+    (servers.folder / "snapshot").rename(wal)
+    assert f"{wal} is older than the data" in servers.work("start", name)
+    wal.rename(servers.folder / "snapshot")
+    (servers.folder / "current").rename(wal)
+    assert servers.work("start", name) == ""
+
+
+@pytest.mark.parametrize("how", ["rewind", "copy"])
+def test_wal_that_was_recycled_or_discarded_by_a_rejoin_is_not_missed(make_servers, how):
+    servers, state = make_servers("", *["-k"] * (how == "rewind")), ClusterState()
+    servers.copy()
+    servers.ask("b", "select pg_promote(); checkpoint")
+    for name in "ba":
+        servers.ask(name, "create table own ()")
+        state.flushed = write(servers, name)
+        with owner_of(servers.data(name)).privileges():
+            DiskProbe(str(servers.data(name)), state).probe()
+    assert servers.work("rejoin", "a", "b", how) == ""
+    assert not (servers.data("a") / FILE).exists()
+    servers.ask("b", "select pg_switch_wal(); checkpoint")
+    servers.stop("b")
+    assert servers.work("start", "b") == ""

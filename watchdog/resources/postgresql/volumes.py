@@ -11,10 +11,15 @@ stamp is written first, so a volume without it, or with a lower one, is not the 
 A server that has run without a volume has written elsewhere, so mounting it repairs nothing. That
 leaves a *damage mark*. Marks and records are in `global`, which a clone replaces. Backups and
 `pg_rewind` omit all three files because of their prefix.
+
+Nor does PostgreSQL notice an old snapshot of `pg_wal` that has the last checkpoint: recovery just
+ends early. So the block that the disk probe syncs in the data directory begins with a *WAL mark*, a
+position that was flushed. The start of a copy removes it, as `pg_rewind` brings the source's.
 """
 
 import json
 import os
+import re
 import struct
 import time
 from collections.abc import Iterator
@@ -23,7 +28,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
-from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql import files, postmaster, wal_files
 from watchdog.resources.postgresql.admin import durable
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
 from watchdog.system import access
@@ -32,6 +37,7 @@ PREFIX: Final = "pgsql_tmp.quorumdog-"
 STAMP: Final = f"{PREFIX}volume"
 RECORD: Final = f"global/{PREFIX}tablespace-{{}}"
 DAMAGE: Final = f"{RECORD}.damaged"
+PROBE: Final = f"{PREFIX}disk"
 PAGE_HEADER: Final = struct.Struct("=II8xH6x")
 """The beginning of a page, with the two halves of its LSN and the offset of its special space."""
 BLANK: Final = bytes(PAGE_HEADER.size)
@@ -228,13 +234,35 @@ def tablespaces(data: Path, pid: int | None = None) -> list[Tablespace]:
     return [Tablespace(data, *link, pid) for link in tablespace_links(data).items()]
 
 
+def _wal_mark(data: Path) -> tuple[int, int] | None:
+    """Return the timeline and the position that `pg_wal` must have reached, if any."""
+    with suppress(FileNotFoundError):
+        if found := re.match(rb"WAL (\d+) (\d+)\n", (data / PROBE).read_bytes()):
+            return int(found[1]), int(found[2])
+    return None
+
+
+def next_wal_mark(data: Path, pid: int, flushed: int) -> bytes:
+    """Return the mark for a running server. It never goes back. Raises OSError."""
+    mark = _wal_mark(as_seen_by(pid, data))
+    with suppress(OSError):  # `wal_fault` reports that
+        end = wal_files.written_end(as_seen_by(pid, data / "pg_wal"))
+        if end is not None and flushed:
+            mark = max(mark or (0, 0), (end.timeline, min(end.position, flushed - 1)))
+    return b"" if mark is None else b"WAL %d %d\n" % mark
+
+
 def wal_fault(data: Path, pid: int | None = None) -> VolumeFault | None:
-    """Return a fault if the WAL volume is missing. A restored backup needs no segment."""
-    needs_segment = pid is None and not (data / files.BACKUP_LABEL).exists()
-    wal = data / "pg_wal"
-    if files.entries(as_seen_by(pid, wal), "[0-9A-F]" * 24 if needs_segment else "archive_status"):
+    """Return a fault if the WAL volume is missing or stale. A restored backup needs no segment."""
+    is_backup = (data / files.BACKUP_LABEL).exists()
+    wal = as_seen_by(pid, data / "pg_wal")
+    subject = f"the WAL directory {os.path.realpath(data / 'pg_wal')}"
+    if not files.entries(wal, "archive_status" if pid or is_backup else "[0-9A-F]" * 24):
+        return VolumeFault(f"{subject} is missing or empty")
+    mark = None if is_backup or files.is_blocked(data) else _wal_mark(data)
+    if mark is None or wal_files.has_reached(wal, *mark):
         return None
-    return VolumeFault(f"the WAL directory {os.path.realpath(wal)} is missing or empty")
+    return VolumeFault(f"{subject} is older than the data")
 
 
 def fault_of(data: Path, pid: int | None = None) -> VolumeFault | Unknown | None:
@@ -260,6 +288,8 @@ def require_complete(data: Path, pid: int | None = None) -> None:
 
 def update_marks(data: Path, pid: int | None, *, is_new_start: bool) -> None:
     """Stamp complete tablespaces, and mark damaged ones. Raises OSError, ValueError."""
+    if pid is None and (data / files.BACKUP_LABEL).exists():
+        (data / PROBE).unlink(missing_ok=True)
     found = tablespaces(data, pid)
     for one in found:
         one.note_damage(is_running=pid is not None)

@@ -11,6 +11,7 @@ import os
 import re
 import struct
 from bisect import bisect_left
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -30,12 +31,14 @@ class _Segment(NamedTuple):
     size: int
     page_size: int
 
-    def last_page(self) -> int:
-        def is_unwritten(page: int) -> bool:
-            return _header(self.file, page - self.begin)[0] != page
+    def lacks(self, position: int) -> bool:
+        """Return True if the page with this position has not been written."""
+        page = position - position % self.page_size
+        return _header(self.file, page - self.begin)[0] != page
 
+    def last_page(self) -> int:
         pages = range(self.begin, self.begin + self.size, self.page_size)
-        return pages[bisect_left(pages, True, lo=1, key=is_unwritten) - 1]
+        return pages[bisect_left(pages, True, lo=1, key=self.lacks) - 1]
 
 
 def _header(file: Path, offset: int) -> tuple[int, ...]:
@@ -63,3 +66,19 @@ def written_end(directory: Path) -> WalExtent | None:
     if not used or (last := _segment(directory / newest[used - 1])) is None:
         return None
     return WalExtent(last.system, int(last.file.name[:8], 16), last.last_page())
+
+
+def has_reached(directory: Path, timeline: int, position: int) -> bool:
+    """Return True if the page at `position` or a later one is written, or a later timeline.
+
+    Before the answer is no, all files are read, because a restore may have mixed old and new ones.
+    """
+    with suppress(FileNotFoundError):
+        if (end := written_end(directory)) is not None and end.position >= position:
+            return True
+    for name in reversed(_names(directory)):
+        with suppress(FileNotFoundError):  # it has just been recycled
+            one = _segment(directory / name)
+            if one and (int(name[:8], 16) > timeline or not one.lacks(max(position, one.begin))):
+                return True
+    return False

@@ -24,7 +24,7 @@ from watchdog.resources.postgresql.rules.server import HUNG_MS, DiskState
 from watchdog.resources.postgresql.volumes import VolumeFault, as_seen_by
 from watchdog.system import procfs
 
-FILE: Final = "pgsql_tmp.quorumdog-disk"
+FILE: Final = volumes.PROBE
 """The file that the probe writes. Backups skip names with this prefix."""
 BLOCK_SIZE: Final = 4096
 TICK_MS: Final = 1000
@@ -176,11 +176,14 @@ class DiskProbe:
         tested.add(status.st_dev)
         access = _Access(directory, time.monotonic(), status.st_dev, status.st_dev == wal_device)
         self._access = access
+        is_home = directory == self._data
+        mark = volumes.next_wal_mark(self._data, pid, self._state.flushed) if is_home else b""
         file = os.open(path / FILE, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
         try:
             if not os.fstat(file).st_size:  # a backup tool with group access must read it
                 os.fchmod(file, status.st_mode & 0o640)
-            os.write(file, os.urandom(BLOCK_SIZE))  # some file systems skip an unchanged block
+            # Some file systems skip an unchanged block.
+            os.write(file, mark + os.urandom(BLOCK_SIZE - len(mark)))
             os.fdatasync(file)
         finally:
             os.close(file)
