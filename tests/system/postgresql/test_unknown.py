@@ -11,8 +11,11 @@ import sys
 import pytest
 
 from harness.postgresql import postgresql
-from tests.system.postgresql.servers import wait
+from tests.system.postgresql.servers import KILLED, wait
+from tests.system.postgresql.test_admin import diverged
+from tests.system.postgresql.test_clone import clone
 from tests.system.postgresql.test_cluster import site, wait_for_insert
+from tests.system.postgresql.test_rejoin import AFTER_REWIND, CRASH
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.admin import lifecycle
@@ -176,3 +179,27 @@ def test_the_processes_of_other_users_do_not_hide_that_a_server_has_exited(hidep
     assert may_run("postgres", servers.data("a"))
     restart_with_other_group(servers)
     assert may_run("postgres", servers.data("a"))
+
+
+def test_no_step_of_an_interrupted_rejoin_keeps_the_keeper_from_finishing_it(
+    make_servers, monkeypatch
+):
+    """`pg_rewind` deletes `postmaster.opts`, which alone shows where unpackaged binaries are."""
+    servers = make_servers("", "-k")
+    diverged(servers)
+    monkeypatch.setattr(postmaster, "PACKAGED", ())
+    monkeypatch.setattr(shutil, "which", lambda _: None)
+    for step in AFTER_REWIND:
+        assert servers.work("start", "a", "b", "copy", CRASH.format(*step)) == KILLED
+        found = asyncio.run(ServerMonitor(str(servers.data("a")), "postgres").poll())
+        assert (found.unreadable, found.origin.is_restoring) == (None, False), step
+
+
+def test_data_with_a_damaged_control_file_is_replaced_only_by_the_clone_command(make_servers):
+    servers = make_servers()
+    servers.copy()
+    servers.stop("b")
+    (servers.data("b") / "global/pg_control").write_bytes(bytes(8192))
+    assert "pg_control" in servers.work("start", "b", "a")
+    assert "--accept-loss" in clone(servers, "--yes", code=1)
+    assert "streams from a" in clone(servers, "--yes", "--accept-loss")

@@ -226,11 +226,15 @@ def remove_unused_signal(data: Path) -> None:
 
 
 def _stopped(data: Path) -> tuple[WalExtent, bool]:
-    """Read a stopped server's WAL position from `pg_control`, and whether it was a primary."""
+    """Read a stopped server's WAL position from `pg_control`, and whether it was a primary.
+
+    An interrupted rewind or clone may leave that unreadable, but only the next job can repair it.
+    """
     try:
         found = files.control_of(data)
     except (FileNotFoundError, ValueError) as error:
-        if (data / CONTROL_FILE).exists() and (data / "PG_VERSION").exists():
+        has_database = (data / CONTROL_FILE).exists() and (data / "PG_VERSION").exists()
+        if has_database and not files.is_blocked(data):
             raise UnknownError(Unknown(str(data / CONTROL_FILE), str(error))) from None
         return WalExtent(), False
     return WalExtent(found.system, *replayed_up_to(found)), found.was_primary
