@@ -173,7 +173,9 @@ class SimulatedDiskProbe:
             server = local_machine().postgres
             stalled_ms = self._state.disk.stalled_ms + 1000 if server.is_disk_hung else 0
             sync_ms = max(stalled_ms, server.sync_ns // MS)
-            self._state.disk = DiskState(server.instance is not None, stalled_ms, sync_ms)
+            is_running = server.instance is not None
+            is_lost = is_running and server.lacks_volume
+            self._state.disk = DiskState(is_running, stalled_ms, sync_ms, not is_lost, is_lost)
 
 
 class SimulatedArchiveProbe:
@@ -323,6 +325,11 @@ def _written_end(_: object) -> WalExtent:
     return max(WalExtent(SYSTEM, one.number, end - end % 8192) for one, end in written.items())
 
 
+def _volume_fault(*_: object) -> volumes.VolumeFault | None:
+    is_lost = local_machine().postgres.lacks_volume
+    return volumes.VolumeFault("a tablespace is missing", affects_tables=True) if is_lost else None
+
+
 def _kill(pid: int, number: int) -> None:
     server = local_machine().postgres
     instance = server.instance
@@ -348,7 +355,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (postmaster, "find", _find_postmaster),
     (files, "control_of", _control_of),
     (files, "entries", SimulatedPath.glob),
-    (volumes, "fault_of", lambda *_: None),
+    (volumes, "fault_of", _volume_fault),
     (wal_files, "written_end", _written_end),
     (markers, "origin_of", _origin_of),
     (monitor, "Path", SimulatedPath),

@@ -73,6 +73,9 @@ class ServerJobs:
 
     def _start(self, node: str) -> Job:
         """Make sure that the server runs as a standby that can follow `node`."""
+        if self._server.lacks_volume:
+            self._server.kill()
+            raise OSError("a tablespace is missing")
         if node and (self._is_half_rewound or self._has_diverged(node)):
             yield from self._rejoin(node)
         else:
@@ -123,6 +126,8 @@ class ServerJobs:
         yield from self._wait(lambda: server.instance is None)
         server.kill()
         self._source(node)
+        if server.lacks_volume:
+            raise OSError("a tablespace is missing")
         self._require_unprotected()
         self._is_half_rewound = True
         yield self._rng.randrange(200 * MS, 3 * SECOND)

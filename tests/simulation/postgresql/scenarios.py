@@ -129,6 +129,37 @@ def primary_exceeds_the_lag_limit_during_a_brief_refusal(world, alpha, beta):
     _expect_no_promotion(world, beta, FAILOVER_NS)
 
 
+@scenario(standby_count=0)
+def primary_and_the_preferred_standby_lose_a_volume(world, alpha, beta, gamma):
+    beta.lacks_volume = True
+    world.advance(3 * SECOND)
+    alpha.lacks_volume = True
+    world.wait_until(EXPECTATION, lambda: gamma.machine.is_serving, FAILOVER_NS)
+
+
+@scenario("2w", standby_count=0)
+def a_volume_is_lost_between_the_last_probe_and_the_promotion(world, alpha, beta):
+    instance = beta.instance
+    alpha.machine.lose_power()
+    world.wait_until(EXPECTATION, lambda: not beta.upstream, FAILOVER_NS)
+    beta.lacks_volume = True
+    world.advance(FAILOVER_NS)
+    if instance.promotion_requested_ns is not None:
+        raise Violation(EXPECTATION, "a standby without its tablespace was promoted")
+
+
+@scenario()
+def the_only_standby_with_the_last_commits_boots_without_a_volume(world, alpha, beta, gamma):
+    _fall_behind(world, beta)
+    alpha.machine.lose_power()
+    gamma.machine.lose_power()
+    gamma.lacks_volume, beta.is_cut_off = True, False
+    gamma.machine.power_on()
+    _expect_no_promotion(world, beta, FAILOVER_NS)
+    gamma.lacks_volume = False
+    world.expect_commits(3 * FAILOVER_NS)
+
+
 @scenario()
 def restart_with_replay_backlog(world, alpha, beta, gamma):
     """Only gamma has the last commits, and after a reboot it does not know that yet."""

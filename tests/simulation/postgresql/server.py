@@ -105,6 +105,8 @@ class PostgresServer:
         """The duration of a sync, as far as ALTER SYSTEM and the keeper's probe are concerned."""
         self.is_disk_hung = False
         """Queries are still answered, but nothing that needs a write makes progress."""
+        self.lacks_volume = False
+        """A tablespace with tables is not mounted. PostgreSQL does not notice."""
         self.has_clients = True
         self.names_override: str | None = None
         """The keeper's value of `synchronous_standby_names`, in postgresql.auto.conf."""
