@@ -10,7 +10,8 @@ import sys
 
 import pytest
 
-from harness.postgresql import postgresql
+from harness.postgresql import Instance, postgresql
+from harness.safety import expect_safe
 from tests.system.postgresql.servers import KILLED, wait
 from tests.system.postgresql.test_admin import diverged
 from tests.system.postgresql.test_clone import clone
@@ -203,3 +204,32 @@ def test_data_with_a_damaged_control_file_is_replaced_only_by_the_clone_command(
     assert "pg_control" in servers.work("start", "b", "a")
     assert "--accept-loss" in clone(servers, "--yes", code=1)
     assert "streams from a" in clone(servers, "--yes", "--accept-loss")
+
+
+def test_a_standby_whose_port_the_gate_cannot_block_is_reported_and_not_promoted():
+    def has_alarm():
+        return "port_not_gated" in str(cluster.status("beta"))
+
+    with site("auto", witness="gamma") as (cluster, databases):
+        wait_for_insert(cluster, databases, 1)
+        data, keeper = (
+            databases.data("beta"),
+            cluster.helper_pid("beta", b"watchdog.resources.postgresql"),
+        )
+        elsewhere = Instance(data, ["unshare", "--net"])
+        os.kill(keeper, signal.SIGSTOP)
+        try:
+            databases.fleet.stop("beta", signal.SIGINT)
+            elsewhere.start(log=data / "log")
+        finally:
+            os.kill(keeper, signal.SIGCONT)
+        try:
+            wait("the alarm", has_alarm)
+            cluster.cut("alpha")
+            wait("the attempt", lambda: "register the promotion" in cluster.log("beta"))
+            cluster.pause(3)
+            expect_safe((data / STANDBY_SIGNAL).exists(), "it was promoted without the gate")
+        finally:
+            elsewhere.stop("fast")
+        wait("the promotion after a restart", lambda: databases.primaries() == {"beta"})
+        assert not has_alarm()
