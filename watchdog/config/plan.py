@@ -18,7 +18,7 @@ from watchdog.child import packets
 from watchdog.config.checks import expectation, http_part, lifecheck_part, shared_row
 from watchdog.config.derived import cluster_id, final_weights, socket_path, timing_of
 from watchdog.config.load import LoadedConfig
-from watchdog.config.local.agents import fence_part, services_part
+from watchdog.config.local.agents import fence_part, services_part, witnessed_part
 from watchdog.config.local.files import USER, key_file
 from watchdog.config.postgresql import postgresql_plan
 from watchdog.config.schema import NAMED, TABLES, Config, plain_values
@@ -84,6 +84,7 @@ def resolve(
         "http": http_part(config),
         "postgresql": server and encode(server),
         "services": services_part(config, node),
+        "witnessed": witnessed_part(config, node),
         "reloads_services": True,
         "fence": fence_part(config),
         "options": plain_options(config),

@@ -327,7 +327,7 @@ def apply_services(plan: dict[str, Any], running: PlanDocument, wanted: PlanDocu
     old = {one.name: one for one in _services(running)}
     old_rows = {row["name"]: row for row in running["services"]}
     tables = [document["source"]["options"] for document in (running, wanted)]
-    plan["services"] = []
+    plan["services"], plan["witnessed"] = [], wanted["witnessed"]
     for row, new in zip(wanted["services"], _services(wanted), strict=True):
         # An upgraded agent may have other defaults. That alone must not restart the service.
         is_same_table = tables[0].get(f"service.{new.name}") == tables[1][f"service.{new.name}"]

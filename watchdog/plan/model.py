@@ -404,6 +404,8 @@ class NodePlan:
     postgresql: PostgresqlPlan | None = None
     services: tuple[ServicePlan, ...] = ()
     """The services, in start order; empty on a witness."""
+    witnessed: tuple[str, ...] = ()
+    """On a witness: the services that may be promotable, whose records it stores."""
     had_runner: bool = False
     """True if the process that runs services was needed before the last reload. It keeps running
     even if no service is configured now, because it may still have to stop the removed ones."""
@@ -454,7 +456,7 @@ class NodePlan:
         """True if this node needs the process that runs services and fence agents."""
         needs_fence = self.is_witness or self.postgresql is not None or self.two_node == "fence"
         is_fencing = self.fence is not None and needs_fence
-        return bool(self.services) or is_fencing or self.had_runner
+        return bool(self.services or self.witnessed) or is_fencing or self.had_runner
 
     @property
     def handover_ms(self) -> int:

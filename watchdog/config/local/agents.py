@@ -58,6 +58,16 @@ def services_part(config: Config, node: str) -> list[dict[str, Any]]:
     return [encode(service_plan(name, config.service[name])) for name in names]
 
 
+def witnessed_part(config: Config, node: str) -> list[str]:
+    """Return the services that may be promotable, if `node` is a witness: it has no agents."""
+    return [
+        name
+        for name, service in config.service.items()
+        if config.is_witness(node) and service.agent.kind == "ocf"
+        if service.where in (None, "promoted")
+    ]
+
+
 def fence_part(config: Config) -> dict[str, Any] | None:
     """Return the fence agent's settings for any node, even a witness; None if there is no agent."""
     cluster, tables = config.cluster, config.cluster.fence_params or {}

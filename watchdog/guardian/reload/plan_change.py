@@ -265,7 +265,7 @@ class PlanChange:
         if why := self._hook_problem():
             return why
         is_first = self._new.node.has_runner and not self._valid.node.has_runner
-        if is_first and (why := service_groups.provide()):
+        if is_first and not self._new.node.is_witness and (why := service_groups.provide()):
             return why
         for vip in self._difference.fresh:
             if directories.is_reserved(vip):

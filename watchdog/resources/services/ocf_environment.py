@@ -131,14 +131,14 @@ class OcfEnvironment:
     def added_to(self, own: ServicesPayload) -> ServicesPayload:
         """Add the OCF notifications and attributes to `own`, the state that is sent to the peers.
 
-        If the result exceeds the size limit, the failure messages are shortened. If that is not
-        enough, the replication positions, the attributes and the notifications are dropped, in that
-        order.
+        If the result exceeds the size limit, the failure messages and records are shortened. If
+        that is not enough, the replication positions, the attributes and the notifications are
+        dropped, in that order.
         """
         own = self.view.added_to(own)
         if len(own.text) > PAYLOAD_SIZE_MAX:
             rows = {name: x._replace(why=cut(x.why, SHORT_WHY)) for name, x in own.rows.items()}
-            own = own._replace(rows=rows)
+            own = own._replace(rows=rows).without_replicas()
         if own.replication and len(own.text) > PAYLOAD_SIZE_MAX:
             unknown = ReplicationSample(why="the services' state is too large")
             own = own._replace(replication=dict.fromkeys(own.replication, unknown))
@@ -284,6 +284,6 @@ class OcfEnvironment:
                 self._log.warning("attribute_not_shared", attribute=key, why=why)
 
 
-@lru_cache(maxsize=1)
+@lru_cache(maxsize=2)
 def fits_state_file(text: str) -> bool:
     return len(zlib.compress(text.encode())) <= RECORD_SIZE_MAX

@@ -85,18 +85,6 @@ class DefinitionFile:
         new.replace(self._path)
 
 
-def ranks_after_reboot(ranks: Mapping[str, DataRank]) -> dict[str, DataRank]:
-    """Return the services' data ranks for the state file, without the flags that a reboot voids.
-
-    After a reboot, no instance has kept running or is still syncing, and a forced promotion has
-    lapsed.
-    """
-    return {
-        name: rank._replace(is_live=False, is_syncing=False, is_forced=False)
-        for name, rank in ranks.items()
-    }
-
-
 class RankFile:
     """Remembers how recent each promotable service's data is, across restarts of the daemon.
 
@@ -415,6 +403,7 @@ class ServiceRunner:
         if not self._groups.is_permitted(election.epoch):
             election = election._replace(epoch=0, has_vips=False)
         self._planner.promotion.contact.delay_ms = self._node.fence_delay_ms
+        self._planner.promotion.witnessed = self._node.witnessed
         self._planner.observe(election, clock.now_ms())
 
     def _step(self) -> None:
@@ -515,14 +504,11 @@ class ServiceRunner:
         while True:
             await self._may_save.wait()
             self._may_save.clear()
-            wanted = ServicesPayload(
-                orders=orders_of(planner.commands.known.values()),
-                holders=dict(planner.fencing.holders),
-                failed=planner.failed,
-                ranks=ranks_after_reboot(planner.promotion.ranks),
-            )
+            wanted = whole = summary.stored_of(planner)
             if wanted.failed and not fits_state_file(wanted.text):
                 wanted = wanted._replace(failed={})  # losing these costs only another attempt
+            if wanted.records and not fits_state_file(wanted.text):
+                wanted = wanted.without_replicas()
             wanted = self._ocf.added_to_stored(wanted)
             if wanted == self._stored:
                 continue
@@ -533,7 +519,7 @@ class ServiceRunner:
                 await asyncio.sleep(SAVE_RETRY_S)
                 continue
             self._stored = wanted
-            planner.fencing.saved(wanted.holders)
+            planner.saved(whole)
             self._changed.set()
 
     def _publish(self, node: NodeChannel) -> None:

@@ -104,7 +104,7 @@ class GtidElection(NamedTuple):
     has_primary: bool
     """The local instance may still replicate from a promoted peer."""
     was_primary: bool = False
-    """This node was promoted in the current epoch, so no other node has been promoted since."""
+    """This node was promoted last: in the current epoch, or alone according to the record."""
     applying: Mapping[str, int] = {}
     """The number of transactions that each peer will have when it has applied its relay log."""
 
@@ -382,7 +382,8 @@ class AgentView:
         if not _is_replicated(service, MARIADB_AGENT) or name not in self.notifiers:
             return None
         promotion = self.store.sent.get(f"forever::{name}_REPL_INFO", AttributeValue())
-        own = service.replication
+        own, choice = service.replication, self._planner.promotion.choices.get(name)
+        is_sole_holder = choice is not None and choice.is_sole_holder
         applying = {
             peer.name: total(merged(x.applied, x.received))
             for peer in election.peers
@@ -396,7 +397,7 @@ class AgentView:
             self.store.visible,
             len(election.servers),
             self.notifiers[name].has_primary or own.has_relay_log or not own.is_known,
-            was_primary=0 < election.epoch == promotion.epoch,
+            was_primary=0 < election.epoch == promotion.epoch or is_sole_holder,
             applying=applying,
         )
 

@@ -15,14 +15,19 @@ from watchdog.plan.services import CATCH_UP_MS
 from watchdog.resources.services.rules.payload import DataRank
 from watchdog.resources.services.rules.state import (
     DataStamp,
+    Position,
     ReplicationSample,
     has_diverged,
+    merged,
     missing,
 )
 
 BEHIND_MS: Final = 2_000
 """How long a replica must lack writes before it counts as left behind. Its link also drops just
 before its node learns that the primary has failed."""
+STALLED_MS: Final = CATCH_UP_MS + 1_000
+"""How long a replica that lacks writes may receive nothing, and still be complete. The servers take
+a minute to notice a link that has only gone silent."""
 
 
 def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
@@ -32,12 +37,15 @@ def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
     """
     if stamp.serial < rank.stamp:
         return rank._replace(generation=0, is_source=False)
+    is_forgotten = not rank.stamp and stamp.generation > rank.generation
     if stamp.generation > rank.generation:
         # Without a stored rank, this could be a backup. So it ranks behind its equals.
-        generation = stamp.generation - (not rank.stamp)
+        generation = stamp.generation - is_forgotten
         newest = max(rank.newest, generation)
-        return rank._replace(generation=generation, newest=newest, is_source=stamp.is_source)
-    return rank
+        rank = rank._replace(generation=generation, newest=newest, is_source=stamp.is_source)
+    if is_forgotten:
+        return rank._replace(source_stamp=stamp.serial if stamp.is_source else 0)
+    return rank._replace(stamp=stamp.serial)
 
 
 class Mark(NamedTuple):
@@ -52,14 +60,17 @@ class ReplicaProgress:
     """Measures whether the local replica has caught up with one primary, or is left behind."""
 
     def __init__(self, *, is_redis: bool) -> None:
-        self.is_left_behind = False
+        self.is_left_behind = self.is_stalled = False
         self._is_redis = is_redis
         self._marks: tuple[Mark, ...] = ()
         """One of up to `CATCH_UP_MS` ago, which is within reach under load, and the latest."""
         self._behind_ms: int | None = None
+        self._received: Position = {}
+        self._stalled_ms: int | None = None
 
     def reset(self) -> None:
         self._marks, self._behind_ms, self.is_left_behind = (), None, False
+        self._stalled_ms, self.is_stalled = None, False
 
     def observe(self, own: ReplicationSample, latest: Mark, *, is_syncing: bool) -> None:
         """Note the primary's `latest` data, once the agent has pointed the replica at it."""
@@ -71,6 +82,11 @@ class ReplicaProgress:
         is_behind = lacks and (is_syncing or own.is_detached) and not self._is_redis
         self._behind_ms = (self._behind_ms or now) if is_behind else None
         self.is_left_behind = now - (self._behind_ms or now) >= BEHIND_MS
+        received = merged(own.applied, own.received) if own.is_known else self._received
+        is_waiting = latest.sample and missing(latest.sample.received, received)
+        is_idle = is_waiting and received == self._received and not own.has_uncounted
+        self._received, self._stalled_ms = received, (self._stalled_ms or now) if is_idle else None
+        self.is_stalled = now - (self._stalled_ms or now) >= STALLED_MS
 
     def reached(self, own: ReplicationSample, rank: DataRank) -> int:
         """Return the primary's generation that the replica is known to have; 0 if none."""
@@ -80,7 +96,7 @@ class ReplicaProgress:
     def _has(self, own: ReplicationSample, mark: ReplicationSample | None, rank: DataRank) -> bool:
         if mark is None:
             return own.is_known and not own.is_stopped
-        if not (own.is_known and mark.is_known):
+        if not (own.is_known and mark.is_known) or own.is_rewriting:
             return False
         if has_diverged(mark.received, own.applied, is_redis=self._is_redis):
             return False

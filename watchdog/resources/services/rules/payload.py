@@ -51,7 +51,7 @@ class ServiceRow(NamedTuple):
 class DataRank(NamedTuple):
     """How recent the data of one instance of a promotable service is.
 
-    Data is numbered in generations; each promotion begins a new one (see `promotion`).
+    Data is numbered in generations; each promotion begins a new one (see `rank`).
     """
 
     generation: int = 0
@@ -77,6 +77,45 @@ class DataRank(NamedTuple):
     """For a replica: the last `stamp` that it has seen of the primary of `generation`."""
     was_empty: bool = False
     """The instance had no keys or tables when it was last live."""
+
+
+class ServiceRecord(NamedTuple):
+    """Which instances have the current data of a promotable service. A greater record is newer."""
+
+    generation: int = 0
+    """The primary's generation. In a claim, the last one before that of the coming promotion."""
+    serial: int = 0
+    """Counts the changes; 0 if no coordinator has written this record."""
+    oldest: int = 0
+    """The lowest generation of a listed instance. One that has less has lost its data since."""
+    primary: str = ""
+    replicas: tuple[str, ...] = ()
+    """The complete replicas."""
+    exempt: tuple[str, ...] = ()
+    """The witnesses that keep no record, as those up to version 0.4.0."""
+    stamp: int = 0
+    """The serial number of a recent stamp of the primary."""
+    is_claim: bool = False
+    """The primary is about to be promoted."""
+
+    @property
+    def key(self) -> tuple[int, int, str]:
+        return self.generation, self.serial, self.primary
+
+    @property
+    def is_inferred(self) -> bool:
+        return not self.serial
+
+    def lists(self, node: str) -> bool:
+        """Return True if `node` may have the current data. An inferred record rules out none."""
+        return self.is_inferred or node == self.primary or node in self.replicas
+
+
+class RecordCopy(NamedTuple):
+    record: ServiceRecord = ServiceRecord()
+    is_stored: bool = True
+    is_announced: bool = False
+    """The sender has written the record as the coordinator, and asks all voters to store it."""
 
 
 class LegacyOrder(NamedTuple):
@@ -135,6 +174,15 @@ class ServicesPayload(NamedTuple):
     """The replication position of each Redis or MariaDB service. Not sent before 0.4.0."""
     is_catching_up: bool = False
     """The sender is handing over, and waits for the positions of the replicas."""
+    records: Mapping[str, RecordCopy] = {}
+    """The sender's copy of the record of each promotable service. Not sent up to 0.4.0."""
+
+    def without_replicas(self) -> "ServicesPayload":
+        """Save space. A replica then matches a record only if it has the primary's generation."""
+        short = {
+            n: x._replace(record=x.record._replace(replicas=())) for n, x in self.records.items()
+        }
+        return self._replace(records=short)
 
     @property
     def preference(self) -> tuple[int, ...]:
@@ -272,6 +320,7 @@ def read(text: str) -> ServicesPayload | None:
             active=_names(found.get("active")),
             replication={name: _sample(x) for name, x in found.get("replication", {}).items()},
             is_catching_up=found.get("is_catching_up") is True,
+            records={name: _copy(*row) for name, row in found.get("records", {}).items()},
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None
@@ -295,6 +344,15 @@ def _rank(row: list[Any]) -> DataRank:
     if not all(0 <= number <= GENERATION_MAX for number in rank):
         raise ValueError(row)
     return rank
+
+
+def _copy(row: list[Any], *flags: object) -> RecordCopy:
+    known = row[: len(ServiceRecord._fields)]
+    items = [_names(item) if isinstance(item, list) else item for item in known]
+    record = ServiceRecord(*_typed(ServiceRecord(), items))
+    if not all(0 <= item <= GENERATION_MAX for item in record if isinstance(item, int)):
+        raise ValueError(row)
+    return RecordCopy(record, *_typed((True, True), [*flags]))
 
 
 def _sample(row: list[Any]) -> ReplicationSample:

@@ -152,7 +152,7 @@ class ServicePlanner:
         self.fencing = Fencing(
             self.machine, holders, everywhere, is_enabled=has_fence, has_database=has_database
         )
-        self.promotion = PromotionPolicy(me, stored.ranks)
+        self.promotion = PromotionPolicy(me, stored)
         self.catch_up = CatchUp(has_database=has_database)
         self.fencing.has_leftovers = any(x.epoch or x.state == "failed" for x in services)
         self.election = ElectionState()
@@ -208,7 +208,7 @@ class ServicePlanner:
         self._silent_ms = {
             peer.name: self._silent_ms.get(peer.name, now)
             for peer in election.peers
-            if peer.payload is None and not peer.is_witness
+            if peer.payload is None
         }
         self.commands.merge(election.commands)
         for peer in election.peers:
@@ -226,7 +226,7 @@ class ServicePlanner:
         """Set the next `job` of each service: stops first, then starts, then monitors."""
         services = self.services.values()
         self._failures.update(self.services, self._wanted, self.election, self.now)
-        self.promotion.update(services, self._wanted, self.election, self.now)
+        self.promotion.update(services, self._wanted, self.election, self.now, self._silent)
         self.catch_up.update(services, self.election, self.now)
         silent = self._silent
         for service in services:
@@ -264,6 +264,11 @@ class ServicePlanner:
                 )
         if self.election.has_vips and all(map(self._is_settled, self.needed)):
             self.started = self.election.epoch
+
+    def saved(self, stored: ServicesPayload) -> None:
+        """Record that `stored` is durable, so it may be acknowledged to the peers."""
+        self.fencing.saved(stored.holders)
+        self.promotion.saved(stored.records)
 
     # --- results for the election
 
@@ -570,6 +575,8 @@ class ServicePlanner:
             for other in group:
                 if why := self._start_blocker(other, silent):
                     return why
+            if is_promotable and (why := self.promotion.claim(name, self.election, silent)):
+                return why
             for other in group:
                 other.epoch, other.probe_request = self.election.epoch, ""
                 self._begin(other, "promote" if is_promotable else "start")
@@ -590,7 +597,7 @@ class ServicePlanner:
         """Return why the service may still be active on a peer; "" if all have answered."""
         name = service.plan.name
         for peer in self.election.peers:
-            if peer.name in self._silent_ms and peer.name not in silent:
+            if peer.name in self._silent_ms and not (peer.name in silent or peer.is_witness):
                 return f"waiting for the service runner of {peer.name}"
             if peer.payload and peer.payload.is_cut_off:
                 continue

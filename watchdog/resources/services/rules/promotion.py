@@ -5,253 +5,40 @@ of the promoted instance"). An *objection* keeps a node from promoting. A *prefe
 among nodes without an objection. A coordinator gives up the lead only to an eligible node without
 an objection, so the lead cannot move in circles. If there is no such node, it waits.
 
-No agent reports how recent its data is, so `RankTracker` derives that from what happened to the
-instance. Data is numbered in *generations*. Every promotion begins a new one. The promoted instance
-also begins one when it loses a replica, so that this replica ranks behind those that stayed. A
-replica has the generation of the promoted instance from the time that its post-promote notification
-returns successfully. Redis and MariaDB must also prove their rank; see `evidence`.
-
-An instance is *live* until it stops. After a restart it has only what it had saved, which for Redis
-may be an old snapshot. A generation counts as *saved* after a clean stop, or after one to two
-minutes.
+An instance needs data that matches the `record`. The `rank` orders those that do, in the way that
+peers of version 0.4.0 expect.
 """
 
 from collections.abc import Collection, Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
-from watchdog.observation import Unknown
-from watchdog.resources.services.rules.evidence import Mark, ReplicaProgress, verified
+from watchdog.resources.services.rules import record as records
+from watchdog.resources.services.rules import recorder
 from watchdog.resources.services.rules.payload import (
     DataRank,
     ElectionState,
+    RecordCopy,
     RunnerPeer,
+    ServiceRecord,
     ServiceRow,
+    ServicesPayload,
 )
+from watchdog.resources.services.rules.rank import (
+    GENERATIONS_PER_PROMOTION,
+    PROMOTIONS_PER_EPOCH,
+    Instance,
+    RankTracker,
+    promotion_of,
+    unverified,
+)
+from watchdog.resources.services.rules.record import Certainty
+from watchdog.resources.services.rules.recorder import Claiming, Recorder
 from watchdog.resources.services.rules.state import (
-    DataStamp,
     Position,
     ReplicationSample,
     ServiceState,
     is_ahead,
 )
-
-# --- the rank of the local data
-
-GENERATIONS_PER_PROMOTION: Final = 1_000_000
-PROMOTIONS_PER_EPOCH: Final = 1_000
-SAVED_AFTER_MS: Final = 60_000
-"""How long an instance must have had a generation before it is assumed to be on its disk."""
-STALL_MS: Final = 1_000
-"""If two updates are this far apart, this process has stalled, and may have missed a loss of
-contact with the primary. The replica is then not assumed to have the primary's newest data."""
-LIVE_STATES: Final = ("unknown", "running", "promoting", "promoted", "demoting")
-
-
-class Instance(NamedTuple):
-    """One node's instance of a promotable service."""
-
-    row: ServiceRow
-    rank: DataRank
-    sample: ReplicationSample | None = None
-    """The replication position; None unless the service is Redis or MariaDB."""
-
-    def follows(self, source: "Instance") -> bool:
-        """Return True if this is a complete, running replica of the promoted instance `source`."""
-        is_current = promotion_of(self.rank) == promotion_of(source.rank)
-        is_complete = self.rank.is_live and not self.rank.is_syncing
-        return self.row.state == "running" and is_complete and is_current
-
-
-def promotion_of(rank: DataRank) -> int:
-    """Return the serial number of the promotion whose primary wrote the data of `rank`."""
-    return rank.generation // GENERATIONS_PER_PROMOTION
-
-
-def _unverified(service: ServiceState, rank: DataRank) -> str:
-    """Return why `rank` could not be compared with the local data; "" if it was, or need not be."""
-    is_needed = rank.stamp and not rank.is_live and service.is_up
-    return str(service.stamp) if is_needed and isinstance(service.stamp, Unknown) else ""
-
-
-class RankTracker:
-    """Tracks how recent the data of the local instance is (its `DataRank`).
-
-    Call `update` between any two agent actions, so that no stop or promotion is missed.
-    """
-
-    def __init__(self, rank: DataRank, *, is_redis: bool) -> None:
-        self.rank = rank
-        self._progress = ReplicaProgress(is_redis=is_redis)
-        self._status, self._now = "unknown", 0
-        self._stops_cleanly = False
-        self._source: tuple[str, int] | None = None
-        """The primary that this instance replicates from, or is about to, as (node, serial number
-        of its promotion)."""
-        self._replicas: set[str] | None = None
-        """The replicas that have the complete data of the local primary. It is None while that is
-        unknown, after a restart of this process."""
-        self._unsaved: tuple[int, int] | None = None
-        """A generation of data that may still be only in memory, and the time at which the instance
-        was first seen with it."""
-
-    def update(
-        self,
-        service: ServiceState,
-        peers: Mapping[str, Instance],
-        leader: str,
-        now: int,
-        *,
-        is_disabled: bool,
-    ) -> None:
-        """Recompute the rank of the local data from the state of `service` and its `peers`.
-
-        `leader` is the peer that runs the promoted instance, or "" if no peer does.
-        """
-        ranks = [self.rank, *(peer.rank for peer in peers.values())]
-        scores = [service.score, *(peer.row.score for peer in peers.values())]
-        has_scores = any(score is not None for score in scores)
-        if not leader and service.status != "promoted":  # else the agent may have been replaced
-            has_scores |= any(rank.has_scores for rank in ranks)
-        self.rank = self.rank._replace(
-            newest=max(rank.newest for rank in ranks),
-            saved=max(rank.saved for rank in ranks),
-            has_scores=has_scores,
-        )
-        self._track_restarts(service, peers)
-        self._track_data(service, peers)
-        if service.status == "promoted" and service.epoch:
-            self._track_replicas(service, peers, is_disabled=is_disabled)
-        self._keep_up(peers, now)
-        self._track_source(service, leader, peers.get(leader), now)
-        self._track_completion(service)
-        self._track_saving(now)
-        self._status, self._now = service.status, now
-
-    def force(self, epoch: int) -> None:
-        """Rank this instance above all others, because an operator has chosen its data."""
-        self._begin_promotion(epoch)
-        self.rank = self.rank._replace(saved=self.rank.generation, is_forced=True)
-
-    def _begin_promotion(self, epoch: int) -> None:
-        known = self.rank.newest // GENERATIONS_PER_PROMOTION
-        self._advance(max(epoch * PROMOTIONS_PER_EPOCH, known + 1) * GENERATIONS_PER_PROMOTION)
-        self.rank = self.rank._replace(is_source=True, is_syncing=False, is_forced=False)
-
-    def _advance(self, generation: int, stamp: int = 0) -> None:
-        newest = max(generation, self.rank.newest)
-        self.rank = self.rank._replace(generation=generation, newest=newest, source_stamp=stamp)
-
-    def _track_restarts(self, service: ServiceState, peers: Mapping[str, Instance]) -> None:
-        rank, status = self.rank, service.status
-        if status == "stopping":
-            self._stops_cleanly |= rank.is_live and service.is_up
-        else:
-            if self._stops_cleanly and status == "stopped":
-                rank = rank._replace(saved=max(rank.saved, rank.generation))
-            self._stops_cleanly = False
-        # A replica reconnects to its source by itself, and copies what that has loaded.
-        may_have_copied = not rank.is_source and any(
-            peer.rank.is_source
-            and not peer.rank.is_live
-            and peer.row.state in ("starting", "running")
-            and promotion_of(peer.rank) >= promotion_of(rank)
-            for peer in peers.values()
-        )
-        if status not in LIVE_STATES:
-            rank = rank._replace(is_live=False, is_syncing=False)
-        elif may_have_copied and (self._source is None or rank.is_syncing):
-            rank = rank._replace(is_live=False)
-        self.rank = rank
-
-    def _track_data(self, service: ServiceState, peers: Mapping[str, Instance]) -> None:
-        rank, stamp = self.rank, service.stamp
-        if rank.is_live and service.replication.is_known:
-            rank = rank._replace(was_empty=service.replication.is_empty)
-        if rank.is_source:  # a snapshot of the whole machine restores the state file too
-            same = (x.rank for x in peers.values() if promotion_of(x.rank) == promotion_of(rank))
-            rank = rank._replace(stamp=max([rank.stamp, *(x.source_stamp for x in same)]))
-        if service.is_up and isinstance(stamp, DataStamp):
-            if rank.is_live:
-                rank = rank._replace(stamp=max(rank.stamp, stamp.serial))
-            elif not rank.is_forced:
-                rank = verified(rank, stamp)
-        self.rank = rank
-
-    def _track_replicas(
-        self, service: ServiceState, peers: Mapping[str, Instance], *, is_disabled: bool
-    ) -> None:
-        if self._status == "promoting" or not (self.rank.is_live and self.rank.is_source):
-            self._begin_promotion(service.epoch)
-            self.rank, self._replicas = self.rank._replace(is_live=True), set()
-        own = Instance(ServiceRow(), self.rank)
-        replicas = {name for name, peer in peers.items() if peer.follows(own)}
-        if (self._replicas is None or self._replicas - replicas) and not is_disabled:
-            self._advance(self.rank.generation + 1)
-        self._replicas = replicas
-
-    def _keep_up(self, peers: Mapping[str, Instance], now: int) -> None:
-        """Credit this replica with its primary's newest data, if it has stayed in contact."""
-        if self._source is None or self.rank.is_syncing or not self.rank.is_live:
-            return
-        node, promotion = self._source
-        source = peers.get(node)
-        if source is None or promotion_of(source.rank) != promotion:
-            return
-        if now - self._now < STALL_MS:
-            self._advance(source.rank.generation, source.rank.stamp)
-        elif source.rank.generation != self.rank.generation:
-            self._source = None
-
-    def _track_source(
-        self, service: ServiceState, leader: str, source: Instance | None, now: int
-    ) -> None:
-        if service.status != "running" or self.rank.is_forced:
-            self._progress.reset()
-        if source is None or service.status != "running":
-            self._source = None
-            if source is not None:
-                self.rank = self.rank._replace(is_forced=False)
-            return
-        is_notifying = service.job is not None and service.job.verb == "follow"
-        if self._source != (leader, promotion_of(source.rank)):
-            self._source = leader, promotion_of(source.rank)
-            self.rank = self.rank._replace(is_syncing=True, is_forced=False)
-            self._progress.reset()
-            service.followed = ""
-            if is_notifying:
-                service.job = None
-        elif service.followed != leader or is_notifying:  # also after a lost replication link
-            self.rank = self.rank._replace(is_syncing=True)
-            self._progress.reset()
-        elif service.is_measured:
-            latest = Mark(source.rank.generation, source.sample, now)
-            self._progress.observe(service.replication, latest, is_syncing=self.rank.is_syncing)
-            if self._progress.is_left_behind:
-                self.rank = self.rank._replace(is_live=False, is_syncing=True)
-        elif self.rank.is_syncing:
-            self._complete(source.rank.generation)
-
-    def _track_completion(self, service: ServiceState) -> None:
-        """Complete a replica that has reached the primary's position, even if that is now gone."""
-        if not self.rank.is_syncing or _unverified(service, self.rank):
-            return
-        if generation := self._progress.reached(service.replication, self.rank):
-            self._complete(generation)
-
-    def _complete(self, generation: int) -> None:
-        self.rank = self.rank._replace(is_live=True, is_source=False, is_syncing=False)
-        self._advance(generation)
-
-    def _track_saving(self, now: int) -> None:
-        rank = self.rank
-        if not rank.is_live or rank.generation <= rank.saved:
-            self._unsaved = None
-        elif self._unsaved is None:
-            self._unsaved = rank.generation, now
-        elif now - self._unsaved[1] >= SAVED_AFTER_MS:
-            self.rank = rank._replace(saved=max(rank.saved, self._unsaved[0]))
-            self._unsaved = None
-
 
 UNSEEN_MAX_MS: Final = 60_000
 """The longest time, plus `fence_delay`, between losing the peer of a two-node cluster and taking
@@ -321,9 +108,11 @@ class PromotionChoice:
         self._me, self._name = me, service.plan.name
         self._since_ms = 0
         self._has_quorum = False
-        self._is_uninformed = False
-        """True if an absent Redis or MariaDB can have been the primary without any reachable server
-        knowing of it, because witnesses store no ranks."""
+        self.record = ServiceRecord()
+        """The record in force."""
+        self.admitted: set[str] = set()
+        """The nodes whose data the record allows to be promoted."""
+        self._certainty = Certainty.UNKNOWN
         self._absent: Mapping[str, int] = {}
         self._unread: list[str] = []
         """The other data nodes that are silent, lack this service, or cannot query its server."""
@@ -343,6 +132,7 @@ class PromotionChoice:
     def update(
         self,
         election: ElectionState,
+        kept: Recorder,
         absent: Mapping[str, int],
         now: int,
         *,
@@ -358,6 +148,8 @@ class PromotionChoice:
         coordinator = election.coordinator or ""
         state = peers[coordinator].row.state if coordinator in peers else ""
         leader = coordinator if state == "promoted" else ""
+        newest = kept.newest(election)
+        self.tracker.learn(newest)
         self.tracker.update(service, peers, leader, now, is_disabled=is_disabled)
         sample = service.replication if service.is_measured else None
         own = Instance(ServiceRow(service.status, score=service.score), self.tracker.rank, sample)
@@ -371,9 +163,7 @@ class PromotionChoice:
         # Versions before 0.4.0 never send a sample, so they cannot be waited for.
         answering = {x for x, one in peers.items() if not one.sample or one.sample.is_known}
         self._unread = sorted(others - answering)
-        has_led = 0 < election.epoch * PROMOTIONS_PER_EPOCH <= promotion_of(own.rank)
-        is_informed = has_led or election.pair_peer or election.is_quorum(peers)
-        self._is_uninformed = bool(service.plan.lag_unit) and not is_informed
+        self._apply_record(kept.wanted, newest, election)
         is_behind = not is_current or own.rank.generation < own.rank.newest
         self.unseen = election.pair_peer if is_behind and election.pair_peer in absent else ""
         promoted = coordinator if state in ("promoting", "promoted") else ""
@@ -391,6 +181,35 @@ class PromotionChoice:
         else:
             self._scores = {x: was for x, was in self._scores.items() if scores.get(x) == was}
             self._was_demoted |= any(map(_is_demoted, self.instances.values()))
+
+    def _apply_record(
+        self, own: ServiceRecord, newest: ServiceRecord, election: ElectionState
+    ) -> None:
+        rank, instances = self.tracker.rank, self.instances
+        self.record = records.in_force(newest, rank)
+        emptied = [node for node in instances if self._has_data_unlike(node)]
+        self.admitted = records.admitted(self.record, instances, emptied, rank.saved)
+        if not rank.newest:
+            self.admitted = {x for x in self.admitted if not records.first_rivals(x, instances)}
+        if not (self.service.plan.lag_unit or self._absent_holders):
+            self.admitted = {*instances}  # without a stamp, only the ranks describe the data
+        self.admitted |= {node for node, one in instances.items() if one.rank.is_forced}
+        ranked = self._unranked | {x for x, one in instances.items() if one.rank.generation}
+        self._certainty = records.certainty(self._name, own, newest, ranked, election)
+        has_led = 0 < election.epoch * PROMOTIONS_PER_EPOCH <= promotion_of(rank)
+        if has_led or election.pair_peer:  # a pair has `unseen` instead
+            self._certainty = Certainty.CERTAIN
+
+    @property
+    def _absent_holders(self) -> list[str]:
+        return [node for node in self._absent if self.record.lists(node)]
+
+    @property
+    def is_sole_holder(self) -> bool:
+        """True if the record proves that no other node has the current data."""
+        record = self.record
+        is_alone = record.primary == self._me and not (record.replicas or record.is_inferred)
+        return is_alone and self._certainty is Certainty.CERTAIN and self._me in self.admitted
 
     def _peers(self, election: ElectionState) -> dict[str, Instance]:
         found, self._unranked = {}, set()
@@ -432,11 +251,24 @@ class PromotionChoice:
             return f"{name} has more recent data on {better} than on {node}"
         elif self.service.plan.lag_unit and one.rank.newest and not one.rank.generation:
             return f"the data of {name} on {node} is incomplete, or was lost or replaced"
+        elif node not in self.admitted:
+            return self._mismatch(node)
         if (score := one.row.score) is not None and score < 0 and not one.rank.is_forced:
             return f"the agent of {name} forbids a promotion on {node} (score {score})"
         if self._lacks_score(node):
             return f"the agent of {name} has set no promotion score on {node}"
         return ""
+
+    def _mismatch(self, node: str) -> str:
+        name, rivals = self._name, records.first_rivals(node, self.instances)
+        if rivals and not self.tracker.rank.newest:
+            return f"{name} has existing data on {', '.join(rivals)} that {node} may lack"
+        if self.admitted:
+            return f"{name} has more recent data on {min(self.admitted)} than on {node}"
+        if holders := self._absent_holders:
+            how = "has" if len(holders) == 1 else "may have"
+            return f"waiting for {', '.join(holders)}, which {how} newer data of {name}"
+        return f"the newest data of {name} was lost or replaced; waiting until it is back"
 
     def better_than(self, node: str) -> str:
         """Return the node with the best promotable data, if it is better than that of `node`."""
@@ -515,7 +347,7 @@ class PromotionChoice:
             name
             for name, one in self.instances.items()
             if one.row.state == "running" and not one.rank.is_source
-            if promotion_of(one.rank) >= promotion_of(rank) and not self._has_data_unlike(name)
+            if promotion_of(one.rank) >= promotion_of(rank) and name in self.admitted
             if (one.row.score or 0) > (row.score or 0)
         )
         return next(ahead, "")
@@ -542,7 +374,7 @@ class PromotionChoice:
         row, rank, _ = self.instances[node]
         is_negative = row.state == "running" and (row.score or 0) < 0 and not rank.is_forced
         is_overdue = self._lacks_score(node) and self.age_ms >= SCORE_WAIT_MS
-        return is_negative or is_overdue or bool(self._ahead_of(node))
+        return is_negative or is_overdue or node not in self.admitted or bool(self._ahead_of(node))
 
     def preference(self, node: str) -> tuple[bool, bool, int]:
         """Return a sort key for choosing among nodes with equally recent data; greater is better.
@@ -565,18 +397,14 @@ class PromotionChoice:
         rank = self.tracker.rank
         if self.promoted or rank.is_forced:
             return ""
-        if missing := self._missing:
-            is_stale = rank.generation < rank.newest
-            how = "has" if is_stale and len(missing) == 1 else "may have"
-            is_unlimited = is_stale or self.unseen or self._is_uninformed
-            limit = "" if is_unlimited else f" up to {ABSENT_MS // 1000} s"
+        if missing := self._required or self._expected:
+            limit = "" if self._required else f" up to {ABSENT_MS // 1000} s"
             nodes = ", ".join(missing)
-            return f"waiting{limit} for {nodes}, which {how} newer data of {self._name}"
-        if why := _unverified(self.service, rank):
+            return f"waiting{limit} for {nodes}, which may have newer data of {self._name}"
+        if why := unverified(self.service, rank):
             return why
-        if self._is_newest_lost:
-            return f"the newest data of {self._name} was lost or replaced; waiting until it is back"
-        if self._may_lack_data(self._me) and self._unread:
+        is_first = self.service.is_measured and not rank.newest
+        if (is_first or self._may_lack_data(self._me)) and self._unread:
             nodes = ", ".join(self._unread)
             return f"waiting until {self._name} answers on {nodes}, where it may have existing data"
         is_scored = rank.has_scores and not rank.is_source
@@ -590,13 +418,6 @@ class PromotionChoice:
             elif is_starting and is_scored and self.age_ms < SCORE_WAIT_MS:
                 return f"waiting for the promotion score of {self._name} on {node}"
         return ""
-
-    @property
-    def _is_newest_lost(self) -> bool:
-        """True if no instance has the newest data, and the local one cannot stand in for it."""
-        kept = (x.rank for name, x in self.instances.items() if not self._has_data_unlike(name))
-        is_lost = all(rank.generation < self.tracker.rank.newest for rank in kept)
-        return is_lost and bool(self.service.plan.lag_unit) and not self._quality(self._me)[0]
 
     @property
     def undecided(self) -> str:
@@ -627,20 +448,28 @@ class PromotionChoice:
         return why and f"{why}; {_remedy(self, self._me, is_paused=False)}"
 
     @property
-    def _missing(self) -> list[str]:
-        """The unreachable nodes that a promotion must wait for, as they may have newer data.
-
-        The wait ends after `ABSENT_MS`, unless newer data is known to exist, or an absent node may
-        have run alone: in a two-node cluster, or with a witness.
-        """
-        rank = self.tracker.rank
+    def _required(self) -> list[str]:
+        """The unreachable nodes that may have newer data. No timeout ends the wait for them."""
         if self.unseen:
             return [self.unseen]
-        if not rank.newest or self._quality(self._me)[0]:
+        has_restarted = self.service.plan.lag_unit and not self.tracker.rank.is_live
+        is_unrecorded = self._certainty is Certainty.UNRECORDED and has_restarted
+        if self.tracker.rank.newest and (self._certainty is Certainty.UNKNOWN or is_unrecorded):
+            return [*self._absent]
+        return [] if self.admitted else self._absent_holders
+
+    @property
+    def _expected(self) -> list[str]:
+        """The unreachable nodes that may have the last writes before this instance restarted.
+
+        Going on without them loses no more than a failover or the server's settings do.
+        """
+        rank = self.tracker.rank
+        if not rank.newest or rank.is_live:
             return []
-        is_stale = all(one.rank.generation < rank.newest for one in self.instances.values())
-        is_unlimited = is_stale or self._is_uninformed
-        return [x for x, waited in self._absent.items() if is_unlimited or waited < ABSENT_MS]
+        is_saved = self._certainty is Certainty.CERTAIN and rank.saved >= rank.generation
+        nodes = self._absent_holders if is_saved else self._absent
+        return [node for node in nodes if self._absent[node] < ABSENT_MS]
 
     @property
     def must_stay_stopped(self) -> bool:
@@ -658,7 +487,8 @@ class PromotionChoice:
             better = self.better_than(self._me)
             if self._compares_positions and self.age_ms >= SCORE_WAIT_MS:
                 better = ""  # the agent may need the position of this instance for its choice
-            return bool(self._missing or (better and self.instances[better].rank.is_live))
+            missing = self._required or self._expected
+            return bool(missing or (better and self.instances[better].rank.is_live))
         source = self.instances[self.promoted]
         is_pending = source.row.state != "promoted" or any(
             one.rank.is_live and not one.follows(source)
@@ -691,7 +521,10 @@ def _remedy(choice: PromotionChoice, me: str, *, is_paused: bool) -> str:
 class PromotionPolicy:
     """Decides whether this node may promote the services, which must all move together."""
 
-    def __init__(self, me: str, stored: Mapping[str, DataRank]) -> None:
+    def __init__(self, me: str, stored: ServicesPayload) -> None:
+        self.witnessed: Collection[str] = ()
+        """The services of which this node, a witness, keeps only the record."""
+        self.recorders = {n: Recorder(n, x.record, x.record) for n, x in stored.records.items()}
         self.choices: dict[str, PromotionChoice] = {}
         self.objection = ""
         """Why this node could not promote all services now; "" if it could."""
@@ -701,7 +534,7 @@ class PromotionPolicy:
         """Why a coordinator on this node must neither promote nor take the VIPs; "" if it may."""
         self.contact = PeerContact()
         self._me = me
-        self._stored = dict(stored)
+        self._stored = dict(stored.ranks)
         self._wanted: list[PromotionChoice] = []
         self._absent: dict[str, int] = {}
         """For how long each silent member has been missing, counting only time with a quorum."""
@@ -737,8 +570,12 @@ class PromotionPolicy:
         wanted: Collection[ServiceState],
         election: ElectionState,
         now: int,
+        silent: Collection[str] = (),
     ) -> None:
-        """Evaluate all instances. `wanted` are the services that a coordinator must run."""
+        """Evaluate all instances. `wanted` are the services that a coordinator must run.
+
+        The `silent` peers are reachable, but have long sent no service state.
+        """
         earlier, stored, self.choices, self._stored = self.choices, self.ranks, {}, {}
         for service in (x for x in services if x.plan.where == "promoted"):
             name = service.plan.name
@@ -753,14 +590,50 @@ class PromotionPolicy:
             self._count_absence(election, now)
         is_promoted = any(choice.promoted == self._me for choice in self.choices.values())
         self.contact.update(election, now, is_promoted=is_promoted)
-        for choice in self.choices.values():
-            is_disabled, is_current = choice not in self._wanted, self.contact.is_current
-            choice.update(
-                election, self._absent, now, is_disabled=is_disabled, is_current=is_current
-            )
+        self.recorders = {
+            name: self.recorders.get(name) or Recorder(name, ServiceRecord(), ServiceRecord())
+            for name in (*self.choices, *self.witnessed)
+        }
+        for name, kept in self.recorders.items():
+            if choice := self.choices.get(name):
+                is_disabled, is_current = choice not in self._wanted, self.contact.is_current
+                choice.update(
+                    election,
+                    kept,
+                    self._absent,
+                    now,
+                    is_disabled=is_disabled,
+                    is_current=is_current,
+                )
+            self.recorders[name] = self._recorded(kept, election, silent, now)
         self.objection = self.ineligible = self.waiting = ""
         if self._wanted:
             self._judge(election)
+
+    def _recorded(
+        self, kept: Recorder, election: ElectionState, silent: Collection[str], now: int
+    ) -> Recorder:
+        if (choice := self.choices.get(kept.name)) and choice in self._wanted:
+            status = choice.service.status
+            if status == "promoted" and choice.service.epoch:
+                return recorder.serve(kept, choice.instances, election, silent, now)
+            if status in ("running", "promoting") and kept.phase == Claiming(election.epoch):
+                return kept
+        return recorder.follow(kept, election)
+
+    def claim(self, name: str, election: ElectionState, silent: Collection[str]) -> str:
+        """Record that this node promotes a service. Return what that must wait for, or ""."""
+        choice = self.choices[name]
+        is_forced = choice.tracker.rank.is_forced
+        admitted = {x: choice.instances[x] for x in (self._me, *choice.admitted)}
+        kept = self.recorders[name] = recorder.claim(self.recorders[name], admitted, election)
+        if is_forced or kept.is_confirmed(election, silent):
+            return ""
+        return f"waiting until a quorum has stored that {name} is promoted on {self._me}"
+
+    def saved(self, copies: Mapping[str, RecordCopy]) -> None:
+        for name in self.recorders.keys() & copies.keys():
+            self.recorders[name] = recorder.saved(self.recorders[name], copies[name].record)
 
     def _count_absence(self, election: ElectionState, now: int) -> None:
         passed_ms = now - self._now if election.has_quorum and self._now else 0

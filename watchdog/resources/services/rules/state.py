@@ -59,6 +59,10 @@ class ReplicationSample(NamedTuple):
     """MariaDB is read-only, and has no connection to a primary."""
     has_uncounted: bool = False
     """MariaDB has transactions to apply that are not in `received`, as it does not use GTIDs."""
+    is_volatile: bool = False
+    """Redis has no append-only file, so it restarts from its last snapshot."""
+    is_rewriting: bool = False
+    """Redis is writing a new append-only file. After a full copy, the old one has other data."""
 
     @property
     def backlog(self) -> int:
@@ -103,6 +107,13 @@ def has_diverged(source: Position, present: Position, *, is_redis: bool) -> bool
         present.get(key, 0) < count <= ends.get(key.partition("-")[0], 0)
         for key, count in source.items()
     )
+
+
+def has_all_of(one: ReplicationSample, other: ReplicationSample) -> bool:
+    """Return True if `one` has the history of `other`, and at least as many tables."""
+    shares_history = other.received.keys() <= {*one.applied, *one.received}
+    has_tables = one.tables >= other.tables and one.is_empty <= other.is_empty
+    return one.is_known and shares_history and has_tables and not one.lacks(other.received)
 
 
 def total(position: Position) -> int:

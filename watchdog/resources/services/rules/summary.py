@@ -9,11 +9,14 @@ from watchdog.resources.services.rules.operator_commands import orders_of
 from watchdog.resources.services.rules.payload import (
     WHY_SIZE_MAX,
     DataRank,
+    RecordCopy,
     ServiceRow,
     ServicesPayload,
     cut,
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.rank import ranks_after_reboot
+from watchdog.resources.services.rules.recorder import Serving
 from watchdog.resources.services.rules.state import ReplicationSample, ServiceState
 from watchdog.status.failover import RESET_REMEDY
 
@@ -62,6 +65,18 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         is_cut_off=planner.fencing.is_cut_off,
         replication={n: x.replication for n, x in planner.services.items() if x.is_measured},
         is_catching_up=planner.catch_up.is_active,
+        records={name: x.copy for name, x in planner.promotion.recorders.items()},
+    )
+
+
+def stored_of(planner: ServicePlanner) -> ServicesPayload:
+    """Return what the state file must contain."""
+    return ServicesPayload(
+        orders=orders_of(planner.commands.known.values()),
+        holders=dict(planner.fencing.holders),
+        failed=planner.failed,
+        ranks=ranks_after_reboot(planner.promotion.ranks),
+        records={name: RecordCopy(x.wanted) for name, x in planner.promotion.recorders.items()},
     )
 
 
@@ -124,6 +139,12 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
             what = "does not replicate" if service.replication.is_known else "reports no position"
             found["SERVICE_REPLICATION"] = (
                 f"{name} {what} here, which can block a failover: {service.replication.why}"
+            )
+        phase = kept.phase if (kept := planner.promotion.recorders.get(name)) else None
+        if isinstance(phase, Serving) and planner.now - phase.confirmed_ms >= BROKEN_MS:
+            found["SERVICE_REPLICATION"] = (
+                f"no quorum has stored which replicas of {name} are complete, so an outdated one "
+                f"could take over; look for `services_not_stored` in the log of each node"
             )
         if service.unsafe_settings:
             risk, remedy = durability.describe(service.unsafe_settings)

@@ -3,7 +3,8 @@
 import pytest
 
 from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
-from watchdog.resources.services.runner import RankFile, ranks_after_reboot
+from watchdog.resources.services.rules.rank import ranks_after_reboot
+from watchdog.resources.services.runner import RankFile
 
 RANKS = {"db": DataRank(7, 7, is_live=True, is_source=True)}
 STORED = ServicesPayload(ranks=ranks_after_reboot(RANKS))

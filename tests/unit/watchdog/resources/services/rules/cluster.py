@@ -16,8 +16,8 @@ from watchdog.resources.services.rules.payload import (
     ServicesPayload,
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.rank import ranks_after_reboot
 from watchdog.resources.services.rules.state import ServiceState, State
-from watchdog.resources.services.runner import ranks_after_reboot
 
 NAMES = ("a", "b", "c")
 ADDRESSES = {"a": "::1", "b": "::2", "c": "::3"}
@@ -226,7 +226,7 @@ class Cluster:
             del self.reloading[name]
         planner.decide()
         if f"{name} save" not in self.hanging:
-            planner.fencing.saved(planner.fencing.holders)
+            planner.saved(summary.stored_of(planner))
         self.payloads[name] = read_payload(
             planner.fencing.payload_prefix + summary.payload_of(planner, 0).text
         )

@@ -10,10 +10,10 @@ from watchdog.child.resource_api import ClusterView
 from watchdog.resources.services.rules import summary
 from watchdog.resources.services.rules.promotion import (
     ABSENT_MS,
-    SAVED_AFTER_MS,
     SCORE_WAIT_MS,
     SETTLE_MS,
 )
+from watchdog.resources.services.rules.rank import SAVED_AFTER_MS
 
 DB = service("db", where="promoted", notify_timeout_ms=90_000, restarts=100)
 

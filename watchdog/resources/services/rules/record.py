@@ -1,0 +1,122 @@
+"""Reads the record of a promotable service: which one is in force, and whose data matches it.
+
+A coordinator promotes nothing until a quorum has stored its claim (`recorder`). Any two quorums
+intersect, so a node that hears a quorum of *vouching* voters knows of every earlier promotion. A
+voter that is new, or has lost its state file, does not vouch until it has a record again.
+
+Versions up to 0.4.0 write no record. For their primaries one is *inferred* from the ranks.
+"""
+
+from collections.abc import Collection, Mapping
+from enum import Enum, auto
+
+from watchdog.resources.services.rules.payload import (
+    DataRank,
+    ElectionState,
+    RecordCopy,
+    ServiceRecord,
+)
+from watchdog.resources.services.rules.rank import GENERATIONS_PER_PROMOTION, Instance
+from watchdog.resources.services.rules.state import has_all_of
+
+
+class Certainty(Enum):
+    """Whether a record that is newer than the one in force can exist."""
+
+    CERTAIN = auto()
+    UNRECORDED = auto()
+    """The quorum depends on a witness that keeps no record, so only the ranks can be compared."""
+    UNKNOWN = auto()
+
+
+def copies_of(name: str, election: ElectionState) -> dict[str, RecordCopy]:
+    """Return the copies of the reachable peers that keep a record of the service `name`."""
+    found = ((x.name, x.payload.records.get(name)) for x in election.peers if x.payload)
+    return {node: copy for node, copy in found if copy is not None}
+
+
+def inferred(rank: DataRank, primary: str = "") -> ServiceRecord:
+    return ServiceRecord(rank.newest, oldest=rank.saved, primary=primary)
+
+
+def in_force(record: ServiceRecord, rank: DataRank) -> ServiceRecord:
+    """Return the newest stored `record`, unless `rank` knows of a promotion without a claim."""
+    if record.is_inferred:
+        return max(record, inferred(rank))
+    claimed = (record.generation + record.is_claim) // GENERATIONS_PER_PROMOTION
+    if rank.newest // GENERATIONS_PER_PROMOTION <= claimed:
+        return record
+    return inferred(rank)._replace(oldest=max(rank.saved, record.oldest))
+
+
+def exempt_witnesses(record: ServiceRecord, election: ElectionState) -> set[str]:
+    """Return the reachable witnesses that send nothing, and are not expected to."""
+    silent = {x.name for x in election.peers if x.is_witness and x.payload is None}
+    return silent if record.is_inferred else silent & {*record.exempt}
+
+
+def without_record(name: str, record: ServiceRecord, election: ElectionState) -> set[str]:
+    """Return the reachable peers that keep no record, because of their version or configuration."""
+    reporting = {x.name for x in election.peers if x.payload}
+    return (reporting - copies_of(name, election).keys()) | exempt_witnesses(record, election)
+
+
+def certainty(
+    name: str, own: ServiceRecord, record: ServiceRecord, ranked: set[str], election: ElectionState
+) -> Certainty:
+    """Judge `record`. `own` is this node's copy, and the `ranked` servers have a generation."""
+    copies = {node: x.record for node, x in copies_of(name, election).items()} | {election.me: own}
+    vouching = ranked | ({node for node, x in copies.items() if x.generation} - {*record.exempt})
+    if election.voters.has_quorum(vouching):
+        return Certainty.CERTAIN
+    excused = copies.keys() & (copies.keys() if record.is_inferred else record.exempt)
+    is_unrecorded = election.is_quorum(vouching | excused | without_record(name, record, election))
+    return Certainty.UNRECORDED if is_unrecorded else Certainty.UNKNOWN
+
+
+def matches(record: ServiceRecord, node: str, rank: DataRank) -> bool:
+    """Return True if the instance on `node` has the data that `record` describes."""
+    if rank.generation > record.generation:
+        return True
+    is_listed = record.lists(node) and rank.generation >= record.oldest
+    if rank.is_live:
+        return rank.generation == record.generation or (is_listed and rank.generation >= rank.saved)
+    if record.is_claim:
+        return is_listed
+    # A snapshot of the whole machine restores the rank together with the data.
+    progress = (rank.is_source and rank.stamp) or rank.source_stamp
+    if (rank.stamp or progress) and progress < record.stamp:
+        return False
+    # A rank that was recovered from the stamp is one generation lower.
+    is_recovered = node == record.primary and rank.is_source and not rank.stamp
+    return rank.generation + is_recovered >= record.generation
+
+
+def admitted(
+    record: ServiceRecord, instances: Mapping[str, Instance], emptied: Collection[str], saved: int
+) -> set[str]:
+    """Return the nodes whose data may be promoted. The `emptied` ones have restarted without any.
+
+    Beside a matching instance, another one is admitted if it measurably has all of that one's data.
+    So is a live one with the `saved` generation, because the matching one may have restarted from
+    an older snapshot.
+    """
+    matching = {node: x for node, x in instances.items() if matches(record, node, x.rank)}
+    found = {node for node in matching if node not in emptied}
+    marks = [x for node in found if (x := matching[node].sample) and x.is_final and x.received]
+    for node, (_, rank, sample) in instances.items() if matching else ():
+        has_all = sample and rank.generation and any(has_all_of(sample, x) for x in marks)
+        if has_all or (rank.is_live and rank.generation >= saved):
+            found.add(node)
+    return found
+
+
+def first_rivals(node: str, instances: Mapping[str, Instance]) -> list[str]:
+    """Return the nodes that have data which a first promotion of `node` is not known to keep."""
+    own = instances[node].sample
+    return [
+        other
+        for other, (_, _, sample) in instances.items()
+        if own and own.is_known and sample and sample.is_known and not sample.is_empty
+        if other != node and not has_all_of(own, sample)
+    ]
