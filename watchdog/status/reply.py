@@ -117,6 +117,20 @@ class StopRequest(TypedDict):
     reason: str
 
 
+class ServiceRecordStatus(TypedDict):
+    """Where the data of a promotable service is. Amounts are in the service's `lag_unit`."""
+
+    primary: str
+    replicas: list[str]
+    matching: list[str]
+    empty: list[str]
+    absent: list[str]
+    exempt: list[str]
+    ahead: dict[str, int]
+    """Without a primary: what each peer with a comparable position has beyond this node."""
+    unapplied: int
+
+
 class ServiceStatus(TypedDict):
     """The state of a service on all nodes.
 
@@ -130,6 +144,7 @@ class ServiceStatus(TypedDict):
     state: str
     node: str | None
     stopped: StopRequest | None
+    record: ServiceRecordStatus | None
     probe_ms: float | None
     probe_timeout_ms: float | None
     nodes: dict[str, ServiceInstance]

@@ -8,6 +8,7 @@ import json
 import sys
 import textwrap
 import time
+from collections.abc import Iterable
 from typing import Any, Final
 
 import click
@@ -17,6 +18,7 @@ from watchdog.cli.common.local import REFUSED_CODE, DaemonSocket, fail, printabl
 from watchdog.cli.common.output import columns, cut
 from watchdog.cli.monitoring import status_table
 from watchdog.cli.operations import maintenance
+from watchdog.cli.workloads import service_preview
 from watchdog.status import services
 from watchdog.status.parse import normalize
 from watchdog.status.reply import ServiceStatus, StatusReply
@@ -37,6 +39,11 @@ COMMAND_PARAMS: Final = (
         ["--reason"], default="", callback=maintenance.parse_reason, help=maintenance.REASON_HELP
     ),
     click.Option(["--no-wait"], is_flag=True, help="Return as soon as the command is stored."),
+    *arguments.DAEMON_PARAMS,
+)
+RISKY_PARAMS: Final = (
+    click.Option(["--dry-run"], is_flag=True, help="Only show what could be lost."),
+    click.Option(["--yes", "-y"], is_flag=True, help="Do not ask for confirmation on a terminal."),
     *arguments.DAEMON_PARAMS,
 )
 
@@ -113,26 +120,32 @@ def reset(name: str | None, **where: Any) -> None:
     click.echo(_send(daemon, "reset", "" if name is None else _service_or_exit(body, name)["name"]))
 
 
-@command.command(params=[click.Argument(["name"]), *arguments.DAEMON_PARAMS])
-def promote(name: str, **where: Any) -> None:
+@command.command(params=[click.Argument(["name"]), *RISKY_PARAMS])
+def promote(name: str, *, dry_run: bool, yes: bool, **where: Any) -> None:
     """Promote a service on this node, whatever its data.
 
     Use this when the cluster waits for a node with more recent data that will not return. All other
     instances then copy this one, and lose what only they have.
     """
     daemon = local.find(**where)
-    click.echo(_send(daemon, "promote", _service_or_exit(daemon.status(), name)["name"]))
+    body = daemon.status()
+    preview = service_preview.of_promotion(body["local"], _service_or_exit(body, name))
+    _confirm_or_exit(preview, dry_run=dry_run, yes=yes)
+    click.echo(_send(daemon, "promote", name))
 
 
-@command.command(params=[click.Argument(["name"], metavar="NODE"), *arguments.DAEMON_PARAMS])
-def fenced(name: str, **where: Any) -> None:
+@command.command(params=[click.Argument(["name"], metavar="NODE"), *RISKY_PARAMS])
+def fenced(name: str, *, dry_run: bool, yes: bool, **where: Any) -> None:
     """Confirm that you have powered off a node.
 
     The services then start without the fence agent. If NODE can still write to the shared storage,
     this destroys the data.
     """
     daemon = local.find(**where)
-    click.echo(_send(daemon, "fenced", arguments.node(name, daemon.status()["nodes"])))
+    body = daemon.status()
+    node = arguments.node(name, body["nodes"])
+    _confirm_or_exit(service_preview.of_fencing(node, body), dry_run=dry_run, yes=yes)
+    click.echo(_send(daemon, "fenced", node))
 
 
 @command.command(params=[click.Argument(["name"]), *arguments.DAEMON_PARAMS])
@@ -147,6 +160,19 @@ def test(name: str, *, force: bool, **where: Any) -> None:
     from watchdog.cli.workloads.agent_test import try_agent
 
     sys.exit(try_agent(name, force=force, **where))
+
+
+def _is_interactive() -> bool:
+    return all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
+
+
+def _confirm_or_exit(preview: Iterable[str], *, dry_run: bool, yes: bool) -> None:
+    text = "\n".join(map(printable, preview))
+    if dry_run:
+        click.echo(f"{text}\ndry run: nothing was changed")
+        sys.exit(0)
+    if not yes and _is_interactive() and not click.confirm(f"{text}\nContinue?", err=True):
+        fail(REFUSED_CODE, "not confirmed, so nothing was changed", "in scripts, add --yes")
 
 
 def _services_or_exit(body: StatusReply) -> list[ServiceStatus]:

@@ -243,8 +243,9 @@ sql_client() {
         'SHOW '*' STATUS\G') word=${word%??} is_status=yes ;;
         'CHANGE MASTER TO '*MASTER_LOG_POS=*) word="$word /*M! , MASTER_USE_GTID=current_pos */" ;;
         'START SLAVE')
-            word='SET GLOBAL gtid_strict_mode = ON, GLOBAL rpl_semi_sync_slave_enabled = ON'
-            word="/*M!100600 $word */; START SLAVE"
+            word=rpl_semi_sync_slave_enabled # a needless SET would hide that it is configured
+            word="EXECUTE IMMEDIATE IF(@@$word, 'DO 0', 'SET GLOBAL $word = ON')"
+            word="/*M!100600 SET GLOBAL gtid_strict_mode = ON */; /*M!100600 $word */; START SLAVE"
             ;;
         esac
         set -- "$@" "$word"

@@ -27,13 +27,14 @@ from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import ENVIRONMENT
 from watchdog.resources.services import stamp_file
 from watchdog.resources.services.rules import durability
-from watchdog.resources.services.rules.payload import cut
+from watchdog.resources.services.rules.payload import DataRank, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.promotion import PromotionChoice
 from watchdog.resources.services.rules.state import (
     DIVERGED,
     AgentJob,
     DataStamp,
+    FileExtent,
     LagMeter,
     Position,
     ReplicationSample,
@@ -41,6 +42,7 @@ from watchdog.resources.services.rules.state import (
     has_diverged,
     merged,
     missing,
+    written_by,
 )
 from watchdog.resources.services.worker import Outcome
 from watchdog.timing import clock
@@ -59,11 +61,16 @@ APPLIERS: Final = "command IN ('Slave_SQL', 'Slave_worker')"
 CLIENTS: Final = "user NOT IN ('system user', 'event_scheduler') AND command <> 'Binlog Dump'"
 STATUS: Final = f"""SHOW SLAVE STATUS;
 SELECT @@gtid_binlog_pos AS written, CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied,
-  @@read_only IN ('0', 'OFF') AS is_writable;
+  @@read_only IN ('0', 'OFF') AS is_writable, @@gtid_binlog_state AS logged,
+  @@server_id /*M!100600 * 0 */ AS skipped_id;
 SELECT COUNT(*) AS busy {THREADS} {APPLIERS} AND state NOT RLIKE 'read all relay|for work from';
 SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT 1"""
 TABLES: Final = """SELECT COUNT(*) AS count FROM information_schema.tables
   WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')"""
+AT_START: Final = """SELECT 1 AS one /*M! , (
+  SELECT global_value FROM information_schema.system_variables
+  WHERE variable_name = 'RPL_SEMI_SYNC_SLAVE_ENABLED' AND global_value_origin <> 'SQL'
+) AS Value */"""
 TABLES_PERIOD_MS: Final = 10_000
 FEW_TABLES: Final = 100
 """From this number on, the tables are counted only every `TABLES_PERIOD_MS`."""
@@ -105,7 +112,8 @@ class MariadbServer:
     async def settings(self) -> dict[str, str]:
         kinds = dict.fromkeys(durability.MARIADB_SETTINGS, "VARIABLES") | {"Rpl_status": "STATUS"}
         rows = {x: await self._query(f"SHOW GLOBAL {kind} LIKE '{x}'") for x, kind in kinds.items()}
-        return {name: row["Value"] for name, row in rows.items() if row}
+        rows[durability.SEMI_SYNC_AT_START] = await self._query(AT_START)
+        return {name: row["Value"] for name, row in rows.items() if "Value" in row}
 
     async def block_writes(self) -> None:
         """Block all commits with a global read lock, which lasts until our session ends.
@@ -263,6 +271,7 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
     executed = status.get("Relay_Master_Log_File"), status.get("Exec_Master_Log_Pos")
     is_idle = sql == "Yes" and status.get("busy") == "0"  # the rest is a partial transaction
     has_uncounted = status.get("Using_Gtid") == "No" and read != executed and not is_idle
+    skipped_id = int(status.get("skipped_id", "0"))
     has_relay_log = (io, sql) != ("No", "No") or missing(received, applied) > 0 or has_uncounted
     return ReplicationSample(
         received,
@@ -274,6 +283,8 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
         is_stopped=sql == "No",
         is_detached=io != "Yes",
         has_uncounted=has_uncounted,
+        skipped_id=skipped_id,
+        own_logged=written_by(skipped_id, _position(status.get("logged", ""))),
     )
 
 
@@ -297,6 +308,7 @@ REPLICA: Final = re.compile(
 OFFSET: Final = re.compile(r"^master_repl_offset:(\d{1,19})\r$", re.MULTILINE)
 READ_OFFSET: Final = re.compile(r"^slave_read_repl_offset:(\d{1,19})\r$", re.MULTILINE)
 HAS_KEYS: Final = re.compile(r"^(?:db\d+:keys=|loading:1)", re.MULTILINE)
+REWRITING: Final = re.compile(r"^aof_rewrite_(?:in_progress|scheduled):1", re.MULTILINE)
 BLOCKED: Final = re.compile(r" flags=\w*b")
 PID: Final = re.compile(r"^process_id:(\d+)", re.MULTILINE)
 SETTING: Final = re.compile(r"\*2\r\n.*\n.*\n.*\n(.*)\r\n")
@@ -338,6 +350,8 @@ class RedisServer:
             why=why,
             is_receiving=not is_down,
             is_empty=not HAS_KEYS.search(info),
+            is_volatile="\naof_enabled:0" in info,
+            is_rewriting=bool(REWRITING.search(info)),
         )
 
     async def has_position(self) -> bool:
@@ -350,6 +364,13 @@ class RedisServer:
                 raise OSError("Redis reports neither its directory nor its process ID")
             return Path(f"/proc/{pid[1]}/cwd/quorumdog-{self._params.get('port', '6379')}.stamp")
         return Path(directory, f"quorumdog-{Path(await self._setting('dbfilename')).name}.stamp")
+
+    async def index_name(self) -> str:
+        """Return the manifest or snapshot that a start loads, relative to the data directory."""
+        if (await self.sample()).is_volatile:
+            return await self._setting("dbfilename") or "dump.rdb"
+        directory = await self._setting("appenddirname") or "appendonlydir"
+        return f"{directory}/{await self._setting('appendfilename') or 'appendonly.aof'}.manifest"
 
     async def settings(self) -> dict[str, str]:
         return {name: await self._setting(name) for name in durability.REDIS_SETTINGS}
@@ -478,6 +499,7 @@ class ReplicationWatch:
         self._server = RedisServer(plan) if plan.is_redis else MariadbServer(plan)
         self._settings_ms = 0
         self._stamp_path: Path | None = None
+        self._index_path: Path | None = None
         self._stamp_failure = ""
         self._forget_stamp("the server has not answered yet")
         self._lock = asyncio.Lock()
@@ -497,18 +519,21 @@ class ReplicationWatch:
         """Write a new stamp whenever the data of a live instance has changed."""
         service = self._service
         stamped: object = None
+        latest = FileExtent()
         while True:
             await asyncio.sleep(PERIOD_MS / 1000)
-            rank = self._choice.tracker.rank if self._choice else None
-            if not (rank and rank.is_live and service.is_up) or service.is_changing:
-                continue
-            old = service.stamp
-            data = service.starts, rank.generation, service.replication.applied
-            if data == stamped or not (path := self._stamp_path):
+            rank, old, path = self._rank, service.stamp, self._stamp_path
+            if not (path and rank.is_live and service.is_up) or service.is_changing:
+                latest = FileExtent()
                 continue
             serial = max(rank.stamp, old.serial if isinstance(old, DataStamp) else 0) + 1
-            new = DataStamp(serial, rank.generation, rank.is_source)
             try:
+                # The latest extent can end within a command, which Redis cuts off after a crash.
+                extent, latest = latest, await self._extent()
+                data = service.starts, rank.generation, service.replication.applied, extent
+                if data == stamped or service.stamp is not old:
+                    continue
+                new = DataStamp(serial, rank.generation, rank.is_source, extent)
                 await asyncio.to_thread(stamp_file.write, path, self._owner, new)
             except OSError as error:
                 self._log_stamp_failure(f"cannot write the stamp of {service.plan.name}: {error}")
@@ -517,13 +542,23 @@ class ReplicationWatch:
                 service.stamp, stamped, self._stamp_failure = new, data, ""
                 self._wake()
 
+    async def _extent(self) -> FileExtent:
+        path = self._index_path
+        return await asyncio.to_thread(stamp_file.extent_of, path) if path else FileExtent()
+
     async def _inspect(self) -> None:
         """Find out what kind of server has started, and with which data."""
-        service = self._service
+        service, server = self._service, self._server
         try:
-            service.is_measured = await self._ask(self._server.has_position)
-            path = self._stamp_path = await self._ask(self._server.stamp_path)
-            service.stamp = await asyncio.to_thread(stamp_file.read, path, self._owner)
+            service.is_measured = await self._ask(server.has_position)
+            path = self._stamp_path = await self._ask(server.stamp_path)
+            if isinstance(server, RedisServer):
+                self._index_path = path.parent / await self._ask(server.index_name)
+            stamp, rank = await asyncio.to_thread(stamp_file.read, path, self._owner), self._rank
+            if not (stamp.serial or rank.stamp):
+                stamp = DataStamp(1, rank.generation, rank.is_source)
+                await asyncio.to_thread(stamp_file.write, path, self._owner, stamp)
+            service.stamp = DataStamp() if (await self._extent()).is_before(stamp.extent) else stamp
         except OSError as error:
             self._forget_stamp(str(error) or f"no answer within {TIMEOUT_S} s")
             self._log_stamp_failure(str(service.stamp))
@@ -638,6 +673,10 @@ class ReplicationWatch:
         return self._planner.promotion.choices.get(self._service.plan.name)
 
     @property
+    def _rank(self) -> DataRank:
+        return self._choice.tracker.rank if self._choice else DataRank()
+
+    @property
     def _must_apply(self) -> bool:
         """True if a promotion is pending, so that this MariaDB must first apply its relay log."""
         service = self._service
@@ -687,7 +726,7 @@ class ReplicationWatch:
             is_redis = isinstance(server, RedisServer)
             if sample.is_known and has_diverged(source, sample.applied, is_redis=is_redis):
                 sample = sample._replace(is_diverged=True, why=sample.why or DIVERGED)
-            sample = sample._replace(why=sample.why or self._missing_tables(sample))
+            sample = sample._replace(why=sample.why or self._missing_data(sample))
             why = sample.why and cut(outcomes.clean(sample.why), WHY_SIZE_MAX)
             sample = sample._replace(is_final=is_final, why=why)
             if sample != service.replication or self._was_urgent:
@@ -702,12 +741,14 @@ class ReplicationWatch:
                 server.acknowledged,
             )
 
-    def _missing_tables(self, own: ReplicationSample) -> str:
+    def _missing_data(self, own: ReplicationSample) -> str:
         """Explain why a new MariaDB replica stays incomplete although it has no lag."""
         choice = self._choice
         if not (choice and choice.promoted) or choice.tracker.rank.generation or own.lag:
             return ""
         source = choice.instances[choice.promoted].sample
+        if source and own.skips_part_of(source):
+            return "it skips the transactions that it once wrote; rebuild it with a new server_id"
         if source is None or own.tables >= source.tables:
             return ""
         return f"it has {own.tables} of {source.tables} tables; restore a backup of the primary"

@@ -6,14 +6,18 @@ written to. The name does not start with a dot, so that `rm *` and `cp *` treat 
 
 import json
 import os
+import re
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from watchdog.resources.services.rules.payload import GENERATION_MAX
-from watchdog.resources.services.rules.state import DataStamp
+from watchdog.resources.services.rules.state import DataStamp, FileExtent
 from watchdog.system.slot_file import DISK
 
 SIZE_MAX: Final = 1024
+MANIFEST_SIZE_MAX: Final = 1 << 20
+LOG_ENTRY: Final = re.compile(rb'^file "?([^/\0\n]+?)"? seq (\d{1,18}) type i\b', re.MULTILINE)
+SNAPSHOT_TIME: Final = re.compile(rb"\xfa\x05ctime\xc2(.{4})", re.DOTALL)
 
 
 def read(path: Path, owner: str) -> DataStamp:
@@ -26,8 +30,9 @@ def read(path: Path, owner: str) -> DataStamp:
     try:
         found = json.loads(os.read(descriptor, SIZE_MAX))
         numbers = found["serial"], found["generation"]
-        if all(type(x) is int and 0 <= x < GENERATION_MAX // 2 for x in numbers):
-            stamp = DataStamp(*numbers, is_source=found["is_source"] is True)
+        extent = FileExtent(*found.get("extent", ()))
+        if all(type(x) is int and 0 <= x < GENERATION_MAX // 2 for x in (*numbers, *extent)):
+            stamp = DataStamp(*numbers, is_source=found["is_source"] is True, extent=extent)
             return stamp if found["owner"] == owner else DataStamp()
     except (ValueError, TypeError, KeyError, RecursionError):
         pass
@@ -46,3 +51,32 @@ def write(path: Path, owner: str, stamp: DataStamp) -> None:
         os.fsync(file.fileno())
     new.replace(path)
     DISK.sync_directory(str(path.parent))
+
+
+def extent_of(index: Path) -> FileExtent:
+    """Measure the files of Redis, given its manifest or its snapshot. Raises OSError.
+
+    The log is synced, so that a power failure cannot shorten it to less than the result.
+    """
+    try:
+        with _open(index) as file:
+            if index.suffix != ".manifest":
+                found = SNAPSHOT_TIME.search(file.read(SIZE_MAX) or b"")
+                return FileExtent(snapshot_s=int.from_bytes(found[1], "little") if found else 0)
+            entries = LOG_ENTRY.findall(file.read(MANIFEST_SIZE_MAX) or b"")
+        if not entries:
+            return FileExtent()
+        name, number = entries[-1]
+        with _open(index.parent / os.fsdecode(name)) as file:
+            size = os.fstat(file.fileno()).st_size
+            os.fdatasync(file.fileno())
+        return FileExtent(int(number), size)
+    except FileNotFoundError:
+        return FileExtent()
+
+
+def _open(path: Path) -> BinaryIO:
+    def opener(name: str, flags: int) -> int:
+        return os.open(name, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
+
+    return open(path, "rb", opener=opener)

@@ -14,6 +14,8 @@ MARIADB_SETTINGS: Final = (
     "rpl_semi_sync_master_enabled",
     "rpl_semi_sync_master_timeout",
 )
+SEMI_SYNC_AT_START: Final = "rpl_semi_sync_slave_enabled at the start"
+"""Older versions of MariaDB treat this like `init_rpl_role = SLAVE`."""
 FOREVER_MS: Final = 4_294_967_295
 LONG_MS: Final = 86_400_000
 """A semi-synchronous timeout from which an operator is assumed to react first."""
@@ -61,6 +63,8 @@ def _of_mariadb(plan: ServicePlan, values: Mapping[str, str]) -> Iterator[Unsafe
         # `init_rpl_role` is not a variable. It shows only in this status.
         if values.get("Rpl_status", "").endswith("SLAVE"):
             yield UnsafeSetting("a crash", "init_rpl_role = MASTER")
+        if values.get(SEMI_SYNC_AT_START) == "ON":
+            yield UnsafeSetting("a crash", "rpl_semi_sync_slave_enabled = OFF")
         return
     if values.get("rpl_semi_sync_master_enabled") == "OFF":
         yield UnsafeSetting("a failover", "rpl_semi_sync_master_enabled = ON")

@@ -6,6 +6,9 @@ the rank only once the file is durable. A stamp that is missing, or older than t
 proves that the directory was emptied, replaced or restored from a backup. The rank keeps the serial
 number that it expects, so data that was only unmounted regains its rank.
 
+The first stamp is written when the server starts, before it can earn a rank. Redis forgets its
+position in a restart, so its stamp also has the extent of its files, and is void beside older ones.
+
 A replica gets a rank only by reaching a recent position of the primary (`ReplicaProgress`).
 """
 
@@ -102,5 +105,7 @@ class ReplicaProgress:
             return False
         if rank.generation:  # a promotion waits until the rest is applied
             return not own.lacks(mark.received)
+        if own.skips_part_of(mark):
+            return False
         # The binary log does not have the tables that are older than it.
         return not missing(mark.received, own.applied) and own.tables >= mark.tables

@@ -112,6 +112,8 @@ class PromotionChoice:
         """The record in force."""
         self.admitted: set[str] = set()
         """The nodes whose data the record allows to be promoted."""
+        self.complete: set[str] = set()
+        """Those of them that have the current data, and are not merely the best that is left."""
         self._certainty = Certainty.UNKNOWN
         self._absent: Mapping[str, int] = {}
         self._unread: list[str] = []
@@ -191,6 +193,7 @@ class PromotionChoice:
         self.admitted = records.admitted(self.record, instances, emptied, rank.saved)
         if not rank.newest:
             self.admitted = {x for x in self.admitted if not records.first_rivals(x, instances)}
+        self.complete = {*self.admitted}
         if not (self.service.plan.lag_unit or self._absent_holders):
             self.admitted = {*instances}  # without a stamp, only the ranks describe the data
         self.admitted |= {node for node, one in instances.items() if one.rank.is_forced}
@@ -251,13 +254,17 @@ class PromotionChoice:
             return f"{name} has more recent data on {better} than on {node}"
         elif self.service.plan.lag_unit and one.rank.newest and not one.rank.generation:
             return f"the data of {name} on {node} is incomplete, or was lost or replaced"
-        elif node not in self.admitted:
+        elif self._is_excluded(node):
             return self._mismatch(node)
         if (score := one.row.score) is not None and score < 0 and not one.rank.is_forced:
             return f"the agent of {name} forbids a promotion on {node} (score {score})"
         if self._lacks_score(node):
             return f"the agent of {name} has set no promotion score on {node}"
         return ""
+
+    def _is_excluded(self, node: str) -> bool:
+        """If no data is admitted, the lead still moves to the best, for an operator to accept."""
+        return bool(self.admitted) and node not in self.admitted
 
     def _mismatch(self, node: str) -> str:
         name, rivals = self._name, records.first_rivals(node, self.instances)
@@ -374,7 +381,7 @@ class PromotionChoice:
         row, rank, _ = self.instances[node]
         is_negative = row.state == "running" and (row.score or 0) < 0 and not rank.is_forced
         is_overdue = self._lacks_score(node) and self.age_ms >= SCORE_WAIT_MS
-        return is_negative or is_overdue or node not in self.admitted or bool(self._ahead_of(node))
+        return is_negative or is_overdue or self._is_excluded(node) or bool(self._ahead_of(node))
 
     def preference(self, node: str) -> tuple[bool, bool, int]:
         """Return a sort key for choosing among nodes with equally recent data; greater is better.
@@ -397,6 +404,8 @@ class PromotionChoice:
         rank = self.tracker.rank
         if self.promoted or rank.is_forced:
             return ""
+        if self._me not in self.admitted:
+            return self._mismatch(self._me)
         if missing := self._required or self._expected:
             limit = "" if self._required else f" up to {ABSENT_MS // 1000} s"
             nodes = ", ".join(missing)
@@ -625,8 +634,8 @@ class PromotionPolicy:
         """Record that this node promotes a service. Return what that must wait for, or ""."""
         choice = self.choices[name]
         is_forced = choice.tracker.rank.is_forced
-        admitted = {x: choice.instances[x] for x in (self._me, *choice.admitted)}
-        kept = self.recorders[name] = recorder.claim(self.recorders[name], admitted, election)
+        complete = {x: choice.instances[x] for x in (self._me, *choice.complete)}
+        kept = self.recorders[name] = recorder.claim(self.recorders[name], complete, election)
         if is_forced or kept.is_confirmed(election, silent):
             return ""
         return f"waiting until a quorum has stored that {name} is promoted on {self._me}"

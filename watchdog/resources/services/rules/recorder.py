@@ -97,18 +97,18 @@ def follow(state: Recorder, election: ElectionState) -> Recorder:
     return replace(state, wanted=max(heard), phase=Following())
 
 
-def claim(state: Recorder, admitted: Mapping[str, Instance], election: ElectionState) -> Recorder:
-    """Name this node as the next primary. If it fails, the other `admitted` ones can take over."""
+def claim(state: Recorder, complete: Mapping[str, Instance], election: ElectionState) -> Recorder:
+    """Name this node as the next primary. If it fails, the other `complete` ones can take over."""
     last = state.newest(election)
     if state.phase == Claiming(election.epoch) and last == state.wanted:
         return state
-    known = max(last.generation, admitted[election.me].rank.newest)
+    known = max(last.generation, complete[election.me].rank.newest)
     record = ServiceRecord(
         generation=next_promotion(election.epoch, known) - 1,
         serial=last.serial + 1,
-        oldest=min(one.rank.generation for one in admitted.values()),
+        oldest=min(one.rank.generation for one in complete.values()),
         primary=election.me,
-        replicas=tuple(sorted(admitted.keys() - {election.me})),
+        replicas=tuple(sorted(complete.keys() - {election.me})),
         exempt=tuple(sorted({*last.exempt} | records.exempt_witnesses(last, election))),
         is_claim=True,
     )

@@ -63,15 +63,37 @@ class ReplicationSample(NamedTuple):
     """Redis has no append-only file, so it restarts from its last snapshot."""
     is_rewriting: bool = False
     """Redis is writing a new append-only file. After a full copy, the old one has other data."""
+    skipped_id: int = 0
+    """The server's own ID, if it skips replicated transactions that have it: MariaDB before 10.6."""
+    own_logged: int = 0
+    """How far its binary log has those transactions; see `written_by`."""
 
     @property
     def backlog(self) -> int:
         """How much the server has received, but not applied."""
         return missing(self.received, self.applied) or int(self.has_uncounted)
 
+    def skips_part_of(self, source: "ReplicationSample") -> bool:
+        """Return True if the server has lost its own transactions, and will not fetch them."""
+        return written_by(self.skipped_id, source.applied) > self.own_logged
+
     def lacks(self, position: Position) -> int:
         """Return how much of `position` the server has not even received."""
         return missing(position, merged(self.applied, self.received))
+
+
+class FileExtent(NamedTuple):
+    """How far the files that Redis loads have been written. 0 means unknown or not applicable."""
+
+    log_number: int = 0
+    log_size: int = 0
+    snapshot_s: int = 0
+    """When the snapshot was made, according to its header."""
+
+    def is_before(self, other: "FileExtent") -> bool:
+        if self.log_number:
+            return (self.log_number, self.log_size) < (other.log_number, other.log_size)
+        return 0 < self.snapshot_s < other.snapshot_s
 
 
 class DataStamp(NamedTuple):
@@ -80,6 +102,11 @@ class DataStamp(NamedTuple):
     serial: int = 0
     generation: int = 0
     is_source: bool = False
+    extent: FileExtent = FileExtent()
+
+
+def written_by(server_id: int, position: Position) -> int:
+    return sum(n for key, n in position.items() if server_id and key.endswith(f"-{server_id}"))
 
 
 def merged(*positions: Position) -> dict[str, int]:

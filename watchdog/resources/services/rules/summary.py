@@ -17,7 +17,7 @@ from watchdog.resources.services.rules.payload import (
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.rank import ranks_after_reboot
 from watchdog.resources.services.rules.recorder import Serving
-from watchdog.resources.services.rules.state import ReplicationSample, ServiceState
+from watchdog.resources.services.rules.state import ReplicationSample, ServiceState, has_diverged
 from watchdog.status.failover import RESET_REMEDY
 
 STRAY_MS: Final = 60_000
@@ -200,6 +200,7 @@ def status_of(
                 "node": leader if is_placed else None,
                 "fail_count": sum(one.fail_count for one in rows.values()),
                 "stopped": stop and {"by": stop.by, "reason": stop.reason, "since_ms": stop.stamp},
+                "record": _record_status(planner, name),
                 **local.get(name, {}),
                 "nodes": {
                     node: _row_status(one, payloads[node].ranks.get(name), wall_ms)
@@ -209,6 +210,29 @@ def status_of(
             }
         )
     return {"waiting": payloads.get(leader, ServicesPayload()).waiting, "list": listed}
+
+
+def _record_status(planner: ServicePlanner, name: str) -> dict[str, object] | None:
+    if (choice := planner.promotion.choices.get(name)) is None:
+        return None
+    record, own = choice.record, choice.service.replication
+    samples = {node: x.sample for node, x in choice.instances.items() if x.sample}
+    ahead = {
+        node: own.lacks(x.received)
+        for node, x in samples.items()
+        if own.is_known and x.is_known and not choice.promoted and node != planner.me
+        if not has_diverged(x.received, own.applied, is_redis=choice.service.plan.is_redis)
+    }
+    return {
+        "primary": record.primary,
+        "replicas": list(record.replicas),
+        "matching": sorted(choice.complete),
+        "empty": sorted(node for node, x in samples.items() if x.is_empty),
+        "absent": sorted(planner.election.servers.keys() - choice.instances.keys()),
+        "exempt": list(record.exempt),
+        "ahead": ahead,
+        "unapplied": own.backlog,
+    }
 
 
 def _lag_status(row: ServiceRow, sample: ReplicationSample | None) -> dict[str, object]:

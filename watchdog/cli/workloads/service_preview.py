@@ -1,0 +1,47 @@
+"""Describes what `service promote` and `service fenced` would put at risk."""
+
+from collections.abc import Iterator
+
+from watchdog.status import services
+from watchdog.status.reply import ServiceRecordStatus, ServiceStatus, StatusReply
+
+
+def of_promotion(me: str, service: ServiceStatus) -> Iterator[str]:
+    name, record, unit = service["name"], service["record"], service["lag_unit"]
+    if service["where"] != "promoted":
+        yield f"{name} is not a promotable service, so this would be refused"
+        return
+    if service["state"] == "promoted" or service["stopped"]:
+        yield f"{name} is {'stopped' if service['stopped'] else 'promoted'}, so this would be refused"
+        return
+    yield f"the data of {name} on {me} would replace that of all other nodes"
+    if record is None:
+        yield "  the running daemon is too old to report what they have"
+        return
+    if me in record["empty"]:
+        yield f"  {me} is empty"
+    elif record["primary"] and me not in record["matching"]:
+        yield f"  {me} has outdated, incomplete or replaced data"
+    if record["unapplied"]:
+        yield f"  {me} would discard what it has not applied ({unit}: {record['unapplied']:,})"
+    for node in sorted({*service["nodes"], *record["absent"]} - {me}):
+        role = ", a complete replica," if node in record["replicas"] else ""
+        role = ", the last primary," if node == record["primary"] else role
+        yield f"  {node}{role} {_loss(node, record, unit)}"
+
+
+def _loss(node: str, record: ServiceRecordStatus, unit: str) -> str:
+    if node in record["absent"]:
+        return "is unreachable, and would lose whatever only it has"
+    if node in record["empty"]:
+        return "is empty"
+    if (count := record["ahead"].get(node)) is None:
+        return "cannot be compared, and would lose whatever only it has"
+    return f"would lose writes ({unit}: {count:,})" if count else "has no later position"
+
+
+def of_fencing(node: str, body: StatusReply) -> Iterator[str]:
+    names = [x["name"] for x in services.services(body) if x["where"] != "everywhere"]
+    yield f"{', '.join(names) or 'the workloads'} would start without proof that {node} has stopped"
+    yield f"  if {node} still runs, both nodes write, which destroys data on shared storage"
+    yield f"  now: {services.waiting(body) or 'nothing is waiting for a fence'}"
