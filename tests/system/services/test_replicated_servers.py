@@ -17,7 +17,8 @@ from watchdog.resources.agents.agent_files import provide_tools
 from watchdog.resources.agents.calls import AgentContext, CloneEvent, call_for
 from watchdog.resources.services.installation import local_only
 from watchdog.resources.services.replication_watch import MariadbServer, RedisServer
-from watchdog.resources.services.rules.durability import MARIADB_SETTINGS
+from watchdog.resources.services.rules.durability import MARIADB_SETTINGS, SEMI_SYNC_AT_START
+from watchdog.resources.services.stamp_file import extent_of
 
 WAIT_S = 60
 SMALL = "--no-defaults --user=root --innodb-log-file-size=8M --innodb-buffer-pool-size=16M"
@@ -285,6 +286,7 @@ def test_the_mysql_agent_does_not_skip_a_write_from_before_the_promotion(pair, a
     for text in (change, "START SLAVE"):
         subprocess.check_call((env["OCF_RESKEY_client_binary"], *replica.client[1:], text), env=env)
     until("the row", lambda: replica.sql(ROWS) == "1", WAIT_S)
+    assert replica.run(replica.server.settings())[SEMI_SYNC_AT_START] != "ON"
 
 
 def test_mariadb_reports_its_tables_directory_and_settings(pair):
@@ -295,7 +297,8 @@ def test_mariadb_reports_its_tables_directory_and_settings(pair):
     assert run(server.has_position())
     assert run(server.stamp_path()).parent == Path(primary.socket).parent
     settings = run(server.settings())
-    assert settings.keys() == {*MARIADB_SETTINGS, "Rpl_status"}
+    assert settings.keys() == {*MARIADB_SETTINGS, "Rpl_status", SEMI_SYNC_AT_START}
+    assert (settings[SEMI_SYNC_AT_START], pair[1].sample().skipped_id) == ("OFF", 0)
     assert (settings["sync_binlog"], settings["slave_skip_errors"]) == ("0", "OFF")
 
 
@@ -309,6 +312,27 @@ def test_the_directory_of_redis_is_found_even_without_config(tmp_path, options):
         server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": str(tmp_path)}))
         assert asyncio.run(server.stamp_path()).parent.samefile(tmp_path)
         assert asyncio.run(server.settings())["appendonly"] == ("" if options else "no")
+
+
+@pytest.mark.parametrize(
+    ("appendonly", "command"), [("yes", "INCR key"), ("yes", "BGREWRITEAOF"), ("no", "SAVE")]
+)
+def test_older_files_of_redis_have_an_earlier_extent(tmp_path, appendonly, command):
+    path = tmp_path / "redis.sock"
+    words = f"--port 0 --unixsocket {path} --dir {tmp_path} --appendonly {appendonly}"
+
+    def extent_after(command):
+        subprocess.check_output(("redis-cli", "-s", path, *command.split()))
+        until("the rewrite", lambda: not asyncio.run(server.sample()).is_rewriting, WAIT_S)
+        return extent_of(tmp_path / asyncio.run(server.index_name()))
+
+    with running("redis-server", *words.split(), "--appendfilename", "two words"):
+        until("the server", path.exists, WAIT_S)
+        server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": str(tmp_path)}))
+        extent_after("INCR key")
+        old = extent_after("SAVE")
+        assert not extent_after("PING").is_before(old)
+        until("later files", lambda: old.is_before(extent_after(command)), WAIT_S)
 
 
 def test_mariadb_reports_why_it_refuses_a_login(servers):

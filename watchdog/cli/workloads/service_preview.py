@@ -12,7 +12,8 @@ def of_promotion(me: str, service: ServiceStatus) -> Iterator[str]:
         yield f"{name} is not a promotable service, so this would be refused"
         return
     if service["state"] == "promoted" or service["stopped"]:
-        yield f"{name} is {'stopped' if service['stopped'] else 'promoted'}, so this would be refused"
+        state = "stopped" if service["stopped"] else "promoted"
+        yield f"{name} is {state}, so this would be refused"
         return
     yield f"the data of {name} on {me} would replace that of all other nodes"
     if record is None:

@@ -137,8 +137,8 @@ class OcfEnvironment:
         """
         own = self.view.added_to(own)
         if len(own.text) > PAYLOAD_SIZE_MAX:
-            rows = {name: x._replace(why=cut(x.why, SHORT_WHY)) for name, x in own.rows.items()}
-            own = own._replace(rows=rows).without_replicas()
+            short = own.shortened(SHORT_WHY)
+            own = short if len(short.text) <= PAYLOAD_SIZE_MAX else own.shortened(0)
         if own.replication and len(own.text) > PAYLOAD_SIZE_MAX:
             unknown = ReplicationSample(why="the services' state is too large")
             own = own._replace(replication=dict.fromkeys(own.replication, unknown))
@@ -202,7 +202,8 @@ class OcfEnvironment:
         while name in self._notifying or (service.is_up and self._has_queue(name, job)):
             if name in self._notifying and not service.is_up:
                 self._notifying[name].cancel()  # it must not delay the stop of a failed instance
-            self._wake()
+            if name not in self._notifying:  # its end wakes the main loop
+                self._wake()
             await self._stepped.wait()
         self._acting.add(name)
         try:

@@ -508,7 +508,7 @@ class ServiceRunner:
             if wanted.failed and not fits_state_file(wanted.text):
                 wanted = wanted._replace(failed={})  # losing these costs only another attempt
             if wanted.records and not fits_state_file(wanted.text):
-                wanted = wanted.without_replicas()
+                wanted = wanted.shortened(0)
             wanted = self._ocf.added_to_stored(wanted)
             if wanted == self._stored:
                 continue

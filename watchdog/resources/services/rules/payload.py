@@ -177,12 +177,16 @@ class ServicesPayload(NamedTuple):
     records: Mapping[str, RecordCopy] = {}
     """The sender's copy of the record of each promotable service. Not sent up to 0.4.0."""
 
-    def without_replicas(self) -> "ServicesPayload":
-        """Save space. A replica then matches a record only if it has the primary's generation."""
+    def shortened(self, why_size: int) -> "ServicesPayload":
+        """Cut the failure messages, and drop the records' replicas.
+
+        A replica then matches a record only if it has the primary's generation.
+        """
+        rows = {name: x._replace(why=cut(x.why, why_size)) for name, x in self.rows.items()}
         short = {
             n: x._replace(record=x.record._replace(replicas=())) for n, x in self.records.items()
         }
-        return self._replace(records=short)
+        return self._replace(rows=rows, records=short)
 
     @property
     def preference(self) -> tuple[int, ...]:

@@ -196,7 +196,8 @@ class RankTracker:
     def _track_replicas(
         self, service: ServiceState, peers: Mapping[str, Instance], *, is_disabled: bool
     ) -> None:
-        if self._status == "promoting" or not (self.rank.is_live and self.rank.is_source):
+        is_new = self._status == "promoting" or self.rank.generation < self._recorded
+        if is_new or not (self.rank.is_live and self.rank.is_source):
             self._begin_promotion(service.epoch)
             self.rank, self._replicas = self.rank._replace(is_live=True), set()
         own = Instance(ServiceRow(), self.rank)

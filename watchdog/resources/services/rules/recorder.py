@@ -63,7 +63,8 @@ class Recorder:
         """What the peers see. A failing disk does not hide what this node has heard."""
         if isinstance(self.phase, Following):
             return RecordCopy(self.wanted, is_stored=self.wanted == self.stored)
-        return RecordCopy(self.stored, is_announced=self.wanted == self.stored)
+        is_announced = isinstance(self.phase, Serving) or self.wanted == self.stored
+        return RecordCopy(self.stored, is_announced=is_announced)
 
     def newest(self, election: ElectionState) -> ServiceRecord:
         copies = records.copies_of(self.name, election).values()

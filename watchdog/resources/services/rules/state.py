@@ -64,7 +64,7 @@ class ReplicationSample(NamedTuple):
     is_rewriting: bool = False
     """Redis is writing a new append-only file. After a full copy, the old one has other data."""
     skipped_id: int = 0
-    """The server's own ID, if it skips replicated transactions that have it: MariaDB before 10.6."""
+    """Its `server_id`, if it skips replicated transactions that have it: MariaDB before 10.6."""
     own_logged: int = 0
     """How far its binary log has those transactions; see `written_by`."""
 

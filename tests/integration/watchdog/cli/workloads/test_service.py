@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from click.testing import CliRunner
 
 from ipc.messages import ok
@@ -10,14 +11,14 @@ from tests.unit.watchdog.status.test_services import with_app
 from watchdog.cli.group import main
 
 
-def run(folder, bodies, *words):
+def run(folder, bodies, *words, typed=None):
     """Run the command; each status request consumes one of `bodies`."""
 
     def answer(request):
         return ok(bodies.pop(0) if request["verb"] == "status" else {"MESSAGE": "ordered"})
 
     with ScriptedDaemon(folder / "s", answer):
-        return CliRunner().invoke(main, ["service", "--socket", str(folder / "s"), *words])
+        return CliRunner().invoke(main, ["service", "--socket", str(folder / "s"), *words], typed)
 
 
 def test_the_list_has_an_exit_code_for_scripts(tmp_path) -> None:
@@ -43,3 +44,34 @@ def test_a_start_that_fails_is_reported_with_its_reason(tmp_path) -> None:
 def test_an_unknown_name_is_answered_with_the_known_ones(tmp_path) -> None:
     found = run(tmp_path, [with_app()], "stop", "ap")
     assert (found.exit_code, found.stdout, "known services: app" in found.stderr) == (1, "", True)
+
+
+def waiting_for_beta():
+    record = {"primary": "beta", "absent": ["beta"], "unapplied": 1200}
+    return with_app(where="promoted", lag_unit="transactions", record=record)
+
+
+def test_the_preview_of_a_promotion_names_what_would_be_lost(tmp_path) -> None:
+    found = run(tmp_path, [waiting_for_beta()], "promote", "app", "--dry-run")
+    assert "has not applied (transactions: 1,200)" in found.stdout
+    assert "beta, the last primary, is unreachable" in found.stdout
+
+
+@pytest.mark.parametrize("words", ["promote app", "fenced beta"])
+@pytest.mark.parametrize(
+    ("option", "typed", "code", "is_sent"),
+    [
+        ("", None, 0, True),
+        ("", "y", 0, True),
+        ("", "n", 1, False),
+        ("", "", 1, False),
+        ("--yes", "n", 0, True),
+        ("--dry-run --yes", None, 0, False),
+    ],
+)
+def test_a_risky_command_asks_only_on_a_terminal(
+    tmp_path, monkeypatch, words, option, typed, code, is_sent
+) -> None:
+    monkeypatch.setattr("watchdog.cli.workloads.service._is_interactive", lambda: typed is not None)
+    found = run(tmp_path, [waiting_for_beta()], *f"{words} {option}".split(), typed=typed)
+    assert (found.exit_code, "ordered" in found.stdout) == (code, is_sent)

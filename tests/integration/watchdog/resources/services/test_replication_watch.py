@@ -7,6 +7,7 @@ import pytest
 from harness.processes import put_script
 from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.services import stamp_file
 from watchdog.resources.services.replication_watch import ReplicationWatch
 from watchdog.resources.services.rules.payload import ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
@@ -95,7 +96,10 @@ def test_the_mysql_of_oracle_has_a_stamp_and_settings_but_no_position_to_wait_fo
         watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
         await watch.execute(AgentJob("start"), start)
         await watch.poll()
-        assert (service.is_measured, service.broken_ms, service.stamp) == (False, None, DataStamp())
+        assert (service.is_measured, service.broken_ms) == (False, None)
+        assert (
+            service.stamp == stamp_file.read(tmp_path / "quorumdog.stamp", "alpha") == DataStamp(1)
+        )
         assert [one.correction for one in service.unsafe_settings] == ["sync_binlog = 1"]
         assert await watch.apply_relay_log()
         service.state = "failed"

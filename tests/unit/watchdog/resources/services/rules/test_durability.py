@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import running, service
 from watchdog.resources.services.rules import summary
-from watchdog.resources.services.rules.durability import unsafe_settings
+from watchdog.resources.services.rules.durability import SEMI_SYNC_AT_START, unsafe_settings
 
 
 @pytest.mark.parametrize(
@@ -35,3 +35,9 @@ def test_init_rpl_role_is_unsafe_only_with_the_mysql_agent(agent):
     db.unsafe_settings = unsafe_settings(db.plan, {"Rpl_status": "IDLE_SLAVE"})
     alarm = {"SERVICE_SETTINGS": "db can lose writes in a crash; set `init_rpl_role = MASTER`"}
     assert summary.alarms_of(planner) == (alarm if agent == "mysql" else {})
+
+
+@pytest.mark.parametrize(("agent", "count"), [("mysql", 1), ("mariadb", 0)])
+def test_starting_as_a_semi_synchronous_replica_is_unsafe_only_with_the_mysql_agent(agent, count):
+    plan = service("db", target=f"/{agent}")
+    assert len(unsafe_settings(plan, {SEMI_SYNC_AT_START: "ON"})) == count

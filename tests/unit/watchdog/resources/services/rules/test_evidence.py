@@ -20,7 +20,7 @@ def at(count, **more):
 
 
 class StampedCluster(Cluster):
-    """Servers a and b, and the witness c. Only the test changes their positions."""
+    """Servers a and b, and a witness c of version 0.4.0. Only the test changes their positions."""
 
     def __init__(self, agent):
         super().__init__(service("db", kind="ocf", target=f"/{agent}", where="promoted"))
@@ -166,6 +166,10 @@ def test_a_rank_of_version_0_4_needs_no_stamp(cluster):
         (at(10, tables=1), ""),
         (at(10, tables=2, is_detached=True), ""),
         (at(10, tables=2)._replace(applied={"0-1": 3}), ""),
+        (at(10, tables=2, is_rewriting=True), ""),
+        (at(10, tables=2, skipped_id=1), ""),
+        (at(10, tables=2, skipped_id=1, own_logged=10), "b"),
+        (at(10, tables=2, skipped_id=2), "b"),
         (at(10, tables=2), "b"),
     ],
 )

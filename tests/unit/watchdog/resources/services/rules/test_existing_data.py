@@ -16,13 +16,15 @@ class AdoptedCluster(Cluster):
     def __init__(self, with_keys, agent="/redis"):
         super().__init__(replace(DB, target=agent))
         self.with_keys, self.unreadable = with_keys, set()
+        self.positions = {}
 
     def _run_job(self, name, instance):
         super()._run_job(name, instance)
         is_known = instance.is_up and name not in self.unreadable
         is_empty = is_known and name not in self.with_keys
+        position = self.positions.get(name, {})
         instance.replication = ReplicationSample(
-            is_known=is_known, is_final=True, is_empty=is_empty
+            position, position, is_known=is_known, is_final=True, is_empty=is_empty
         )
 
     def promotions(self, after_ms=HOUR_MS):
@@ -56,10 +58,28 @@ def test_an_empty_server_waits_for_a_node_that_has_not_reloaded_yet():
     assert cluster.promotions() == ""
 
 
-def test_a_server_with_keys_does_not_wait_for_the_others():
+def test_a_server_with_keys_waits_for_one_that_may_have_others():
     cluster = AdoptedCluster("a")
     cluster.away.add("c")
+    assert cluster.promotions() == ""
+    cluster.away.clear()
     assert cluster.promotions() == "a"
+
+
+@pytest.mark.parametrize("offset", [0, 5])
+def test_an_operator_chooses_between_servers_with_unrelated_data(offset):
+    cluster = AdoptedCluster("bc")
+    cluster.positions = {"b": {"0-1": offset}, "c": {"0-2": offset}}
+    assert cluster.promotions() == ""
+    assert "existing data on c that b may lack" in cluster.nodes["b"].promotion.waiting
+    assert cluster.order("c", "promote", "db")[0]
+    assert cluster.promotions() == "c"
+
+
+def test_the_server_that_has_the_history_of_all_others_is_promoted_first():
+    cluster = AdoptedCluster("abc")
+    cluster.positions = {"a": {"0-1": 4}, "b": {"0-1": 5}, "c": {"0-1": 5, "0-2": 6}}
+    assert cluster.promotions() == "c"
 
 
 def test_an_operator_can_promote_an_empty_server():

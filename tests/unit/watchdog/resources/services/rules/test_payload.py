@@ -12,6 +12,8 @@ from watchdog.resources.services.rules.operator_commands import BY_SIZE_MAX, REA
 from watchdog.resources.services.rules.payload import (
     DataRank,
     LegacyOrder,
+    RecordCopy,
+    ServiceRecord,
     ServiceRow,
     ServicesPayload,
     StorageHolder,
@@ -49,11 +51,15 @@ def test_the_largest_payload_fits_into_hello_and_the_state_file() -> None:
     stored = ServicesPayload({}, orders, dict.fromkeys(machines, StorageHolder(number)))
     generation = rng.randrange(number) * 10**9
     ranks = {x: DataRank(*(generation + rng.randrange(99) for _ in range(3))) for x in names}
-    stored = stored._replace(ranks=ranks)
+    records = {
+        name: RecordCopy(ServiceRecord(x.generation, 10**6, x.generation, nodes[0], (*nodes[1:],)))
+        for name, x in ranks.items()
+    }
+    stored = stored._replace(ranks=ranks, records=records)
     sent = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300), machine=machines[0])
     assert read(sent.text) == sent
-    assert len(sent.text) <= NOTE_MAX
-    assert len(zlib.compress(stored.text.encode())) <= RECORD_SIZE_MAX
+    assert len(sent.shortened(0).text) <= NOTE_MAX
+    assert len(zlib.compress(stored.shortened(0).text.encode())) <= RECORD_SIZE_MAX
 
 
 @pytest.mark.parametrize("machine", ["a", "a\nport=1@::1", "-a@::1", "a@::1\n", "a@::1 -v"])

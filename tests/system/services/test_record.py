@@ -1,0 +1,39 @@
+"""Two servers and a witness, whose runner stores the record of a promotable service."""
+
+from harness.processes import put_script
+from tests.system.operator_actions import quorumdog
+from tests.system.services.managed import managed
+from tests.system.services.test_promotion import AGENT, TABLE
+
+
+def install(lab):
+    for name in lab.cluster.names[:2]:
+        put_script(lab.file(name, "db"), AGENT)
+
+
+def test_a_restarted_witness_keeps_an_outdated_replica_from_taking_over():
+    with managed(TABLE, before_start=install, nodes={"gamma": 'role = "witness"'}) as lab:
+        cluster, (*servers, witness) = lab.cluster, lab.cluster.names
+
+        def record(node):
+            return next((one["record"] for one in lab.view(node)["list"]), {})
+
+        def is_complete(node):
+            row = lab.row(node, "db")
+            return row.get("state") == "promoted" and record(node)["exempt"] == []
+
+        lab.wait(lambda: any(map(is_complete, servers)))
+        replica, primary = sorted(servers, key=is_complete)
+        lab.wait(lambda: replica in lab.status(primary)["failover"]["candidates"])
+        cluster.cut(replica)
+        lab.wait(lambda: not record(primary)["replicas"])
+        cluster.stop(primary)
+        cluster.stop(witness)
+        cluster.start(witness)
+        cluster.heal(replica)
+        lab.wait(lambda: f"{primary}, which has newer data" in lab.view(replica)["waiting"])
+        preview = quorumdog(cluster, replica, "service", "promote", "db", "--dry-run")
+        assert f"{primary}, the last primary, is unreachable" in preview.stdout
+        assert lab.row(replica, "db")["state"] == "running"
+        lab.command(replica, "service", "promote", "db")
+        lab.wait(lambda: lab.row(replica, "db").get("state") == "promoted")
