@@ -519,17 +519,18 @@ class ReplicationWatch:
         """Write a new stamp whenever the data of a live instance has changed."""
         service = self._service
         stamped: object = None
-        latest = FileExtent()
+        latest: FileExtent | None = None
         while True:
             await asyncio.sleep(PERIOD_MS / 1000)
             rank, old, path = self._rank, service.stamp, self._stamp_path
             if not (path and rank.is_live and service.is_up) or service.is_changing:
-                latest = FileExtent()
+                latest = None
                 continue
-            serial = max(rank.stamp, old.serial if isinstance(old, DataStamp) else 0) + 1
+            last = old if isinstance(old, DataStamp) else DataStamp()
+            serial = max(rank.stamp, last.serial) + 1
             try:
                 # The latest extent can end within a command, which Redis cuts off after a crash.
-                extent, latest = latest, await self._extent()
+                extent, latest = latest or last.extent, await self._extent()
                 data = service.starts, rank.generation, service.replication.applied, extent
                 if data == stamped or service.stamp is not old:
                     continue

@@ -64,13 +64,20 @@ def without_record(name: str, record: ServiceRecord, election: ElectionState) ->
 def certainty(
     name: str, own: ServiceRecord, record: ServiceRecord, ranked: set[str], election: ElectionState
 ) -> Certainty:
-    """Judge `record`. `own` is this node's copy, and the `ranked` servers have a generation."""
+    """Judge `record`. `own` is this node's copy, and the `ranked` servers have a generation.
+
+    A rank stands in for a copy only where none can be expected. Elsewhere it may have been
+    recovered from the stamp, after the loss of the state file.
+    """
     copies = {node: x.record for node, x in copies_of(name, election).items()} | {election.me: own}
-    vouching = ranked | ({node for node, x in copies.items() if x.generation} - {*record.exempt})
+    vouching = {node for node, x in copies.items() if x.generation} - {*record.exempt}
+    vouching |= ranked if record.is_inferred else ranked - copies.keys()
     if election.voters.has_quorum(vouching):
         return Certainty.CERTAIN
     excused = copies.keys() & (copies.keys() if record.is_inferred else record.exempt)
-    is_unrecorded = election.is_quorum(vouching | excused | without_record(name, record, election))
+    is_unrecorded = election.voters.has_quorum(
+        vouching | excused | without_record(name, record, election)
+    )
     return Certainty.UNRECORDED if is_unrecorded else Certainty.UNKNOWN
 
 
@@ -80,7 +87,8 @@ def matches(record: ServiceRecord, node: str, rank: DataRank) -> bool:
         return True
     is_listed = record.lists(node) and rank.generation >= record.oldest
     if rank.is_live:
-        return rank.generation == record.generation or (is_listed and rank.generation >= rank.saved)
+        is_recent = rank.generation >= rank.saved or (record.is_claim and node == record.primary)
+        return rank.generation == record.generation or (is_listed and is_recent)
     if record.is_claim:
         return is_listed
     # A snapshot of the whole machine restores the rank together with the data.

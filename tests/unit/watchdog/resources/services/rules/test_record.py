@@ -137,6 +137,27 @@ def test_a_promotion_waits_until_a_quorum_has_stored_its_claim(cluster, node):
     assert cluster.promoted() == "b"
 
 
+def test_a_claim_survives_the_return_of_a_primary_that_went_on_alone(cluster):
+    cluster.away = {"b", "c"}
+    cluster.run(LOGGED_AFTER_MS)
+    cluster.hanging = {"c save"}
+    cluster.swap_servers()
+    assert cluster.promoted() == ""
+    cluster.away = set()
+    assert cluster.promoted() == "b"
+
+
+def test_a_server_that_has_lost_its_state_file_does_not_vouch_for_a_stale_witness(cluster):
+    cluster.away = {"c"}
+    cluster.drained = {"a"}
+    cluster.crash("a", "db")
+    assert cluster.promoted() == "b"
+    cluster.payloads["a"] = None
+    cluster.blackout()
+    cluster.away, cluster.drained = {"b"}, set()
+    assert cluster.promoted() == ""
+
+
 def test_a_former_primary_does_not_overlook_an_unfinished_promotion(cluster):
     cluster.hanging = {"b promote db"}
     cluster.lose("a")
