@@ -154,6 +154,11 @@ def instance_lines(body: StatusReply) -> Iterator[str]:
                 details.append(f"it is banned there for {_pause(row['barred_s'])} ({end})")
             if details:
                 yield f"service {name} on {node}: {'; '.join(details)}"
+        for node in service["record"]["exempt"] if service["record"] else ():
+            yield (
+                f"service {name}: the witness {node} keeps no record, so an outdated replica "
+                f"could take over; upgrade quorumdog there, or check its configuration and log"
+            )
 
 
 def nodes_of(service: ServiceStatus) -> str:

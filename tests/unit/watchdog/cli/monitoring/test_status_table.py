@@ -58,3 +58,8 @@ def test_a_syncing_replica_is_named() -> None:
 def test_the_lag_of_a_replica_is_shown_with_its_age_and_cause() -> None:
     body = with_app(lag_unit="bytes", place={"lag": 2000, "lag_s": 3, "lag_why": "no link"})
     assert "it is 2,000 bytes and 3 s behind (no link)" in "".join(lines(body))
+
+
+def test_a_witness_that_keeps_no_record_is_shown() -> None:
+    body = with_app(record={"exempt": ["gamma"]})
+    assert "the witness gamma keeps no record" in "".join(lines(body))
