@@ -289,6 +289,13 @@ def test_the_mysql_agent_does_not_skip_a_write_from_before_the_promotion(pair, a
     assert replica.run(replica.server.settings())[SEMI_SYNC_AT_START] != "ON"
 
 
+def test_a_commit_advances_the_extent_of_mariadb(pair):
+    primary = pair[0]
+    old = primary.run(primary.server.extent())
+    primary.sql("INSERT INTO test.t VALUES (1)")
+    assert old.is_before(primary.run(primary.server.extent()))
+
+
 def test_mariadb_reports_its_tables_directory_and_settings(pair):
     primary, run, server = pair[0], pair[0].run, pair[0].server
     assert not primary.sample().is_empty

@@ -71,6 +71,7 @@ AT_START: Final = """SELECT 1 AS one /*M! , (
   SELECT global_value FROM information_schema.system_variables
   WHERE variable_name = 'RPL_SEMI_SYNC_SLAVE_ENABLED' AND global_value_origin <> 'SQL'
 ) AS Value */"""
+FLUSHED: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_lsn_flushed'"
 TABLES_PERIOD_MS: Final = 10_000
 FEW_TABLES: Final = 100
 """From this number on, the tables are counted only every `TABLES_PERIOD_MS`."""
@@ -95,7 +96,7 @@ class MariadbServer:
         self._retry_ms = self._count_ms = self._tables = 0
 
     async def sample(self) -> ReplicationSample:
-        sample = sample_of(await self._status())
+        sample = sample_of(await self._read(STATUS))
         if self._tables < FEW_TABLES or clock.now_ms() >= self._count_ms:
             self._tables = int((await self._query(TABLES))["count"])
             self._count_ms = clock.now_ms() + TABLES_PERIOD_MS
@@ -108,6 +109,11 @@ class MariadbServer:
     async def stamp_path(self) -> Path:
         directory = (await self._query("SELECT HEX(@@datadir) AS path"))["path"]
         return Path(os.fsdecode(bytes.fromhex(directory)), "quorumdog.stamp")
+
+    async def extent(self) -> FileExtent:
+        """Return the durable end of InnoDB's log. Unlike a GTID, crash recovery never lowers it."""
+        value = (await self._read(FLUSHED)).get("Value", "")
+        return FileExtent(1, int(value)) if value.isdecimal() else FileExtent()
 
     async def settings(self) -> dict[str, str]:
         kinds = dict.fromkeys(durability.MARIADB_SETTINGS, "VARIABLES") | {"Rpl_status": "STATUS"}
@@ -139,7 +145,7 @@ class MariadbServer:
         This cannot be left to the OCF agent, which ignores a stopped SQL thread, and does not wait
         for parallel workers.
         """
-        status = await self._status()
+        status = await self._read(STATUS)
         if not sample_of(status).has_relay_log:
             return
         is_stopped = status["Slave_SQL_Running"] == "No"
@@ -165,11 +171,11 @@ class MariadbServer:
             with contextlib.suppress(ProcessLookupError):
                 client.terminate()
 
-    async def _status(self) -> dict[str, str]:
+    async def _read(self, statements: str) -> dict[str, str]:
         if self._client is not None and not self._has_lock:
             with contextlib.suppress(OSError):  # the agent kills all sessions before a demotion
-                return await self._query(STATUS)
-        return await self._query(STATUS)
+                return await self._query(statements)
+        return await self._query(statements)
 
     async def _query(self, statements: str) -> dict[str, str]:
         """Run SQL `statements`, and return the values of all result columns by name.
@@ -528,13 +534,16 @@ class ReplicationWatch:
                 continue
             last = old if isinstance(old, DataStamp) else DataStamp()
             serial = max(rank.stamp, last.serial) + 1
+            # The newest extent can end within a command, which Redis cuts off after a crash.
+            extent = latest or last.extent
+            if service.replication.is_known:
+                with suppress(OSError):  # an earlier extent stays valid
+                    latest = await self._extent()
+            data = service.starts, rank.generation, service.replication.applied, extent
+            if data == stamped or service.stamp is not old:
+                continue
+            new = DataStamp(serial, rank.generation, rank.is_source, extent)
             try:
-                # The latest extent can end within a command, which Redis cuts off after a crash.
-                extent, latest = latest or last.extent, await self._extent()
-                data = service.starts, rank.generation, service.replication.applied, extent
-                if data == stamped or service.stamp is not old:
-                    continue
-                new = DataStamp(serial, rank.generation, rank.is_source, extent)
                 await asyncio.to_thread(stamp_file.write, path, self._owner, new)
             except OSError as error:
                 self._log_stamp_failure(f"cannot write the stamp of {service.plan.name}: {error}")
@@ -544,6 +553,8 @@ class ReplicationWatch:
                 self._wake()
 
     async def _extent(self) -> FileExtent:
+        if isinstance(self._server, MariadbServer):
+            return await self._ask(self._server.extent)
         path = self._index_path
         return await asyncio.to_thread(stamp_file.extent_of, path) if path else FileExtent()
 

@@ -6,8 +6,8 @@ the rank only once the file is durable. A stamp that is missing, or older than t
 proves that the directory was emptied, replaced or restored from a backup. The rank keeps the serial
 number that it expects, so data that was only unmounted regains its rank.
 
-The first stamp is written when the server starts, before it can earn a rank. Redis forgets its
-position in a restart, so its stamp also has the extent of its files, and is void beside older ones.
+The first stamp is written when the server starts, before it can earn a rank. A stamp also has the
+extent of the server's files, and is void beside older ones.
 
 A replica gets a rank only by reaching a recent position of the primary (`ReplicaProgress`).
 """

@@ -83,7 +83,7 @@ class ReplicationSample(NamedTuple):
 
 
 class FileExtent(NamedTuple):
-    """How far the files that Redis loads have been written. 0 means unknown or not applicable."""
+    """How far the files of a server have been written. 0 means unknown or not applicable."""
 
     log_number: int = 0
     log_size: int = 0
