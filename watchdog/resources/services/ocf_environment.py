@@ -222,7 +222,8 @@ class OcfEnvironment:
     async def _run(self, service: ServiceState, job: AgentJob) -> Outcome:
         worker, source = self._workers[service.plan.name], self.view.binlog_source(service)
         states = self.view.states_of(service)
-        if source and job.verb == "follow" and source.primary == job.leader:
+        is_reset = service.replication.is_known and not service.replication.has_relay_log
+        if source and job.verb == "follow" and source.primary == job.leader and not is_reset:
             return "running", ""
         if source and job.verb == "start":
             states = dict(source.states_for_start(states))
