@@ -13,6 +13,7 @@ from tests.simulation import report
 from tests.simulation.mix import PROFILES, TOPOLOGIES, name_of
 from tests.simulation.pairs.mix import FIRST_PAIR_SEED
 from tests.simulation.postgresql.mix import FIRST_SEED
+from tests.simulation.services.mix import FIRST_SERVICE_SEED
 from tests.simulation.swarm import Outcome, Total, run_many, run_seed
 from tests.simulation.trace import Trace
 from tests.simulation.world import World
@@ -57,6 +58,11 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--pairs", action="store_true", help=f"only `two_node` seeds: count from {FIRST_PAIR_SEED}"
     )
+    parser.add_argument(
+        "--services",
+        action="store_true",
+        help=f"only Redis and MariaDB seeds: count from {FIRST_SERVICE_SEED}",
+    )
     return parser
 
 
@@ -85,8 +91,14 @@ def _one(options: argparse.Namespace) -> int:
     return _verdict(total, options)
 
 
+def _first_seed(options: argparse.Namespace) -> int:
+    if options.services:
+        return FIRST_SERVICE_SEED
+    return FIRST_SEED if options.postgresql else FIRST_PAIR_SEED if options.pairs else 0
+
+
 def _seeds(options: argparse.Namespace) -> Iterator[int]:
-    offset = FIRST_SEED if options.postgresql else FIRST_PAIR_SEED if options.pairs else 0
+    offset = _first_seed(options)
     if options.seeds:
         first, last = options.seeds
         return iter(range(offset + first, offset + last + 1))
@@ -135,7 +147,7 @@ def _verdict(total: Total, options: argparse.Namespace, *, tell: bool = True) ->
     if tell:
         for outcome in total.failed:
             _tell(outcome, options)
-    is_fixed = options.profile or options.nodes or options.postgresql or options.pairs
+    is_fixed = options.profile or options.nodes or _first_seed(options)
     hours = report.hours_owed(total, options.hours, is_bounded=options.minutes is not None)
     if hours != options.hours:
         print(f"the time was up after {total.hours:.1f} of {options.hours:g} cluster-hours")

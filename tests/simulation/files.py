@@ -32,6 +32,8 @@ class ConfigFile:
     failback: bool = False
     on_loss_release: bool = False
     has_keeper: bool = False
+    has_service: bool = False
+    """The resource manager is the shipped service runner, with a replicated service."""
     ready_wait_ns: int = READY_NS
     preparation_ns: int = PREPARATION_NS
     two_node: str = ""
@@ -93,6 +95,8 @@ def settings_for(
         lifecheck_deadtime_ns=2 * SECOND,
         has_vip=True,
         has_keeper=file.has_keeper and not is_witness,
+        has_services=file.has_service and not is_witness,
+        has_replicated_data=file.has_service,
         ready_wait_ns=file.ready_wait_ns,
         preparation_ns=file.preparation_ns,
         file_entries=tuple(member.entry for member in file.members),

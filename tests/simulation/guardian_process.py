@@ -313,7 +313,7 @@ class GuardianProcess:
             case act.PermitServices(epoch):
                 self._permit_services(epoch)
             case act.KillServices():
-                machine.kernel.has_services = False
+                machine.kernel.end_services()
                 self._answer_after_kill(act.ServicesKilled())
             case act.KillServer(server):
                 self._end_server(server)

@@ -88,12 +88,16 @@ class Kernel:
         """SIGKILL all processes of the database server, which then writes nothing more."""
         self.server, self.is_primary = "", False
 
+    def end_services(self) -> None:
+        """SIGKILL the services that only the coordinator may run or promote."""
+        self.has_services = False
+
     def clean(self) -> None:
         """Remove all that an earlier process left: VIP, hook, gate and claim."""
         self.has_vip = self.has_gate = False
         self.hook = self._lease = self._claim_s = None
         self.end_server()
-        self.has_services = False
+        self.end_services()
         self._tickets.clear()
 
     def lose_power(self) -> None:

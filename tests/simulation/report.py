@@ -10,6 +10,8 @@ from typing import Final
 from tests.simulation.mix import KINDS
 from tests.simulation.pairs.mix import PAIR_KINDS
 from tests.simulation.postgresql.faults import POSTGRES_FAULTS
+from tests.simulation.services.faults import SERVICE_FAULTS
+from tests.simulation.services.world import FORCED
 from tests.simulation.swarm import Outcome, Total
 from watchdog.timing.instant import MS
 
@@ -46,7 +48,8 @@ def summary(total: Total, elapsed_s: float) -> Iterator[str]:
     yield "faults by kind:"
     width = max(map(len, KINDS))
     takeovers = sorted(kind for kind in total.faults if kind.startswith("takeover: "))
-    for kind in (*KINDS, *POSTGRES_FAULTS, *PAIR_KINDS, *takeovers):
+    services = [kind for kind in (*SERVICE_FAULTS, FORCED) if total.faults[kind]]
+    for kind in (*KINDS, *POSTGRES_FAULTS, *PAIR_KINDS, *takeovers, *services):
         yield f"  {kind:{width}} {total.faults[kind]:7d}"
     clusters = ", ".join(f"{name}: {count}" for name, count in sorted(total.clusters.items()))
     yield f"clusters (seeds each): {clusters}"

@@ -117,7 +117,7 @@ class SentinelProcess:
         self.machine.kernel.hook = None
         if self._claim is not None:
             self.machine.kernel.end_server()
-            self.machine.kernel.has_services = False
+            self.machine.kernel.end_services()
 
     def _act(self) -> None:
         if not self.alive or self.frozen:

@@ -20,6 +20,8 @@ from tests.simulation.pairs.mix import FIRST_PAIR_SEED, draw_pair
 from tests.simulation.pairs.world import PairWorld
 from tests.simulation.postgresql.mix import FIRST_SEED, draw_cluster
 from tests.simulation.postgresql.pairs import world_class
+from tests.simulation.services.mix import FIRST_SERVICE_SEED, draw_service
+from tests.simulation.services.world import ServiceWorld
 from tests.simulation.world import World
 from watchdog.timing.instant import SECOND
 
@@ -61,9 +63,13 @@ def run_seed(
     outcomes_only: bool = False,
 ) -> Outcome:
     """Run one seed to its end, or to its first violation."""
-    if seed >= FIRST_SEED:
+    if seed >= FIRST_SERVICE_SEED:
+        mix, engine, existing = draw_service(seed, profile=profile, topology=topology)
+        world: World = ServiceWorld(mix, engine, existing)
+        cluster = f"{engine.name} {mix.two_node or mix.topology}"
+    elif seed >= FIRST_SEED:
         mix, database = draw_cluster(seed, profile=profile, topology=topology)
-        world: World = world_class(mix.two_node)(mix, database, outcomes_only=outcomes_only)
+        world = world_class(mix.two_node)(mix, database, outcomes_only=outcomes_only)
         cluster = f"PostgreSQL {database.durability} {mix.two_node or mix.topology}"
     elif seed >= FIRST_PAIR_SEED:
         mix = draw_pair(seed, profile=profile)

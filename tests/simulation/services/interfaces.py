@@ -1,0 +1,129 @@
+"""Redirects the service runner's files, sockets and clocks to the model."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from types import SimpleNamespace
+from typing import Any, Final
+
+from tests.simulation.postgresql.event_loop import local_machine
+from tests.simulation.services.worker import SimulatedWorker
+from watchdog.resources import process
+from watchdog.resources.services import ocf_environment, runner, stamp_file
+from watchdog.resources.services.replication_watch import MariadbServer, RedisServer
+from watchdog.resources.services.rules.state import DataStamp, FileExtent
+from watchdog.timing import clock
+from watchdog.timing.instant import MS
+
+
+class RunFile:
+    """A `Path` below /run."""
+
+    parent = SimpleNamespace(mkdir=lambda **_: None)
+
+    def __init__(self, *parts: str) -> None:
+        self._name = "/".join(parts)
+
+    def read_text(self) -> str:
+        if (text := local_machine().run_files.get(self._name)) is None:
+            raise FileNotFoundError(self._name)
+        return text
+
+    def write_text(self, text: str) -> None:
+        local_machine().run_files[self._name] = text
+
+
+class StateFile:
+    def __init__(self, *_: object) -> None:
+        self._keeper = local_machine().keeper
+
+    def read(self) -> tuple[bytes | None, str]:
+        return self._keeper.stored, ""
+
+    def write(self, data: bytes) -> None:
+        _check_disk()
+        self._keeper.stored = data
+
+
+def _check_disk() -> None:
+    if local_machine().disk.fails:
+        raise OSError(5, "Input/output error")
+
+
+def _read_stamp(*_: object) -> object:
+    return local_machine().server.data.stamp or DataStamp()
+
+
+def _write_stamp(_path: object, _owner: str, stamp: object) -> None:
+    _check_disk()
+    local_machine().server.data.stamp = stamp
+
+
+def _extent_of(_: object) -> FileExtent:
+    data = local_machine().server.data
+    data.synced = data.written
+    return FileExtent(data.log_number, len(data.written))
+
+
+async def _ask_server(_: object, request: str) -> Any:
+    await asyncio.sleep(0.002)
+    server = local_machine().server
+    if server.process is None:
+        raise ConnectionRefusedError("connection refused")
+    return server.answer(request)
+
+
+def _end_session(client: MariadbServer) -> None:
+    """This also happens when the runner is killed."""
+    client._has_lock = False
+    asyncio.get_running_loop().machine.server.end_session()
+
+
+def _now_ms() -> int:
+    machine = local_machine()
+    return machine.clock.read(machine.context.heap.now).boot_ns // MS
+
+
+async def _nothing(*_: object) -> None:
+    pass
+
+
+def _stub(**members: object) -> Any:
+    return lambda *_: SimpleNamespace(**members)
+
+
+REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
+    (runner, "ServiceWorker", SimulatedWorker),
+    (runner, "SlotFile", StateFile),
+    (runner, "Path", RunFile),
+    (runner, "DefinitionFile", _stub(read=list, write=list)),
+    (runner, "UnitDropIns", _stub(prune=_nothing, release=_nothing)),
+    (runner, "InstallationCheck", _stub(run=_nothing, alarms={})),
+    (
+        runner,
+        "ShutdownBarrier",
+        _stub(run=_nothing, refresh=bool, around=lambda *_, **__: nullcontext()),
+    ),
+    (ocf_environment, "ToolFiles", lambda _: local_machine().attributes),
+    (stamp_file, "read", _read_stamp),
+    (stamp_file, "write", _write_stamp),
+    (stamp_file, "extent_of", _extent_of),
+    (RedisServer, "_send", _ask_server),
+    (MariadbServer, "_query", _ask_server),
+    (MariadbServer, "close", _end_session),
+    (clock, "now_ms", _now_ms),
+    (clock, "wall_ms", lambda: local_machine().wall_ms()),
+    (process, "NodeLink", lambda *arguments: local_machine().keeper.connect(arguments[3])),
+)
+
+
+@contextmanager
+def simulated_io() -> Iterator[None]:
+    originals = [(owner, name, vars(owner)[name]) for owner, name, _ in REPLACEMENTS]
+    for replacement in REPLACEMENTS:
+        setattr(*replacement)
+    try:
+        yield
+    finally:
+        for original in originals:
+            setattr(*original)

@@ -1,0 +1,146 @@
+"""MariaDB with strict GTIDs and `sync_binlog = 1`. A restart discards the relay log.
+
+Statements are recognised by their text, not interpreted; the system tests check the SQL itself.
+"""
+
+import math
+from typing import Final
+
+from tests.simulation.services.data import History, is_prefix
+from tests.simulation.services.server import Server
+from watchdog.resources.services import replication_watch as client
+
+CLIENTS: Final = 3
+DIVERGED: Final = 1236
+DUPLICATE_KEY: Final = 1062
+
+
+def gtid_of(history: History) -> str:
+    return f"0-{history[-1].server_id}-{len(history)}" if history else ""
+
+
+class Mariadb(Server):
+    """Replicates asynchronously."""
+
+    def start(self) -> None:
+        super().start()
+        self.reset_replica()
+
+    def reset_replica(self) -> None:
+        self.is_configured = self.is_applying = False
+        self.io_error = 0
+        self.process.source = self.process.link = None
+
+    def change_source(self, source: Server | None) -> None:
+        self.reset_replica()
+        self.process.received = self.data.written
+        self.is_configured = self.is_applying = True
+        self.follow(source)
+
+    def promote(self) -> None:
+        self.reset_replica()
+        super().promote()
+
+    def make_read_only(self) -> None:
+        """Also disconnect the clients."""
+        self.process.is_primary = False
+
+    @property
+    def has_backlog(self) -> bool:
+        return self.is_configured and len(self.process.received) > len(self.data.written)
+
+    def answer(self, statements: str) -> dict[str, str]:
+        if statements == client.STATUS:
+            return self._status()
+        if statements == client.TABLES:
+            return {"count": str(int(bool(self.data.written)))}
+        if "@@datadir" in statements:
+            return {"path": b"/nonexistent".hex()}
+        if "WITH READ LOCK" in statements:
+            self.process.blocked_until_ns = math.inf
+        elif "read_only = ON" in statements:
+            self.make_read_only()
+        elif statements.endswith("RESET SLAVE ALL"):
+            self.reset_replica()
+        elif statements == "STOP SLAVE IO_THREAD":
+            self.follow(None)
+        elif statements == "START SLAVE SQL_THREAD":
+            self.is_applying = True
+        elif not statements.startswith(
+            ("SHOW GLOBAL", "CHANGE MASTER", "SELECT 0 /*M!", client.AT_START)
+        ):
+            raise NotImplementedError(statements)
+        return {}
+
+    def end_session(self) -> None:
+        if self.process is not None:
+            self.process.blocked_until_ns = 0
+
+    def _status(self) -> dict[str, str]:
+        run, written = self.process, self.data.written
+        last = {write.server_id: write.number for write in written}
+        status = {
+            "written": gtid_of(written),
+            "applied": ",".join(f"0-{server}-{number}" for server, number in last.items()),
+            "is_writable": str(int(run.is_primary)),
+        }
+        if not self.is_configured:
+            return status
+        return status | {
+            "Slave_IO_Running": "Yes" if run.link else "Connecting" if run.source else "No",
+            "Slave_SQL_Running": "Yes" if self.is_applying else "No",
+            "Gtid_IO_Pos": gtid_of(run.received),
+            "Last_IO_Errno": str(self.io_error),
+            "Last_SQL_Errno": str(0 if self.is_applying else DUPLICATE_KEY),
+            "Relay_Log_File": "relay.000001",
+            "Relay_Log_Pos": "4",
+        }
+
+    def _write(self) -> None:
+        super()._write()
+        self._commit()
+
+    def _commit(self) -> None:
+        self.checker.on_acknowledged(self.data.written[-1])
+
+    def _connect(self, source: Server) -> bool:
+        if not is_prefix(self.process.received, source.data.written):
+            self.io_error, self.process.source = DIVERGED, None
+            self.trace("diverged")
+        return not self.io_error
+
+    def _work(self) -> None:
+        data, received = self.data, self.process.received
+        self.is_applying &= not (self.has_backlog and self.is_apply_broken)
+        if self.is_applying:
+            data.written = self._advanced(data.written, received, is_slow=self.is_apply_slow)
+        data.synced = data.written
+
+
+class SemiSyncMariadb(Mariadb):
+    """A commit returns once a replica has received it. Crash recovery discards waiting commits."""
+
+    _waiting: History = ()
+
+    def make_read_only(self) -> None:
+        super().make_read_only()
+        self._waiting = ()
+
+    def kill(self) -> None:
+        if self._waiting:
+            self.data.synced = self.data.written = self.data.written[: -len(self._waiting)]
+        self._waiting = ()
+        super().kill()
+
+    def _write(self) -> None:
+        if len(self._waiting) < CLIENTS:
+            super()._write()
+
+    def _commit(self) -> None:
+        self._waiting += self.data.written[-1:]
+
+    def _receive(self, source: "SemiSyncMariadb") -> None:
+        super()._receive(source)
+        while source._waiting and source._waiting[0].is_in(self.process.received):
+            self.checker.on_acknowledged(source._waiting[0])
+            source._waiting = source._waiting[1:]

@@ -1,0 +1,65 @@
+"""What a seed with a replicated service stands for: cluster, agent, first data and faults."""
+
+from dataclasses import replace
+from random import Random
+from typing import Final, NamedTuple
+
+from tests.simulation.mix import Mix, draw
+from tests.simulation.pairs.mix import OPERATOR
+from tests.simulation.postgresql.mix import GENERAL_KINDS, SWITCHOVERS
+from tests.simulation.services.agents import SERVICE, Agent, MariadbAgent, MysqlAgent, RedisAgent
+from tests.simulation.services.faults import SERVICE_FAULTS
+from tests.simulation.services.mariadb import Mariadb, SemiSyncMariadb
+from tests.simulation.services.redis import Redis
+from tests.simulation.services.server import Server
+from watchdog.plan.services import ServicePlan
+from watchdog.timing.instant import SECOND
+
+FIRST_SERVICE_SEED: Final = 2_000_000_000
+"""Seeds from here on run a replicated service."""
+UNGUARDED: Final = "freeze of user space"
+"""Left out: without guardian and sentinel, only fencing can stop a primary."""
+
+
+class Engine(NamedTuple):
+    name: str
+    agent: type[Agent]
+    server: type[Server]
+
+    @property
+    def plan(self) -> ServicePlan:
+        agent, target = f"ocf:heartbeat:{self.name}", f"/nonexistent/{self.name}"
+        return ServicePlan(
+            SERVICE, agent, "ocf", target, where="promoted", notify_timeout_ms=45_000
+        )
+
+
+REDIS: Final = Engine("redis", RedisAgent, Redis)
+MYSQL: Final = Engine("mysql", MysqlAgent, Mariadb)
+MARIADB: Final = Engine("mariadb", MariadbAgent, SemiSyncMariadb)
+
+
+def draw_service(
+    seed: int, *, profile: str | None = None, topology: str | None = None
+) -> tuple[Mix, Engine, list[int]]:
+    """Return the mix, the engine, and how many writes of its own each server starts with."""
+    rng = Random(f"service/{seed}")
+    drawn = (
+        rng.choice(("default", "wan", "wan")),
+        *rng.choices(("3", "2w", "2", "5"), (8, 12, 4, 1)),
+    )
+    mix = draw(seed, profile=profile or drawn[0], topology=topology or drawn[1])
+    kinds = [kind for kind in GENERAL_KINDS if kind != UNGUARDED and rng.random() < 0.15]
+    kinds += [kind for kind in (*SERVICE_FAULTS, *SWITCHOVERS) if rng.random() < 0.3]
+    is_pair = mix.topology == "2"
+    mix = replace(
+        mix,
+        kinds=(*kinds, *[OPERATOR] * 2 * is_pair) or ("blackout",),
+        gap_ns=rng.choice((3, 6, 12)) * SECOND,
+        phase_ns=60 * SECOND,
+        has_keeper=True,
+        stays_slow=False,
+        two_node="manual" if is_pair else "",
+    )
+    existing = [rng.randint(1, 20) * (rng.random() < 0.15) for _ in range(mix.size)]
+    return mix, rng.choice((REDIS, REDIS, MARIADB, MYSQL)), existing

@@ -1,0 +1,85 @@
+"""Redis 7.0 with `appendfsync everysec`. It forgets its replication ID and offset when it exits."""
+
+from typing import Final
+
+from tests.simulation.services.server import Server
+from watchdog.timing.instant import MS, SECOND
+
+WRITE_SIZE: Final = 50
+NO_STREAM: Final = "0" * 40, -2
+SETTINGS: Final = {"dir": "/nonexistent", "dbfilename": "dump.rdb", "appendonly": "yes"}
+
+
+class Redis(Server):
+    def start(self) -> None:
+        self._stream, self._offset, self._former = self._new_id(), 0, NO_STREAM
+        self._has_backlog = False
+        """Until a server has replicated, its offset does not advance."""
+        self._sync_ns = 0
+        super().start()
+
+    def promote(self) -> None:
+        self._former, self._stream = (self._stream, self._offset), self._new_id()
+        super().promote()
+
+    def answer(self, command: str) -> str:
+        match command.split():
+            case ["INFO", *_]:
+                return "\r\n".join(["$0", *self._info(), ""])
+            case ["CONFIG", "GET", name]:
+                return f"*2\r\n$0\r\n{name}\r\n$0\r\n{SETTINGS.get(name, '')}\r\n"
+            case ["CLIENT", "PAUSE", duration_ms, "WRITE"]:
+                self.process.blocked_until_ns = self.heap.now + int(duration_ms) * MS
+            case ["CLIENT", "UNPAUSE"]:
+                self.process.blocked_until_ns = 0
+            case ["SLAVEOF", "no-such-master", _]:
+                self.follow(None)
+            case _:
+                raise NotImplementedError(command)
+        return "+OK\r\n"
+
+    def _info(self) -> list[str]:
+        link = f"master_link_status:{'up' if self.process.link else 'down'}"
+        return [
+            *(["role:master"] if self.is_primary else ["role:slave", link]),
+            f"master_replid:{self._stream}",
+            f"master_repl_offset:{self._offset}",
+            *([f"db0:keys={len(self.data.written)},expires=0"] if self.data.written else []),
+        ]
+
+    def _new_id(self) -> str:
+        return self.rng.randbytes(20).hex()
+
+    def _write(self) -> None:
+        super()._write()
+        self._offset += WRITE_SIZE * self._has_backlog
+        self.checker.on_acknowledged(self.data.written[-1])
+
+    def _may_send(self) -> bool:
+        return self.is_primary or self.process.link is not None
+
+    def _connect(self, source: "Redis") -> bool:
+        ends = dict([source._former, (source._stream, source._offset)])
+        if not source._has_backlog:
+            source._stream, source._former, source._has_backlog = source._new_id(), NO_STREAM, True
+        if self._offset > ends.get(self._stream, -1):
+            if self.rng.random() < (0.9 if self.is_link_slow else 0.5):
+                return False  # the snapshot is still on its way
+            self.checker.on_overwritten(self, source)
+            self.process.received = self.data.synced = self.data.written = source.data.written
+            self.data.log_number += 1
+            self._offset, self._former = source._offset, NO_STREAM
+        self._stream, self._has_backlog = source._stream, True
+        return True
+
+    def _receive(self, source: "Redis") -> None:
+        if self._stream != source._stream:
+            self.process.link = None
+            return
+        super()._receive(source)
+        self._offset += WRITE_SIZE * (len(self.process.received) - len(self.data.written))
+        self.data.written = self.process.received
+
+    def _work(self) -> None:
+        if self.heap.now >= self._sync_ns:
+            self.data.synced, self._sync_ns = self.data.written, self.heap.now + SECOND

@@ -1,0 +1,123 @@
+"""Directed scenarios. Each ends with a healing, after which the service must return."""
+
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+from typing import Final, NamedTuple
+
+from tests.simulation.context import Violation
+from tests.simulation.services import faults
+from tests.simulation.services.checker import NOTICE_NS
+from tests.simulation.services.mix import Engine, draw_service
+from tests.simulation.services.server import Server
+from tests.simulation.services.world import ServiceWorld
+from watchdog.core.events import Command
+from watchdog.timing.instant import SECOND
+
+FAILS_OVER: Final = "a complete replica replaces a lost primary"
+TAKEOVER_NS: Final = 15 * SECOND
+"""Enough for an election and a promotion."""
+
+
+def _roles(world: ServiceWorld) -> list[Server]:
+    """Let the cluster form. Return the primary, then the replicas."""
+    world.expect_service()
+    world.advance(2 * SECOND)
+    return sorted(world.servers, key=lambda server: not server.is_primary)
+
+
+def _allow_takeover(world: ServiceWorld) -> bool:
+    return world.wait_until(lambda: world.primary, TAKEOVER_NS)
+
+
+def primary_lost(world: ServiceWorld) -> None:
+    """Of two replicas, the one that the election prefers lags."""
+    primary, preferred, *others = _roles(world)
+    world.take_backups()
+    preferred.is_link_slow = bool(others)
+    world.advance(2 * SECOND)
+    primary.machine.lose_power()
+    if not _allow_takeover(world):
+        raise Violation(FAILS_OVER, world.describe())
+
+
+def replica_cut_off(world: ServiceWorld) -> None:
+    """Only the witness can tell the returning replica what it has missed."""
+    primary, replica = _roles(world)
+    world.network.isolate(replica.machine.index)
+    world.advance(NOTICE_NS + 2 * SECOND)
+    primary.machine.lose_power()
+    world.network.heal()
+    _allow_takeover(world)
+
+
+def link_broken(world: ServiceWorld) -> None:
+    """The daemons stay in contact."""
+    primary, replica = _roles(world)
+    replica.is_link_broken = True
+    world.advance(NOTICE_NS + 2 * SECOND)
+    primary.machine.lose_power()
+    if not _allow_takeover(world):
+        world.advance(3 * TAKEOVER_NS)  # the agent gives up on the link
+
+
+def switchover_after_apply_error(world: ServiceWorld) -> None:
+    primary, replica = _roles(world)
+    world.take_backups()
+    replica.is_apply_broken = replica.is_link_slow = True
+    world.advance(2 * SECOND)
+    primary.machine.command(Command.SWITCHOVER)
+    world.advance(TAKEOVER_NS)
+
+
+def primary_damaged(how: faults.Damage, world: ServiceWorld) -> None:
+    primary, *_ = _roles(world)
+    world.take_backups()
+    for machine in world.machines:
+        machine.lose_power()
+    faults.damage(world, primary, how)
+
+
+def boot_in_order(order: tuple[int, ...], world: ServiceWorld) -> None:
+    """A blackout follows the loss of one replica. In `order`, 0 is the primary, 1 that replica."""
+    machines = [server.machine for server in _roles(world)]
+    machines += [machine for machine in world.machines if machine not in machines]
+    machines[1].lose_power()
+    world.advance(NOTICE_NS + 2 * SECOND)
+    for machine in machines:
+        machine.lose_power()
+    machines[order[0]].power_on()
+    world.advance(6 * SECOND)  # it starts its server without a quorum
+    machines[order[1]].power_on()
+    world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
+
+
+class Scenario(NamedTuple):
+    story: Callable[[ServiceWorld], object]
+    topology: str = "2w"
+    existing: tuple[int, ...] = ()
+
+
+SCENARIOS: Final = {
+    "primary lost": Scenario(primary_lost),
+    "one replica lags": Scenario(primary_lost, "3"),
+    "replica cut off": Scenario(replica_cut_off),
+    "link broken": Scenario(link_broken),
+    "switchover after apply error": Scenario(switchover_after_apply_error),
+    "one server has data": Scenario(_allow_takeover, existing=(0, 5)),
+    "servers have different data": Scenario(_allow_takeover, existing=(3, 5)),
+    **{
+        how.__name__.replace("_", " "): Scenario(partial(primary_damaged, how))
+        for how in faults.DAMAGES
+    },
+}
+
+
+def run_scenario(scenario: Scenario, engine: Engine, seed: int = 0) -> None:
+    mix, _, _ = draw_service(seed, profile="wan", topology=scenario.topology)
+    mix = replace(mix, kinds=(), failback=False, wall_spread_ms=0)
+    with closing(ServiceWorld(mix, engine, scenario.existing)) as world:
+        scenario.story(world)
+        world.heal()
+        world.expect_service()
