@@ -79,6 +79,36 @@ def primary_damaged(how: faults.Damage, world: ServiceWorld) -> None:
     faults.damage(world, primary, how)
 
 
+def machine_snapshot(world: ServiceWorld) -> None:
+    """The primary returns with older data and a matching state file, and only the witness knows."""
+    primary, replica = _roles(world)
+    snapshot = primary.data.copy(), primary.machine.keeper.stored
+    world.take_backups()
+    for server in (replica, primary):
+        server.machine.lose_power()
+    primary.data, primary.machine.keeper.stored = snapshot
+    world.checker.heirs.discard(primary)
+    primary.machine.power_on()
+    world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
+
+
+def voter_forgets(world: ServiceWorld) -> None:
+    """The only other voter that knows of an outdated replica loses its state files."""
+    primary, outdated, *_ = _roles(world)
+    (voter,) = (x for x in world.machines if x.server not in (primary, outdated))
+    outdated.machine.lose_power()
+    voter.server.is_link_broken = True
+    world.advance(NOTICE_NS + 6 * SECOND)
+    faults.forget_state(world, voter)
+    primary.machine.keeper.stop()  # its node process still lets the voter rejoin the election
+    primary.kill()
+    for machine in (voter, outdated.machine):
+        machine.power_on()
+    world.advance(TAKEOVER_NS)
+    primary.machine.lose_power()
+    world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
+
+
 def boot_in_order(order: tuple[int, ...], world: ServiceWorld) -> None:
     """A blackout follows the loss of one replica. In `order`, 0 is the primary, 1 that replica."""
     machines = [server.machine for server in _roles(world)]
@@ -105,6 +135,9 @@ SCENARIOS: Final = {
     "replica cut off": Scenario(replica_cut_off),
     "link broken": Scenario(link_broken),
     "switchover after apply error": Scenario(switchover_after_apply_error),
+    "machine snapshot": Scenario(machine_snapshot),
+    "witness forgets": Scenario(voter_forgets),
+    "replica forgets": Scenario(voter_forgets, "3"),
     "one server has data": Scenario(_allow_takeover, existing=(0, 5)),
     "servers have different data": Scenario(_allow_takeover, existing=(3, 5)),
     **{
