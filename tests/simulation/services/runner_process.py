@@ -119,7 +119,8 @@ class RunnerConnection(ControlConnection):
             status, registry = body["body"], self._registry(self._node)
             self._heap.after(DELAY_NS, registry.status_received, KEEPER, status)
             before, self.waiting = self.waiting, status["services"]["waiting"]
-            if self.waiting not in ("", before) and (log := self._machine.context.log):
+            is_news = self.waiting not in ("", before) and self._node.is_coordinator
+            if is_news and (log := self._machine.context.log):
                 log(self._machine.name, "runner", self.waiting)
         return is_sent
 

@@ -79,6 +79,21 @@ def primary_damaged(how: faults.Damage, world: ServiceWorld) -> None:
     faults.damage(world, primary, how)
 
 
+def older_files_after_promotion(world: ServiceWorld) -> None:
+    """The first stamp after a restart must already protect the files."""
+    primary, replica = _roles(world)
+    world.take_backups()
+    for server in (replica, primary):
+        server.kill()
+    _allow_takeover(world)
+    primary = world.primary
+    stamp = primary.data.stamp
+    world.wait_until(lambda: primary.data.stamp != stamp, TAKEOVER_NS)
+    for machine in world.machines:
+        machine.lose_power()
+    faults.damage(world, primary, faults.older_files)
+
+
 def machine_snapshot(world: ServiceWorld) -> None:
     """The primary returns with older data and a matching state file, and only the witness knows."""
     primary, replica = _roles(world)
@@ -135,6 +150,7 @@ SCENARIOS: Final = {
     "replica cut off": Scenario(replica_cut_off),
     "link broken": Scenario(link_broken),
     "switchover after apply error": Scenario(switchover_after_apply_error),
+    "older files after a promotion": Scenario(older_files_after_promotion),
     "machine snapshot": Scenario(machine_snapshot),
     "witness forgets": Scenario(voter_forgets),
     "replica forgets": Scenario(voter_forgets, "3"),

@@ -1,0 +1,61 @@
+"""The service runner survives faults, and the checkers find its planted bugs.
+
+The scenarios that `make test` runs are in tests/scenarios/test_replicated_services.py.
+"""
+
+from functools import partial
+from itertools import permutations
+
+import pytest
+
+from tests.simulation.__main__ import main
+from tests.simulation.context import Violation
+from tests.simulation.services.checker import ONE_PRIMARY
+from tests.simulation.services.mix import MARIADB, MYSQL, REDIS
+from tests.simulation.services.planted import SERVICE_PLANTS
+from tests.simulation.services.scenarios import SCENARIOS, Scenario, boot_in_order, run_scenario
+
+ENGINES = {
+    "one replica lags": MARIADB,
+    "one server has data": MARIADB,
+    "empty directory": REDIS,
+    "restored directory": MYSQL,
+    "unmounted disk": MYSQL,
+    "reinstalled machine": MARIADB,
+    "switchover after apply error": MYSQL,
+    "older files after a promotion": REDIS,
+    "machine snapshot": REDIS,
+    "witness forgets": REDIS,
+    "replica forgets": REDIS,
+}
+
+
+@pytest.mark.parametrize("name", ENGINES)
+def test_the_scenario_causes_no_violation(name):
+    run_scenario(SCENARIOS[name], ENGINES[name])
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
+def test_no_order_of_boot_promotes_an_outdated_replica(order):
+    run_scenario(Scenario(partial(boot_in_order, order)), REDIS)
+
+
+@pytest.mark.parametrize("plant", SERVICE_PLANTS, ids=lambda plant: plant.name)
+def test_a_scenario_finds_the_planted_bug(plant):
+    with plant.planted(), pytest.raises(Violation) as caught:
+        run_scenario(SCENARIOS[plant.scenario], REDIS)
+    assert caught.value.checker == SERVICE_PLANTS[plant]
+
+
+def test_a_second_primary_is_a_violation():
+    def story(world):
+        world.expect_service()
+        next(server for server in world.servers if not server.is_primary).promote()
+
+    with pytest.raises(Violation, match=ONE_PRIMARY):
+        run_scenario(Scenario(story), REDIS)
+
+
+def test_a_seed_with_a_service_runs_the_same_way_twice(capsys):
+    assert main(["--services", "--seeds", "1", "--nodes", "2w", "--profile", "wan"]) == 0
+    assert "1 seeds run a second time, 0 with another trace" in capsys.readouterr().out
