@@ -38,5 +38,7 @@ class PlannedWorkIsObeyed:
 
     def saw_end(self, process: NodeProcess, why: str) -> None:
         """A node releases the VIP."""
+        if process.settings.has_replicated_data and not process.machine.kernel.has_vip:
+            return  # one that cannot promote its service hands over even in a pause
         if why.startswith(BY_HEALTH) and self._has(process, PAUSE):
             raise Violation("planned work is obeyed", f"{process.name} gives up in a pause: {why}")
