@@ -24,6 +24,7 @@ ENGINES = {
     "reinstalled machine": MARIADB,
     "switchover after apply error": MYSQL,
     "older files after a promotion": REDIS,
+    "older files without a replica": MARIADB,
     "machine snapshot": REDIS,
     "witness forgets": REDIS,
     "replica forgets": REDIS,
@@ -57,5 +58,5 @@ def test_a_second_primary_is_a_violation():
 
 
 def test_a_seed_with_a_service_runs_the_same_way_twice(capsys):
-    assert main(["--services", "--seeds", "1", "--nodes", "2w", "--profile", "wan"]) == 0
+    assert main(["--services", "--seeds", "1..1", "--nodes", "2w", "--profile", "wan"]) == 0
     assert "1 seeds run a second time, 0 with another trace" in capsys.readouterr().out

@@ -22,6 +22,9 @@ def gtid_of(history: History) -> str:
 class Mariadb(Server):
     """Replicates asynchronously."""
 
+    _waiting: History = ()
+    """The commits that are in the binary log, but not yet in InnoDB."""
+
     def start(self) -> None:
         super().start()
         self.reset_replica()
@@ -54,6 +57,8 @@ class Mariadb(Server):
             return self._status()
         if statements == client.TABLES:
             return {"count": str(int(bool(self.data.written)))}
+        if "Innodb_lsn_flushed" in statements:
+            return {"Value": str(1 + len(self.data.written) - len(self._waiting))}
         if "@@datadir" in statements:
             return {"path": b"/nonexistent".hex()}
         if "WITH READ LOCK" in statements:
@@ -119,8 +124,6 @@ class Mariadb(Server):
 
 class SemiSyncMariadb(Mariadb):
     """A commit returns once a replica has received it. Crash recovery discards waiting commits."""
-
-    _waiting: History = ()
 
     def make_read_only(self) -> None:
         super().make_read_only()

@@ -79,6 +79,15 @@ def primary_damaged(how: faults.Damage, world: ServiceWorld) -> None:
     faults.damage(world, primary, how)
 
 
+def older_files_alone(world: ServiceWorld) -> None:
+    """No replica answers, so there is nothing to compare the files with."""
+    primary, replica = _roles(world)
+    world.take_backups()
+    replica.machine.lose_power()
+    faults.damage(world, primary, faults.older_files)
+    world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
+
+
 def older_files_after_promotion(world: ServiceWorld) -> None:
     """The first stamp after a restart must already protect the files."""
     primary, replica = _roles(world)
@@ -151,6 +160,7 @@ SCENARIOS: Final = {
     "link broken": Scenario(link_broken),
     "switchover after apply error": Scenario(switchover_after_apply_error),
     "older files after a promotion": Scenario(older_files_after_promotion),
+    "older files without a replica": Scenario(older_files_alone),
     "machine snapshot": Scenario(machine_snapshot),
     "witness forgets": Scenario(voter_forgets),
     "replica forgets": Scenario(voter_forgets, "3"),
