@@ -25,6 +25,7 @@ ENGINES = {
     "switchover after apply error": MYSQL,
     "older files after a promotion": REDIS,
     "older files without a replica": MARIADB,
+    "all data lost": MYSQL,
     "machine snapshot": REDIS,
     "witness forgets": REDIS,
     "replica forgets": REDIS,

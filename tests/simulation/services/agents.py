@@ -103,7 +103,8 @@ class MysqlAgent(Agent):
 
     async def promote(self) -> None:
         await super().promote()
-        self._files.pending[LAST_PRIMARY] += f"|binlog|{len(self._server.data.written)}"
+        data = self._server.data
+        self._files.pending[LAST_PRIMARY] += f"|binlog.{data.log_number}|{len(data.written)}"
 
     async def demote(self) -> None:
         """The notification before it does the work."""

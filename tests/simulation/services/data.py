@@ -32,7 +32,7 @@ class DataDirectory:
     synced: History = ()
     """What is left of `written` after a power loss."""
     log_number: int = 1
-    """Redis begins a new append-only file after each full copy."""
+    """Redis begins a new log file after each full copy, and MariaDB at each start."""
     stamp: object = None
 
     def copy(self) -> "DataDirectory":

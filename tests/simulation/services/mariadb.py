@@ -27,6 +27,7 @@ class Mariadb(Server):
 
     def start(self) -> None:
         super().start()
+        self.data.log_number += 1
         self.reset_replica()
 
     def reset_replica(self) -> None:

@@ -79,6 +79,13 @@ def primary_damaged(how: faults.Damage, world: ServiceWorld) -> None:
     faults.damage(world, primary, how)
 
 
+def all_data_lost(world: ServiceWorld) -> None:
+    """The operator promotes the same server again, at the position of its first promotion."""
+    for server in _roles(world):
+        server.machine.lose_power()
+        faults.damage(world, server, faults.empty_directory)
+
+
 def older_files_alone(world: ServiceWorld) -> None:
     """No replica answers, so there is nothing to compare the files with."""
     primary, replica = _roles(world)
@@ -161,6 +168,7 @@ SCENARIOS: Final = {
     "switchover after apply error": Scenario(switchover_after_apply_error),
     "older files after a promotion": Scenario(older_files_after_promotion),
     "older files without a replica": Scenario(older_files_alone),
+    "all data lost": Scenario(all_data_lost),
     "machine snapshot": Scenario(machine_snapshot),
     "witness forgets": Scenario(voter_forgets),
     "replica forgets": Scenario(voter_forgets, "3"),
