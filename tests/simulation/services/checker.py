@@ -7,7 +7,9 @@ must have each acknowledged write that still exists on some disk, if
 - the server has missed it for `NOTICE_NS` without replicating, while a quorum could record that;
 - or a server that has been running and within reach for `NOTICE_NS` has received it.
 
-What remains is the documented loss: the lag of a connected replica, and the last seconds.
+What remains is the documented loss: the lag of a connected replica, and the last seconds. Two
+cases take longer to notice. The last report of a hung runner stays valid for a while, and in a pair
+nobody can tell a disconnected replica what it misses.
 """
 
 from collections import deque
@@ -25,6 +27,8 @@ LEFT_BEHIND: Final = "a replica that was left behind is not promoted"
 BEST_REPLICA: Final = "a failover keeps what a running server has received"
 OVERWRITTEN: Final = "a replica is not overwritten with older data"
 NOTICE_NS: Final = 10 * SECOND
+HUNG_NOTICE_NS: Final = 20 * SECOND
+PAIR_NOTICE_NS: Final = 70 * SECOND
 SAMPLE_NS: Final = 100 * MS
 
 
@@ -55,7 +59,7 @@ class WriteChecker:
         can_record = primary and primary.machine in voters and world.is_quorum(voters)
         for server in world.servers if can_record else ():
             if server is not primary and not server.replicates_from(primary):
-                facts.append(("absent", server, primary.process))
+                facts.append(("absent", server, primary.process, self._notice_ns(server, voters)))
             elif server.machine in voters and _lag(server, primary) < 5:
                 facts.append(("steady", server, primary.process))
         self._since = {fact: self._since.get(fact, now) for fact in facts}
@@ -72,12 +76,20 @@ class WriteChecker:
             self._forced.discard(server)
         elif server is not primary:
             self.heirs.discard(server)
-        if self._has_lasted("absent", server, primary.process):
-            self._missed_ns[server] = self._world.heap.now - NOTICE_NS
+        for notice_ns in (PAIR_NOTICE_NS, HUNG_NOTICE_NS, NOTICE_NS):
+            if self._has_lasted("absent", server, primary.process, notice_ns, for_ns=notice_ns):
+                missed_ns = self._world.heap.now - notice_ns
+                self._missed_ns[server] = max(missed_ns, self._missed_ns.get(server, 0))
 
-    def _has_lasted(self, *fact: object) -> bool:
+    def _notice_ns(self, server: Server, voters: list[Any]) -> int:
+        machine, loop = server.machine, server.machine.keeper.loop
+        if self._world.mix.two_node and machine.power and machine not in voters:
+            return PAIR_NOTICE_NS
+        return HUNG_NOTICE_NS if loop and loop.is_frozen else NOTICE_NS
+
+    def _has_lasted(self, *fact: object, for_ns: int = NOTICE_NS) -> bool:
         now = self._world.heap.now
-        return now - self._since.get(fact, now) >= NOTICE_NS
+        return now - self._since.get(fact, now) >= for_ns
 
     def on_acknowledged(self, write: Write) -> None:
         self.acknowledged[write] = self.last_write_ns = self._world.heap.now

@@ -44,7 +44,8 @@ class RunnerProcess:
     def thaw(self) -> None:
         if self.loop is not None:
             self.loop.is_frozen = False
-            self.loop.run_ready()
+            with simulated_io():
+                self.loop.run_ready()
 
     def look(self, view: ClusterView) -> None:
         if self.link is not None:
