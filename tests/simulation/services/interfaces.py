@@ -70,7 +70,7 @@ async def _ask_server(_: object, request: str) -> Any:
     server = local_machine().server
     if server.process is None:
         raise ConnectionRefusedError("connection refused")
-    return server.answer(request)
+    return server.respond_to(request)
 
 
 def _end_session(client: MariadbServer) -> None:

@@ -53,7 +53,7 @@ class Mariadb(Server):
     def has_backlog(self) -> bool:
         return self.is_configured and len(self.process.received) > len(self.data.written)
 
-    def answer(self, statements: str) -> dict[str, str]:
+    def respond_to(self, statements: str) -> dict[str, str]:
         if statements == client.STATUS:
             return self._status()
         if statements == client.TABLES:

@@ -22,7 +22,7 @@ class Redis(Server):
         self._former, self._stream = (self._stream, self._offset), self._new_id()
         super().promote()
 
-    def answer(self, command: str) -> str:
+    def respond_to(self, command: str) -> str:
         match command.split():
             case ["INFO", *_]:
                 return "\r\n".join(["$0", *self._info(), ""])
