@@ -355,9 +355,10 @@ def purity_faults(module: Module) -> Iterator[str]:
 def simulator_faults(module: Module) -> Iterator[str]:
     """Yield imports of asyncio, sockets or threads in the simulator: a run must be repeatable.
 
-    The PostgreSQL simulation runs the keeper's coroutines, on an event loop with a simulated clock.
+    The keeper's and the service runner's coroutines run on an event loop with a simulated clock.
     """
-    has_own_loop = within(module.name, "tests.simulation.postgresql")
+    packages = "tests.simulation.postgresql", "tests.simulation.services"
+    has_own_loop = any(within(module.name, package) for package in packages)
     forbidden = {"socket", "threading"} | (set() if has_own_loop else {"asyncio"})
     for item in imports(module):
         if item.target.partition(".")[0] in forbidden:
