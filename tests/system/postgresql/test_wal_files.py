@@ -78,7 +78,6 @@ def test_wal_that_was_recycled_or_discarded_by_a_rejoin_is_not_missed(make_serve
     servers.copy()
     servers.ask("b", "select pg_promote(); checkpoint")
     for name in "ba":
-        servers.ask(name, "create table own ()")
         state.flushed = write(servers, name)
         with owner_of(servers.data(name)).privileges():
             DiskProbe(str(servers.data(name)), state).probe()

@@ -26,6 +26,7 @@ from typing import Final, NamedTuple
 from watchdog.resources.postgresql import files
 from watchdog.resources.postgresql.admin import durable
 from watchdog.resources.postgresql.admin.commands import (
+    OUTPUT_MAX,
     AdminError,
     ExitStatusError,
     ProgressCallback,
@@ -92,11 +93,13 @@ class LocalWal:
             last, number = name, number + 1
         where = "-p", str(self.directory), "-s", text_of(position), "-n", "1", first, last
         try:
-            return "rmgr:" in self._instance.run("pg_waldump", *where)
+            output = self._instance.run("pg_waldump", *where)
         except ExitStatusError as error:
             if error.status != 1 or any(os.strerror(code) in error.output for code in UNREADABLE):
                 raise
             return False
+        # Of a very long record, such as a logical message, only the end is kept.
+        return "rmgr:" in output or len(output.encode()) >= OUTPUT_MAX
 
     def replay_start(self) -> int:
         """Return the position at which the next start begins replay."""

@@ -275,7 +275,7 @@ class NewStandby:
         loss = cloning.loss(local, identity, request.record, request.node)
         if lacks_wal:
             where = (self._data / "pg_wal").resolve()
-            loss = loss or f"cannot be compared with the primary, because {where} has no WAL"
+            loss = loss or f"cannot be compared with the primary, because {where} lacks WAL"
         if cause is None:
             return loss, None
         return loss or f"has WAL that {self.source_node} never received", cause.diverged_at
