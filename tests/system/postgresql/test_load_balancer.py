@@ -19,7 +19,7 @@ from tests.system.interfaces.health import get
 from tests.system.interfaces.test_http_proxy import running
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_cluster import TABLE, all_follow
-from watchdog.cli.demo.lab import VIP
+from watchdog.cli.demo.lab import VIP, TooLateError
 from watchdog.cli.demo.observer import inside, now_ns
 
 GUIDE = Path(__file__).parents[3] / "docs/postgresql-load-balancer.md"
@@ -106,7 +106,13 @@ class Site:
         self.cluster.wait(what, condition, PATIENCE_S)
 
     def expect_pools(self, pools):
-        self.wait(f"{pools}", lambda: all(self.proxy.up(x) == {*up} for x, up in pools.items()))
+        try:
+            self.wait(f"{pools}", lambda: all(self.proxy.up(x) == {*up} for x, up in pools.items()))
+        except TooLateError as error:
+            error.add_note(f"found: { {x: self.proxy.up(x) for x in pools} }")
+            for name in self.cluster.names:
+                error.add_note(self.cluster.log(name)[-6000:])
+            raise
 
     def settled(self):
         """Wait until all pools are right. Return the primary, then the standbys."""

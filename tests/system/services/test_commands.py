@@ -92,5 +92,6 @@ def test_stop_and_start_pass_between_this_version_and_a_release(release):
         lab.wait(lambda: lab.status(old) and cluster.node_pid(old) != node_pid)
         cluster.wait_healthy(60)
         assert cluster.helper_pid(old, release.runner) == runner
+        lab.wait(lambda: any(len(x["nodes"]) == 3 for x in lab.view(old)["list"]))
         command(old, "start")
         command(new, "stop")
