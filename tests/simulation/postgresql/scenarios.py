@@ -129,6 +129,30 @@ def primary_exceeds_the_lag_limit_during_a_brief_refusal(world, alpha, beta):
     _expect_no_promotion(world, beta, FAILOVER_NS)
 
 
+def _expect_clean_handover(world: PostgresWorld, old: PostgresServer, new: PostgresServer) -> None:
+    world.wait_until(EXPECTATION, lambda: old.instance is None, FAILOVER_NS)
+    if old.data.cluster_state != "shut down":
+        raise Violation(EXPECTATION, f"{old.name} was killed")
+    _expect_primary(world, new)
+
+
+@scenario("2w", standby_count=0)
+def daemon_stops_after_its_primary_has_missed_a_poll(world, alpha, beta):
+    alpha.instance.is_hung = True
+    world.advance(6500 * MS)
+    alpha.continue_postmaster()
+    alpha.machine.stop_service()
+    _expect_clean_handover(world, alpha, beta)
+
+
+@scenario("2w", standby_count=0)
+def daemon_stops_while_its_primary_refuses_logins(world, alpha, beta):
+    alpha.instance.refuses_logins = True
+    world.advance(15 * SECOND)
+    alpha.machine.stop_service()
+    _expect_clean_handover(world, alpha, beta)
+
+
 @scenario(standby_count=0)
 def primary_and_the_preferred_standby_lose_a_volume(world, alpha, beta, gamma):
     beta.lacks_volume = True

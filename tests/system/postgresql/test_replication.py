@@ -477,7 +477,7 @@ def test_a_standby_that_turns_out_to_lack_wal_waits_for_the_archive_again(pair) 
     async def fail_over(session, _):
         probe._called_at = asyncio.get_running_loop().time()  # a slow call is running
         state.reached = state.flushed = 1
-        assert not await probe._responds()
+        assert not await probe._responds(set())
         state.reached = 2
         await promote_with(probe, session)
 
@@ -550,6 +550,13 @@ def test_a_stalled_logical_client_does_not_hold_up_a_shutdown(pair) -> None:
             end = asyncio.run(asyncio.wait_for(stop, 20)).end
         finally:
             client.kill()
+    assert position_of(servers.ask("b", "SELECT pg_last_wal_receive_lsn()")) >= end
+
+
+def test_a_primary_that_refuses_the_login_is_still_shut_down_cleanly(pair) -> None:
+    servers = pair.servers
+    stop = controller.shut_down(servers.data("a"), "no_such_role", 0, len, lambda: True)
+    end = asyncio.run(asyncio.wait_for(stop, 20)).end
     assert position_of(servers.ask("b", "SELECT pg_last_wal_receive_lsn()")) >= end
 
 

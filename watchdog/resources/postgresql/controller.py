@@ -200,7 +200,11 @@ async def _prepare(
     server: Postmaster, user: str, drain_s: float, on_progress: Callable[[str], None]
 ) -> list[int]:
     """Run CHECKPOINT and wait for open write transactions. Return the logical WAL senders' pids."""
-    with contextlib.closing(await PgSession.log_in(server, user)) as session:
+    try:
+        session = await PgSession.log_in(server, user)
+    except PgRefusedError:
+        return []  # the shutdown then takes longer, but is still clean
+    with contextlib.closing(session):
         on_progress("it writes a checkpoint")
         await session.ask("CHECKPOINT")
         on_progress("it waits for open write transactions")

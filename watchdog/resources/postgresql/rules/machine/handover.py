@@ -51,7 +51,7 @@ RESUME_MS: Final = 30_000
 
 
 def begin(view: KeeperView) -> Handover:
-    return Handover(view.cluster.preparation, view.now_ms, view.poll.position)
+    return Handover(view.cluster.preparation, view.now_ms, view.server.position)
 
 
 def with_event(state: KeeperState, event: events.Event) -> KeeperState:
@@ -86,7 +86,11 @@ def _result(state: KeeperState, phase: HandingOver) -> HandoverProgress:
     view, known = state.view, phase.handover.result
     successors, done = _successors(view, phase), HandoverProgress(done=phase.handover.request)
     if not isinstance(phase, AwaitingSuccessor):
-        if known.failure or view.cluster.must or successors or not _is_late(state, phase):
+        if known.failure or not _is_late(state, phase):
+            return known
+        if not _can_shut_down(view):
+            return done._replace(failure=f"PostgreSQL does not answer: {view.poll.why}")
+        if view.cluster.must or successors:
             return known
         return done._replace(failure=_failure(view, phase))
     if successors:
@@ -179,7 +183,7 @@ def due_action(state: KeeperState) -> Action | None:
     view, phase = state.view, state.phase
     if isinstance(phase, Resuming):
         return RestartPrimary(phase.epoch) if is_down(state) else None
-    if not isinstance(phase, Comparing) or view.poll.role is not ServerRole.PRIMARY:
+    if not isinstance(phase, Comparing) or not _can_shut_down(view):
         return None
     handover = phase.handover
     if handover.result.failure:
@@ -189,6 +193,11 @@ def due_action(state: KeeperState) -> Action | None:
     if (handover.is_position_current and _successors(view, phase)) or _must_proceed(state, phase):
         return ShutDown(phase.epoch, view.config.drain_ms)
     return None
+
+
+def _can_shut_down(view: KeeperView) -> bool:
+    """Return True if the primary responds. A shutdown needs only a signal, not a login."""
+    return view.poll.role in (ServerRole.PRIMARY, ServerRole.REFUSING)
 
 
 def _is_last_automatic(view: KeeperView) -> bool:
@@ -244,7 +253,8 @@ def progress(state: KeeperState) -> HandoverProgress:
         return HandoverProgress()
     if view.has_claimed:
         result = phase.handover.result if isinstance(phase, HandingOver) else HandoverProgress()
-        return result._replace(needed=view.poll.role is ServerRole.PRIMARY or is_excused(state))
+        may_serve = view.is_primary or not state.polls.has_concluded
+        return result._replace(needed=may_serve or is_excused(state))
     is_following = record.node == view.cluster.coordinator != view.node
     is_fit = view.is_standby_on(record) and disks.blocker(view) is None
     return HandoverProgress(can_succeed=is_following and is_fit)

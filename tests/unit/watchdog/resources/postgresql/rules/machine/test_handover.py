@@ -48,8 +48,9 @@ from watchdog.resources.postgresql.rules.machine.phases import (
 )
 from watchdog.resources.postgresql.rules.machine.state import RunningAction
 from watchdog.resources.postgresql.rules.payload import WalPosition
-from watchdog.resources.postgresql.rules.server import HUNG_MS, STALLED_MS
+from watchdog.resources.postgresql.rules.server import HUNG_MS, STALLED_MS, ServerRole
 
+REFUSING = SILENT._replace(role=ServerRole.REFUSING)
 LATE = NOW + handover.FOLLOW_MS
 GIVEN_UP = NOW + handover.RESUME_MS
 STOP = ShutDown(EPOCH, 10_000)
@@ -154,6 +155,8 @@ def test_a_stopping_daemon_does_not_wait_for_standbys_in_vain(changes):
 @cases(
     ("state", "why"),
     first_failure_is_kept=(comparing(handover={"result": FAILED}), "disk full"),
+    silent_primary=(comparing(b=at(), poll=SILENT), "does not answer"),
+    silent_primary_of_a_stopping_daemon=(comparing(must=True, poll=SILENT), "does not answer"),
     no_reply=(comparing(), "no standby has all WAL"),
     drained=(comparing(b=at(drawbacks=Drawback.INELIGIBLE)), "this node; b cannot lead"),
     unreachable=(comparing(successor="b", b=None), "b has no standby that follows"),
@@ -171,6 +174,7 @@ def test_the_operator_learns_why_a_switchover_failed(state, why):
 
 @cases(
     ("state", "action"),
+    primary_has_no_free_connection=(comparing(b=at(), poll=REFUSING), STOP),
     standby_has_caught_up=(comparing(b=at()), STOP),
     nobody_would_promote=(comparing(must=True, b=MANUAL, c=MANUAL), ReleaseServer(EPOCH)),
     one_peer_would_promote=(comparing(must=True, b=MANUAL, now_ms=LATE), STOP),
@@ -264,6 +268,11 @@ def test_no_position_is_published_that_a_switchover_must_not_rely_on(state):
 @cases(
     ("state", "progress"),
     running_primary=(leader(), HandoverProgress(needed=True)),
+    primary_that_missed_a_poll=(leader(poll=SILENT), HandoverProgress(needed=True)),
+    primary_that_refuses_a_restarted_keeper=(
+        leader(server=REFUSING, polls={"has_concluded": False}),
+        HandoverProgress(needed=True),
+    ),
     shut_down_primary=(down(handover={"result": DONE}), DONE._replace(needed=True)),
     healthy_standby=(standby(), HandoverProgress(can_succeed=True)),
 )
