@@ -380,6 +380,7 @@ def test_an_archive_that_is_busy_delivering_missing_wal_is_not_skipped(pair, mon
     async def story():
         with closing(await PgSession.log_in(keeper.server, "postgres")) as session:
             await probe.suspend(session, keeper.server)
+            await probe.probe(keeper.server)  # the limit has passed before the promotion looks
             async with asyncio.TaskGroup() as group:
                 waiting = group.create_task(probe.await_response(session, is_promoting=True))
                 for _ in range(3):

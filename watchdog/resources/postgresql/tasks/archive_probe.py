@@ -222,7 +222,8 @@ class ArchiveProbe:
             self._usual_s.get(self._command), may_lack_wal=may_lack_wal
         )
         call_due = loop.time() + archive.ARCHIVE_HUNG_S
-        written, progressed_at = _written_by(calls), 0.0
+        # Calls count as idle only after they were watched for the whole limit.
+        written, progressed_at = _written_by(calls), loop.time() if calls and may_lack_wal else 0.0
         while self._suspended_at is not None:
             if self._skipped == (self._suspended_at, limit_s):
                 return False  # `restart_replay` has since interrupted the probe, too
