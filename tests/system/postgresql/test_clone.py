@@ -231,6 +231,7 @@ def test_an_empty_mount_point_is_cloned_after_an_interrupt_and_by_one_command_at
             slot = "select slot_name from pg_replication_slots where slot_name ~ 'clone'"
             before = servers.ask("a", slot)
             assert "another clone" in refusal(servers)
+            servers.ask("a", "select pg_logical_emit_message(true, '', repeat('x', 20000))")
             wait("a newer slot", lambda: servers.ask("a", slot) not in ("", before))
             first.send_signal(signal.SIGINT)
             assert "/s, " in first.communicate(timeout=PATIENCE_S)[0]
