@@ -194,3 +194,14 @@ def test_a_table_file_may_be_missing_on_the_primary_only_if_it_was_dropped(
         (servers.data("a") / ask("select pg_relation_filepath('old')").strip()).unlink()
     output = clone(servers, "--yes", code=0 if is_dropped else 1, login=f"user={user}")
     assert ("lacks data in its tablespace" in output) != is_dropped
+
+
+def test_an_unlogged_index_that_a_base_backup_omits_is_not_missed(servers, volume):
+    servers.ask("a", "create unlogged table cache (place point) tablespace space")
+    servers.ask("a", "create index on cache using gist (place) tablespace space")
+    servers.start("b")
+    servers.wait("b", "select count(*) from pg_indexes where tablename = 'cache'", "1")
+    servers.ask("b", "select pg_promote()")
+    servers.stop("b")
+    clone(servers, "--yes", "--accept-loss")
+    assert servers.ask("b", COUNT) == "1000"

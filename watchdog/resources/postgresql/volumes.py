@@ -159,6 +159,7 @@ class Tablespace:
             f"pg_tblspc/{self.oid}/{file.relative_to(self._path)}"
             for _, file in self._sample()
             if 0 < lsn_of(read_header(file)) <= position
+            if not file.with_name(f"{file.name}_init").exists()  # unlogged, and so in no backup
         ]
 
     def note_damage(self, *, is_running: bool) -> None:
@@ -262,7 +263,8 @@ def wal_fault(data: Path, pid: int | None = None) -> VolumeFault | None:
     mark = None if is_backup or files.is_blocked(data) else _wal_mark(data)
     if mark is None or wal_files.has_reached(wal, *mark):
         return None
-    return VolumeFault(f"{subject} is older than the data")
+    remedy = f"{MOUNT}; if you have restored a backup in place, delete {data / PROBE}"
+    return VolumeFault(f"{subject} is older than the data", remedy)
 
 
 def fault_of(data: Path, pid: int | None = None) -> VolumeFault | Unknown | None:
