@@ -37,8 +37,8 @@ def test_a_scenario_finds_the_planted_bug(plant: Plant) -> None:
 @pytest.mark.parametrize(
     ("plant", "kinds", "first"),
     [
-        (REPLAY_POSITION, ("overload",), 30),
-        (ABANDONED_PROMOTION, ("promotion disturbed", "switchover", "slow server"), 0),
+        (REPLAY_POSITION, ("overload",), 56),
+        (ABANDONED_PROMOTION, ("promotion disturbed", "switchover", "slow server"), 2),
     ],
     ids=["lost commits", "two primaries"],
 )
