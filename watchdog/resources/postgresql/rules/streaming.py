@@ -176,6 +176,18 @@ class ReplicationSlot(NamedTuple):
     idle_s: float = 0.0
 
 
+def logical_slot_warnings(slots: Iterable[ReplicationSlot]) -> list[str]:
+    """Return the warning about a primary's logical slots that its successor would lack."""
+    names = [x.name for x in slots if not (x.is_physical or x.is_failover or x.is_invalid)]
+    more = f" and {len(names[3:])} more" if names[3:] else ""
+    warning = (
+        "a switchover or failover loses these logical replication slots, with their unread "
+        f"changes: {', '.join(names[:3])}{more}. On PostgreSQL 17 and later, enable their option "
+        "`failover`; otherwise resynchronize their consumers after each move"
+    )
+    return [warning] if names else []
+
+
 def default_slot_name(node: str) -> str:
     """Return the slot name for a node that has never been a standby."""
     plain = re.sub(r"[^a-z0-9_]", "_", node)[:44]
