@@ -30,7 +30,7 @@ from watchdog.resources.postgresql.admin import completeness, durable, lifecycle
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
-from watchdog.resources.postgresql.rules import timelines
+from watchdog.resources.postgresql.rules import conninfo, timelines
 from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.volumes import tablespace_links
 
@@ -83,6 +83,28 @@ def _matches(path: Path, patterns: tuple[str, ...]) -> bool:
 def _entry_of(instance: Installation, setting: str) -> str:
     path = os.path.relpath(instance.data / instance.setting(setting), instance.data)
     return path.partition("/")[0]
+
+
+def _unknown_directories(instance: Installation) -> list[Path]:
+    """Return the directories in the data that hold an extension's data or the operator's files."""
+    names = _entries(instance.data) - node_file_names(instance)
+    found = (instance.data / name for name in sorted(names))
+    return [path for path in found if not _matches(path, SERVER_ENTRIES)]
+
+
+def _holds_wal(entry: Path) -> bool:
+    return (entry.parent / "pg_wal").resolve().is_relative_to(entry.resolve())
+
+
+def lost_in_rewind(instance: Installation, source: SourceServer) -> Iterator[Path]:
+    """Yield what a clone would keep, whereas `pg_rewind` deletes all that the primary lacks."""
+    for path in _unknown_directories(instance):
+        is_own = _holds_wal(path) or path.is_mount() or not source.has_file(path.name)
+        if is_own and files.entries(path):
+            yield path
+    known = f"PG_{instance.version}_*", "pgsql_tmp*", "lost+found"
+    for directory in tablespace_links(instance.data).values():
+        yield from (path for path in files.entries(directory) if not _matches(path, known))
 
 
 def node_files_backup(data: Path) -> Path:
@@ -299,9 +321,10 @@ class BaseBackup:
         """The local tablespace directories that are on storage shared with the primary, and whose
         contents must therefore not be removed."""
         for name in _entries(self._data) - node_file_names(instance):
-            if (self._data / name).is_symlink() or (self._data / name).is_mount():
+            entry = self._data / name
+            if (entry.is_symlink() or entry.is_mount()) and not _holds_wal(entry):
                 raise AdminError(
-                    f"{self._data / name} is a link or a mount point, which a clone cannot "
+                    f"{entry} is a link or a mount point, which a clone cannot "
                     "replace; make it an ordinary directory"
                 )
         completeness.require_complete_source(instance, source)
@@ -386,8 +409,11 @@ class BaseBackup:
         if overlaps:
             self._source.retain_wal()
 
+        messages = ""
+
         def report(output: str) -> None:
-            nonlocal retained_at
+            nonlocal retained_at, messages
+            messages = output
             for done_kib, total_kib in _progress.findall(output[-1000:])[-1:]:
                 if overlaps and done_kib != total_kib and time.monotonic() > retained_at + RENEW_S:
                     self._release_copied_wal()
@@ -405,12 +431,15 @@ class BaseBackup:
         for one in self.tablespaces:
             paths = (str(path).replace("=", r"\=") for path in (one.origin, one.directory / NEW))
             args += ["-T", "=".join(paths)]
-        login = self._source.login.base_backup
+        options = conninfo.read(self._source.login.base_backup)
+        options["options"] += " -c client_min_messages=warning"
+        login = conninfo.write(options)
         self._source.transfer(
             "pg_basebackup", *args, "-d", login, on_output=report, has_begun=_progress.search
         )
         if not overlaps:
             self._source.retain_wal()
+        completeness.require_nothing_skipped(messages)
 
     def _release_copied_wal(self) -> None:
         with suppress(AdminError, FileNotFoundError):  # the present slot stays
@@ -449,6 +478,9 @@ class BaseBackup:
         lifecycle.block_starts(data)  # the entries must not change once they are listed
         foreign = {entry.name for entry in (data / NEW).iterdir() if is_node_file(entry)}
         skipped = node_file_names(self._instance) | foreign
+        for path in _unknown_directories(self._instance):
+            if _holds_wal(path) or not (data / NEW / path.name).exists():
+                skipped.add(path.name)
         old = FAILED if _has_old_data(data) else OLD
         linked = {path.resolve() for path in tablespace_links(data).values()} - self._shared
         renames = []

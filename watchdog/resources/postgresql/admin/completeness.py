@@ -10,6 +10,7 @@ All functions raise AdminError, OSError and ValueError.
 """
 
 import os
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -62,6 +63,10 @@ WHERE pg_catalog.pg_filenode_relation({}, file) IS NOT NULL
 REDO: Final = "SELECT redo_lsn FROM pg_control_checkpoint()"
 LACKS: Final = (
     "the primary lacks data in its tablespace {}, so the data here is kept; check that volume there"
+)
+_data_path: Final = re.compile(
+    r"(?:\./(?:base|global|pg_(?:xact|multixact|twophase|commit_ts))|PG_\d+_\d+)"
+    r"(?:/(?:\d[\w.]*|members|offsets))*(?![\w./-])"
 )
 
 
@@ -149,6 +154,18 @@ def require_complete_copy(instance: Installation, copy: Path, source: SourceServ
             found.append(one.oid)
     if found:
         raise AdminError(LACKS.format(source.tablespaces().get(found[0], found[0])))
+
+
+def require_nothing_skipped(output: str) -> None:
+    """Raise if a successful `pg_basebackup` has warned of data, as it does when it skips a link.
+
+    The warning is in the primary's language, so only the path is recognized.
+    """
+    if found := _data_path.search(output):
+        raise AdminError(
+            f"{found[0].removeprefix('./')} on the primary is a link or a damaged file, so the "
+            "copy is incomplete; replace a link with a bind mount or a tablespace"
+        )
 
 
 def _is_any_in_use(source: SourceServer, tablespace: str, missing: list[str]) -> bool:

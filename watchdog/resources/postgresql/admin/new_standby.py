@@ -449,7 +449,7 @@ class NewStandby:
             instance, state, self._request.node, self._address, "off", lambda _: None
         )
         with _quoting_the_log(instance):
-            starter.launch(self.source.timeline)
+            starter.launch(self.source.timeline, is_manual=True)
         if not postmaster.is_up(self._data):
             on_step("it replays the WAL that was written during the copy")
         while not lifecycle.wait_until_up(instance, CHECK_S):

@@ -174,6 +174,8 @@ class DataRebuild:
             return "pg_rewind needs checksums, or wal_log_hints = on before the divergence"
         try:
             self._source.require_privileges()
+            if path := next(clone.lost_in_rewind(self._instance, self._source), None):
+                return f"pg_rewind would delete {path}"
             self._on_progress(RejoinStep.COPY.report("it waits for a checkpoint on the primary"))
             self._source.wait_for_checkpoint()
         except AdminError as error:
@@ -245,6 +247,8 @@ class DataRebuild:
 
 TARGET: Final = "recovery_target_timeline"
 TARGET_ACTION: Final = "recovery_target_action"
+TRIGGER: Final = "promote_trigger_file"
+TRIGGER_UNTIL: Final = 15
 LATEST: Final = "latest"
 CONSISTENT_S: Final = 300.0
 """How long to wait for a re-cloned server to become consistent before the old data is removed.
@@ -443,7 +447,14 @@ class StandbyStarter:
         if self._is_archive_down or not LocalWal(self._instance).has_responsive_archive(limit_s):
             lifecycle.set_archive_suspended(self._instance.data, is_suspended=True)
 
-    def launch(self, timeline: int) -> None:
+    def _disable_trigger(self, *, is_manual: bool) -> None:
+        """Keep a trigger file from promoting the server. The daemon cannot see one in /tmp."""
+        instance = self._instance
+        name = instance.setting(TRIGGER) if int(instance.version) <= TRIGGER_UNTIL else ""
+        if name and (not is_manual or (instance.data / name).exists()):
+            lifecycle.change_settings(instance, {TRIGGER: ""})
+
+    def launch(self, timeline: int, *, is_manual: bool = False) -> None:
         """Start the server as a standby that recovers towards `timeline`.
 
         Limits such as `max_connections` are raised for this start if the primary's are higher.
@@ -453,6 +464,7 @@ class StandbyStarter:
         lifecycle.mark_standby(instance.data)
         lifecycle.override_settings(instance, {})
         self._point()
+        self._disable_trigger(is_manual=is_manual)
         self._bypass_unresponsive_archive()
         target = LATEST if LocalWal(instance).latest_timeline() == timeline else str(timeline)
         self._state.update(target=target)

@@ -222,7 +222,7 @@ class SourceServer:
     def has_file(self, path: str) -> bool:
         """Return True if the primary is known to have `path` in its data directory."""
         with suppress(ExitStatusError):
-            return bool(self.query(f"SELECT pg_stat_file('{path}', true)").strip())
+            return bool(self.query(f"SELECT pg_stat_file({conninfo.literal(path)}, true)").strip())
         return False
 
     def has_spare_slot(self) -> bool:
