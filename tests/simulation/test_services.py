@@ -25,10 +25,18 @@ ENGINES = {
     "switchover after apply error": MYSQL,
     "older files after a promotion": REDIS,
     "older files without a replica": MARIADB,
+    "older files rewritten": REDIS,
     "all data lost": MYSQL,
     "machine snapshot": REDIS,
     "witness forgets": REDIS,
     "replica forgets": REDIS,
+    "link slow": REDIS,
+    "link broken and runner hung": REDIS,
+    "pair loses its primary": REDIS,
+    "pair was partitioned": REDIS,
+    "witness runner hung": REDIS,
+    "witness runner down": REDIS,
+    "witness runner long down": REDIS,
 }
 
 

@@ -4,12 +4,10 @@ Replication is asynchronous, so a new primary may lack writes. Unless an operato
 must have each acknowledged write that still exists on some disk, if
 
 - the write is older than the cluster, or the server itself had held it for `NOTICE_NS`;
-- the server has missed it for `NOTICE_NS` without replicating, while a quorum could record that;
+- the server has not received it for `NOTICE_NS`, while the primary served and could notice that;
 - or a server that has been running and within reach for `NOTICE_NS` has received it.
 
-What remains is the documented loss: the lag of a connected replica, and the last seconds. Two
-cases take longer to notice. The last report of a hung runner stays valid for a while, and in a pair
-nobody can tell a disconnected replica what it misses.
+What remains is the documented loss: the last seconds.
 """
 
 from collections import deque
@@ -27,8 +25,6 @@ LEFT_BEHIND: Final = "a replica that was left behind is not promoted"
 BEST_REPLICA: Final = "a failover keeps what a running server has received"
 OVERWRITTEN: Final = "a replica is not overwritten with older data"
 NOTICE_NS: Final = 10 * SECOND
-HUNG_NOTICE_NS: Final = 20 * SECOND
-PAIR_NOTICE_NS: Final = 70 * SECOND
 SAMPLE_NS: Final = 100 * MS
 
 
@@ -44,7 +40,10 @@ class WriteChecker:
         self._since: dict[tuple[object, ...], int] = {}
         self._recent: dict[Server, deque[History]] = {}
         self._held: dict[Server, History] = {}
-        self._missed_ns: dict[Server, int] = {}
+        self._due_ns = 0
+        """A replica that lacks an earlier write has been left behind."""
+        self.is_gap_known = False
+        """No voter reboots, so each knows if it was unable to store a record."""
         self._current: set[Process] = set()
         """The processes that have been the latest primary, or its steady replica."""
 
@@ -57,10 +56,11 @@ class WriteChecker:
         primary = world.primary
         voters = [x for x in awake if primary and x.reaches(primary.machine)]
         can_record = primary and primary.machine in voters and world.is_quorum(voters)
+        if primary and primary.machine in voters and (can_record or self.is_gap_known):
+            facts.append(("notices", primary.process))
         for server in world.servers if can_record else ():
-            if server is not primary and not server.replicates_from(primary):
-                facts.append(("absent", server, primary.process, self._notice_ns(server, voters)))
-            elif server.machine in voters and _lag(server, primary) < 5:
+            is_linked = server is primary or server.replicates_from(primary)
+            if is_linked and server.machine in voters and _lag(server, primary) < 5:
                 facts.append(("steady", server, primary.process))
         self._since = {fact: self._since.get(fact, now) for fact in facts}
         for server in world.servers if primary else ():
@@ -76,20 +76,12 @@ class WriteChecker:
             self._forced.discard(server)
         elif server is not primary:
             self.heirs.discard(server)
-        for notice_ns in (PAIR_NOTICE_NS, HUNG_NOTICE_NS, NOTICE_NS):
-            if self._has_lasted("absent", server, primary.process, notice_ns, for_ns=notice_ns):
-                missed_ns = self._world.heap.now - notice_ns
-                self._missed_ns[server] = max(missed_ns, self._missed_ns.get(server, 0))
+        if self._has_lasted("notices", primary.process):
+            self._due_ns = self._world.heap.now - NOTICE_NS
 
-    def _notice_ns(self, server: Server, voters: list[Any]) -> int:
-        machine, loop = server.machine, server.machine.keeper.loop
-        if self._world.mix.two_node and machine.power and machine not in voters:
-            return PAIR_NOTICE_NS
-        return HUNG_NOTICE_NS if loop and loop.is_frozen else NOTICE_NS
-
-    def _has_lasted(self, *fact: object, for_ns: int = NOTICE_NS) -> bool:
+    def _has_lasted(self, *fact: object) -> bool:
         now = self._world.heap.now
-        return now - self._since.get(fact, now) >= for_ns
+        return now - self._since.get(fact, now) >= NOTICE_NS
 
     def on_acknowledged(self, write: Write) -> None:
         self.acknowledged[write] = self.last_write_ns = self._world.heap.now
@@ -129,7 +121,7 @@ class WriteChecker:
             return EXISTING_DATA
         if write.is_in(self._held.get(server, ())):
             return REPLACED_DATA
-        return LEFT_BEHIND if written_ns < self._missed_ns.get(server, 0) else ""
+        return LEFT_BEHIND if written_ns < self._due_ns else ""
 
     def _fail(self, rule: str, text: str) -> None:
         # Raised outside the runner, whose cleanup must not hide it.

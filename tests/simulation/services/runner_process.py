@@ -69,7 +69,7 @@ class RunnerProcess:
         machine = self._machine
         await asyncio.sleep(machine.rng.uniform(0.05, 0.3))
         log = SimpleNamespace(info=self._log, warning=self._log, error=self._log)
-        plan = SimpleNamespace(node=_node_plan(machine))
+        plan = SimpleNamespace(node=_node_plan(machine), timing=machine.file.timing)
         runner = ServiceRunner(ManagerContext(plan, machine.guardian, -1, log), machine.kernel)
         await ManagerLink(runner, KEEPER, SimpleNamespace(path="", authkey_file=None), log).run()
 

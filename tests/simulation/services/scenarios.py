@@ -62,6 +62,55 @@ def link_broken(world: ServiceWorld) -> None:
         world.advance(3 * TAKEOVER_NS)  # the agent gives up on the link
 
 
+def link_slow(world: ServiceWorld) -> None:
+    primary, replica = _roles(world)
+    replica.is_link_slow = True
+    world.advance(2 * NOTICE_NS)
+    primary.machine.lose_power()
+    _allow_takeover(world)
+
+
+def link_broken_and_runner_hung(world: ServiceWorld) -> None:
+    primary, replica = _roles(world)
+    replica.is_link_broken = replica.machine.keeper.loop.is_frozen = True
+    world.advance(NOTICE_NS + SECOND)
+    primary.machine.lose_power()
+    replica.machine.keeper.thaw()
+    _allow_takeover(world)
+
+
+def pair_takeover(alone_ns: int, world: ServiceWorld) -> None:
+    primary, replica = _roles(world)
+    world.network.isolate(replica.machine.index)
+    world.advance(alone_ns)
+    primary.machine.lose_power()
+    world.network.heal()
+    world.advance(world.slowest.promise_ns + SECOND)
+    replica.machine.continue_without(primary.name)
+    if not (_allow_takeover(world) or alone_ns):
+        raise Violation(FAILS_OVER, world.describe())
+
+
+def removal_not_stored(cause: str, world: ServiceWorld) -> None:
+    """The witness renews the lease, while a fault keeps the record from it."""
+    primary, replica = _roles(world)
+    (runner,) = (x.keeper for x in world.machines if not x.has_services)
+    world.checker.is_gap_known = True
+    if cause == "hung":
+        runner.loop.is_frozen = True
+    else:
+        runner.stop()
+    world.advance(3 * NOTICE_NS if cause == "long down" else 0)
+    world.network.isolate(replica.machine.index)
+    world.advance(2 * NOTICE_NS)
+    primary.machine.lose_power()
+    world.advance(world.slowest.promise_ns)
+    world.network.heal()
+    runner.thaw()
+    runner.start()
+    _allow_takeover(world)
+
+
 def switchover_after_apply_error(world: ServiceWorld) -> None:
     primary, replica = _roles(world)
     world.take_backups()
@@ -93,6 +142,14 @@ def older_files_alone(world: ServiceWorld) -> None:
     replica.machine.lose_power()
     faults.damage(world, primary, faults.older_files)
     world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
+
+
+def older_files_rewritten(world: ServiceWorld) -> None:
+    primary, _ = _roles(world)
+    older_files_alone(world)
+    primary.data.log_number += 1
+    primary.kill()
+    _allow_takeover(world)
 
 
 def older_files_after_promotion(world: ServiceWorld) -> None:
@@ -165,9 +222,18 @@ SCENARIOS: Final = {
     "one replica lags": Scenario(primary_lost, "3"),
     "replica cut off": Scenario(replica_cut_off),
     "link broken": Scenario(link_broken),
+    "link slow": Scenario(link_slow),
+    "link broken and runner hung": Scenario(link_broken_and_runner_hung),
+    "pair loses its primary": Scenario(partial(pair_takeover, 0), "2"),
+    "pair was partitioned": Scenario(partial(pair_takeover, NOTICE_NS + SECOND), "2"),
+    **{
+        f"witness runner {cause}": Scenario(partial(removal_not_stored, cause))
+        for cause in ("hung", "down", "long down")
+    },
     "switchover after apply error": Scenario(switchover_after_apply_error),
     "older files after a promotion": Scenario(older_files_after_promotion),
     "older files without a replica": Scenario(older_files_alone),
+    "older files rewritten": Scenario(older_files_rewritten),
     "all data lost": Scenario(all_data_lost),
     "machine snapshot": Scenario(machine_snapshot),
     "witness forgets": Scenario(voter_forgets),

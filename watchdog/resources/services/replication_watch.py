@@ -570,7 +570,10 @@ class ReplicationWatch:
             if not (stamp.serial or rank.stamp):
                 stamp = DataStamp(1, rank.generation, rank.is_source)
                 await asyncio.to_thread(stamp_file.write, path, self._owner, stamp)
-            service.stamp = DataStamp() if (await self._extent()).is_before(stamp.extent) else stamp
+            if (await self._extent()).is_before(stamp.extent):
+                stamp = DataStamp()  # on disk too: the server's next save makes its files look new
+                await asyncio.to_thread(stamp_file.write, path, self._owner, stamp)
+            service.stamp = stamp
         except OSError as error:
             self._forget_stamp(str(error) or f"no answer within {TIMEOUT_S} s")
             self._log_stamp_failure(str(service.stamp))

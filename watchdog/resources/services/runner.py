@@ -95,13 +95,16 @@ class RankFile:
 
     def __init__(self, directory: str) -> None:
         self._path = Path(directory, "ranks")
-        self._written: Mapping[str, DataRank] = {}
+        self._written: Mapping[str, DataRank] | None = None
+        self.was_found = False
+        """Another runner has run since the boot."""
 
     def restore(self, stored: ServicesPayload) -> ServicesPayload:
         """Return `stored`, the state file's contents, with the more recent ranks of this file."""
         found = None
         with contextlib.suppress(OSError, ValueError):
             found = payload.read(self._path.read_text())
+        self.was_found = found is not None
         ranks = found.ranks if found else {}
         return stored._replace(ranks={x: ranks.get(x, rank) for x, rank in stored.ranks.items()})
 
@@ -182,6 +185,9 @@ class AdministrationTracker:
 # --- the main loop
 
 TICK_S: Final = 0.25
+HUNG_MS: Final = 5_000
+RECOVERY_MS: Final = 2_000
+"""After this process has not run for `HUNG_MS`, it may need this long to get a current view."""
 SAVE_RETRY_S: Final = 5.0
 LINGER_S: Final = 2.0
 """How long the helper processes of an agent call may outlive their service."""
@@ -253,6 +259,8 @@ class ServiceRunner:
         )
         self._may_save = asyncio.Event()
         self._vips_epoch = 0
+        self._silence_ms = context.plan.timing.promise_ms
+        self._stalled_until_ms, self._has_restarted = 0, self._ranks.was_found
         self._boot_ms = clock.wall_ms() - clock.now_ms()
 
     def _recover_services(self) -> list[ServiceState]:
@@ -316,7 +324,7 @@ class ServiceRunner:
 
     def apply_plan(self, plan: Plan) -> None:
         self._node, self._is_reloading = plan.node, True
-        self._installation.plan = plan
+        self._installation.plan, self._silence_ms = plan, plan.timing.promise_ms
         if self._fence:
             self._fence.apply_plan(plan.node)
         self._changed.set()
@@ -398,13 +406,20 @@ class ServiceRunner:
 
     def _observe(self) -> None:
         """Pass the election state to the planner, with the epoch set to 0 if the lease is over."""
-        configured = configured_addresses(self._node)
-        election = self._election._replace(servers=self._addresses, configured=configured)
+        now, last_ms = clock.now_ms(), self._planner.now
+        if last_ms and now - last_ms >= HUNG_MS:
+            self._stalled_until_ms = now + RECOVERY_MS
+        election = self._election._replace(
+            servers=self._addresses,
+            configured=configured_addresses(self._node),
+            silence_ms=self._silence_ms,
+            fence_delay_ms=self._node.fence_delay_ms,
+            has_stalled=self._has_restarted or now < self._stalled_until_ms,
+        )
         if not self._groups.is_permitted(election.epoch):
             election = election._replace(epoch=0, has_vips=False)
-        self._planner.promotion.contact.delay_ms = self._node.fence_delay_ms
         self._planner.promotion.witnessed = self._node.witnessed
-        self._planner.observe(election, clock.now_ms())
+        self._planner.observe(election, now)
 
     def _step(self) -> None:
         planner = self._planner
@@ -421,9 +436,11 @@ class ServiceRunner:
         self._ocf.step()
         self._administration.step()
         planner.decide()
+        self._has_restarted = False
         self._ocf.watch_replication()
         # The ranks must be stored before an agent acts on them, in case this process then dies.
-        self._ranks.write(planner.promotion.ranks)
+        if planner.promotion.recorders:
+            self._ranks.write(planner.promotion.ranks)
         for name, service in planner.services.items():
             self._sync_task(name, service.job, partial(self._run_job, service))
         if fence := self._fence:

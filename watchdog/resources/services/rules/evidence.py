@@ -9,9 +9,11 @@ number that it expects, so data that was only unmounted regains its rank.
 The first stamp is written when the server starts, before it can earn a rank. A stamp also has the
 extent of the server's files, and is void beside older ones.
 
-A replica gets a rank only by reaching a recent position of the primary (`ReplicaProgress`).
+A replica gets a rank only by reaching a recent position of the primary (`ReplicaProgress`). The
+primary decides when it has fallen behind again (`LagLimit`), because its runner may hang.
 """
 
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.plan.services import CATCH_UP_MS
@@ -28,9 +30,9 @@ from watchdog.resources.services.rules.state import (
 BEHIND_MS: Final = 2_000
 """How long a replica must lack writes before it counts as left behind. Its link also drops just
 before its node learns that the primary has failed."""
-STALLED_MS: Final = CATCH_UP_MS + 1_000
-"""How long a replica that lacks writes may receive nothing, and still be complete. The servers take
-a minute to notice a link that has only gone silent."""
+LAG_MAX_MS: Final = CATCH_UP_MS + 1_000
+"""A complete replica has received what the primary had this long ago. The servers take a minute to
+notice a link that has gone silent, and never object to a slow one."""
 
 
 def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
@@ -63,17 +65,14 @@ class ReplicaProgress:
     """Measures whether the local replica has caught up with one primary, or is left behind."""
 
     def __init__(self, *, is_redis: bool) -> None:
-        self.is_left_behind = self.is_stalled = False
+        self.is_left_behind = False
         self._is_redis = is_redis
         self._marks: tuple[Mark, ...] = ()
         """One of up to `CATCH_UP_MS` ago, which is within reach under load, and the latest."""
         self._behind_ms: int | None = None
-        self._received: Position = {}
-        self._stalled_ms: int | None = None
 
     def reset(self) -> None:
         self._marks, self._behind_ms, self.is_left_behind = (), None, False
-        self._stalled_ms, self.is_stalled = None, False
 
     def observe(self, own: ReplicationSample, latest: Mark, *, is_syncing: bool) -> None:
         """Note the primary's `latest` data, once the agent has pointed the replica at it."""
@@ -85,11 +84,6 @@ class ReplicaProgress:
         is_behind = lacks and (is_syncing or own.is_detached) and not self._is_redis
         self._behind_ms = (self._behind_ms or now) if is_behind else None
         self.is_left_behind = now - (self._behind_ms or now) >= BEHIND_MS
-        received = merged(own.applied, own.received) if own.is_known else self._received
-        is_waiting = latest.sample and missing(latest.sample.received, received)
-        is_idle = is_waiting and received == self._received and not own.has_uncounted
-        self._received, self._stalled_ms = received, (self._stalled_ms or now) if is_idle else None
-        self.is_stalled = now - (self._stalled_ms or now) >= STALLED_MS
 
     def reached(self, own: ReplicationSample, rank: DataRank) -> int:
         """Return the primary's generation that the replica is known to have; 0 if none."""
@@ -109,3 +103,35 @@ class ReplicaProgress:
             return False
         # The binary log does not have the tables that are older than it.
         return not missing(mark.received, own.applied) and own.tables >= mark.tables
+
+
+class LagLimit:
+    """Finds the replicas of the local primary that are not known to be within `LAG_MAX_MS`."""
+
+    def __init__(self) -> None:
+        self.lagging: set[str] = set()
+        self._clock_ms = 0
+        self._pending: list[tuple[int, Position]] = []
+        self._due: Position = {}
+        self._received: dict[str, Position] = {}
+        """Outlasts a replica's reports, so that it finds the verdict when it returns."""
+
+    def observe(
+        self, own: ReplicationSample, replicas: Mapping[str, ReplicationSample], passed_ms: int
+    ) -> None:
+        if not own.is_known:
+            return
+        self._clock_ms += passed_ms
+        self._pending.append((self._clock_ms + LAG_MAX_MS, own.received))
+        while self._pending[0][0] <= self._clock_ms:
+            _, self._due = self._pending.pop(0)
+        for node, one in replicas.items():
+            if one.is_known or node not in self._received:
+                received = own.received if one.has_uncounted else one.received
+                self._received[node] = merged(one.applied, received)
+        self.lagging = {
+            node
+            for node, received in self._received.items()
+            # Redis can change its replication ID, which makes the earlier position unreachable.
+            if missing(self._due, received) and missing(own.received, received)
+        }

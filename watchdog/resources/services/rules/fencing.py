@@ -96,14 +96,14 @@ class Fencing:
         self.stored = max((holder.epoch for holder in holders.values()), default=0)
         self._on_disk = _unreleased(holders)
 
-    @property
-    def payload_prefix(self) -> str:
-        """The start of the state that is sent to peers: a digest of the stored fencing records.
+    def payload_prefix(self, more: str = "") -> str:
+        """Return the start of the state for the peers: a digest of the stored holders, and `more`.
 
-        An epoch follows the digest only because peers of version 0.2.0 expect one there.
+        An epoch follows only because a node process of version 0.2.0 expects one.
         """
         epoch = self._informed if self._on_disk == _unreleased(self.holders) else 0
-        return f"{self._digest} {epoch} " if self._is_enabled else ""
+        words = (self._digest, more, str(epoch)) if self._is_enabled else (more,)
+        return "".join(f"{word} " for word in words if word)
 
     def record(self, epoch: int) -> str | None:
         """Return a digest of the fencing records on disk; a quorum must report the same digest.

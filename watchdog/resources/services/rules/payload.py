@@ -46,6 +46,8 @@ class ServiceRow(NamedTuple):
     is not active on its node."""
     score: int | None = None
     """The sender's promotion score; None if it has none."""
+    lagging: str = ""
+    """From a primary: the replicas that are too far behind to be complete, separated by spaces."""
 
 
 class DataRank(NamedTuple):
@@ -115,7 +117,11 @@ class RecordCopy(NamedTuple):
     record: ServiceRecord = ServiceRecord()
     is_stored: bool = True
     is_announced: bool = False
-    """The sender has written the record as the coordinator, and asks all voters to store it."""
+    """The sender is the coordinator, and asks all voters to store the record."""
+    is_current: bool = False
+    """The sender has heard the primary for about as long as that can have served."""
+    has_gap: bool = False
+    """The sender may have voted for the primary without hearing of a newer record."""
 
 
 class LegacyOrder(NamedTuple):
@@ -253,6 +259,12 @@ class ElectionState(NamedTuple):
     preparation: int = 0
     successor: str = ""
     must_leave: bool = False
+    vote_since_ms: int = 0
+    silence_ms: int = 0
+    """The time after which the lease of a silent coordinator has expired."""
+    fence_delay_ms: int = 0
+    has_stalled: bool = False
+    """This process has just been hung or down, so it has missed states, and this one may be old."""
 
     @property
     def has_quorum(self) -> bool:
@@ -299,6 +311,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
         preparation=view.preparation,
         successor=view.successor,
         must_leave=view.must,
+        vote_since_ms=view.vote_since_ms,
     )
 
 
@@ -356,7 +369,7 @@ def _copy(row: list[Any], *flags: object) -> RecordCopy:
     record = ServiceRecord(*_typed(ServiceRecord(), items))
     if not all(0 <= item <= GENERATION_MAX for item in record if isinstance(item, int)):
         raise ValueError(row)
-    return RecordCopy(record, *_typed((True, True), [*flags]))
+    return RecordCopy(record, *_padded(RecordCopy()[1:], [*flags], 0))
 
 
 def _sample(row: list[Any]) -> ReplicationSample:

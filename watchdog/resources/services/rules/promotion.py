@@ -14,6 +14,7 @@ from typing import Final
 
 from watchdog.resources.services.rules import record as records
 from watchdog.resources.services.rules import recorder
+from watchdog.resources.services.rules.contact import PeerContact
 from watchdog.resources.services.rules.payload import (
     DataRank,
     ElectionState,
@@ -40,39 +41,6 @@ from watchdog.resources.services.rules.state import (
     is_ahead,
 )
 
-UNSEEN_MAX_MS: Final = 60_000
-"""The longest time, plus `fence_delay`, between losing the peer of a two-node cluster and taking
-over from it. After a longer time the peer may have run alone, so the local data counts as
-outdated."""
-
-
-class PeerContact:
-    """Tracks whether the peer of a two-node cluster can have accepted writes unknown here.
-
-    With three voters, a node that may promote has heard a quorum, and so knows of the newest data.
-    In a pair each node can run alone. A node therefore knows of the newest data only while it hears
-    from its peer, or if it has obtained the deciding vote (the right to run alone) within
-    `UNSEEN_MAX_MS` of the last contact.
-    """
-
-    def __init__(self) -> None:
-        self.delay_ms = 0
-        self.is_current = False
-        self._seen_ms: int | None = None
-
-    def update(self, election: ElectionState, now: int, *, is_promoted: bool) -> None:
-        """Recompute `is_current`. `is_promoted` is True if a service is promoted on this node."""
-        is_overdue = now - (self._seen_ms or 0) > UNSEEN_MAX_MS + self.delay_ms
-        if is_overdue or (election.was_away and not election.vote_source):
-            self._seen_ms = None
-        is_visible = not election.was_away and any(peer.payload for peer in election.peers)
-        if is_visible or is_promoted or (election.vote_source and self._seen_ms is not None):
-            self._seen_ms = now
-        self.is_current = self._seen_ms is not None
-
-
-# --- the choice of the node
-
 ABSENT_MS: Final = 30_000
 """How long a restarted instance waits for an unreachable node, which may have better data."""
 SCORE_WAIT_MS: Final = 15_000
@@ -92,7 +60,7 @@ class PromotionChoice:
     """Compares the instances of one promotable service, to decide which may be promoted."""
 
     def __init__(self, me: str, service: ServiceState, rank: DataRank) -> None:
-        self.tracker = RankTracker(rank, is_redis=service.plan.is_redis)
+        self.tracker = RankTracker(me, rank, is_redis=service.plan.is_redis)
         self.service = service
         self.instances: dict[str, Instance] = {}
         self.promoted = ""
@@ -153,6 +121,8 @@ class PromotionChoice:
         newest = kept.newest(election)
         self.tracker.learn(newest)
         self.tracker.update(service, peers, leader, now, is_disabled=is_disabled)
+        for node in self.tracker.limit.lagging & peers.keys():
+            peers[node] = peers[node]._replace(rank=peers[node].rank._replace(is_syncing=True))
         sample = service.replication if service.is_measured else None
         own = Instance(ServiceRow(service.status, score=service.score), self.tracker.rank, sample)
         if service.state != "running":
@@ -165,7 +135,7 @@ class PromotionChoice:
         # Versions before 0.4.0 never send a sample, so they cannot be waited for.
         answering = {x for x, one in peers.items() if not one.sample or one.sample.is_known}
         self._unread = sorted(others - answering)
-        self._apply_record(kept.wanted, newest, election)
+        self._apply_record(kept.copy._replace(record=kept.wanted), newest, election)
         is_behind = not is_current or own.rank.generation < own.rank.newest
         self.unseen = election.pair_peer if is_behind and election.pair_peer in absent else ""
         promoted = coordinator if state in ("promoting", "promoted") else ""
@@ -185,7 +155,7 @@ class PromotionChoice:
             self._was_demoted |= any(map(_is_demoted, self.instances.values()))
 
     def _apply_record(
-        self, own: ServiceRecord, newest: ServiceRecord, election: ElectionState
+        self, own: RecordCopy, newest: ServiceRecord, election: ElectionState
     ) -> None:
         rank, instances = self.tracker.rank, self.instances
         self.record = records.in_force(newest, rank)
@@ -206,6 +176,11 @@ class PromotionChoice:
     @property
     def _absent_holders(self) -> list[str]:
         return [node for node in self._absent if self.record.lists(node)]
+
+    @property
+    def knows_newest_record(self) -> bool:
+        is_known = self._certainty is not Certainty.UNKNOWN and not self.unseen
+        return is_known or not (self._absent and self.tracker.rank.newest)
 
     @property
     def is_sole_holder(self) -> bool:
@@ -603,7 +578,8 @@ class PromotionPolicy:
             name: self.recorders.get(name) or Recorder(name, ServiceRecord(), ServiceRecord())
             for name in (*self.choices, *self.witnessed)
         }
-        for name, kept in self.recorders.items():
+        for name, last in self.recorders.items():
+            kept = recorder.listen(last, election, now)
             if choice := self.choices.get(name):
                 is_disabled, is_current = choice not in self._wanted, self.contact.is_current
                 choice.update(
@@ -628,6 +604,8 @@ class PromotionPolicy:
                 return recorder.serve(kept, choice.instances, election, silent, now)
             if status in ("running", "promoting") and kept.phase == Claiming(election.epoch):
                 return kept
+        if choice and election.epoch and choice.knows_newest_record:
+            return recorder.relay(kept, election)
         return recorder.follow(kept, election)
 
     def claim(self, name: str, election: ElectionState, silent: Collection[str]) -> str:

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
-from watchdog.resources.services.rules.evidence import Mark, ReplicaProgress, verified
+from watchdog.resources.services.rules.evidence import LagLimit, Mark, ReplicaProgress, verified
 from watchdog.resources.services.rules.payload import (
     DataRank,
     ServiceRecord,
@@ -89,8 +89,10 @@ class RankTracker:
     Call `update` between any two agent actions, so that no stop or promotion is missed.
     """
 
-    def __init__(self, rank: DataRank, *, is_redis: bool) -> None:
+    def __init__(self, me: str, rank: DataRank, *, is_redis: bool) -> None:
         self.rank = rank
+        self.limit = LagLimit()
+        self._me = me
         self._progress = ReplicaProgress(is_redis=is_redis)
         self._status, self._now = "unknown", 0
         self._recorded = 0
@@ -101,6 +103,8 @@ class RankTracker:
         self._replicas: set[str] | None = None
         """The replicas that have the complete data of the local primary. It is None while that is
         unknown, after a restart of this process."""
+        self._within_reach: set[str] = set()
+        """Those and the syncing ones, which may become complete before they can report it."""
         self._unsaved: tuple[int, int] | None = None
         """A generation of data that may still be only in memory, and the time at which the instance
         was first seen with it."""
@@ -131,10 +135,16 @@ class RankTracker:
         self._track_restarts(service, peers)
         self._track_data(service, peers)
         if service.status == "promoted" and service.epoch:
-            self._track_replicas(service, peers, is_disabled=is_disabled)
+            self._track_replicas(service, peers, now, is_disabled=is_disabled)
+        else:
+            self.limit = LagLimit()
+        is_lagging = any(self._me in peer.row.lagging.split() for peer in peers.values())
+        if is_lagging and service.status == "running":
+            self.rank = self.rank._replace(is_syncing=True)
         self._keep_up(peers, now)
         self._track_source(service, leader, peers.get(leader), now)
-        self._track_completion(service)
+        if not is_lagging:
+            self._track_completion(service)
         self._track_saving(service, now)
         self._status, self._now = service.status, now
 
@@ -194,17 +204,23 @@ class RankTracker:
         self.rank = rank
 
     def _track_replicas(
-        self, service: ServiceState, peers: Mapping[str, Instance], *, is_disabled: bool
+        self, service: ServiceState, peers: Mapping[str, Instance], now: int, *, is_disabled: bool
     ) -> None:
         is_new = self._status == "promoting" or self.rank.generation < self._recorded
         if is_new or not (self.rank.is_live and self.rank.is_source):
             self._begin_promotion(service.epoch)
             self.rank, self._replicas = self.rank._replace(is_live=True), set()
+            self._within_reach = set()
         own = Instance(ServiceRow(), self.rank)
-        replicas = {name for name, peer in peers.items() if peer.follows(own)}
-        if (self._replicas is None or self._replicas - replicas) and not is_disabled:
+        samples = {name: peer.sample for name, peer in peers.items() if peer.sample}
+        self.limit.observe(service.replication, samples, min(now - self._now, STALL_MS))
+        running = {name for name, peer in peers.items() if peer.row.state == "running"}
+        within_reach = running - self.limit.lagging
+        replicas = {name for name in within_reach if peers[name].follows(own)}
+        has_lost = self._replicas is None or self._replicas - replicas
+        if (has_lost or self._within_reach - within_reach) and not is_disabled:
             self._advance(self.rank.generation + 1)
-        self._replicas = replicas
+        self._replicas, self._within_reach = replicas, within_reach
 
     def _keep_up(self, peers: Mapping[str, Instance], now: int) -> None:
         """Credit this replica with its primary's newest data, if it has stayed in contact."""
@@ -245,8 +261,6 @@ class RankTracker:
             self._progress.observe(service.replication, latest, is_syncing=self.rank.is_syncing)
             if self._progress.is_left_behind:
                 self.rank = self.rank._replace(is_live=False, is_syncing=True)
-            elif self._progress.is_stalled:
-                self.rank = self.rank._replace(is_syncing=True)
         elif self.rank.is_syncing:
             self._complete(source.rank.generation)
 

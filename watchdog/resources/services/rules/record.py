@@ -4,6 +4,10 @@ A coordinator promotes nothing until a quorum has stored its claim (`recorder`).
 intersect, so a node that hears a quorum of *vouching* voters knows of every earlier promotion. A
 voter that is new, or has lost its state file, does not vouch until it has a record again.
 
+A primary does not wait until the loss of a replica is stored. But each voter that renews its lease
+hears of it, unless that voter's runner is down. So a copy with such a *gap* does not vouch either,
+unless some voter has stayed in `contact` with the primary.
+
 Versions up to 0.4.0 write no record. For their primaries one is *inferred* from the ranks.
 """
 
@@ -25,7 +29,7 @@ class Certainty(Enum):
 
     CERTAIN = auto()
     UNRECORDED = auto()
-    """The quorum depends on a witness that keeps no record, so only the ranks can be compared."""
+    """The quorum depends on a witness that keeps no record, but a voter has stayed in contact."""
     UNKNOWN = auto()
 
 
@@ -62,15 +66,18 @@ def without_record(name: str, record: ServiceRecord, election: ElectionState) ->
 
 
 def certainty(
-    name: str, own: ServiceRecord, record: ServiceRecord, ranked: set[str], election: ElectionState
+    name: str, own: RecordCopy, record: ServiceRecord, ranked: set[str], election: ElectionState
 ) -> Certainty:
     """Judge `record`. `own` is this node's copy, and the `ranked` servers have a generation.
 
     A rank stands in for a copy only where none can be expected. Elsewhere it may have been
     recovered from the stamp, after the loss of the state file.
     """
-    copies = {node: x.record for node, x in copies_of(name, election).items()} | {election.me: own}
-    vouching = {node for node, x in copies.items() if x.generation} - {*record.exempt}
+    copies = copies_of(name, election) | {election.me: own}
+    is_current = any(x.is_current for x in copies.values())
+    vouching = {node for node, x in copies.items() if x.record.generation} - {*record.exempt}
+    if not is_current and record.primary != election.me:
+        vouching -= {node for node, x in copies.items() if x.has_gap}
     vouching |= ranked if record.is_inferred else ranked - copies.keys()
     if election.voters.has_quorum(vouching):
         return Certainty.CERTAIN
@@ -78,7 +85,7 @@ def certainty(
     is_unrecorded = election.voters.has_quorum(
         vouching | excused | without_record(name, record, election)
     )
-    return Certainty.UNRECORDED if is_unrecorded else Certainty.UNKNOWN
+    return Certainty.UNRECORDED if is_unrecorded and is_current else Certainty.UNKNOWN
 
 
 def matches(record: ServiceRecord, node: str, rank: DataRank) -> bool:

@@ -3,16 +3,19 @@
 Only the coordinator writes. It announces a record once that is on its own disk, and the other
 voters store nothing else. So an outdated copy never spreads to a voter that has none.
 
-    Following -> Claiming   all else is ready for a promotion, which now waits for a quorum
+    any       -> Relaying   the coordinator has no primary, but knows which record is the newest
+    Relaying  -> Claiming   all else is ready for a promotion, which now waits for a quorum
     any       -> Serving    the local instance is promoted
-    any       -> Following  the lease has ended, or the instance is stopped or demoted
+    any       -> Following  the lease has ended, or a newer record may exist
 """
 
+import hashlib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from watchdog.resources.services.rules import record as records
+from watchdog.resources.services.rules.contact import PrimaryContact
 from watchdog.resources.services.rules.payload import ElectionState, RecordCopy, ServiceRecord
 from watchdog.resources.services.rules.rank import Instance, next_promotion
 
@@ -37,6 +40,11 @@ class Following:
 
 
 @dataclass(frozen=True, slots=True)
+class Relaying:
+    """Lets a new member get the record while the service is stopped."""
+
+
+@dataclass(frozen=True, slots=True)
 class Claiming:
     epoch: int
 
@@ -48,6 +56,8 @@ class Serving:
     stamped_ms: int
     confirmed_ms: int
     """When a quorum last had the current record."""
+    is_overdue: bool = False
+    """The record is announced even if it is not on the local disk, which may have failed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,15 +66,22 @@ class Recorder:
     stored: ServiceRecord
     wanted: ServiceRecord
     """What the state file must contain."""
-    phase: Following | Claiming | Serving = field(default_factory=Following)
+    phase: Following | Relaying | Claiming | Serving = field(default_factory=Following)
+    contact: PrimaryContact = field(default_factory=PrimaryContact)
 
     @property
     def copy(self) -> RecordCopy:
         """What the peers see. A failing disk does not hide what this node has heard."""
-        if isinstance(self.phase, Following):
-            return RecordCopy(self.wanted, is_stored=self.wanted == self.stored)
-        is_announced = isinstance(self.phase, Serving) or self.wanted == self.stored
-        return RecordCopy(self.stored, is_announced=is_announced)
+        is_stored = self.wanted == self.stored
+        match self.phase:
+            case Following():
+                record, is_announced = self.wanted, False
+            case Relaying() | Serving(is_overdue=True):
+                record, is_announced = self.wanted, True
+            case _:
+                record, is_announced = self.stored, is_stored or isinstance(self.phase, Serving)
+        seen_ms, has_gap = self.contact
+        return RecordCopy(record, record == self.stored, is_announced, seen_ms is not None, has_gap)
 
     def newest(self, election: ElectionState) -> ServiceRecord:
         copies = records.copies_of(self.name, election).values()
@@ -82,6 +99,26 @@ class Recorder:
 
 def saved(state: Recorder, record: ServiceRecord) -> Recorder:
     return replace(state, stored=record)
+
+
+def digest(states: Collection[Recorder]) -> str:
+    """Identify the records on this node's disk; "" if it has none."""
+    keys = sorted((x.name, x.stored.key) for x in states if x.stored.generation)
+    return hashlib.sha256(repr(keys).encode()).hexdigest()[:16] if keys else ""
+
+
+def listen(state: Recorder, election: ElectionState, now: int) -> Recorder:
+    """Track the contact with the primary. A former one counts only if it has the same record."""
+    rows = (x.payload.rows.get(state.name) for x in election.peers if x.payload)
+    former = records.copies_of(state.name, election).get(state.wanted.primary)
+    is_heard = any(row and row.state == "promoted" for row in rows)
+    is_heard |= former is not None and former.record.key == state.wanted.key
+    is_heard |= isinstance(state.phase, Serving)
+    return replace(state, contact=state.contact.after(election, now, hears_primary=is_heard))
+
+
+def relay(state: Recorder, election: ElectionState) -> Recorder:
+    return replace(state, wanted=state.newest(election), phase=Relaying())
 
 
 def follow(state: Recorder, election: ElectionState) -> Recorder:
@@ -149,7 +186,8 @@ def serve(
         record = record._replace(serial=last.serial + 1)
     is_due = election.has_quorum and record >= last
     wanted = record if is_due else state.wanted
-    return replace(state, wanted=wanted, phase=replace(phase, replicas=replicas))
+    phase = replace(phase, replicas=replicas, is_overdue=now - phase.confirmed_ms >= GRACE_MS)
+    return replace(state, wanted=wanted, phase=phase)
 
 
 def _exempt(

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from watchdog.child.resource_api import ClusterView, HandoverProgress, ResourceReport
-from watchdog.resources.services.rules import durability
+from watchdog.resources.services.rules import durability, recorder
 from watchdog.resources.services.rules.operator_commands import orders_of
 from watchdog.resources.services.rules.payload import (
     WHY_SIZE_MAX,
@@ -16,7 +16,8 @@ from watchdog.resources.services.rules.payload import (
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.rank import ranks_after_reboot
-from watchdog.resources.services.rules.recorder import Serving
+from watchdog.resources.services.rules.record import without_record
+from watchdog.resources.services.rules.recorder import Following, Serving
 from watchdog.resources.services.rules.state import ReplicationSample, ServiceState, has_diverged
 from watchdog.status.failover import RESET_REMEDY
 
@@ -37,6 +38,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     """Return the service state for the peers. `boot_ms` is the wall-clock time of the boot."""
     reason_count = sum(bool(x.outside or x.why) for x in planner.services.values())
     why_size = max(WHY_SIZE_MAX, REASONS_SIZE // max(1, reason_count))
+    lagging = {name: x.tracker.limit.lagging for name, x in planner.promotion.choices.items()}
     rows = {
         name: ServiceRow(
             "restarting" if service.outside else service.status,
@@ -47,6 +49,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
             service.probe_request if planner.election.epoch else "",
             "" if service.is_active else service.confirmed_probe,
             score=service.score,
+            lagging=" ".join(sorted(lagging.get(name, ()))),
         )
         for name, service in planner.services.items()
     }
@@ -83,6 +86,7 @@ def stored_of(planner: ServicePlanner) -> ServicesPayload:
 def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) -> ResourceReport:
     """Return this node's eligibility and handover progress for the election, based on `view`."""
     fencing, failure = planner.fencing, planner.catch_up.failure
+    digest = recorder.digest(planner.promotion.recorders.values())
     return ResourceReport(
         ineligible=planner.ineligible,
         unsuitable=planner.unsuitable,
@@ -94,9 +98,22 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) 
             successor=_successor(planner, view) if view.preparation else "",
             failure=cut(failure),
         ),
-        payload=fencing.payload_prefix + own.text,
-        record="" if planner.is_empty_coordinator else fencing.record(view.epoch),
+        payload=fencing.payload_prefix(digest) + own.text,
+        record="" if planner.is_empty_coordinator else _required_prefix(planner, view.epoch),
     )
+
+
+def _required_prefix(planner: ServicePlanner, epoch: int) -> str | None:
+    """Return what a quorum of the next voters must report before the members change.
+
+    A member that keeps no record would delay that forever, so beside one only the holders count.
+    """
+    holders, kept = planner.fencing.record(epoch), planner.promotion.recorders.values()
+    if holders is None or any(isinstance(x.phase, Following) or x.stored != x.wanted for x in kept):
+        return None
+    if any(without_record(x.name, x.stored, planner.election) for x in kept):
+        return holders
+    return f"{holders} {recorder.digest(kept)}".strip()
 
 
 def _successor(planner: ServicePlanner, view: ClusterView) -> str:
@@ -216,6 +233,8 @@ def _record_status(planner: ServicePlanner, name: str) -> dict[str, object] | No
     if (choice := planner.promotion.choices.get(name)) is None:
         return None
     record, own = choice.record, choice.service.replication
+    election = planner.election
+    witnesses = {x.name for x in election.peers if x.is_witness and x.payload}
     samples = {node: x.sample for node, x in choice.instances.items() if x.sample}
     ahead = {
         node: own.lacks(x.received)
@@ -229,7 +248,7 @@ def _record_status(planner: ServicePlanner, name: str) -> dict[str, object] | No
         "matching": sorted(choice.complete),
         "empty": sorted(node for node, x in samples.items() if x.is_empty),
         "absent": sorted(planner.election.servers.keys() - choice.instances.keys()),
-        "exempt": list(record.exempt),
+        "exempt": sorted({*record.exempt} | (without_record(name, record, election) & witnesses)),
         "ahead": ahead,
         "unapplied": own.backlog,
     }

@@ -228,7 +228,7 @@ class Cluster:
         if f"{name} save" not in self.hanging:
             planner.saved(summary.stored_of(planner))
         self.payloads[name] = read_payload(
-            planner.fencing.payload_prefix + summary.payload_of(planner, 0).text
+            planner.fencing.payload_prefix() + summary.payload_of(planner, 0).text
         )
         if name in self.unranked:
             self.payloads[name] = self.payloads[name]._replace(ranks={})

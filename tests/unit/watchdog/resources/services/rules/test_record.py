@@ -5,8 +5,9 @@ import json
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.test_evidence import StampedCluster, at
+from watchdog.child.resource_api import ClusterView
 from watchdog.resources.services.rules import payload, summary
-from watchdog.resources.services.rules.evidence import STALLED_MS
+from watchdog.resources.services.rules.evidence import LAG_MAX_MS
 from watchdog.resources.services.rules.payload import RecordCopy, ServiceRecord, ServicesPayload
 from watchdog.resources.services.rules.planner import SILENT_MS, ServicePlanner
 from watchdog.resources.services.rules.rank import LOGGED_AFTER_MS, STALL_MS
@@ -38,6 +39,10 @@ class WitnessedCluster(StampedCluster):
     @property
     def record(self):
         return self.nodes["c"].promotion.recorders["db"].stored
+
+    def report(self, node):
+        view = ClusterView(self.election.epoch)
+        return summary.report_of(self.nodes[node], self.payloads[node], view)
 
     def run(self, duration_ms):
         until_ms = self.now + duration_ms + STALL_MS
@@ -183,17 +188,61 @@ def test_a_replica_with_a_silent_link_leaves_the_record_if_it_misses_writes(
     cluster, position, promoted
 ):
     cluster.samples["a"] = at(position, tables=2)
-    cluster.run(STALLED_MS + GRACE_MS)
+    cluster.run(LAG_MAX_MS + GRACE_MS)
     cluster.lose("a")
     assert cluster.promoted() == promoted
 
 
-def test_a_slow_replica_stays_in_the_record(cluster):
-    cluster.samples["a"] = at(1000, tables=2)
-    for position in range(11, 15):
-        cluster.samples["b"] = at(position, tables=2)
-        cluster.run(STALLED_MS // 2)
-    assert cluster.record.replicas == ("b",)
+@pytest.mark.parametrize(("behind", "replicas"), [(1, ("b",)), (8, ())])
+def test_a_slow_replica_stays_in_the_record_only_if_it_receives_in_time(cluster, behind, replicas):
+    for position in range(20, 32):
+        received = at(position - behind, tables=2)._replace(applied=at(10).applied)
+        cluster.samples |= {"a": at(position, tables=2), "b": received}
+        cluster.run(0)
+    assert (cluster.record.replicas, cluster.rank("b").is_syncing) == (replicas, not replicas)
+
+
+def test_a_replica_that_becomes_complete_after_it_was_cut_off_does_not_take_over(cluster):
+    cluster.samples["a"] = at(15, tables=2)
+    cluster.reboot("b")
+    cluster.settle()
+    cluster.samples["b"] = at(15, tables=2)
+    cluster.step("b")
+    cluster.write_without_b()
+    cluster.swap_servers()
+    assert cluster.promoted() == ""
+
+
+def test_a_primary_whose_disk_fails_still_tells_the_witness_of_a_lost_replica(cluster):
+    cluster.hanging = {"a save"}
+    cluster.write_without_b()
+    cluster.swap_servers()
+    assert cluster.promoted() == ""
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_member_counts_for_a_change_of_the_members_once_it_has_the_record(cluster, is_stopped):
+    def counts():
+        cluster.settle()
+        ours, theirs = (cluster.report(node) for node in "ac")
+        return not ours.record or theirs.payload.startswith(f"{ours.record} ")
+
+    if is_stopped:
+        cluster.order("a", "stop", "db")
+        cluster.settle()
+    cluster.install_witness()
+    cluster.hanging = {"c save"}
+    assert not counts()
+    cluster.hanging = set()
+    assert counts()
+
+
+def test_the_members_do_not_change_while_a_newer_record_may_exist(cluster):
+    cluster.write_without_b()
+    cluster.swap_servers()
+    cluster.install_witness()
+    cluster.promoted()
+    assert (cluster.report("b").record, cluster.record) == (None, ServiceRecord())
 
 
 @pytest.mark.parametrize(("is_volatile", "promoted"), [(False, "a"), (True, "b")])

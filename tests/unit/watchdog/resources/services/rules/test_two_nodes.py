@@ -4,9 +4,10 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import ADDRESSES, Cluster, service
 from watchdog.child.resource_api import PeerFence
+from watchdog.resources.services.rules.contact import SLACK_MS
 from watchdog.resources.services.rules.fencing import PeerFencing
 from watchdog.resources.services.rules.payload import ElectionState
-from watchdog.resources.services.rules.promotion import ABSENT_MS, UNSEEN_MAX_MS
+from watchdog.resources.services.rules.promotion import ABSENT_MS
 
 DB = service("db", where="promoted", notify_timeout_ms=90_000, restarts=100)
 
@@ -68,16 +69,30 @@ def test_a_standby_without_a_runner_delays_the_start_only_for_a_while():
 def test_a_complete_replica_is_promoted_after_a_prompt_takeover():
     cluster = pair(DB)
     lose_a(cluster)
-    cluster.settle(UNSEEN_MAX_MS // 2)
+    cluster.settle(SLACK_MS // 2)
     assert not cluster.nodes["b"].promotion.takeover_objection
     assert take_over(cluster, "fence") == ["b promote db"]
+
+
+@pytest.mark.parametrize(("attempts", "done"), [(1, ["b promote db"]), (2, [])])
+def test_only_a_fence_that_began_in_time_may_be_slow(attempts, done):
+    cluster = pair(DB)
+    cluster.election = cluster.election._replace(silence_ms=10_000, fence_delay_ms=20_000)
+    lose_a(cluster)
+    cluster.settle(30_000)
+    for no in range(1, attempts + 1):
+        cluster.election = cluster.election._replace(peer_fence=PeerFence(no, "off"))
+        cluster.settle()
+        cluster.settle(15_000)
+    cluster.election = cluster.election._replace(peer_fence=PeerFence(attempts))
+    assert take_over(cluster, "fence") == done
 
 
 def test_a_lone_coordinator_promotes_its_restarted_instance_again():
     cluster = pair(DB)
     cluster.away = {"b", "c"}
     for _ in range(4):
-        cluster.settle(UNSEEN_MAX_MS // 2)
+        cluster.settle(ABSENT_MS)
     cluster.crash("a", "db")
     assert cluster.settle() == ["a stop db", "a start db", "a promote db"]
 
@@ -95,7 +110,7 @@ def test_a_replica_that_may_have_missed_writes_waits_for_the_operator_and_does_n
     if fault == "reboot":
         cluster.reboot("b")
     cluster.election = cluster.election._replace(was_away=fault == "freeze")
-    cluster.settle(UNSEEN_MAX_MS + 1 if fault == "partition" else 0)
+    cluster.settle(SLACK_MS + 1 if fault == "partition" else 0)
     assert cluster.nodes["b"].promotion.takeover_objection == "a may have newer data of db"
     done = take_over(cluster, "peer_exit") + cluster.settle(2 * ABSENT_MS)
     assert ("b promote db" in done, cluster.nodes["b"].wants_vips) == (False, False)
