@@ -1,8 +1,9 @@
-"""Two servers and a witness, whose runner stores the record of a promotable service."""
+"""The voters, witnesses included, store the record of a promotable service."""
 
 from harness.processes import put_script
 from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import managed
+from tests.system.services.test_members import change
 from tests.system.services.test_promotion import AGENT, TABLE
 
 
@@ -37,3 +38,21 @@ def test_a_restarted_witness_keeps_an_outdated_replica_from_taking_over():
         assert lab.row(replica, "db")["state"] == "running"
         lab.command(replica, "service", "promote", "db")
         lab.wait(lambda: lab.row(replica, "db").get("state") == "promoted")
+
+
+def test_a_member_gets_the_record_and_its_vote_while_the_service_is_stopped():
+    def install_everywhere(lab):
+        for name in lab.cluster.names:
+            put_script(lab.file(name, "db"), AGENT)
+
+    with managed(TABLE, 'fence = ["/bin/true"]', before_start=install_everywhere) as lab:
+
+        def is_promoted(node):
+            return lab.row(node, "db").get("state") == "promoted"
+
+        lab.wait(lambda: any(map(is_promoted, lab.cluster.names)))
+        replica, _, primary = sorted(lab.cluster.names, key=is_promoted)
+        address = lab.cluster.cluster.layout.addresses[replica]
+        change(lab, primary, "remove", replica)
+        lab.order(primary, "stop", "db")
+        change(lab, primary, "add", f"{replica}={address}", "--wait")

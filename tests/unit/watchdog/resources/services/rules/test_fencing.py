@@ -157,11 +157,11 @@ def test_while_the_voters_change_the_next_ones_must_store_the_holder_too() -> No
     cluster = Cluster(has_fence=True)
     cluster.coming, cluster.hanging = {"c"}, {"c save"}
     assert cluster.settle() == []
-    a, b, c = (planner.fencing.payload_prefix.split() for planner in cluster.nodes.values())
+    a, b, c = (planner.fencing.payload_prefix().split() for planner in cluster.nodes.values())
     assert (a[1] == b[1], a[1] == c[1], a[2]) == (True, False, "0")
     cluster.hanging = set()
     assert cluster.settle() == ["a start data", "a start app"]
-    assert cluster.nodes["a"].fencing.payload_prefix.split() == ["holders", a[1], "1"]
+    assert cluster.nodes["a"].fencing.payload_prefix().split() == ["holders", a[1], "1"]
     assert [cluster.nodes["a"].fencing.record(n) for n in (1, 2)] == [f"holders {a[1]}", None]
 
 
