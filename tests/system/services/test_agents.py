@@ -263,6 +263,7 @@ def test_redis_is_promoted_at_the_vip_and_the_other_one_follows() -> None:
         assert (refused.returncode, "bytes behind" in refused.stderr) == (1, True)
         ask(lab, second, "nft", "delete table ip lag")
         lab.wait(lambda: lab.row(second, "redis")["lag"] == 0)
+        wait_complete(lab, first, second)
         lab.command(first, "switchover", "--wait")
         write_and_read("ab", first)
         assert ask(lab, second, "redis-cli", "get", "late") == "kept"

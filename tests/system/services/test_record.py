@@ -54,5 +54,5 @@ def test_a_member_gets_the_record_and_its_vote_while_the_service_is_stopped():
         replica, _, primary = sorted(lab.cluster.names, key=is_promoted)
         address = lab.cluster.cluster.layout.addresses[replica]
         change(lab, primary, "remove", replica)
-        lab.order(primary, "stop", "db")
+        lab.command(primary, "service", "stop", "db")
         change(lab, primary, "add", f"{replica}={address}", "--wait")

@@ -1,5 +1,7 @@
 """A service on shared storage and a promotable one, on two nodes without a witness."""
 
+import time
+
 import pytest
 
 from harness.pair import wait_settled
@@ -7,6 +9,7 @@ from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import table
 from tests.system.services.test_promotion import TABLE as DATABASE
 from tests.system.two_node.powered import powered_pair
+from watchdog.resources.services.rules.contact import OPERATOR_WAIT_MS, SLACK_MS
 
 TABLES = table("app", "shared_storage = true", 'stop_timeout = "2s"') + DATABASE
 
@@ -82,9 +85,13 @@ def test_a_coordinator_that_cannot_stop_its_service_is_fenced(powered):
 def test_the_operator_takes_over_without_fencing_and_must_accept_stale_data():
     with powered_pair("manual", TABLES) as (lab, switch):
         leader, standby = wait_replicating(lab)
+        began = time.monotonic()
         switch.power_off(leader)
         lab.wait(lambda: not lab.status(standby)["quorum"]["ok"])
         lab.command(standby, "form", "--without", leader, "--yes")
+        if time.monotonic() - began > (SLACK_MS + OPERATOR_WAIT_MS) / 1000:
+            # On a busy machine the command comes so late that the data may count as outdated.
+            quorumdog(lab.cluster, standby, "service", "promote", "db")
         wait_serving(lab, standby)
 
         switch.power_off(standby)

@@ -238,7 +238,10 @@ class CatchUp:
             what = "block the writes" if progress.phase == "blocked" else "read the position"
             return f"cannot {what} of {name}: {service.replication.why or 'it does not answer'}"
         if not (candidates := self._candidates):
-            return f"{self._election.successor or 'the replica'} can no longer take over {name}"
+            lost = f"{self._election.successor or 'the replica'} can no longer take over {name}"
+            targets = (x for x in self._election.peers if self._election.successor in ("", x.name))
+            causes = (self._deficit(peer, progress) for peer in targets)
+            return "; ".join([lost, *filter(None, causes)])
         found = (self._deficit(x, y) for x in candidates for y in self._progress.values())
         late = "after the demotion, " if progress.phase == "demoted" else ""
         why = "; ".join(filter(None, found))
