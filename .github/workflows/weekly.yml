@@ -25,6 +25,7 @@ jobs:
           - target: soak
           - target: cover
           - target: sim
+          - { target: sim, args: --services --hours 20 }
           - target: fuzz
           - target: nemesis
           - { target: nemesis, args: --postgresql sync }

@@ -37,6 +37,7 @@ ENGINES = {
     "witness runner hung": REDIS,
     "witness runner down": REDIS,
     "witness runner long down": REDIS,
+    "node of the replica frozen": REDIS,
 }
 
 

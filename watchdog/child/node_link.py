@@ -69,6 +69,8 @@ class NodeLink(asyncio.BufferedProtocol):
         self._last_reason = ""
         self.is_registered = False
         self._was_registered = False
+        self.heard_at = 0.0
+        """The event loop's time of the node's last message or reply."""
         self._retry: asyncio.TimerHandle | None = None
 
     async def run(self) -> None:
@@ -134,6 +136,7 @@ class NodeLink(asyncio.BufferedProtocol):
         return self._was_registered
 
     def _handle_frame(self, frame: Frame) -> None:
+        self.heard_at = asyncio.get_running_loop().time()
         if frame.kind == NATIVE:
             self._listener.pushed(parse_body(frame.data))
         elif frame.kind != NODES_PUSH:

@@ -233,6 +233,9 @@ class ResourceReport(NamedTuple):
 class NodeChannel(Protocol):
     """A resource manager's connection to the node process, which runs the election."""
 
+    def is_silent(self) -> bool:
+        """Return True if the node process has stopped answering, so its last view may be old."""
+
     def publish(self) -> None:
         """Send the manager's report if it has changed."""
 

@@ -88,6 +88,7 @@ class GuardianClient:
 
 DESCRIPTORS: Final = ("plan", "guard", "memory", "history", "reload")
 REPEAT_S: Final = 5.0
+SILENT_S: Final = REPEAT_S + 3
 VALID_MS: Final = 15_000
 """The node process discards a report that is not repeated within this time."""
 TRACEBACK_SIZE_MAX: Final = 1900
@@ -120,6 +121,9 @@ class ManagerLink:
         self._link.change(update.plan.node.ipc.authkey_file, REPEAT_S)
         self._log.use_json(is_json=update.plan.node.log_json)
         self._manager.apply_plan(update.plan)
+
+    def is_silent(self) -> bool:
+        return asyncio.get_running_loop().time() - self._link.heard_at > SILENT_S
 
     def publish(self) -> None:
         if (report := self._manager.report()) is not None:

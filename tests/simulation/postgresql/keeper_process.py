@@ -173,6 +173,7 @@ class ControlConnection:
         self._node: Any = None
         self._pushed: ClusterView | None = None
         self._reports = 0
+        self.heard_at = 0.0
         self.last_report: Any = None
 
     async def run(self) -> None:
@@ -194,7 +195,7 @@ class ControlConnection:
         self._node = self.last_report = None
         self._pushed = node.node.cluster_view()
         self._keeper.pushed(self._pushed.to_message())
-        self._node = node
+        self._node, self.heard_at = node, self._loop.time()
         self._keeper.registered()
 
     def push(self, view: ClusterView) -> None:
@@ -211,6 +212,8 @@ class ControlConnection:
         """Send a request to the node process. False if there is no connection."""
         if self._node is None or not self._node.alive:
             return False
+        if not self._node.frozen:
+            self.heard_at = self._loop.time()
         if body["verb"] == "report":
             self._heap.after(DELAY_NS, self._deliver, self._node, parse_verb(body))
         return True

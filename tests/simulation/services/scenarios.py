@@ -111,6 +111,22 @@ def removal_not_stored(cause: str, world: ServiceWorld) -> None:
     _allow_takeover(world)
 
 
+def node_of_replica_frozen(world: ServiceWorld) -> None:
+    """Its runner keeps a view with the primary in it, and the witness keeps no record."""
+    primary, replica = _roles(world)
+    (runner,) = (x.keeper for x in world.machines if not x.has_services)
+    world.checker.is_gap_known = True
+    runner.stop()
+    world.advance(3 * NOTICE_NS)
+    replica.is_link_broken = True
+    replica.machine.node.freeze(2 * NOTICE_NS)
+    world.network.isolate(replica.machine.index)
+    world.advance(2 * NOTICE_NS - SECOND)
+    primary.machine.lose_power()
+    world.network.heal()
+    _allow_takeover(world)
+
+
 def switchover_after_apply_error(world: ServiceWorld) -> None:
     primary, replica = _roles(world)
     world.take_backups()
@@ -230,6 +246,7 @@ SCENARIOS: Final = {
         f"witness runner {cause}": Scenario(partial(removal_not_stored, cause))
         for cause in ("hung", "down", "long down")
     },
+    "node of the replica frozen": Scenario(node_of_replica_frozen),
     "switchover after apply error": Scenario(switchover_after_apply_error),
     "older files after a promotion": Scenario(older_files_after_promotion),
     "older files without a replica": Scenario(older_files_alone),

@@ -408,7 +408,10 @@ class ServiceRunner:
         """Pass the election state to the planner, with the epoch set to 0 if the lease is over."""
         now, last_ms = clock.now_ms(), self._planner.now
         if last_ms and now - last_ms >= HUNG_MS:
-            self._stalled_until_ms = now + RECOVERY_MS
+            self._stalled_until_ms = max(self._stalled_until_ms, now + RECOVERY_MS)
+        elif self._channel is not None and self._channel.is_silent():
+            # When it resumes, the node process first reads the old messages in its sockets.
+            self._stalled_until_ms = now + RECOVERY_MS + self._silence_ms
         election = self._election._replace(
             servers=self._addresses,
             configured=configured_addresses(self._node),

@@ -69,6 +69,7 @@ def test_the_link_registers_by_name_and_sends_its_report(tmp_path: Path) -> None
         await rig.node.until(lambda: len(rig.node.frames) == 2)
 
     play(rig, story)
+    assert rig.link.heard_at > 0
     assert rig.node.frames[0] == ("0", {"Name": "lifecheck", "Native": 1})
     assert rig.node.frames[1][1] == {"verb": "report", "number": 0}
 

@@ -127,8 +127,7 @@ class LagLimit:
             _, self._due = self._pending.pop(0)
         for node, one in replicas.items():
             if one.is_known or node not in self._received:
-                received = own.received if one.has_uncounted else one.received
-                self._received[node] = merged(one.applied, received)
+                self._received[node] = merged(one.applied, one.received)
         self.lagging = {
             node
             for node, received in self._received.items()

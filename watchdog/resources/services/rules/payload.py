@@ -264,7 +264,7 @@ class ElectionState(NamedTuple):
     """The time after which the lease of a silent coordinator has expired."""
     fence_delay_ms: int = 0
     has_stalled: bool = False
-    """This process has just been hung or down, so it has missed states, and this one may be old."""
+    """This process or the node process has just been hung or down, so this state may be old."""
 
     @property
     def has_quorum(self) -> bool:

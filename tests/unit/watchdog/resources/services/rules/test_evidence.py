@@ -8,7 +8,7 @@ from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster,
 from watchdog.observation import Unknown
 from watchdog.plan.services import CATCH_UP_MS
 from watchdog.resources.services.rules import payload
-from watchdog.resources.services.rules.evidence import BEHIND_MS, Mark, ReplicaProgress
+from watchdog.resources.services.rules.evidence import BEHIND_MS, LAG_MAX_MS, LagLimit, Mark, ReplicaProgress
 from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
 from watchdog.resources.services.rules.state import DataStamp, ReplicationSample
 
@@ -211,3 +211,10 @@ def test_under_load_a_replica_must_reach_a_recent_position(lag_ms, generation):
         progress.observe(at(now - lag_ms), Mark(7, at(now), now), is_syncing=True)
         reached.append(progress.reached(at(now - lag_ms), DataRank()))
     assert max(reached) == generation
+
+
+def test_a_relay_log_of_unknown_extent_does_not_excuse_a_lagging_replica():
+    limit, replicas = LagLimit(), {"b": at(5, has_uncounted=True), "c": at(9, has_uncounted=True)}
+    limit.observe(at(9), replicas, 0)
+    limit.observe(at(12), replicas, LAG_MAX_MS)
+    assert limit.lagging == {"b"}
