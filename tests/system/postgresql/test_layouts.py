@@ -25,6 +25,15 @@ def test_a_copy_that_lacks_a_linked_database_is_refused(servers):
     assert not (servers.data("b") / "base").exists()
 
 
+def test_a_warning_about_a_partly_extended_table_refuses_no_copy(make_servers):
+    servers = make_servers("", "-k")
+    servers.ask("a", "create table growing ()")
+    file = servers.data("a") / servers.ask("a", "select pg_relation_filepath('growing')")
+    file.write_bytes(bytes(4096))
+    clone(servers, "--yes")
+    assert servers.ask("b", "select count(*) from growing") == "0"
+
+
 def test_a_rejoin_deletes_no_unrelated_files(servers, volume):
     servers.start("b")
     servers.ask("b", "select pg_promote(); checkpoint")

@@ -66,7 +66,7 @@ LACKS: Final = (
 )
 _data_path: Final = re.compile(
     r"(?:\./(?:base|global|pg_(?:xact|multixact|twophase|commit_ts))|PG_\d+_\d+)"
-    r"(?:/(?:\d[\w.]*|members|offsets))*(?![\w./-])"
+    r"(?:/(?:\d[\w.]*|members|offsets))*(?![\w./-])(?![^\r\n]*\b8192\b)"
 )
 
 
@@ -159,7 +159,8 @@ def require_complete_copy(instance: Installation, copy: Path, source: SourceServ
 def require_nothing_skipped(output: str) -> None:
     """Raise if a successful `pg_basebackup` has warned of data, as it does when it skips a link.
 
-    The warning is in the primary's language, so only the path is recognized.
+    The warning is in the primary's language, so only the path is recognized. One that also names
+    the page size is about a partly extended file, which was copied.
     """
     if found := _data_path.search(output):
         raise AdminError(

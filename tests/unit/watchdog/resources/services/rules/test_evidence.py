@@ -8,7 +8,13 @@ from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster,
 from watchdog.observation import Unknown
 from watchdog.plan.services import CATCH_UP_MS
 from watchdog.resources.services.rules import payload
-from watchdog.resources.services.rules.evidence import BEHIND_MS, LAG_MAX_MS, LagLimit, Mark, ReplicaProgress
+from watchdog.resources.services.rules.evidence import (
+    BEHIND_MS,
+    LAG_MAX_MS,
+    LagLimit,
+    Mark,
+    ReplicaProgress,
+)
 from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
 from watchdog.resources.services.rules.state import DataStamp, ReplicationSample
 
