@@ -42,7 +42,9 @@ def machines(tmp_path, stage):
 
 
 def test_the_default_cluster_is_replaced_and_a_rejoin_copies_the_tablespace(machines):
-    alpha, beta, _ = machines.values()
+    alpha, beta, gamma = machines.values()
+    # Until then alpha needs the vote of beta, and would shut its primary down.
+    gamma.wait("its vote", lambda: "state=STANDBY" in gamma.log(), 60)
     beta.run("systemctl", "stop", "quorumdog")
     beta.run("pg_createcluster", "--start", VERSION, "main", "--", "--no-sync")
     beta.run("systemctl", "start", "quorumdog")
