@@ -25,6 +25,18 @@ def test_a_copy_that_lacks_a_linked_database_is_refused(servers):
     assert not (servers.data("b") / "base").exists()
 
 
+def test_a_linked_table_is_noticed_although_later_output_displaces_the_warning(servers, volume):
+    """Only the end of the output is kept, and a day of progress reports fills that."""
+    table = servers.data("a") / servers.ask("a", "select pg_relation_filepath('rows')")
+    shutil.move(table, servers.folder / "a/large")
+    shutil.chown(servers.folder / "a/large", "postgres")
+    table.symlink_to(servers.folder / "a/large")
+    short = "from watchdog.resources.postgresql.admin import commands as c\n"
+    short += "c.RunningProgram.errors = property(lambda self: c._tail(self._err)[-400:])"
+    output = clone(servers, "--yes", "--max-rate=1500k", prelude=short, code=1)
+    assert f"{table.name} on the primary is a link" in output
+
+
 def test_a_warning_about_a_partly_extended_table_refuses_no_copy(make_servers):
     servers = make_servers("", "-k")
     servers.ask("a", "create table growing ()")

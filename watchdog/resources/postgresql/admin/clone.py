@@ -409,11 +409,9 @@ class BaseBackup:
         if overlaps:
             self._source.retain_wal()
 
-        messages = ""
-
         def report(output: str) -> None:
-            nonlocal retained_at, messages
-            messages = output
+            nonlocal retained_at
+            completeness.require_nothing_skipped(output.rpartition("\n")[0])
             for done_kib, total_kib in _progress.findall(output[-1000:])[-1:]:
                 if overlaps and done_kib != total_kib and time.monotonic() > retained_at + RENEW_S:
                     self._release_copied_wal()
@@ -439,7 +437,6 @@ class BaseBackup:
         )
         if not overlaps:
             self._source.retain_wal()
-        completeness.require_nothing_skipped(messages)
 
     def _release_copied_wal(self) -> None:
         with suppress(AdminError, FileNotFoundError):  # the present slot stays

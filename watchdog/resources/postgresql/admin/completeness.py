@@ -157,7 +157,7 @@ def require_complete_copy(instance: Installation, copy: Path, source: SourceServ
 
 
 def require_nothing_skipped(output: str) -> None:
-    """Raise if a successful `pg_basebackup` has warned of data, as it does when it skips a link.
+    """Raise if `pg_basebackup` has warned of a data file, as it does when it skips a link.
 
     The warning is in the primary's language, so only the path is recognized. One that also names
     the page size is about a partly extended file, which was copied.
