@@ -1,6 +1,7 @@
 """Runs the shipped keeper on a simulated machine, connected to its node process and guardian."""
 
 import asyncio
+from abc import ABC, abstractmethod
 from types import SimpleNamespace
 from typing import Any, Final
 
@@ -38,14 +39,12 @@ DATA: Final = "/nonexistent/simulated"
 USER: Final = "postgres"
 
 
-class KeeperProcess:
-    """The keeper of one machine, across restarts. Has the interface of the stand-in `Keeper`."""
+class ManagerProcess(ABC):
+    """A resource manager, across restarts. Has the interface of the stand-in `Keeper`."""
 
-    def __init__(self, machine: Any, observer: Any) -> None:
+    def __init__(self, machine: Any, redirected: Any) -> None:
         self._machine = machine
-        self._observer = observer
-        self.stored = KeeperRecord()
-        """What is on disk."""
+        self._redirected = redirected
         self.loop: SimulatedLoop | None = None
         self.link: ControlConnection | None = None
         self.agreed: set[int] = set()
@@ -62,14 +61,32 @@ class KeeperProcess:
         if link is not None:
             link.close()
         if loop is not None:
-            with simulated_io():
+            with self._redirected():
                 loop.kill()
 
     def thaw(self) -> None:
         """SIGCONT."""
         if self.loop is not None:
             self.loop.is_frozen = False
-            self.loop.run_ready()
+            with self._redirected():
+                self.loop.run_ready()
+
+    def replay(self) -> None:
+        """A new node process runs."""
+        if self.link is not None:
+            self.loop.call_later(self._machine.rng.uniform(0.01, 0.4), self.link.register)
+
+    @abstractmethod
+    async def _main(self) -> None:
+        """Run the shipped manager."""
+
+
+class KeeperProcess(ManagerProcess):
+    def __init__(self, machine: Any, observer: Any) -> None:
+        super().__init__(machine, simulated_io)
+        self._observer = observer
+        self.stored = KeeperRecord()
+        """What is on disk."""
 
     def look(self, view: ClusterView) -> None:
         """The node process has finished a step."""
@@ -89,11 +106,6 @@ class KeeperProcess:
             return False
         self.link.command({"event": "request", "verb": verb, "accept_loss": True, "rid": 1})
         return True
-
-    def replay(self) -> None:
-        """A new node process runs."""
-        if self.link is not None:
-            self.loop.call_later(self._machine.rng.uniform(0.01, 0.4), self.link.register)
 
     async def _main(self) -> None:
         """The wiring of `watchdog.resources.postgresql.__main__`, without the background tasks."""

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from tests.simulation.files import CLUSTER_ID
-from tests.simulation.postgresql.event_loop import SimulatedLoop, local_machine
-from tests.simulation.postgresql.keeper_process import DELAY_NS, ControlConnection
+from tests.simulation.postgresql.event_loop import local_machine
+from tests.simulation.postgresql.keeper_process import DELAY_NS, ControlConnection, ManagerProcess
 from tests.simulation.services.agents import SERVICE
 from tests.simulation.services.interfaces import simulated_io
 from watchdog.child.resource_api import KEEPER, ClusterView
@@ -16,44 +16,15 @@ from watchdog.resources.services.runner import ServiceRunner
 from watchdog.shell.handlers.resources import ResourceRegistry
 
 
-class RunnerProcess:
-    """The runner of one machine, across restarts. Has the interface of the stand-in `Keeper`."""
-
+class RunnerProcess(ManagerProcess):
     def __init__(self, machine: Any) -> None:
-        self._machine = machine
+        super().__init__(machine, simulated_io)
         self.stored: bytes | None = None
         """The contents of its state file."""
-        self.loop: SimulatedLoop | None = None
-        self.link: RunnerConnection | None = None
-        self.agreed: set[int] = set()
-
-    def start(self) -> None:
-        if self.loop is None and self._machine.guardian is not None:
-            self.loop = SimulatedLoop(self._machine)
-            self.loop.create_task(self._main()).add_done_callback(asyncio.Task.result)
-
-    def stop(self) -> None:
-        """SIGKILL."""
-        loop, link, self.loop, self.link = self.loop, self.link, None, None
-        if link is not None:
-            link.close()
-        if loop is not None:
-            with simulated_io():
-                loop.kill()
-
-    def thaw(self) -> None:
-        if self.loop is not None:
-            self.loop.is_frozen = False
-            with simulated_io():
-                self.loop.run_ready()
 
     def look(self, view: ClusterView) -> None:
         if self.link is not None:
             self.link.push(view)
-
-    def replay(self) -> None:
-        if self.link is not None:
-            self.loop.call_later(self._machine.rng.uniform(0.01, 0.4), self.link.register)
 
     def connect(self, listener: ManagerLink) -> "RunnerConnection":
         self.link = RunnerConnection(self._machine, listener)
