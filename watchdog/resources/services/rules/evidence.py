@@ -10,7 +10,7 @@ The first stamp is written when the server starts, before it can earn a rank. A 
 extent of the server's files, and is void beside older ones.
 
 A replica gets a rank only by reaching a recent position of the primary (`ReplicaProgress`). The
-primary decides when it has fallen behind again (`LagLimit`), because its runner may hang.
+primary decides when it has fallen behind again (`LagLimit`), as that replica may not report.
 """
 
 from collections.abc import Mapping

@@ -1,7 +1,7 @@
 """Writes the record of a promotable service, and keeps this node's copy of it.
 
-Only the coordinator writes. It announces a record once that is on its own disk, and the other
-voters store nothing else. So an outdated copy never spreads to a voter that has none.
+Only the coordinator writes. The other voters store only what it announces, so an outdated copy
+never spreads to a voter that has none. A claim is announced once it is on the coordinator's disk.
 
     any       -> Relaying   the coordinator has no primary, but knows which record is the newest
     Relaying  -> Claiming   all else is ready for a promotion, which now waits for a quorum
