@@ -42,6 +42,9 @@ def _loss(node: str, record: ServiceRecordStatus, unit: str) -> str:
 
 
 def of_fencing(node: str, body: StatusReply) -> Iterator[str]:
+    if node not in (members := [row["name"] for row in body["nodes"]]):
+        # A removed member may still need a fence, so only the daemon can refuse the name.
+        yield f"warning: {node} is not a member; the members are {', '.join(members)}"
     names = [x["name"] for x in services.services(body) if x["where"] != "everywhere"]
     yield f"{', '.join(names) or 'the workloads'} would start without proof that {node} has stopped"
     yield f"  if {node} still runs, both nodes write, which destroys data on shared storage"

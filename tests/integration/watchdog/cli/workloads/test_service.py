@@ -57,6 +57,12 @@ def test_the_preview_of_a_promotion_names_what_would_be_lost(tmp_path) -> None:
     assert "beta, the last primary, is unreachable" in found.stdout
 
 
+@pytest.mark.parametrize(("node", "is_unknown"), [("beta", False), ("btea", True)])
+def test_the_preview_of_a_fence_points_out_an_unknown_node(tmp_path, node, is_unknown) -> None:
+    found = run(tmp_path, [waiting_for_beta()], "fenced", node, "--dry-run")
+    assert (f"{node} is not a member" in found.stdout) == is_unknown
+
+
 @pytest.mark.parametrize("words", ["promote app", "fenced beta"])
 @pytest.mark.parametrize(
     ("option", "typed", "code", "is_sent"),
