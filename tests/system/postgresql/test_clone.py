@@ -404,3 +404,11 @@ def test_a_copy_confirms_no_commit_if_any_standby_becomes_synchronous_meanwhile(
         assert servers.ask("a", replied) == "async|"
         servers.ask("a", "checkpoint; set synchronous_commit = local; " + TABLE)
         wait("the release of copied WAL", lambda: servers.ask("a", slots) not in ("", first))
+
+
+def test_a_clone_imports_nothing_as_the_database_user(servers):
+    """That user cannot read a Python that is installed in root's home directory."""
+    servers.copy()
+    hook = "lambda event, args: event == 'import' and os.geteuid() and print('late:', args[0])"
+    output = clone(servers, "--yes", prelude=f"import os, sys; sys.addaudithook({hook})")
+    assert "late:" not in output

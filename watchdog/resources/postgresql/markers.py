@@ -142,7 +142,7 @@ def read_prepared_mark(data: Path, made_on: str | None) -> str:
     None.
     """
     try:
-        text = (data / PREPARED_FILE).read_text(encoding="latin-1")
+        text = (data / PREPARED_FILE).read_text(encoding="utf-8", errors="replace")
     except FileNotFoundError:
         return ""
     return text if made_on in (None, text.partition(" ")[0]) else ""

@@ -209,7 +209,7 @@ def _segment_creators() -> dict[str, str]:
 
 
 def _attached_segments() -> list[list[str]]:
-    rows = (line.split() for line in SEGMENTS.read_text(encoding="ascii").splitlines()[1:])
+    rows = (line.split() for line in SEGMENTS.read_text(encoding="utf-8").splitlines()[1:])
     return [row for row in rows if row[6] != "0"]
 
 
@@ -312,7 +312,7 @@ def bound_addresses(server: Postmaster) -> list[str]:
             files.add(str(descriptor.readlink()))
     ipv4, ipv6 = (Path(f"/proc/{server.pid}/net/{name}") for name in ("tcp", "tcp6"))
     for table in (ipv4, ipv6) if ipv6.exists() else (ipv4,):
-        with table.open(encoding="ascii") as rows:
+        with table.open(encoding="utf-8") as rows:
             next(rows)
             for row in rows:
                 _, local, _, state, *_, inode = row.split()[:10]
