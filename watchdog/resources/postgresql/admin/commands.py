@@ -6,6 +6,7 @@ All work that does not need root is done as the owner. A symlink in the data dir
 cannot trick root into accessing another user's files.
 """
 
+import encodings.idna  # noqa: F401 name lookups load it, but the owner may be unable to read it
 import os
 import pwd
 import signal
