@@ -14,6 +14,7 @@ command line of a process check, however, the check finds no process and stays D
 import contextlib
 import ipaddress
 import json
+import os
 import pwd
 import re
 import shlex
@@ -21,7 +22,6 @@ import shutil
 import unicodedata
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pydantic import BaseModel, ValidationError
@@ -416,7 +416,7 @@ def _url(text: str) -> Iterator[str]:
 
 
 def _command(text: str) -> Iterator[list[str]]:
-    if text.startswith("/") and Path(text).is_file():
+    if text.startswith("/") and os.path.isfile(text):  # noqa: PTH113 Path raises if too long
         yield [text]
     if SHELL_SIGNS.difference("'\"\\~").intersection(text):
         if not _home(text):

@@ -436,7 +436,7 @@ def _program_flaws(
     script = executables.script_of(argv)
     if not script:
         return
-    if not Path(script).is_file():
+    if not os.path.isfile(script):  # noqa: PTH113 Path raises if the name is too long
         yield OptionProblem(
             path, f"{what}: its script {script} does not exist", "", "correct the path"
         )
@@ -452,7 +452,7 @@ def _program(path: OptionPath, what: str, file: str, *, as_root: bool) -> Iterat
     except OSError as error:
         program, *rest = file.split()
         hint = "correct the path"
-        if rest and Path(program).is_file():
+        if rest and os.path.isfile(program):  # noqa: PTH113 as above
             words = ", ".join(f'"{word}"' for word in (program, *rest))
             hint = f"write each argument separately: [{words}, ...]"
         yield OptionProblem(path, f"{what} cannot be run: {error.strerror}", "", hint)
