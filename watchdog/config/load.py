@@ -40,6 +40,12 @@ class RawConfig:
     ignored_variables: tuple[ConfigDiagnostic, ...] = ()
     """Warnings about environment variables that resemble an option's but are ignored."""
 
+    def sections(self) -> list[str]:
+        """Return the file's contents in order, by names such as `check.web` or `hooks.user`."""
+        lines = self.lines.lines
+        paths = sorted(lines, key=lambda path: (lines[path], len(path)))
+        return [".".join(map(str, path[:2])) for path in paths]
+
     def where(self, path: OptionPath) -> str:
         """Return where an option was set: `file:line`, an environment variable or a flag."""
         for size in range(len(path), 0, -1):

@@ -68,7 +68,8 @@ def source_of(loaded: LoadedConfig, settings: Iterable[str]) -> dict[str, Any]:
     if (key := socket_key(loaded.config, os.environ)) is not None:
         options["ipc.authkey_file (contents)"] = {"digest": digest_of(key.hex())}
     file = str(Path(loaded.file).absolute())
-    return {"file": file, "settings": list(settings), "options": options, "number": 0}
+    source = {"file": file, "settings": list(settings), "options": options, "number": 0}
+    return source | {"ends_with": "".join(loaded.source.sections()[-1:])}
 
 
 def local_node(loaded: LoadedConfig, wanted: str | None) -> str:

@@ -3,7 +3,7 @@
 The process has the daemon's privileges and environment, and may block on disk I/O. It loads the
 file with the daemon's command-line options, and validates it like `quorumdog check`. Descriptor 3
 supplies the running configuration. The new configuration, if valid, is written to descriptor 4, and
-a report to descriptor 5.
+a report to descriptor 5. The argument, which older daemons omit, names the requester.
 """
 
 import contextlib
@@ -13,6 +13,7 @@ import json
 import os
 import pwd
 import socket
+import sys
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -50,11 +51,13 @@ IFF_RUNNING: Final = 0x40
 FIRST_FREE_PORT: Final = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 
 
-def reread(running: Mapping[str, Any]) -> tuple[dict[str, Any] | None, dict[str, Any]]:
+def reread(
+    running: Mapping[str, Any], *, is_signal: bool = False
+) -> tuple[dict[str, Any] | None, dict[str, Any]]:
     """Reread the configuration file; return the new settings (None if invalid) and a report."""
     try:
         checked = _checked(running)
-        result = _next(running, checked)
+        result = _next(running, checked, is_signal=is_signal)
     except ConfigError as error:
         return None, _refusal(error)
     key = socket_key(checked.config, os.environ)
@@ -118,11 +121,14 @@ def _checked(running: Mapping[str, Any]) -> ConfigReport:
     return checked
 
 
-def _next(running: Mapping[str, Any], checked: ConfigReport) -> reloading.ReloadResult:
+def _next(
+    running: Mapping[str, Any], checked: ConfigReport, *, is_signal: bool
+) -> reloading.ReloadResult:
     wanted = resolve(checked.loaded, running["node"], env=os.environ)
     wanted["source"] = source_of(checked.loaded, ())
     wanted["node_process"]["hook_marks"] = hook_marks(checked.config)
     checked.refuse(reloading.obstacles(running, wanted))
+    checked.refuse(_cut_off(running, wanted, checked, is_signal=is_signal))
     checked.refuse(_dead_links(running, wanted))
     checked.refuse(_broken_checks(running, wanted, checked.config))
     changed = {row["name"] for row in wanted["notify"] if row not in running.get("notify", ())}
@@ -132,12 +138,36 @@ def _next(running: Mapping[str, Any], checked: ConfigReport) -> reloading.Reload
         raise ConfigError(checked.errors, EXIT_REFUSED)
     result = reloading.reloaded(running, wanted, checked.config)
     result.plan["source"]["key"] = key_fingerprint(checked.config, os.environ)
+    result.plan["source"]["ends_with"] = wanted["source"]["ends_with"]
     if len(json.dumps(result.plan)) > PLAN_SIZE_MAX:
         problem = OptionProblem(
             (), "is too large for the daemon", hint="use fewer or shorter checks"
         )
         raise ConfigError([checked.loaded.locate(problem)], EXIT_INVALID)
     return result
+
+
+def _cut_off(
+    running: Mapping[str, Any], wanted: Mapping[str, Any], checked: ConfigReport, *, is_signal: bool
+) -> Iterator[OptionProblem]:
+    """Refuse to remove addresses or services because of a file that has lost its end.
+
+    An operator may have deleted the last table on purpose, so the command `reload` accepts that,
+    unless the file now ends within [nodes].
+    """
+    sections, end = checked.loaded.source.sections(), running["source"].get("ends_with")
+    kinds = ("vips", "externals", "services")
+    if end in sections or all(
+        len(wanted.get(one) or ()) >= len(running.get(one) or ()) for one in kinds
+    ):
+        return
+    what = "the file seems to be cut off, and would remove addresses or services"
+    has_lost_nodes = len(_file_members(wanted)) < len(_file_members(running))
+    if has_lost_nodes and "".join(sections[-1:]).startswith("nodes"):
+        yield OptionProblem(("nodes",), what, "it ends within [nodes]", "restore the file")
+    elif is_signal and end:
+        hint = "restore the file; if the change is intended, apply it with `quorumdog reload`"
+        yield OptionProblem((), what, f"it used to end with {end}", hint)
 
 
 def _broken_checks(
@@ -233,7 +263,7 @@ def _restore_owners(node: NodePlan) -> None:
 def main() -> None:
     running = os.pread(RUNNING_FD, PLAN_SIZE_MAX, 0)
     _restore_owners(parse_plan(running).node)
-    plan, report = reread(json.loads(running))
+    plan, report = reread(json.loads(running), is_signal="SIGHUP" in sys.argv)
     for descriptor, value in ((NEXT_FD, plan), (REPORT_FD, report)):
         with os.fdopen(descriptor, "w", encoding="utf-8") as file:
             json.dump(value, file)

@@ -340,7 +340,8 @@ class ReloadCoordinator:
             for number in (NEXT_FD, REPORT_FD):
                 results[number] = os.memfd_create("reload")
             inherited = {PLAN_FD: self._sealed.whole, **results}
-            self._spawn(run, [*READER], inherited, lambda code: self._on_read(run, code, results))
+            argv = [*READER, run.by]
+            self._spawn(run, argv, inherited, lambda code: self._on_read(run, code, results))
         except OSError as error:
             _read_and_close(results)
             self._refuse(run, f"the reload process cannot be started: {error.strerror}")

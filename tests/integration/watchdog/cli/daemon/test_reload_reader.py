@@ -107,3 +107,32 @@ def test_an_edit_of_the_nodes_or_a_new_key_file_is_reported_once(tmp_path: Path)
     assert nodes == "[nodes]: the file has changed for w"
     assert key.startswith("cluster.authkey_file: the file now has the key ")
     assert reread(plan)[1]["changes"] == []
+
+
+VIPS = "".join(f'[vip.v{n}]\naddress = "192.0.2.{n}/32"\ninterface = "lo"\n' for n in (1, 2))
+
+
+def test_sighup_removes_no_vip_wherever_the_file_is_cut_off(tmp_path):
+    running = started(tmp_path, VIPS)
+    file = Path(running["source"]["file"])
+    lines = file.read_text().splitlines(keepends=True)
+    for count in range(len(lines)):
+        file.write_text("".join(lines[:count]))
+        plan, _ = reread(running, is_signal=True)
+        assert plan is None or plan["vips"] == running["vips"], count
+
+
+def test_a_vip_can_be_removed_from_the_end_by_the_command_and_elsewhere_by_sighup(tmp_path):
+    running = started(tmp_path, VIPS)
+    configured(tmp_path, VIPS[: len(VIPS) // 2])
+    assert "used to end with vip.v2" in reread(running, is_signal=True)[1]["faults"][0]
+    assert reread(running)[1]["changes"] == ["vip.v2: removed"]
+    configured(tmp_path, VIPS[len(VIPS) // 2 :])
+    assert reread(running, is_signal=True)[1]["changes"] == ["vip.v1: removed"]
+
+
+def test_the_command_too_refuses_a_file_that_ends_within_its_nodes(tmp_path):
+    running = started(tmp_path, VIPS)
+    file = Path(configured(tmp_path, ""))
+    file.write_text(file.read_text().partition("w = ")[0])
+    assert "it ends within [nodes]" in reread(running)[1]["faults"][0]
