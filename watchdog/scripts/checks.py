@@ -11,6 +11,8 @@ import contextlib
 import ctypes
 import os
 import socket
+import subprocess
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -20,7 +22,7 @@ from lifecheck.probes.command import KEY_SIZE_MAX, NOT_RUN, REPLY, runner_socket
 from lifecheck.probes.limits import HangingError, ThreadRunner
 from watchdog.plan.model import Plan, ProbePlan
 from watchdog.scripts import programs
-from watchdog.system.child_process import ChildProcess
+from watchdog.system.child_process import ChildProcess, popen
 
 GAP_MS: Final = 500
 """The minimum time between two starts of the same command. Half of the check's interval is used
@@ -33,13 +35,57 @@ CLEANUP_S: Final = 1.0
 file, which would otherwise make all later runs fail."""
 REQUEST_S: Final = 1.0
 ACCEPT_GAP_S: Final = 0.001
+TERMINATOR: Final = (
+    'while read -r line; do groups=$line; done; [ -z "$groups" ] || '
+    f"{{ kill -s TERM -- $groups; sleep {CLEANUP_S:.0f}; kill -s KILL -- $groups; }}"
+)
+
+
+class OrphanTerminator:
+    """A shell that stops the running commands if this process, which times them, is killed.
+
+    Each line of its input lists their process groups. It acts on the last line at end of file.
+    """
+
+    def __init__(self) -> None:
+        self._groups: set[int] = set()
+        self._shell: ChildProcess | None = None
+        self._input = -1
+
+    @contextlib.contextmanager
+    def watching(self, group: int) -> Iterator[None]:
+        self._update(self._groups | {group})
+        try:
+            yield
+        finally:
+            self._update(self._groups - {group})
+
+    def _update(self, groups: set[int]) -> None:
+        self._groups = groups
+        try:
+            self._shell = self._shell or ChildProcess(self._start, 0)
+            os.write(self._input, b"".join(b" -%d" % group for group in groups) + b"\n")
+        except OSError:
+            if self._shell:  # its list is outdated, so kill it; the next update starts another
+                self._shell.release()
+            if self._input >= 0:
+                os.close(self._input)
+            self._shell, self._input = None, -1
+
+    def _start(self, _: int) -> int:
+        theirs, self._input = os.pipe()
+        os.set_blocking(self._input, False)
+        with os.fdopen(theirs, "rb") as stdin:
+            argv = ("/bin/sh", "-c", TERMINATOR)
+            return popen(argv, subprocess.DEVNULL, stdin=stdin, env=programs.ENVIRONMENT)
 
 
 class CheckCommand:
     """The command of one probe. Its file is verified before each run."""
 
-    def __init__(self, probe: ProbePlan) -> None:
+    def __init__(self, probe: ProbePlan, orphans: OrphanTerminator | None = None) -> None:
         self.probe = probe
+        self._orphans = orphans
         self._thread = ThreadRunner[programs.Program](f"checking {probe.options['argv'][0]}")
         self._child: ChildProcess | None = None
 
@@ -56,13 +102,14 @@ class CheckCommand:
             )
         except (OSError, HangingError) as error:
             return NOT_RUN, f"cannot run as {options['user']}: {error}".encode(errors="replace")
-        try:
-            code = await child.wait()
-        except asyncio.CancelledError:
-            await child.terminate(CLEANUP_S)
-            raise
-        finally:
-            output = programs.finish(child)
+        with self._orphans.watching(child.pid) if self._orphans else contextlib.nullcontext():
+            try:
+                code = await child.wait()
+            except asyncio.CancelledError:
+                await child.terminate(CLEANUP_S)
+                raise
+            finally:
+                output = programs.finish(child)
         return code, output
 
 
@@ -75,6 +122,7 @@ class CheckServer:
     def __init__(self, tasks: asyncio.TaskGroup, *, is_sandboxed: bool) -> None:
         self._tasks = tasks
         self._is_sandboxed = is_sandboxed
+        self._orphans = OrphanTerminator()
         self._commands: dict[bytes, CheckCommand] = {}
         self._runs: dict[bytes, asyncio.Task[None]] = {}
         """The task of each command that is running or has just run. Further requests for that
@@ -90,7 +138,7 @@ class CheckServer:
         for probe in plan.node.lifecheck.delegated_probes:
             if probe.options["sandbox"] == self._is_sandboxed:
                 key = probe.options["key"].encode()
-                self._commands[key] = known.get(key) or CheckCommand(probe)
+                self._commands[key] = known.get(key) or CheckCommand(probe, self._orphans)
                 self._commands[key].probe = probe
         if self._commands and not self._acceptor:
             listener = _listen(Path(runner_socket(plan.node, is_sandboxed=self._is_sandboxed)))
