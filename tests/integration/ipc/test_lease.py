@@ -4,6 +4,7 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 
@@ -56,3 +57,18 @@ def test_a_daemon_that_reports_no_validity_is_refused(leading):
     daemon.sendall(pack_reply(NATIVE_PUSH, {"event": "armed", "epoch": 7}))
     with pytest.raises(RefusedError, match="upgrade"):
         lease.epoch()
+
+
+def test_the_job_in_the_manual_stops_when_the_node_no_longer_leads(leading, monkeypatch):
+    lease, daemon = leading
+    manual = (Path(__file__).parents[3] / "docs/reference/ipc.md").read_text()
+    (job,) = (code for code in manual.split("```") if "import Lease" in code)
+    monkeypatch.setattr("ipc.lease.Lease", lambda _: lease)
+    stored = []
+
+    def store(batch, fencing_token):
+        stored.append((batch, fencing_token))
+        daemon.sendall(pack_reply(NATIVE_PUSH, {"event": "disarmed"}))
+
+    exec(job.removeprefix("python"), {"batches": lambda: "ab", "store": store})
+    assert stored == [("a", 7)]
