@@ -30,7 +30,15 @@ TRACEBACK_SIZE_MAX: Final = 1900
 EXIT_ERROR: Final = 1
 EXIT_REFUSED: Final = 2
 NEEDED: Final = ("plan-fd", "guard-fd")
-OPTIONAL: Final = ("icmp-fd", "icmp6-fd", "connector-fd", "perf-fds", "history-fd", "reload-fd")
+OPTIONAL: Final = (
+    "icmp-fd",
+    "icmp6-fd",
+    "connector-fd",
+    "perf-fds",
+    "history-fd",
+    "reload-fd",
+    "activity-fd",
+)
 
 
 class LifecheckPlanError(Exception):
@@ -87,6 +95,7 @@ async def _run(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> Non
             connector[0] if connector else None,
             options["perf-fds"],
         ),
+        next(iter(options["activity-fd"]), None),
     )
     try:
         runner = CheckRunner(plan, inherited, log)

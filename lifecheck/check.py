@@ -175,6 +175,14 @@ class CheckState:
         self.detectors[index].record(now_ms, ok=ok, detail=detail)
         return self._update_verdict(now_ms)
 
+    def tolerate_scripts(self, now_ms: int, index: int, active_until_ms: int) -> None:
+        """Prepare for a failure of probe `index`, which a hook or notify script may have caused.
+
+        Probes that tell where the VIPs belong or whether a fence is safe are never delayed.
+        """
+        if self.probes[index].kind != "ping" and self.plan.on_fail.kind != "elsewhere":
+            self.detectors[index].tolerate_scripts(now_ms, active_until_ms)
+
     def restart_is_due(self, now_ms: int) -> bool:
         """Return True if the service should be restarted now.
 

@@ -18,6 +18,10 @@ from watchdog.plan.model import REPEAT_MS
 
 DETAIL_MAX: Final = 200
 """Maximum length of the text of an outcome, in characters."""
+RECOVERY_MS: Final = 3000
+"""The least time that a service gets to come back after a script that has interrupted it."""
+TOLERANCE_MAX_MS: Final = 120_000
+"""How long a series of scripts can hide one failure."""
 
 
 class CheckVerdict(Enum):
@@ -54,6 +58,8 @@ class Detector:
         self._is_next_final = False
         self._was_ok = True
         self._absent_until_ms: int | None = None
+        self._failing_since_ms: int | None = None
+        self._tolerated_until_ms = 0
 
     def start_over(self, now_ms: int) -> None:
         """Reset the verdict to UNKNOWN and begin a new start-up grace period; keep the totals."""
@@ -62,7 +68,7 @@ class Detector:
         self._counts_from_ms = now_ms + self.thresholds.start_delay_ms
         self._clear_streaks()
         self._was_ok = True
-        self._absent_until_ms = None
+        self._absent_until_ms = self._failing_since_ms = None
 
     def reset(self) -> None:
         """Clear all counters for `check reset`; the next outcome alone sets the verdict."""
@@ -80,6 +86,15 @@ class Detector:
         """Mark a new probe DOWN until its first result, because the one it replaces was DOWN."""
         self.verdict, self.detail, self._is_next_final = CheckVerdict.DOWN, detail, True
 
+    def tolerate_scripts(self, now_ms: int, active_until_ms: int) -> None:
+        """Ignore failures for a while if they began before the node's scripts had ended."""
+        if self._failing_since_ms is None:
+            self._failing_since_ms = now_ms
+        if active_until_ms and self._failing_since_ms <= active_until_ms:
+            recovery_ms = max(RECOVERY_MS, self.thresholds.start_delay_ms)
+            limit_ms = self._failing_since_ms + TOLERANCE_MAX_MS
+            self._tolerated_until_ms = min(active_until_ms, limit_ms) + recovery_ms
+
     def record(self, now_ms: int, *, ok: bool, detail: str) -> bool:
         """Record one probe outcome. Return True if the verdict changed."""
         before = self.verdict
@@ -95,9 +110,11 @@ class Detector:
             self._record_failure(now_ms)
         return self.verdict is not before
 
-    def record_missing(self, until_ms: int, detail: str) -> None:
+    def record_missing(self, now_ms: int, until_ms: int, detail: str) -> None:
         """Record that a process is missing. This is not a failure until the time `until_ms`."""
         self._absent_until_ms = until_ms
+        if self._failing_since_ms is None:
+            self._failing_since_ms = now_ms
         self.detail = detail[:DETAIL_MAX]
 
     def pending(self, now_ms: int) -> str:
@@ -112,6 +129,9 @@ class Detector:
             return f"works again, {self._passed} of {self.thresholds.rises}"
         if now_ms < self._counts_from_ms:
             return f"failing, counts in {_seconds(self._counts_from_ms - now_ms)}"
+        if now_ms < self._tolerated_until_ms:
+            left = _seconds(self._tolerated_until_ms - now_ms)
+            return f"failing since a hook or notify script ran, counts within {left}"
         return f"failing, {len(self._failed_at_ms)} of {self.thresholds.fails}"
 
     def _describe_flapping(self, now_ms: int) -> str:
@@ -144,6 +164,7 @@ class Detector:
 
     def _record_success(self) -> None:
         self._passed += 1
+        self._failing_since_ms, self._tolerated_until_ms = None, 0
         if not self.thresholds.window_ms:
             self._failed_at_ms.clear()
         is_first = self.verdict is CheckVerdict.UNKNOWN
@@ -152,7 +173,7 @@ class Detector:
 
     def _record_failure(self, now_ms: int) -> None:
         self._passed = 0
-        if now_ms < self._counts_from_ms:
+        if now_ms < max(self._counts_from_ms, self._tolerated_until_ms):
             return
         self._failed_at_ms.append(now_ms)
         if self.thresholds.window_ms:

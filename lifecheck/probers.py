@@ -78,7 +78,7 @@ class ProcessProber:
             if not self._detector.is_settled and self._check.is_counting:
                 self._evaluate_later(pause_ms)
         elif result.due_ms is not None:
-            self._detector.record_missing(result.due_ms, counts.detail)
+            self._detector.record_missing(now_ms, result.due_ms, counts.detail)
             self._evaluate_later(result.due_ms - now_ms)
 
     def hold(self) -> None:
@@ -215,3 +215,4 @@ class InheritedSockets:
     guard: socket.socket
     ping_sockets: PingSockets
     accelerators: Accelerators
+    script_activity: int | None = None

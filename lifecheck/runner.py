@@ -42,6 +42,7 @@ from watchdog.child.packets import (
     pack,
     unpack_to_lifecheck,
 )
+from watchdog.child.script_activity import active_until_ms
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, PlanUpdate
 from watchdog.plan.model import LifecheckPlan, Plan
@@ -144,6 +145,7 @@ class CheckRunner:
         now_ms = clock.now_ms()
         self._log = log
         self._node = plan.node
+        self._script_activity = inherited.script_activity
         lifecheck = plan.node.lifecheck
         self._checks = [CheckState(check, now_ms) for check in lifecheck.checks]
         self._schedules: dict[tuple[str, int], ProbeSchedule] = {}
@@ -217,6 +219,8 @@ class CheckRunner:
     def _record_outcome(self, check: CheckState, index: int, outcome: ProbeOutcome) -> int:
         """Apply an outcome of probe `index`, and return the milliseconds until its next run."""
         now_ms = clock.now_ms()
+        if not outcome.ok:
+            check.tolerate_scripts(now_ms, index, active_until_ms(self._script_activity))
         is_change = check.record(now_ms, index, ok=outcome.ok, detail=outcome.detail)
         needs_restart = check.restart_is_due(now_ms)
         self._report()

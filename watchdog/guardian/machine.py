@@ -138,7 +138,7 @@ class Machine:
             helpers_of(plan), loop, self._reaper, log, self._restarts, handler, tag
         )
         self._feeds = PlanFeeds(loop, is_used=bool(plan.node.file))
-        self.scripts = ScriptRunners(plan, loop, log, self._feeds, tag)
+        self.scripts = ScriptRunners(plan, loop, log, self._feeds, self._hooks.activity_fd, tag)
         self.reloads = ReloadCoordinator(plan, loop, self._reaper, log, self._feeds, self)
         self._tickles = tcp_reset.TickleSender(self._settled_vips, loop.call_in)
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
@@ -196,6 +196,7 @@ class Machine:
                 keeper=keeper,
                 data_dir=node.data_dir,
                 feeds=self._feeds,
+                script_activity=self._hooks.activity_fd,
             )
         )
         self.reloads.begin(plan)

@@ -16,7 +16,8 @@ from watchdog.resources.services import launcher
 from watchdog.scripts import runner
 
 COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.scripts")
-DESCRIPTORS: Final = ("plan", "guard", "history", "reload")
+REQUIRED: Final = ("plan", "guard", "history")
+DESCRIPTORS: Final = (*REQUIRED, "reload", "activity")
 PROPERTIES: Final = (
     "Description=quorumdog: scripts outside the sandbox, and the daemons that they started",
     "DefaultDependencies=no",  # it must stay up during shutdown to run notify_stop
@@ -28,7 +29,7 @@ PROPERTIES: Final = (
 def main(args: list[str]) -> int:
     parser = argparse.ArgumentParser(prog="scripts")
     for kind in DESCRIPTORS:
-        parser.add_argument(f"--{kind}-fd", dest=kind, type=int, required=kind != "reload")
+        parser.add_argument(f"--{kind}-fd", dest=kind, type=int, required=kind in REQUIRED)
     parser.add_argument("--sandbox", action="store_true")
     parser.add_argument("--unit")
     parser.add_argument("--socket")

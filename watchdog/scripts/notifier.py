@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from watchdog.child.packets import NotifyState
+from watchdog.child.script_activity import ScriptActivity
 from watchdog.guardian.programs import processes
 from watchdog.log.writer import LogWriter
 from watchdog.masking import CREDENTIAL_MAX, mask
@@ -27,12 +28,16 @@ from watchdog.timing.duration import format_ms
 HEAD_START_S: Final = 0.2
 """How long the generic `notify` script waits for the state's specific script, such as
 `notify_master`, to finish. keepalived also starts the specific script first."""
+LINGER_MS: Final = 1000
+"""How long after its exit a script may still stop a service, as `systemctl --no-block` does."""
 POLL_S: Final = 0.05
 LINES_MAX: Final = 20
 LINE_MAX: Final = 1000
 FLOCK: Final = struct.Struct("hhqqi4x")
 RUNNING: Final = struct.Struct("iQ")
 """The pid and start time of a script."""
+OVERTAKING: Final = 1 << 62
+"""Added to a ticket, this gives the byte that a process locks when it stops waiting its turn."""
 SANDBOX_HINT: Final = "; if the systemd unit's restrictions are the cause, set `sandbox = false`"
 
 
@@ -122,12 +127,20 @@ class TicketLock:
         return self._lock(fcntl.F_OFD_GETLK, 0, self._ticket) != fcntl.F_UNLCK
 
     def has_successor(self) -> bool:
-        return self._lock(fcntl.F_OFD_GETLK, self._ticket + 1, 0) != fcntl.F_UNLCK
+        start = self._ticket + 1
+        return self._lock(fcntl.F_OFD_GETLK, start, OVERTAKING - start) != fcntl.F_UNLCK
 
-    def has_orphans(self) -> bool:
+    def overtake(self) -> None:
+        """Tell the predecessors to start no further script."""
+        self._lock(fcntl.F_OFD_SETLK, OVERTAKING + self._ticket, 1)
+
+    def is_overtaken(self) -> bool:
+        return self._lock(fcntl.F_OFD_GETLK, OVERTAKING + self._ticket, 0) != fcntl.F_UNLCK
+
+    def running_scripts(self) -> list[tuple[int, int]]:
         size = 2 * RUNNING.size
         listed = RUNNING.iter_unpack(os.pread(self._fd, size, 0).ljust(size, b"\0"))
-        return any(processes.is_alive(pid, start) for pid, start in listed)
+        return [(pid, start) for pid, start in listed if processes.is_alive(pid, start)]
 
     def list_scripts(self, pids: Iterable[int]) -> None:
         rows = [RUNNING.pack(pid, stat.start) for pid in pids if (stat := processes.stat_of(pid))]
@@ -148,10 +161,13 @@ class Notifier:
     A reload may replace `table` at any time.
     """
 
-    def __init__(self, table: NotifyPlan, node: NodePlan, log: LogWriter) -> None:
+    def __init__(
+        self, table: NotifyPlan, node: NodePlan, log: LogWriter, activity: ScriptActivity
+    ) -> None:
         self.table = table
         self._node = node
         self._log = log
+        self._activity = activity
         self._queue = NotificationQueue()
         self._changed = asyncio.Event()
         self._is_closed = False
@@ -173,46 +189,64 @@ class Notifier:
         self.put(Notification(NotifyState.UNKNOWN, 0))
 
     async def run(self) -> None:
-        try:
-            self._lock = TicketLock(f"{self._node.data_dir}/guardian.notify.{self.table.name}")
-            is_due = await self._wait_for_predecessors(self._lock)
-        except OSError as error:
-            why = f"scripts from before a restart may still be running: {error}"
-            self._log.warning("notify_failed", name=self.table.name, why=why)
-            is_due = True
-        if is_due:
-            await self._deliver_all()
+        async with asyncio.TaskGroup() as tasks:
+            try:
+                self._lock = TicketLock(f"{self._node.data_dir}/guardian.notify.{self.table.name}")
+                is_due = await self._wait_for_predecessors(self._lock, tasks)
+            except OSError as error:
+                why = f"scripts from before a restart may still be running: {error}"
+                self._log.warning("notify_failed", name=self.table.name, why=why)
+                is_due = True
+            if is_due:
+                await self._deliver_all(tasks)
         if self._listing:
             await self._listing
         if self._lock:
             self._lock.close()
 
-    async def _wait_for_predecessors(self, lock: TicketLock) -> bool:
-        """Wait for the notify scripts of earlier runs of the daemon to finish.
+    async def _wait_for_predecessors(self, lock: TicketLock, tasks: asyncio.TaskGroup) -> bool:
+        """Wait for the notify scripts of earlier runs of the daemon to finish or time out.
 
         Return False if the daemon was restarted again meanwhile, which makes our queued states
         obsolete.
         """
-        while lock.has_predecessor():
-            if self._is_closed and lock.has_successor():
-                return False
+        began_ms = orphaned_ms = clock.now_ms()
+        while (has_predecessor := lock.has_predecessor()) or lock.running_scripts():
+            now_ms = clock.now_ms()
+            if has_predecessor:
+                if self._is_closed and lock.has_successor():
+                    return False
+                orphaned_ms = now_ms  # a predecessor applies the timeout itself
+            is_master = self._queue.current is NotifyState.MASTER
+            is_urgent = is_master and now_ms - began_ms >= self.table.master_timeout_ms
+            if is_urgent or now_ms - orphaned_ms > self.table.timeout_ms:
+                lock.overtake()
+                self._track(tasks.create_task(self._repeat_after(lock, lock.running_scripts())))
+                why = "a script from before the restart is still running, and is not waited for"
+                state = self._queue.current.name
+                self._log.warning("notify_slow", name=self.table.name, state=state, why=why)
+                break
             await asyncio.sleep(POLL_S)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self.table.timeout_ms / 1000):
-                while lock.has_orphans():  # noqa: ASYNC110 they are not our children
-                    await asyncio.sleep(POLL_S)
         return True
 
-    async def _deliver_all(self) -> None:
-        async with asyncio.TaskGroup() as tasks:
-            while (event := self._queue.take()) or not self._is_closed:
-                if event:
-                    await self._deliver(event, tasks)
-                else:
-                    self._changed.clear()
-                    await self._changed.wait()
-            for overdue in self._scripts:
-                overdue.cancel()
+    async def _repeat_after(self, lock: TicketLock, scripts: list[tuple[int, int]]) -> None:
+        """Deliver the current state again when the overtaken `scripts` have exited."""
+        while scripts or lock.has_predecessor():
+            await asyncio.sleep(POLL_S)
+            scripts = [one for one in scripts if processes.is_alive(*one)]
+        self._queue.script_exited(NotifyState.UNKNOWN)
+
+    async def _deliver_all(self, tasks: asyncio.TaskGroup) -> None:
+        while (event := self._queue.take()) or not self._is_closed:
+            if self._is_closed and self._lock and self._lock.is_overtaken():
+                break
+            if event:
+                await self._deliver(event, tasks)
+            else:
+                self._changed.clear()
+                await self._changed.wait()
+        for overdue in self._scripts:
+            overdue.cancel()
 
     async def _deliver(self, event: Notification, tasks: asyncio.TaskGroup) -> None:
         table = self.table
@@ -223,10 +257,18 @@ class Notifier:
             if started:
                 await asyncio.wait(started, timeout=HEAD_START_S)
             started.append(tasks.create_task(self._run_script(argv, table, event.state, pids)))
-            self._scripts.add(started[-1])
-            started[-1].add_done_callback(self._scripts.discard)
-            started[-1].add_done_callback(lambda _: self._changed.set())
+            self._track(started[-1])
         await self._wait_for_scripts(started, table, event.state)
+
+    def _track(self, script: asyncio.Task[None]) -> None:
+        self._scripts.add(script)
+        self._activity.begin(script, self.table.timeout_ms)
+        script.add_done_callback(self._on_done)
+
+    def _on_done(self, script: asyncio.Task[None]) -> None:
+        self._scripts.discard(script)
+        self._activity.end(script, LINGER_MS)
+        self._changed.set()
 
     async def _wait_for_scripts(
         self, scripts: list[asyncio.Task[None]], table: NotifyPlan, state: NotifyState

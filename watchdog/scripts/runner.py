@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from watchdog.child.packets import PACKET_SIZE_MAX, NotifyState, unpack_to_scripts
+from watchdog.child.script_activity import SANDBOXED_SCRIPTS, UNRESTRICTED_SCRIPTS, ScriptActivity
 from watchdog.child.startup import read
 from watchdog.log.history_sink import HistorySink
 from watchdog.log.writer import LogWriter
@@ -33,12 +34,20 @@ class ScriptRunner:
     """Runs the scripts of `plan` whose `sandbox` option equals `is_sandboxed`."""
 
     def __init__(
-        self, plan: Plan, guardian: socket.socket, log: LogWriter, *, is_sandboxed: bool
+        self,
+        plan: Plan,
+        guardian: socket.socket,
+        log: LogWriter,
+        activity_fd: int | None,
+        *,
+        is_sandboxed: bool,
     ) -> None:
         self.plan = plan
         self.log = log
         self.is_sandboxed = is_sandboxed
         self._guardian = guardian
+        slot = SANDBOXED_SCRIPTS if is_sandboxed else UNRESTRICTED_SCRIPTS
+        self._activity = ScriptActivity(activity_fd, slot)
         self._tasks = asyncio.TaskGroup()
         self._checks = CheckServer(self._tasks, is_sandboxed=is_sandboxed)
         self._notifiers: dict[str, Notifier] = {}
@@ -75,7 +84,8 @@ class ScriptRunner:
             self._notifiers.pop(name).close()
         for name, table in wanted.items():
             if name not in self._notifiers:
-                new = self._notifiers[name] = Notifier(table, self.plan.node, self.log)
+                new = Notifier(table, self.plan.node, self.log, self._activity)
+                self._notifiers[name] = new
                 new.put(self._current)
                 self._tasks.create_task(new.run())
             self._notifiers[name].table = table
@@ -119,7 +129,8 @@ def serve(fds: Mapping[str, int], *, is_sandboxed: bool) -> int:
     entries = socket.socket(fileno=fds["history"])
     history = HistorySink(entries, NAME)
     log = LogWriter(plan.node.name, NAME, as_json=plan.node.log_json, also=history.put)
-    runner = ScriptRunner(plan, socket.socket(fileno=fds["guard"]), log, is_sandboxed=is_sandboxed)
+    guardian = socket.socket(fileno=fds["guard"])
+    runner = ScriptRunner(plan, guardian, log, fds.get("activity"), is_sandboxed=is_sandboxed)
     runner.on_closed = entries.close  # or the history process would run beside its successor
     try:
         # Not asyncio.run, which would wait for a thread that hangs on a dead mount.

@@ -208,7 +208,7 @@ def test_the_last_state_is_right_after_every_fault_and_daemons_survive(cgroups):
                 words = (name, "switchover", name, "--wait")
                 cluster.wait("a switchover", lambda: not quorumdog(cluster, *words).returncode, 30)
 
-        table = f'\n{TABLE}notify = "{cluster.folder}/record {home}"\n'
+        table = f'\n{TABLE}master_timeout = "60s"\nnotify = "{cluster.folder}/record {home}"\n'
         assert reload(table.replace("/record", "/missing")) != 0
         assert reload(table) == 0
         expect("MASTER")
@@ -287,3 +287,18 @@ def test_a_slow_notify_backup_does_not_hold_up_the_next_master():
             cluster.wait("notify_master", (home / "master").exists, 20)
         finally:
             (cluster.folder / "record").unlink()
+
+
+def test_scripts_that_restart_the_service_move_nothing_but_its_failure_still_does():
+    script = '["{shared}/record", "{home}"]'
+    tables = CHECK.replace('every = "1s"\ntimeout = "1s"', 'every = "500ms"\ntimeout = "500ms"')
+    tables += f"[hooks]\nescalation = {script}\n{TABLE}notify = {script}\n"
+    with run_cluster(start=False, tables=tables) as cluster:
+        install(cluster, "#!/bin/sh\ncd $1; rm -f well; sleep 1.2; touch well; echo $4 >> generic")
+        cluster.cluster.start_all()
+        name = cluster.wait_healthy(90)
+        wait_state(cluster, name, "MASTER")
+        assert "check_down" not in cluster.log(name).partition("event=check_up")[2]
+        (cluster.home(name) / "well").unlink()
+        cluster.wait("the failure", lambda: lines(cluster, name, "generic")[-1] != "MASTER", 30)
+        cluster.wait_coordinator(other_than=name)

@@ -369,3 +369,39 @@ def test_an_override_leaves_the_long_timeout_of_a_command_with_a_user() -> None:
     subject = check("api", probe("command", timeout_ms=10_000, options={"user": "root"}))
     subject.set(0, {"fails": "9"})
     assert subject.probes[0].timeout_ms == 10_000
+
+
+def goes_down(subject, now_ms, *, scripts_until_ms):
+    subject.tolerate_scripts(now_ms, 0, scripts_until_ms)
+    return fail(subject, now_ms)
+
+
+def test_a_service_that_a_script_has_stopped_gets_three_seconds_from_its_exit():
+    subject = quick("web")
+    assert not goes_down(subject, 100, scripts_until_ms=30_000)
+    assert not goes_down(subject, 3499, scripts_until_ms=500)
+    assert "since a hook or notify script ran" in subject.pending(3499)
+    assert goes_down(subject, 3500, scripts_until_ms=500)
+
+
+def test_a_service_that_is_back_after_a_script_fails_without_delay():
+    subject = quick("web")
+    assert not goes_down(subject, 100, scripts_until_ms=30_000)
+    succeed(subject, 400)
+    assert goes_down(subject, 501, scripts_until_ms=500)
+
+
+def test_absent_for_does_not_shorten_the_time_after_a_script():
+    subject = quick("web")
+    subject.detectors[0].record_missing(100, 1100, "no process")
+    assert not goes_down(subject, 1100, scripts_until_ms=500)
+
+
+def test_an_endless_series_of_scripts_does_not_hide_a_failure():
+    subject = quick("web")
+    times = range(0, 200_000, 1000)
+    assert next(t for t in times if goes_down(subject, t, scripts_until_ms=t + 5000)) == 123_000
+
+
+def test_a_script_does_not_delay_the_ping_that_prevents_a_wrong_fence():
+    assert goes_down(check("uplink", probe("ping", fails=1)), 100, scripts_until_ms=30_000)

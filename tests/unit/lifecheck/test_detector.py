@@ -228,7 +228,7 @@ def test_a_missing_process_is_shown_as_pending_during_the_grace_period() -> None
     """With absent_for a supervisor has time, and the operator sees that it is needed."""
     detector = Detector(thresholds(), 0)
     feed(detector, "+")
-    detector.record_missing(9000, "no process")
+    detector.record_missing(0, 9000, "no process")
     assert (detector.pending(2000), detector.detail) == ("failing, counts in 7.0 s", "no process")
     feed(detector, "+", start_ms=3000)
     assert detector.pending(3000) == ""

@@ -68,6 +68,7 @@ PLAN_FD: Final = 3
 GUARD_FD: Final = 4
 HISTORY_FD: Final = 5
 MEMORY_FD: Final = 6
+ACTIVITY_FD: Final = 7
 RUNNER_STATE: Final = "guardian.services"
 PACKETS_MAX: Final = 100
 """Rate limit per helper, in packets per second."""
@@ -96,6 +97,7 @@ class HelperSetup(NamedTuple):
     """The account that owns the PostgreSQL data directory."""
     data_dir: str
     feeds: PlanFeeds
+    script_activity: int
 
 
 class Helper:
@@ -202,8 +204,9 @@ class Helper:
     def _spawn_lifecheck(self, setup: HelperSetup, link: int, feed: int | None) -> int:
         parts = [*PRIVILEGED, *_prefix(setup.account), *setup.commands[LIFECHECK]]
         parts += ["--plan-fd", str(PLAN_FD), "--guard-fd", str(GUARD_FD)]
-        parts += ["--history-fd", str(HISTORY_FD)]
+        parts += ["--history-fd", str(HISTORY_FD), "--activity-fd", str(ACTIVITY_FD)]
         handles = {PLAN_FD: setup.plan.public, GUARD_FD: link, HISTORY_FD: setup.history}
+        handles[ACTIVITY_FD] = setup.script_activity
         return self._exec(parts, handles, feed)
 
     def _spawn_keeper(self, setup: HelperSetup, link: int, feed: int | None) -> int:

@@ -27,6 +27,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from watchdog.child import script_activity
 from watchdog.child.packets import Notify, RestartEnded, RestartWanted
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop, WakeupTimer
@@ -77,6 +78,8 @@ class HookRunner:
         self._feed = feed
         self._starter = starter
         self._is_spared = is_spared
+        self.activity_fd = script_activity.create()
+        self.activity = script_activity.ScriptActivity(self.activity_fd, script_activity.HOOKS)
         self._running: dict[HookKind, int] = {}
         self._began_ms: dict[HookKind, int] = {}
         self._guests: set[int] = set()
@@ -133,9 +136,11 @@ class HookRunner:
         is_up = action.kind is HookKind.ESCALATION
         argv = plan.escalation if is_up else plan.de_escalation
         hook_data = HookData(action.kind.value, action.epoch, action.bound_ns // MS, action.reason)
+        self.activity.begin(action.kind, hook_data.deadline_ms)
         try:
             pid = self._starter.start(argv, hook_data, self._group)
         except OSError as error:
+            self.activity.end(action.kind)
             self._feed(HookExited(action.kind, ok=False, detail=str(error)))
             return
         self._running[action.kind] = pid
@@ -246,6 +251,7 @@ class HookRunner:
 
     def _on_exited(self, kind: HookKind, code: int) -> None:
         del self._running[kind]
+        self.activity.end(kind)
         lasted_ms = clock.now_ms() - self._began_ms.pop(kind)
         self._log.info("hook_exited", hook=kind.value, why=explain(code), ms=lasted_ms)
         self._feed(HookExited(kind, ok=code == 0, detail=explain(code)))
@@ -260,11 +266,13 @@ class HookRunner:
         hook_data = HookData(
             event, epoch, bound_ns // MS, reason, old, new, old_coordinator, new_coordinator
         )
+        self.activity.begin("state_change", hook_data.deadline_ms)
         try:
             started = self._starter.begin(
                 self._plan.hooks.state_change, hook_data, self._notify_group
             )
         except OSError as error:
+            self.activity.end("state_change")
             self._log.warning("hook_failed", hook="state_change", why=str(error))
             self._next_notify()
             return
@@ -285,6 +293,7 @@ class HookRunner:
             os.kill(self._notify_pid, signal.SIGKILL)
 
     def _on_notified(self, code: int) -> None:
+        self.activity.end("state_change")
         self._kill_notify()
         if self._notify_output:  # do not wait for EOF: another process may hold the pipe
             self._notify_output.finish()
@@ -344,9 +353,11 @@ class HookRepeater:
             return
         bound_ns = action.bound_ns
         hook_data = HookData(HookKind.ESCALATION.value, action.epoch, bound_ns // MS, action.reason)
+        self._hooks.activity.begin(self, hook_data.deadline_ms)
         try:
             self._pid = self._hooks.run_guest(self._argv, hook_data, self._on_exited)
         except OSError as error:
+            self._hooks.activity.end(self)
             self._feed(HookRepeated(ok=False, detail=str(error)))
             return
         self._kill_at = Due(clock.now(), bound_ns)
@@ -358,6 +369,7 @@ class HookRepeater:
             kill_session(self._pid)
 
     def _on_exited(self, code: int) -> None:
+        self._hooks.activity.end(self)
         is_late = self._kill_at is None
         self._pid, self._kill_at = 0, None
         detail = "timed out and was killed" if is_late else explain(code)

@@ -10,6 +10,7 @@ import contextlib
 import os
 import select
 import socket
+from collections.abc import Sequence
 from typing import Final
 
 from watchdog.child.packets import NotifyState, StateEntered, StateReported, pack
@@ -25,14 +26,14 @@ from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import Due
 from watchdog.guardian.rules.supervisors import HelperSupervisor
 from watchdog.guardian.systemd_notify import SystemdNotifier
-from watchdog.plan.model import Plan
+from watchdog.plan.model import NotifyPlan, Plan
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 
 SANDBOXED: Final = "scripts"
 UNRESTRICTED: Final = "host-scripts"
 COMMAND: Final = (*children.PYTHON, "-m", "watchdog.scripts")
-PLAN_FD, GUARD_FD, HISTORY_FD = 3, 4, 5
+PLAN_FD, GUARD_FD, HISTORY_FD, ACTIVITY_FD = 3, 4, 5, 6
 REPEAT_NS: Final = SECOND
 STATES_AT_STOP: Final = 4
 """The most state changes whose scripts can be pending at shutdown: the current one, BACKUP, FAULT
@@ -43,6 +44,14 @@ START_NS: Final = 5 * SECOND
 
 def runners_of(plan: Plan) -> set[str]:
     return {SANDBOXED if sandbox else UNRESTRICTED for sandbox in plan.script_sandboxes}
+
+
+def stop_limit_ns(tables: Sequence[NotifyPlan], *, is_restart: bool) -> int:
+    """Return how long a shutdown waits for scripts. A restart must bring the vote back soon."""
+    limit_ms = STATES_AT_STOP * max((one.timeout_ms for one in tables), default=0)
+    if is_restart:
+        limit_ms = min(limit_ms, max((one.master_timeout_ms for one in tables), default=0))
+    return START_NS + limit_ms * MS
 
 
 def next_state(
@@ -67,14 +76,20 @@ def next_state(
 
 class ScriptRunners:
     def __init__(
-        self, plan: Plan, loop: EventLoop, log: GuardianLog, feeds: PlanFeeds, tag: str
+        self,
+        plan: Plan,
+        loop: EventLoop,
+        log: GuardianLog,
+        feeds: PlanFeeds,
+        activity_fd: int,
+        tag: str,
     ) -> None:
         self._plan = plan
         self._loop = loop
         self._log = log
         self._feeds = feeds
         self._tag = tag
-        self._inherited: dict[int, int] = {}
+        self._inherited = {ACTIVITY_FD: activity_fd}
         self._supervisors: dict[str, HelperSupervisor] = {}
         self._links: dict[str, socket.socket] = {}
         self._state = self._reported = NotifyState.UNKNOWN
@@ -89,7 +104,7 @@ class ScriptRunners:
     def apply_plan(self, plan: Plan, handles: children.InheritedDescriptors) -> None:
         """Run exactly the runners that `plan` needs. Call at the start and after each reload."""
         self._plan = plan
-        self._inherited = {PLAN_FD: handles.plan.public, HISTORY_FD: handles.history}
+        self._inherited |= {PLAN_FD: handles.plan.public, HISTORY_FD: handles.history}
         for name in self._supervisors.keys() - runners_of(plan):
             self.replace(name)
             del self._supervisors[name]
@@ -149,15 +164,20 @@ class ScriptRunners:
             link.shutdown(socket.SHUT_WR)
         for name, link in self._links.items():
             if is_restart and name == UNRESTRICTED and is_under_systemd():
-                continue  # the vote is needed back soon, and the next runner waits for this one
+                continue  # it survives, and the next runner waits for it
             tables = [one for one in self._plan.notify if one.sandbox == (name == SANDBOXED)]
-            timeout_ms = max((one.timeout_ms for one in tables), default=0)
-            limit_ns = START_NS + STATES_AT_STOP * timeout_ms * MS
+            limit_ns = stop_limit_ns(tables, is_restart=is_restart)
             systemd.stopping(limit_ns)
             systemd.send("STATUS=stopping: waiting for scripts")
             poll = select.poll()
             poll.register(link, select.POLLIN)
-            poll.poll(limit_ns // MS)
+            if not poll.poll(limit_ns // MS) and tables:
+                why = (
+                    f"a script is still running after {limit_ns // SECOND} s, and may be killed "
+                    "as the daemon exits; under systemd, `sandbox = false` lets it finish"
+                )
+                names = " ".join(one.name for one in tables)
+                self._log.warning("notify_slow", name=names, state="STOP", why=why)
 
     def _send(self) -> None:
         # The runner takes silence after MASTER for a hung guardian.
@@ -199,7 +219,7 @@ class ScriptRunners:
 
     def _argv(self, name: str) -> list[str]:
         argv = [*COMMAND, f"--plan-fd={PLAN_FD}", f"--guard-fd={GUARD_FD}"]
-        argv.append(f"--history-fd={HISTORY_FD}")
+        argv += [f"--history-fd={HISTORY_FD}", f"--activity-fd={ACTIVITY_FD}"]
         if name == SANDBOXED:
             argv.append("--sandbox")
         elif is_under_systemd():

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from watchdog.child.packets import NotifyState
+from watchdog.child.script_activity import ScriptActivity
 from watchdog.plan.model import NotifyPlan
 from watchdog.scripts.notifier import Notification, Notifier, TicketLock
 
@@ -31,7 +32,7 @@ class Rig:
         )
         node = SimpleNamespace(data_dir=self.folder, cluster="c", name="n")
         table = NotifyPlan("V", "INSTANCE", scripts, "", False, 0, timeout_ms, timeout_ms)
-        made = Notifier(table, node, log)
+        made = Notifier(table, node, log, ScriptActivity(None, 0))
         for state in states:
             made.put(Notification(NotifyState[state], 1))
         if states[-1] != "MASTER":
@@ -45,7 +46,7 @@ class Rig:
         for _ in range(6000):
             if self.done() != [*states]:
                 await asyncio.sleep(0.01)
-        assert self.done() == [*states]
+        assert self.done() == [*states], self.warnings
 
 
 def test_an_overdue_script_may_finish_and_the_current_state_is_then_repeated(tmp_path):
@@ -134,5 +135,26 @@ def test_a_master_that_was_withdrawn_at_the_last_moment_is_delivered_when_it_ret
             notifier.put(Notification(NotifyState.MASTER, 1))
             await rig.wait_done("MASTER")
             notifier.close()
+
+    asyncio.run(scenario())
+
+
+def test_the_master_script_overtakes_the_scripts_from_before_a_restart(tmp_path):
+    async def scenario():
+        rig = Rig(tmp_path)
+        (tmp_path / "block.BACKUP").touch()
+        notifier = rig.notifier("MASTER")
+        notifier.table = replace(notifier.table, master_timeout_ms=100)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(rig.notifier("BACKUP", "STOP").run())
+            await asyncio.sleep(0.1)
+            tasks.create_task(notifier.run())
+            try:
+                await rig.wait_done("MASTER")
+            finally:
+                (tmp_path / "block.BACKUP").unlink()
+            await rig.wait_done("MASTER", "BACKUP", "MASTER")
+            notifier.close()
+        assert "STOP" not in rig.done(), "it would have stopped the new master's service"
 
     asyncio.run(scenario())

@@ -5,9 +5,10 @@ from itertools import product
 import pytest
 
 from watchdog.child.packets import NotifyState
-from watchdog.guardian.programs.script_runners import next_state
+from watchdog.guardian.programs.script_runners import next_state, stop_limit_ns
 from watchdog.plan.model import NotifyPlan
 from watchdog.scripts.notifier import Notification, NotificationQueue, commands
+from watchdog.timing.instant import SECOND
 
 
 def deliver(queue, states=""):
@@ -81,3 +82,9 @@ def test_only_the_generic_script_gets_arguments_and_it_comes_second(kind, priori
 def test_the_guardian_confirms_master_and_ends_it_with_the_vips(last, reported, facts, expected):
     flags = {fact: fact in facts for fact in ("is_on", "has_vips", "is_stopping")}
     assert next_state(NotifyState[last], NotifyState[reported], **flags).name == expected
+
+
+def test_a_restart_does_not_withhold_the_vote_for_as_long_as_a_stop_waits_for_scripts():
+    tables = [NotifyPlan("V", "INSTANCE", {}, "", True, 0, 30_000, 3000)]
+    assert stop_limit_ns(tables, is_restart=False) == 125 * SECOND
+    assert stop_limit_ns(tables, is_restart=True) == 8 * SECOND

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from watchdog.child.script_activity import ScriptActivity
 from watchdog.guardian.programs.hook_start import HookData
 from watchdog.guardian.programs.hooks import HookRepeater
 from watchdog.guardian.rules.actions import HookRepeated, Input, RepeatHook
@@ -17,6 +18,7 @@ class FakeHooks:
         self.started: list[HookData] = []
         self.end: Callable[[int], None] = lambda _: None
         self.fault = ""
+        self.activity = ScriptActivity(None, 0)
 
     def run_guest(
         self, argv: tuple[str, ...], facts: HookData, ended: Callable[[int], None]
