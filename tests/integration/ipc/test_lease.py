@@ -70,5 +70,5 @@ def test_the_job_in_the_manual_stops_when_the_node_no_longer_leads(leading, monk
         stored.append((batch, fencing_token))
         daemon.sendall(pack_reply(NATIVE_PUSH, {"event": "disarmed"}))
 
-    exec(job.removeprefix("python"), {"batches": lambda: "ab", "store": store})
+    exec(job.removeprefix("python"), {"batches": lambda: "ab", "store": store})  # noqa: S102
     assert stored == [("a", 7)]
