@@ -58,6 +58,16 @@ def test_why_and_history_explain_an_older_history_in_the_same_json(cluster):
     none(stored.lost(results["commands"], stored.explained(directory)))
 
 
+DECIDED_DIFFERENTLY = {
+    "0.2.0/recording-called_dead-23.xz": 97,
+    "0.3.0/recording-called_dead-23.xz": 97,
+    "0.4.0/recording-called_dead-23.xz": 97,
+    "0.3.0/recording-pause-203.xz": 7,
+    "0.4.0/recording-pause-212.xz": 7,
+}
+"""The step in which a node learns that a quorum reports it dead. These releases ignored that."""
+
+
 @pytest.mark.parametrize("name", RECORDINGS)
 def test_a_recording_replays_with_the_same_decisions(name, tmp_path):
     """Sentences may be reworded, and log events and fields may be added."""
@@ -73,6 +83,11 @@ def test_a_recording_replays_with_the_same_decisions(name, tmp_path):
         zip(recording.Recording(file).replay(), lines, strict=True), 1
     ):
         recorded, replayed = json.loads(line)["step"]["effects"], recording.encode(step.effects)
+        if number == DECIDED_DIFFERENTLY.get(name):
+            assert step.event.message.verdicts
+            assert step.effects[-1].message.standing_down
+            assert len([*recording.Recording(file).replay(is_strict=False)]) == len(lines)
+            break
         where = f"step {number}, {type(step.event).__name__}: "
         none(stored.lost(split(recorded), split(replayed), where))
 

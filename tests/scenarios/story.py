@@ -14,6 +14,7 @@ from typing import Any, Final
 from tests.scenarios.gate import Gate
 from tests.scenarios.machine import Disk, Machine, Plan, mac_of
 from tests.scenarios.world import World
+from tests.simulation.earlier_version import downgrade
 from tests.unit.watchdog.core.support import unchanged
 from watchdog.child.packets import ASK_ECHO, ASK_NEIGHBOUR
 from watchdog.child.resource_api import KEEPER
@@ -326,6 +327,19 @@ class Story:
         """`verdict b a dead`: the lifecheck of b reports this about a."""
         said = ev.LifecheckReported(about, ev.Verdict(verdict), "story")
         self.machine(by).post(said)
+
+    def do_others_call(self, about: str, verdict: str) -> None:
+        """`others-call a dead`: the lifechecks of all other running nodes report this."""
+        for name, machine in self.world.machines.items():
+            if name != about and machine.node is not None:
+                self.do_verdict(name, about, verdict)
+
+    def do_earlier_version(self, *names: str) -> None:
+        """`earlier-version a b`: these node processes treat verdicts as version 0.4.0 does."""
+        for name in names:
+            node = self.machine(name).node
+            assert node is not None
+            downgrade(node)
 
     def do_veto(self, name: str, reason: str = "") -> None:
         """`veto a no-gateway`: a check of a wants another node to lead. `veto a`: no longer."""

@@ -135,6 +135,9 @@ class ClusterView(NamedTuple):
     provider_fails: bool = False
     """True if this node could not have an external address, such as a cloud IP, routed to
     itself."""
+    called_dead: tuple[str, ...] = ()
+    """The members that a quorum reports dead. They should take over only if their data is needed,
+    or no other node can."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

@@ -23,6 +23,7 @@ from watchdog.core.election.leadership import Candidacy, Leadership, LeadershipP
 from watchdog.core.election.voter import StableStore, Voter
 from watchdog.core.events import LIFECHECK
 from watchdog.core.health.eligibility import Eligibility
+from watchdog.core.health.flapping import MoveBackoff
 from watchdog.core.health.verdicts import HealthSources, PeerHealthPolicy
 from watchdog.core.health.vip_probe import VipConflicts, VipProbe
 from watchdog.core.members.roster import Roster
@@ -92,7 +93,8 @@ class NodeComponents:
         self.eligibility = Eligibility(self.ctx)
         self.maintenance = self.eligibility.maintenance
         self.eligibility.elsewhere = self.sources.elsewhere
-        self.verdicts = PeerHealthPolicy(self.ctx, self.eligibility)
+        self.backoff = MoveBackoff(self.ctx)
+        self.verdicts = PeerHealthPolicy(self.ctx, self.eligibility, self.backoff)
         self.bootstrap = Bootstrap(self.ctx, amnesiac=amnesiac, now=now, wall_ms=wall_ms)
         self.candidacy = Candidacy(self.ctx, self.eligibility)
         self.deciding_vote = DecidingVote(self.ctx, self.bootstrap, self.candidacy, now)
@@ -198,7 +200,7 @@ class NodeComponents:
         self.leadership = None
         if self.handover.resignation and self.handover.resignation.successor:
             self.deciding_vote.give_up("this node has handed over")
-        self.handover.release(leadership, now)
+        self.backoff.released(self.handover.release(leadership, now), now)
         if leadership.was_on:
             self.probe.holder_released()
         self.candidacy.redraw()
@@ -213,10 +215,10 @@ class NodeComponents:
         if holder != self.ctx.me:
             self.last_end = (holder, Reason(ReasonCode.SILENT, legacy.FELL_SILENT))
         self.candidacy.redraw()
-        self.verdicts.promise_ended(holder, now)
+        self.verdicts.promise_ended()
         self.probe.holder_fell_silent(now)
 
-    def was_released(self, release: Release, now: Instant) -> None:
+    def was_released(self, release: Release) -> None:
         """Prepare for an election, because the node that this voter supported gave up its lease."""
         holder = release.tenure.node
         if release.was_on:
@@ -226,8 +228,7 @@ class NodeComponents:
             )
             self.probe.holder_released()
         self.candidacy.redraw()
-        was_deposed = release.reason_code == ReasonCode.CALLED_DEAD.value
-        self.verdicts.promise_ended(holder, now, was_deposed=was_deposed)
+        self.verdicts.promise_ended()
 
     def take_over(self, source: VoteSource, now: Instant) -> None:
         """Take the deciding vote from a silent peer, and probe the VIPs before adding them.
@@ -253,6 +254,16 @@ class NodeComponents:
         """The leader state, or None if this node does not lead or is resigning."""
         held = self.leadership
         return None if held is None or held.phase is LeadershipPhase.RESIGNING else held
+
+    @property
+    def is_starting_workloads(self) -> bool:
+        """True while this leader promotes or starts its workloads.
+
+        A verdict waits for that. This node may have been elected for its data, which a replica can
+        fetch only from a running primary.
+        """
+        held = self.active
+        return bool(held and self.ctx.settings.has_keeper and not self.resources.is_ready(held))
 
     def coordinator(self) -> str | None:
         return self.ctx.me if self.active else self.voter.follows()

@@ -63,7 +63,7 @@ class Hello:
     witness: bool
     eligible: bool
     standing_down: bool
-    """The sender has just resigned, so it ranks behind the other candidates."""
+    """The sender has just resigned or is reported dead, so it ranks behind other candidates."""
     quorum_connected: bool
     """The sender reaches a quorum."""
     state: str

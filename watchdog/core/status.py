@@ -174,6 +174,7 @@ def cluster_view(
         or (parts.guardian.is_connected and parts.guardian.is_off),
         released=parts.resources.released,
         fit=tuple(name for name in peers if roster.is_candidate(name, now)),
+        called_dead=tuple(roster.called_dead),
         witnesses=tuple(name for name, peer in peers.items() if peer.member.witness),
         commands=commands,
         stores=tuple(

@@ -47,10 +47,10 @@ def cluster() -> Iterator[SystemCluster]:
 # --- how many verdicts are needed
 
 
-def test_two_of_three_verdicts_cause_a_failover_and_a_repeat_only_an_alarm() -> None:
+def test_two_of_three_verdicts_cause_a_failover_while_a_better_node_exists() -> None:
     """The VIP goes to another node within a second.
 
-    A second verdict soon after must not move it again.
+    A second verdict moves it to the third node, where it stays even after a verdict on that one.
     """
     with (
         run_cluster(3, tables=EXTERNAL) as cluster,
@@ -68,18 +68,18 @@ def test_two_of_three_verdicts_cause_a_failover_and_a_repeat_only_an_alarm() -> 
         print(f"gone after {(gone.t - since) / MS:.0f} ms, on after {(came.t - since) / MS:.0f} ms")
         expect_in_time(gone.t - since <= GONE_S * 1000 * MS)
         assert cluster.status(successor)["last_move"]["reason"] == "called_dead"
+
+        def call_dead(subject: str) -> None:
+            for name in set(cluster.names) - {subject}:
+                voice = voices.enter_context(line(cluster, name, f"about-{subject}"))
+                voice.inform(subject, "dead", "and this one too")
+
+        call_dead(successor)
+        third = cluster.wait_coordinator(other_than=successor)
+        assert third != run.leader
         with unmoved(cluster):
-            for name in cluster.names:
-                if name != successor:
-                    voice = voices.enter_context(line(cluster, name, "again"))
-                    voice.inform(successor, "dead", "and this one too")
-            until(cluster, "it is an alarm", lambda: _wanders(cluster))
+            call_dead(third)
             cluster.pause(2 * timing(cluster).promise_ns / 1e9)
-
-
-def _wanders(cluster: SystemCluster) -> bool:
-    alarms = [alarm["name"] for name in cluster.names for alarm in cluster.status(name)["alarms"]]
-    return "VERDICTS_WANDER" in alarms
 
 
 # --- how long it is valid

@@ -123,6 +123,8 @@ STOP_ORDER: Final = (RUNNER, KEEPER)
 PAUSE_MIN_NS: Final = 60 * SECOND
 PAUSE_MAX_NS: Final = 3600 * SECOND
 """The longest pause before a failed automatic handover is retried. The pause doubles."""
+CALLED_DEAD_DIVISOR: Final = 12
+"""How much shorter that pause is after a quorum's verdict, when clients have no service anyway."""
 
 
 @dataclass(slots=True)
@@ -155,7 +157,7 @@ class HandoverPreparation:
         self.is_keeper_ineligible = False
         self._no = 0
         self._limit_ns = 0
-        self._paused_until_ns = 0
+        self._paused_until_ns = self._verdict_retry_ns = 0
         self._pause_ns = PAUSE_MIN_NS
         self._failed: set[ReasonCode] = set()
         """The reasons for which a handover has failed.
@@ -241,7 +243,9 @@ class HandoverPreparation:
         return True
 
     def is_backing_off(self, reason: Reason, now: Instant) -> bool:
-        return reason.code in self._failed and now.boot_ns < self._paused_until_ns
+        is_verdict = reason.code is ReasonCode.CALLED_DEAD
+        until_ns = self._verdict_retry_ns if is_verdict else self._paused_until_ns
+        return reason.code in self._failed and now.boot_ns < until_ns
 
     def finished(self, now: Instant) -> PendingResignation | None:
         """Continue stopping the workloads. Return the pending resignation once it may proceed."""
@@ -291,6 +295,7 @@ class HandoverPreparation:
     def _fail(self, reason: Reason, why: str, now: Instant) -> None:
         self._failed |= {reason.code, ReasonCode.FAILBACK}
         self._paused_until_ns = now.boot_ns + self._pause_ns
+        self._verdict_retry_ns = now.boot_ns + self._pause_ns // CALLED_DEAD_DIVISOR
         self._pause_ns = min(2 * self._pause_ns, PAUSE_MAX_NS)
         text = f"this node remains coordinator, but should hand over ({reason.text}): {why}"
         if reason.code is ReasonCode.SWITCHOVER:  # it is not retried
@@ -407,12 +412,18 @@ class Handover:
         lost = roster.lost_reason(target, now)
         if lost is not None:
             return f"{target} is not reachable: {lost.value}"
-        unfit = roster.objection_to(target)
+        unfit = self._unfitness(target, now)
         if unfit:
             return f"{target} {unfit}"
         if not leadership.lease.granted_within(target, 2 * self._ctx.timing.beacon_ns, now):
             return f"{target} has not granted a beacon within two intervals"
         return ""
+
+    def _unfitness(self, target: str, now: Instant) -> str:
+        roster = self._ctx.roster
+        if self._eligibility.is_passed_over(target, now):
+            return f"is called dead by {', '.join(sorted(roster.called_dead[target]))}"
+        return roster.objection_to(target)
 
     def ask_ready(self, offer: TransferOffer, leadership: Leadership, now: Instant) -> None:
         """Ask the successor whether it is ready. It has two heartbeat intervals to answer."""
@@ -494,7 +505,7 @@ class Handover:
         if target not in roster.peers or not roster.is_reachable(target, now):
             failure = "is not reachable"
         else:
-            failure = roster.objection_to(target)
+            failure = self._unfitness(target, now)
         if not failure and is_late and not self.votes.has_stored(target):
             failure = f"could not write to its disk within {VOTES_WAIT_NS // SECOND} s"
         if failure:
@@ -561,6 +572,9 @@ class Handover:
             reason = legacy.clause(unfit.text) if unfit else "its guardian is not off"
             self._ctx.send(peer, Ready(tenure, ok=False, reason=reason[:200]), now)
             return
+        if self._eligibility.is_passed_over(self._ctx.me, now):  # an earlier version does not check
+            self._ctx.send(peer, Ready(tenure, ok=False, reason="a quorum calls it dead"), now)
+            return
         self._check_rid += 1
         self._checks = {self._check_rid: (peer, tenure)}
         self._ctx.out.put(CheckReady(self._check_rid))
@@ -602,7 +616,7 @@ class Handover:
         if not self._ctx.guardian.is_off:
             self._ctx.out.put(self._ctx.guardian.deescalate(reason.text, now))
 
-    def release(self, leadership: Leadership, now: Instant) -> None:
+    def release(self, leadership: Leadership, now: Instant) -> Release:
         """Announce that the lease is given up, in three copies. The VIPs must already be gone."""
         assert self._ctx.guardian.is_off, "release before off"
         resignation, self.resignation = self.resignation, None
@@ -621,6 +635,7 @@ class Handover:
         self._ctx.voter.release(release, now)
         self._ctx.broadcast(release, now)
         self._repeats.append(_Repeat(release, RELEASE_COPIES - 1, now.boot_ns + RELEASE_GAP_NS))
+        return release
 
     def forget(self, now: Instant) -> None:
         """Cancel any handover, because leadership has ended without a confirmed VIP removal."""
@@ -659,6 +674,8 @@ class Handover:
             return None
         self._evaluate_last_failback(now)
         better = self._ctx.roster.preferred_to_leader(self._eligibility.order(now), now)
+        if self._eligibility.is_called_dead:
+            better = []  # that handover has its own rules, and its own back-off
         fit = [name for name in better if not self.objection_to(name, leadership, now)]
         fit = self._without_risky_targets(fit)
         self._eligible_since_ns = {n: self._eligible_since_ns.get(n, now.boot_ns) for n in fit}

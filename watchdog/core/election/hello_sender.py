@@ -149,7 +149,7 @@ class HelloSender:
             "eligible": guardian.is_connected
             and (guardian.is_off or parts.leadership is not None)
             and not eligibility.ineligibility_reason(now),
-            "standing_down": eligibility.is_standing_down(now),
+            "standing_down": eligibility.is_standing_down(now) or eligibility.is_called_dead,
             "quorum_connected": parts.roster.is_quorum_connected(now),
             "state": parts.state.word,
             "leader": leader,

@@ -322,6 +322,8 @@ class Candidacy:
         ctx, timing = self._ctx, self._ctx.timing
         free_ns = ctx.voter.free_since.boot_ns
         rank = len(ctx.roster.better_than(self._eligibility.order(now), now))
+        if rank and self._eligibility.is_called_dead:
+            free_ns += timing.window_ns  # also behind a node that has just resigned
         start = max(free_ns + rank * timing.slot_ns + self._jitter_ns, self._retry_ns)
         if self._eligibility.is_standing_down(now):
             start = max(start, free_ns + timing.window_ns)

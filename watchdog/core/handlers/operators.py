@@ -190,7 +190,7 @@ class OperatorHandler:
             self._hand_over(request.target, request.reason, peer, request.rid, now)
             return
         # Here `rid` names the tenure, so that a delayed request cannot depose a re-elected leader.
-        if leadership is None or request.rid != leadership.tenure.no:
+        if leadership is None or request.rid != leadership.tenure.no or parts.is_starting_workloads:
             return
         if parts.verdicts.resign_requested(peer, leadership.tenure, now):
             parts.leave(Reason.of(ReasonCode.CALLED_DEAD), now, is_pausable=True)
@@ -430,7 +430,8 @@ class OperatorHandler:
         self._try_ns, is_named = now.boot_ns + TRY_GAP_NS, target is not None
         if target is None:
             able = [n for n in parts.roster.peers if parts.roster.is_candidate(n, now)]
-            fit = [name for name in able if name not in self.unfit_successors]
+            live = [name for name in able if name not in parts.roster.called_dead]
+            fit = [name for name in live if name not in self.unfit_successors] or live
             is_named = 0 < len(fit) < len(able)  # otherwise the workloads may choose any node
             able = fit or able
             able.sort(key=lambda name: (name != self._last_target, parts.roster.order_of(name)))

@@ -360,6 +360,7 @@ class PeerHandler:
         parts = self._parts
         if release.successor == self._ctx.me:
             parts.inherited = max(parts.inherited, release.prepared)
+        parts.backoff.released(release, now)
         parts.resources.release_received(release.tenure)
         parts.deciding_vote.release_received(release, now)
         is_split = release.reason_code == ReasonCode.SPLIT_BRAIN.value and release.was_on
@@ -370,7 +371,7 @@ class PeerHandler:
             parts.out.put(Reannounce())
         was_held = self._ctx.voter.release(release, now)
         if was_held:
-            parts.was_released(release, now)
+            parts.was_released(release)
         reserve = self._ctx.voter.reserve
         if release.successor != self._ctx.me or reserve is None or reserve.node != self._ctx.me:
             return

@@ -24,7 +24,7 @@ from watchdog.core.context import NodeContext
 from watchdog.core.events import VipLinksChanged
 from watchdog.core.maintenance import Maintenance, attribution
 from watchdog.core.members.membership import MemberRole
-from watchdog.core.members.roster import Order
+from watchdog.core.members.roster import Order, health_rank
 from watchdog.core.messages import Hello
 from watchdog.status import legacy
 from watchdog.status.external import count_obtainable
@@ -264,6 +264,20 @@ class Eligibility:
         return bool(is_worse or self._paused_veto)
 
     @property
+    def is_called_dead(self) -> bool:
+        return self._ctx.me in self._ctx.roster.called_dead
+
+    def is_passed_over(self, name: str, now: Instant) -> bool:
+        """Return True if a quorum reports `name` dead, and a member without that verdict can lead.
+
+        Such a node stays eligible, because it may turn out to have the only complete data.
+        """
+        roster = self._ctx.roster
+        return name in roster.called_dead and (
+            roster.has_live_candidate(now) or (not self.is_called_dead and self.may_lead(now))
+        )
+
+    @property
     def is_faulty(self) -> bool:
         """True if a check or an interface has failed, which keepalived calls FAULT."""
         has_network = self.has_uplink and not (self.vip_links.down or self.vip_links.is_missing)
@@ -274,10 +288,13 @@ class Eligibility:
 
         So a gateway or switch that is down for all nodes disqualifies none of them. Nodes are
         compared first by their number of VIPs without a usable interface, then by any other
-        problem.
+        problem. A peer that is reported dead counts only if this node is too, or cannot hold a VIP.
         """
         roster = self._ctx.roster
+        yields_to_dead = self.is_called_dead or self.vip_links.down or self.guardian_error
         for name, peer in roster.peers.items():
+            if name in roster.called_dead and not yields_to_dead:
+                continue
             if peer.hello and self.is_worse_than(peer.hello) and roster.is_candidate(name, now):
                 why = self.vip_links.why or self.guardian_error or self.gateway_error
                 return why or self._paused_veto or self.veto
@@ -314,7 +331,10 @@ class Eligibility:
         me = self._ctx.roster.me
         is_behind = self.is_standing_down(now) or self.is_vetoed
         addresses = count_obtainable(me.name, self._ctx.roster.own_facts)
-        return (-self.vip_links.down or not is_behind, addresses, self.priority, -me.order)
+        health = health_rank(
+            self.vip_links.down, is_called_dead=self.is_called_dead, is_behind=is_behind
+        )
+        return (health, addresses, self.priority, -me.order)
 
     def next_change_ns(self, now: Instant) -> int | None:
         """Return the BOOTTIME at which the next temporary restriction expires, if any."""

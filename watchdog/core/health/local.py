@@ -180,9 +180,12 @@ class LocalHealth:
             if (why := eligibility.elsewhere) and why.code is ReasonCode.SERVICE_DATA:
                 parts.leave(why, now)
             return
+        is_on = leadership.phase is LeadershipPhase.ESCALATED
+        if is_on and parts.backoff.is_holding(now) and not eligibility.elsewhere:
+            return
         if reason := self._reason_to_leave(leadership, now):
             self._leave(leadership, reason, now)
-        elif leadership.phase is LeadershipPhase.ESCALATED and (is_vetoed or eligibility.handicap):
+        elif is_on and (is_vetoed or eligibility.handicap):
             self._offer(leadership, now)
         else:
             self._offer_gap_ns = OFFER_GAP_NS
@@ -221,17 +224,14 @@ class LocalHealth:
         return Reason.of(ReasonCode.UNHEALTHY, fault) if fault else None
 
     def _is_deposed(self, now: Instant) -> bool:
-        """Return True if this leader should hand its workloads over on a quorum's verdict.
+        """Return True if this leader should hand over on a quorum's verdict.
 
-        The voters do not ask for that if the standbys can lead only after a catch-up. A failed
-        attempt must not hide the other reasons to leave.
+        A failed attempt must not hide the other reasons to leave.
         """
         parts = self._parts
-        return (
-            parts.ctx.settings.has_keeper
-            and parts.verdicts.decide_to_depose(parts.ctx.me, now)
-            and not parts.preparation.is_backing_off(Reason.of(ReasonCode.CALLED_DEAD), now)
-        )
+        if not parts.verdicts.should_resign(parts.ctx.me, now) or parts.is_starting_workloads:
+            return False
+        return not parts.preparation.is_backing_off(Reason.of(ReasonCode.CALLED_DEAD), now)
 
     def _veto_settled_ns(self) -> int | None:
         """Return the BOOTTIME at which a lasting health problem makes us hand over, if any."""

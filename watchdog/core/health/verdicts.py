@@ -6,15 +6,13 @@ member counts as dead if any source reports it dead. A report about a service th
 VIP holder counts only during the period of leadership in which it was made
 (docs/internals/election.md, "Verdicts").
 
-`PeerHealthPolicy` deposes a leader that the health checks of a quorum report dead. A report never
-shortens a lease. A voter may only *stop renewing* the lease, which is always safe. It does so while
-a quorum reports the leader dead and some eligible node is not reported dead, but for at most twice
-`timing.promise_ns`. If the next leader is also reported dead within a minute, only an alarm is
-raised, because a blocked health-check port must not cause repeated failovers.
+`PeerHealthPolicy` finds the members that a quorum reports dead. They rank last as candidates, and a
+leader among them hands over as after a failed local check, if another node can lead.
 
-An expired lease kills the workloads before their replicas have caught up. So a leader with
-workloads applies the same rule to itself, and hands over as after a failed local check. Its voters
-keep renewing the lease for as long as that may take.
+The voters enforce that on a leader that does not act, such as one of an earlier version. A report
+never shortens a lease. A voter may only *stop renewing* the lease, which is always safe, and does
+so for at most twice `timing.promise_ns`. An expired lease kills the workloads before their replicas
+have caught up, so the voter first waits for as long as a clean handover may take.
 """
 
 from collections.abc import Collection
@@ -31,6 +29,7 @@ from watchdog.core.events import (
     Verdict,
 )
 from watchdog.core.health.eligibility import Eligibility
+from watchdog.core.health.flapping import MoveBackoff
 from watchdog.core.messages import ResignRequest, Tenure
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
@@ -175,23 +174,37 @@ def _elsewhere_reason(event: StandingReported) -> Reason | None:
     return legacy.reason(code, legacy.NOT_HERE + event.elsewhere)
 
 
-QUIET_NS: Final = 60 * SECOND
 REQUEST_VALID_NS: Final = 2 * SECOND
-WANDERING: Final = "VERDICTS_WANDER"
 
 
 class PeerHealthPolicy:
-    """Counts the members that report the leader dead, and acts once they are a quorum."""
+    """Counts the members that report a node dead, and acts once they are a quorum."""
 
-    def __init__(self, ctx: NodeContext, eligibility: Eligibility) -> None:
+    def __init__(self, ctx: NodeContext, eligibility: Eligibility, backoff: MoveBackoff) -> None:
         self._ctx = ctx
         self._eligibility = eligibility
+        self._backoff = backoff
         self.dead: set[str] = set()
         self._deposing: tuple[str, int] | None = None
-        self._deposed_ns: int | None = None
         self._requests: dict[str, tuple[Tenure, int]] = {}
-        self._asked_ns = -QUIET_NS
-        self._asked: str | None = None
+        self._asked_ns = -ctx.timing.beacon_ns
+
+    def update(self, now: Instant) -> None:
+        """Recompute `Roster.called_dead`.
+
+        A quorum's verdict outlasts the loss of some of its voters, while another one upholds it.
+        Otherwise it would end with the leader, just when the election needs it.
+        """
+        roster, subjects = self._ctx.roster, set(self.dead)
+        for peer in roster.peers.values():
+            if peer.hello and peer.hello.verdicts:
+                subjects.update(peer.hello.verdicts)
+        before, roster.called_dead = roster.called_dead, {}
+        for subject in sorted(subjects):
+            callers = self._callers(subject, now)
+            lost = [name for name in before.get(subject, ()) if name in roster.unreachable(now)]
+            if callers and roster.weights.has_quorum(callers + lost):
+                roster.called_dead[subject] = callers + lost
 
     def _callers(self, subject: str, now: Instant) -> list[str]:
         """Return the reachable voters that report `subject` dead."""
@@ -204,42 +217,26 @@ class PeerHealthPolicy:
         return callers
 
     def is_called_dead(self, subject: str, now: Instant) -> bool:
-        """Return True if a quorum reports `subject` dead."""
+        """Return True if a quorum of reachable voters reports `subject` dead."""
         return self._ctx.roster.weights.has_quorum(self._callers(subject, now))
 
-    def _has_alternative(self, leader: str, now: Instant) -> bool:
-        ctx = self._ctx
-        if self._eligibility.is_eligible(now) and not self.is_called_dead(ctx.me, now):
-            return True
-        others = (name for name in ctx.roster.peers if name != leader)
-        return any(
-            ctx.roster.is_candidate(name, now) and not self.is_called_dead(name, now)
-            for name in others
-        )
-
-    def decide_to_depose(self, leader: str, now: Instant) -> bool:
+    def should_resign(self, leader: str, now: Instant) -> bool:
         """Return True if `leader`, which may be this node, should resign as it is reported dead."""
-        if self._eligibility.maintenance.is_paused or not self.is_called_dead(leader, now):
-            self._ctx.out.clear_alarm(WANDERING)
-            self._deposing = None
+        roster, eligibility = self._ctx.roster, self._eligibility
+        if leader not in roster.called_dead:
             return False
-        if not self._has_alternative(leader, now):
-            self._deposing = None
+        if eligibility.maintenance.is_paused or self._backoff.is_holding(now):
             return False
-        if self._deposing is None or self._deposing[0] != leader:
-            quiet_since = self._deposed_ns
-            if quiet_since is not None and now.boot_ns - quiet_since < QUIET_NS:
-                text = f"{leader} is called dead by a quorum, soon after another leader: ignored"
-                self._ctx.out.alarm(WANDERING, text)
-                return False
-            self._ctx.out.clear_alarm(WANDERING)
-            self._deposing = (leader, now.boot_ns)
-        return True
+        can_succeed = eligibility.is_eligible(now) and not eligibility.is_called_dead
+        return can_succeed or roster.has_live_candidate(now)
 
     def decide_to_withhold(self, leader: str, now: Instant) -> bool:
         """Return True if this voter should stop renewing the lease of a leader reported dead."""
-        if not self.decide_to_depose(leader, now):
+        if not (self.should_resign(leader, now) and self.is_called_dead(leader, now)):
+            self._deposing = None
             return False
+        if self._deposing is None or self._deposing[0] != leader:
+            self._deposing = (leader, now.boot_ns)
         return 0 <= self._overdue_ns(now) <= 2 * self._ctx.timing.promise_ns
 
     def awaits_handover(self, now: Instant) -> bool:
@@ -258,7 +255,7 @@ class PeerHealthPolicy:
         """Ask a leader that is reported dead to resign, at most once per heartbeat interval."""
         if now.boot_ns - self._asked_ns < self._ctx.timing.beacon_ns:
             return
-        self._asked_ns, self._asked = now.boot_ns, leader
+        self._asked_ns = now.boot_ns
         request = ResignRequest(tenure.no, None, "called dead by a quorum", by_verdict=True)
         self._ctx.send(leader, request, now)
 
@@ -280,15 +277,5 @@ class PeerHealthPolicy:
         has_quorum = roster.weights.has_quorum
         return has_quorum(fresh | (self.dead & me)) or not has_quorum(others | me)
 
-    def promise_ended(self, holder: str, now: Instant, *, was_deposed: bool = False) -> None:
-        """Record whether `holder` lost its lease because it was reported dead."""
-        self._ctx.out.clear_alarm(WANDERING)
-        is_deposing = self._deposing is not None and self._deposing[0] == holder
-        if was_deposed or is_deposing or self._was_asked(holder, now):
-            self._deposing = self._asked = None
-            self._deposed_ns = now.boot_ns
-
-    def _was_asked(self, holder: str, now: Instant) -> bool:
-        """Return True if this node recently asked `holder` to resign for being reported dead."""
-        valid_ns = REQUEST_VALID_NS + self._ctx.timing.promise_ns
-        return self._asked == holder and now.boot_ns - self._asked_ns < valid_ns
+    def promise_ended(self) -> None:
+        self._deposing = None

@@ -88,9 +88,19 @@ Order = tuple[int, int, int, int]
 """A candidate's rank: (health, number of external addresses that it can obtain, priority, negated
 position in the list). Greater is better.
 
-Health is 1 normally, and 0 for a node that has just resigned or is degraded. If VIP interfaces are
-down on the node, it is minus the number of affected VIPs.
+Health is the result of `health_rank`.
 """
+CALLED_DEAD_RANK: Final = -1
+
+
+def health_rank(vips_down: int, *, is_called_dead: bool, is_behind: bool) -> int:
+    """Rank a node's health. `is_behind` means that it has just resigned or is degraded.
+
+    A monitor may be wrong, so only a VIP without a usable interface is worse than a verdict.
+    """
+    if vips_down or is_called_dead:
+        return CALLED_DEAD_RANK - vips_down
+    return not is_behind
 
 
 class Roster:
@@ -108,6 +118,8 @@ class Roster:
         self._unreachable: tuple[str, ...] = ()
         self._is_connected = self._is_covered = False
         self.own_facts: Facts = {}
+        self.called_dead: dict[str, list[str]] = {}
+        """The members that a quorum reports dead, which may include this node, and by whom."""
         self.counts_successors = False
         """Whether a peer counts as a candidate if it can lead once this leader's workloads stop."""
         self.priorities = {member.name: member.priority for member in settings.members}
@@ -342,6 +354,10 @@ class Roster:
     def _may_lead(self, hello: Hello) -> bool:
         return hello.eligible or (hello.can_succeed and self.counts_successors)
 
+    def has_live_candidate(self, now: Instant) -> bool:
+        """Return True if a peer could lead that is not reported dead."""
+        return any(self.is_candidate(n, now) for n in self.peers if n not in self.called_dead)
+
     def objection_to(self, name: str) -> str:
         """Return why a reachable peer is not a candidate, or ""."""
         peer = self.peers[name]
@@ -366,9 +382,10 @@ class Roster:
         hello = peer.hello
         if hello is None:
             return (False, 0, peer.member.priority, -peer.member.order)
-        is_preferred = not (hello.standing_down or hello.vetoed)
+        is_dead, is_behind = name in self.called_dead, hello.standing_down or hello.vetoed
+        health = health_rank(hello.vips_down, is_called_dead=is_dead, is_behind=is_behind)
         addresses = external.count_obtainable(name, self.facts_of(name))
-        return (-hello.vips_down or is_preferred, addresses, hello.priority, -peer.member.order)
+        return (health, addresses, hello.priority, -peer.member.order)
 
     def better_than(self, order: Order, now: Instant) -> list[str]:
         """Return the peers that could lead and rank higher than `order`, the best first."""

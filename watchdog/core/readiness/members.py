@@ -11,6 +11,7 @@ paths, parameters and the contents of scripts may differ between nodes.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from watchdog.core.members.roster import CALLED_DEAD_RANK
 from watchdog.core.readiness.evidence import Evidence, Workloads, hears
 from watchdog.core.states import State
 from watchdog.core.status import CoreNodeStatus
@@ -162,6 +163,7 @@ ALARMS: Final[dict[str, tuple[Impact, str]]] = {
     "verdicts_wander": (Impact.NONE, "check the external lifechecks"),
     "vip_claimed": (Impact.NONE, "remove the address from that machine"),
     "vip_failed": (Impact.LEAD, "run `quorumdog check` on {node}"),
+    "vip_flapping": (Impact.NONE, "run `quorumdog why`, and find out why a takeover causes that"),
     "vip_left_out": (Impact.LEAD, "run `quorumdog check` on {node}"),
     "vip_was_gone": (Impact.NONE, _NETWORK_MANAGER),
     "vip_was_left": (Impact.NONE, _NETWORK_MANAGER),
@@ -205,6 +207,9 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
         yield from of_member(row, cluster.workloads)
         if row is cluster.coordinator:
             continue
+        if row["reachable"] and row["rank"][0] == CALLED_DEAD_RANK and row["role"] != "witness":
+            text, remedy = f"{name} is called dead by a quorum", f"repair {name}"
+            yield Problem(name, FailoverCode.CALLED_DEAD, Impact.LEAD, text, remedy)
         if row["drained"]:
             remedy = f"when the work is done, run `quorumdog drain {name} --off`"
             text = f"{name} is drained"

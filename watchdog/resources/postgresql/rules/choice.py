@@ -27,7 +27,8 @@ class Drawback(Flag):
     address fails. Both share a bit, so that earlier versions choose the same standby."""
     PAUSED = 2
     FAILED = 4
-    """The standby's promotion failed recently, for example on a full disk."""
+    """The standby's promotion failed recently, for example on a full disk, or a quorum reports
+    its node dead. These share a bit for the same reason."""
     DELAYED = 8
     """`recovery_min_apply_delay` is set. A promotion would discard the delay."""
     INELIGIBLE = 16
@@ -37,7 +38,7 @@ class Drawback(Flag):
 WORTH_A_TRANSFER: Final = {
     Drawback.INELIGIBLE: "cannot lead",
     Drawback.DELAYED: "is a delayed standby",
-    Drawback.FAILED: "could not be promoted",
+    Drawback.FAILED: "could not be promoted or is called dead",
 }
 """The drawbacks that rule out the standby with the most WAL, each with its text for messages. A
 standby without the drawback fetches that WAL, and is promoted instead."""

@@ -141,7 +141,8 @@ class CatchUp:
         ]
         eligible = [x for x in found if x.is_eligible or self._has_database]
         found = eligible or (found if self._is_mandatory else [])
-        return [x for x in found if x.payload and x.payload.replication] or found
+        found = [x for x in found if x.payload and x.payload.replication] or found
+        return [x for x in found if self._has_database or not x.is_called_dead] or found
 
     @property
     def _complete(self) -> list[str]:

@@ -220,6 +220,7 @@ class RunnerPeer(NamedTuple):
     service` commands, which version 0.2.0 does not."""
     is_synced: bool = False
     """True if the peer has stored every `quorumdog service` command that this node has stored."""
+    is_called_dead: bool = False
 
 
 class ElectionState(NamedTuple):
@@ -287,6 +288,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
             peer.node in view.witnesses,
             peer.node in stores,
             stores.get(peer.node, False),
+            peer.node in view.called_dead,
         )
         for peer in view.others
     )

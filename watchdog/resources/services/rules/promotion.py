@@ -358,6 +358,11 @@ class PromotionChoice:
         is_overdue = self._lacks_score(node) and self.age_ms >= SCORE_WAIT_MS
         return is_negative or is_overdue or self._is_excluded(node) or bool(self._ahead_of(node))
 
+    def may_have_unseen_writes(self, node: str) -> bool:
+        """Return True unless replication positions show whether `node` is ahead of this node."""
+        samples = self._comparable_with(self._me)
+        return not all(name in samples and samples[name].is_known for name in (node, self._me))
+
     def preference(self, node: str) -> tuple[bool, bool, int]:
         """Return a sort key for choosing among nodes with equally recent data; greater is better.
 
@@ -650,12 +655,17 @@ class PromotionPolicy:
     def _preferred(self, candidates: Collection[RunnerPeer]) -> str:
         """Return why one of the `candidates` is preferred to this node; "" if none is.
 
-        A node with failures is never preferred, because it would in turn defer to this one.
+        A node with failures is never preferred, because it would in turn defer to this one. One
+        that is reported dead is preferred only if that may save data.
         """
         me, wanted = self._me, self._wanted
         if any(choice.promoted or choice.tracker.rank.is_forced for choice in wanted):
             return ""
-        payloads = ((peer.name, peer.payload) for peer in candidates)
+        payloads = (
+            (peer.name, peer.payload)
+            for peer in candidates
+            if not peer.is_called_dead or any(x.may_have_unseen_writes(peer.name) for x in wanted)
+        )
         healthy = [name for name, x in payloads if x and not (x.is_barred or x.failed)]
         best = max([me, *healthy], key=lambda node: [x.preference(node) for x in wanted])
         for choice in wanted:

@@ -121,6 +121,7 @@ def _successor(planner: ServicePlanner, view: ClusterView) -> str:
     complete = planner.catch_up.successors(view.fit)
     if view.successor in complete:
         return view.successor
+    complete = [name for name in complete if name not in view.called_dead] or complete
     return planner.promotion.successor(complete) or (
         complete[0] if len(complete) < len(view.fit) else ""
     )

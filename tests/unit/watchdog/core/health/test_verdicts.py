@@ -17,7 +17,7 @@ from tests.unit.watchdog.core.support import (
 )
 from watchdog.core.components import NodeComponents
 from watchdog.core.events import INFORM, LifecheckReported, StandingReported, Verdict
-from watchdog.core.health.verdicts import NOT_SEEN, SOURCES_MAX, WANDERING, HealthSources
+from watchdog.core.health.verdicts import NOT_SEEN, SOURCES_MAX, HealthSources
 from watchdog.core.messages import ResignRequest
 from watchdog.timing.instant import MS
 
@@ -154,6 +154,11 @@ def test_the_location_reported_by_an_external_source_ends_with_that_source() -> 
     assert sources.elsewhere is None
 
 
+def withholds(parts, leader, now):
+    parts.verdicts.update(now)
+    return parts.verdicts.decide_to_withhold(leader, now)
+
+
 def parts_with(*, own: bool, c_says: bool = False, at_ms: float = 0) -> NodeComponents:
     """Node a, which follows b. `own`: a calls b dead. `c_says`: so does c."""
     parts = fit_parts()
@@ -174,7 +179,7 @@ def test_a_grant_is_withheld_only_when_a_quorum_calls_the_leader_dead(
     own: bool, c_says: bool, withheld: bool
 ) -> None:
     """The verdict of one in three has no effect."""
-    assert parts_with(own=own, c_says=c_says).verdicts.decide_to_withhold("b", READY) is withheld
+    assert withholds(parts_with(own=own, c_says=c_says), "b", READY) is withheld
 
 
 def test_only_reachable_voters_have_a_verdict() -> None:
@@ -190,9 +195,9 @@ def test_nothing_is_withheld_without_an_alternative() -> None:
     parts = parts_with(own=True, c_says=True)
     parts.guardian.is_off = False
     parts.roster.hello_received("c", hello("c", verdicts=("b",), eligible=False), READY)
-    assert not parts.verdicts.decide_to_withhold("b", READY)
+    assert not withholds(parts, "b", READY)
     parts.roster.hello_received("c", hello("c", verdicts=("b",)), READY)
-    assert parts.verdicts.decide_to_withhold("b", READY)
+    assert withholds(parts, "b", READY)
 
 
 def test_a_node_that_is_reported_dead_does_not_count_as_a_replacement() -> None:
@@ -201,9 +206,9 @@ def test_a_node_that_is_reported_dead_does_not_count_as_a_replacement() -> None:
     parts.verdicts.dead.add("c")
     parts.guardian.is_off = False
     parts.roster.hello_received("c", hello("c", verdicts=("b", "c")), READY)
-    assert not parts.verdicts.decide_to_withhold("b", READY)
+    assert not withholds(parts, "b", READY)
     parts.verdicts.dead.discard("c")
-    assert parts.verdicts.decide_to_withhold("b", READY)
+    assert withholds(parts, "b", READY)
 
 
 def test_the_node_itself_is_no_alternative_when_a_quorum_calls_it_dead() -> None:
@@ -212,7 +217,7 @@ def test_the_node_itself_is_no_alternative_when_a_quorum_calls_it_dead() -> None
     said = hello("c", verdicts=("a", "b"), eligible=False)
     parts.roster.hello_received("c", said, READY)
     parts.roster.hello_received("b", hello("b", verdicts=("a",)), READY)
-    assert not parts.verdicts.decide_to_withhold("b", READY)
+    assert not withholds(parts, "b", READY)
 
 
 def test_withholding_lasts_at_most_two_promises_per_verdict() -> None:
@@ -221,7 +226,7 @@ def test_withholding_lasts_at_most_two_promises_per_verdict() -> None:
 
     def decide_to_withhold(ms: float) -> bool:
         parts.roster.hello_received("c", hello("c", verdicts=("b",)), ready(ms))
-        return parts.verdicts.decide_to_withhold("b", ready(ms))
+        return withholds(parts, "b", ready(ms))
 
     assert decide_to_withhold(0)
     assert decide_to_withhold(2 * PROMISE_MS)
@@ -232,57 +237,22 @@ def test_withholding_lasts_at_most_two_promises_per_verdict() -> None:
     assert decide_to_withhold(2 * PROMISE_MS + 3)
 
 
-@pytest.mark.parametrize(("gap_ms", "withheld"), [(59_999, False), (60_000, True)])
-def test_a_second_verdict_within_a_minute_only_alarms(gap_ms: float, withheld: bool) -> None:
-    """Leadership must not move from node to node."""
+def test_a_verdict_on_the_next_leader_counts_at_once() -> None:
     parts = parts_with(own=True, c_says=True)
-    assert parts.verdicts.decide_to_withhold("b", READY)
-    parts.verdicts.promise_ended("b", READY)
-    parts.verdicts.dead = {"c"}
-    later = ready(gap_ms)
-    parts.roster.hello_received("b", hello("b", verdicts=("c",)), later)
-    assert parts.verdicts.decide_to_withhold("c", later) is withheld
-    assert (WANDERING in parts.out.alarms) is not withheld
-
-
-def test_the_alarm_about_a_second_verdict_ends_with_the_leader_that_it_is_about() -> None:
-    """A node that leads next gets no beacon, and would keep the alarm forever."""
-    parts = parts_with(own=True, c_says=True)
-    assert parts.verdicts.decide_to_withhold("b", READY)
-    parts.verdicts.promise_ended("b", READY)
+    assert withholds(parts, "b", READY)
+    parts.verdicts.promise_ended()
     parts.verdicts.dead = {"c"}
     parts.roster.hello_received("b", hello("b", verdicts=("c",)), READY)
-    assert not parts.verdicts.decide_to_withhold("c", READY)
-    assert WANDERING in parts.out.alarms
-    parts.verdicts.promise_ended("c", READY)
-    assert WANDERING not in parts.out.alarms
+    assert withholds(parts, "c", READY)
 
 
-@pytest.mark.parametrize(("lag_ms", "withheld"), [(2000, False), (2000 + PROMISE_MS, True)])
-def test_a_withdrawn_verdict_still_counts_as_having_deposed_the_leader(
-    lag_ms: float, withheld: bool
-) -> None:
-    """Verdicts that flap must not end a lead every second."""
+def test_a_verdict_outlasts_a_lost_voter_until_the_others_withdraw_it() -> None:
     parts = parts_with(own=True, c_says=True)
-    assert parts.verdicts.decide_to_withhold("b", READY)
-    parts.verdicts.ask_to_resign("b", tenure("b"), READY)
-    parts.verdicts.dead.clear()
-    assert not parts.verdicts.decide_to_withhold("b", ready(1))
-    later = ready(lag_ms)
-    parts.verdicts.promise_ended("b", later)
-    parts.verdicts.dead = {"c"}
-    parts.roster.hello_received("b", hello("b", verdicts=("c",)), later)
-    assert parts.verdicts.decide_to_withhold("c", later) is withheld
-    assert (WANDERING in parts.out.alarms) is not withheld
-
-
-def test_the_end_of_another_promise_does_not_count_as_deposed() -> None:
-    """Only a leader whose grants were withheld counts as deposed."""
-    parts = parts_with(own=True, c_says=True)
-    parts.verdicts.promise_ended("b", READY)
-    assert parts.verdicts.decide_to_withhold("b", READY)
-    parts.verdicts.promise_ended("c", READY)
-    assert parts.verdicts.decide_to_withhold("b", ready(1))
+    parts.verdicts.update(READY)
+    for dead, is_dead in [({"b"}, True), (set(), False), ({"b"}, False)]:
+        parts.verdicts.dead = dead
+        assert not withholds(parts, "b", ready(5000))
+        assert ("b" in parts.roster.called_dead) is is_dead
 
 
 def test_the_leader_gets_one_request_per_beacon_interval_at_most() -> None:
@@ -319,7 +289,7 @@ def test_the_lease_is_renewed_while_the_leader_may_be_stopping_its_workloads() -
     for ms, is_overdue in [(0, False), (29_999, False), (30_000, True)]:
         parts.roster.hello_received("b", hello("b", stop_ms=30_000), ready(ms))
         parts.roster.hello_received("c", hello("c", verdicts=("b",)), ready(ms))
-        assert parts.verdicts.decide_to_withhold("b", ready(ms)) is is_overdue
+        assert withholds(parts, "b", ready(ms)) is is_overdue
         assert parts.verdicts.awaits_handover(ready(ms)) is not is_overdue
 
 

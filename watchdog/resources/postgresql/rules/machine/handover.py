@@ -127,17 +127,23 @@ def _required_position(view: KeeperView, phase: HandingOver) -> int:
 
 
 def _successors(view: KeeperView, phase: HandingOver) -> list[str]:
-    """Return the acceptable successors that have the required WAL, best first."""
-    complete = [
-        name
+    """Return the acceptable successors that have the required WAL, best first.
+
+    A standby that is reported dead does not get ahead of the others by answering first.
+    """
+    positions = {
+        name: payload.wal_position.position
         for name, payload in _peers(view).items()
         if view.cluster.successor in ("", name)
         and payload.record == view.stored.record
         and payload.wal_position is not None
         and payload.wal_position.timeline == payload.record.timeline
-        and payload.wal_position.position >= _required_position(view, phase)
         and _blocker(view, phase, name) is None
-    ]
+    }
+    live = [name for name in positions if name not in view.cluster.called_dead]
+    is_overdue = view.cluster.must and view.has_lasted(phase.handover.since_ms, FOLLOW_MS)
+    names = live if live and not is_overdue else list(positions)
+    complete = [name for name in names if positions[name] >= _required_position(view, phase)]
     return sorted(complete, key=lambda name: rank_of(view.payloads[name].profile))
 
 

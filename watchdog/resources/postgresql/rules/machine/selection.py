@@ -102,10 +102,11 @@ def profile(state: KeeperState) -> CandidateProfile:
     view, failed_ms = state.view, state.standby.failed_ms
     server, stored, cluster = view.server, view.stored, view.cluster
     is_unusable = server.disk.bars_promotion(is_elected=view.leads) or not view.is_readable
+    has_failed = failed_ms is not None and not view.has_lasted(failed_ms, FAILURE_MS)
     facts = {
         Drawback.SLOW: not server.has_caught_up or cluster.provider_fails,
         Drawback.PAUSED: server.replay is ReplayState.PAUSED,
-        Drawback.FAILED: failed_ms is not None and not view.has_lasted(failed_ms, FAILURE_MS),
+        Drawback.FAILED: has_failed or view.node in cluster.called_dead,
         Drawback.DELAYED: bool(server.apply_delay or stored.suspended_delay),
         Drawback.INELIGIBLE: not cluster.eligible or bool(server.why) or is_unusable,
     }

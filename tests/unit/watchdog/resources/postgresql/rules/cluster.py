@@ -67,6 +67,7 @@ class Node:
     upstream: str | None = None
     is_up: bool = True
     provider_fails: bool = False
+    is_called_dead: bool = False
     is_drained: bool = False
     is_stalled: bool = False
     has_standbys: bool = True
@@ -259,6 +260,7 @@ class Cluster:
                 paused=self.is_paused,
                 eligible=not node.is_drained,
                 provider_fails=node.provider_fails,
+                called_dead=tuple(x.name for x in self.reachable if x.is_called_dead),
             )
             if facts != node.keeper.cluster:
                 node.keeper.on_cluster_view(facts)

@@ -334,3 +334,19 @@ def test_the_application_name_of_a_server_is_remembered_while_it_is_down():
     cluster.lose("a")
     assert cluster.settle() is None
     assert "waits for c or a" in cluster.why("b")
+
+
+@pytest.mark.parametrize(
+    ("position", "can_fetch", "promoted"), [(100, True, "c"), (120, True, "c"), (120, False, "b")]
+)
+def test_a_standby_that_is_reported_dead_is_promoted_only_to_save_commits(
+    position, can_fetch, promoted
+):
+    cluster = settled()
+    cluster.nodes["b"].is_called_dead = True
+    if not can_fetch:
+        cluster.copy = lambda *_: None
+    cluster.change("b", position=position)
+    cluster.lose("a")
+    assert cluster.settle() == promoted
+    assert cluster.nodes[promoted].server.position == position

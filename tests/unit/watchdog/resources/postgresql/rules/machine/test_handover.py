@@ -293,3 +293,15 @@ def test_the_election_learns_who_takes_part_in_a_switchover(state, progress):
 )
 def test_the_election_neither_waits_for_nor_hands_over_to_an_unfit_server(state):
     assert handover.progress(state) == PENDING
+
+
+@cases(
+    ("changes", "successor"),
+    waits_for_the_other_standby=({}, ""),
+    other_standby_has_caught_up=({"c": at()}, "c"),
+    no_other_standby=({"c": None}, "b"),
+    a_stop_cannot_wait_longer=({"must": True, "now_ms": LATE}, "b"),
+)
+def test_a_standby_that_is_reported_dead_is_the_last_resort(changes, successor):
+    state = down(b=at(), c=at(POSITION - 1), called_dead=("b",))
+    assert result(vary(state, **changes)).successor == successor

@@ -1,0 +1,99 @@
+"""Counts the resignations that health reports cause in quick succession, and slows them down.
+
+Every node sees each resignation and its reason, so all nodes count the same series. Once it is
+longer than independent failures would explain, the fault evidently follows the VIPs. The next
+leader then keeps them for a minimum time, in which the fault may clear. That time counts from the
+last resignation, so a later failure is acted on at once.
+
+Only a running leader's reaction to health reports is delayed. Elections, operators' commands and
+the demands of PostgreSQL and the services are not. The leader has an alarm whenever there can be a
+delay.
+"""
+
+from collections import Counter, deque
+from typing import Final
+
+from watchdog.core.context import NodeContext
+from watchdog.core.messages import Release, Tenure
+from watchdog.status import legacy
+from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.timing.instant import SECOND, Instant
+
+FLAPPING: Final = "VIP_FLAPPING"
+WANDERING: Final = "VERDICTS_WANDER"
+FREE_MOVES_MIN: Final = 4
+"""How many moves are never delayed. A larger cluster gets one for each member."""
+HOLD_MIN_NS: Final = 2 * SECOND
+HOLD_MAX_NS: Final = 30 * SECOND
+PROMPT_NS: Final = 5 * SECOND
+"""The minimum time doubles if the VIPs move again this soon after it has expired."""
+STABLE_NS: Final = 15 * SECOND
+"""A series ends when the VIPs have stayed for this long, although they were free to move."""
+REASONS_MAX: Final = 16
+BY_HEALTH: Final = (
+    ReasonCode.UNHEALTHY,
+    ReasonCode.CALLED_DEAD,
+    ReasonCode.PRIORITY_LOWERED,
+    ReasonCode.VIP_LINK_DOWN,
+)
+BY_OPERATOR: Final = (
+    ReasonCode.SWITCHOVER,
+    ReasonCode.SCHEDULED_SWITCHOVER,
+    ReasonCode.DRAINED,
+    ReasonCode.STOP,
+)
+
+
+class MoveBackoff:
+    def __init__(self, ctx: NodeContext) -> None:
+        self._ctx = ctx
+        self._seen: deque[Tenure] = deque(maxlen=REASONS_MAX)
+        """The latest resignations, because each is announced several times."""
+        self._reasons: deque[Reason] = deque(maxlen=REASONS_MAX)
+        self._moves = 0
+        self._hold_ns = 0
+        self._held_until_ns = 0
+
+    def released(self, release: Release, now: Instant) -> None:
+        """Count the resignation of any node, including this one."""
+        if not (release.was_on and release.reason) or release.tenure in self._seen:
+            return
+        self._seen.append(release.tenure)
+        reason = legacy.reason(release.reason_code, release.reason)
+        if reason.code in BY_OPERATOR or self._is_stable(now):
+            self._moves = self._hold_ns = self._held_until_ns = 0
+            self._reasons.clear()
+        if reason.code in BY_HEALTH:
+            self._moves += 1
+            self._reasons.append(reason)
+            if self._moves >= max(FREE_MOVES_MIN, len(self._ctx.roster.peers) + 1):
+                factor = 2 if now.boot_ns < self._held_until_ns + PROMPT_NS else 1
+                self._hold_ns = min(factor * self._hold_ns or HOLD_MIN_NS, HOLD_MAX_NS)
+            self._held_until_ns = now.boot_ns + self._hold_ns
+
+    def is_holding(self, now: Instant) -> bool:
+        """Return True while health reports must not move the VIPs."""
+        return now.boot_ns < self._held_until_ns
+
+    def _is_stable(self, now: Instant) -> bool:
+        return now.boot_ns >= self._held_until_ns + STABLE_NS
+
+    def update_alarm(self, now: Instant, *, is_leading: bool) -> None:
+        text, by_verdicts = "", False
+        if self._hold_ns and is_leading and not self._is_stable(now):
+            cause = self._common_cause()
+            by_verdicts = cause.code is ReasonCode.CALLED_DEAD
+            text = (
+                f"the coordinator has changed {self._moves} times in quick succession, and now "
+                f"stays for at least {self._hold_ns // SECOND} s (usual cause: {cause.text})"
+            )
+        self._ctx.out.set_alarm(FLAPPING, "" if by_verdicts else text)
+        self._ctx.out.set_alarm(WANDERING, text if by_verdicts else "")
+
+    def _common_cause(self) -> Reason:
+        """Return the most frequent reason, or else the latest with the most frequent code."""
+        codes, reasons = Counter(one.code for one in self._reasons), Counter(self._reasons)
+        return max(reversed(self._reasons), key=lambda one: (codes[one.code], reasons[one]))
+
+    def next_ns(self, now: Instant) -> int | None:
+        return self._held_until_ns if self.is_holding(now) else None
