@@ -15,19 +15,21 @@ def downgrade(node: Node) -> None:
     policy, roster, me = parts.verdicts, parts.roster, parts.ctx.me
     quiet_until_ns = 0
 
-    def should_resign(leader, now):
+    def should_resign_in_0_4(leader, now):
         able = [name for name in roster.peers if roster.is_candidate(name, now)]
         able += [me] if parts.eligibility.is_eligible(now) else []
         is_heeded = now.boot_ns >= quiet_until_ns and not parts.maintenance.is_paused
         return leader != me and is_heeded and not all(policy.is_called_dead(x, now) for x in able)
 
-    def promise_ended():
+    def promise_ended_in_0_4():
         nonlocal quiet_until_ns
         if policy._deposing:
             policy._deposing, quiet_until_ns = None, node._now.boot_ns + QUIET_NS
 
     roster.called_dead = {}
     vars(policy).update(
-        update=lambda _: None, should_resign=should_resign, promise_ended=promise_ended
+        update=lambda _: None,
+        should_resign=should_resign_in_0_4,
+        promise_ended=promise_ended_in_0_4,
     )
     vars(parts.backoff).update(released=lambda *_: None)
