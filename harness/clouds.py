@@ -118,6 +118,10 @@ class HetznerCloud:
         """The parameters that point the provider at this mock."""
         self.servers = {name: 101 + index for index, name in enumerate(hosts.names)}
         self.project = set(self.servers.values())
+        self.server_details: dict[str, Any] = {
+            "public_net": {"ipv4": {"id": 1}, "ipv6": {"id": 2}},
+            "location": {"network_zone": "eu-central"},
+        }
         self.floating_ips: list[dict[str, Any]] = []
         self.move_s = 0.0
         """How long an action runs and locks its floating IP. Also applies to running ones."""
@@ -135,7 +139,7 @@ class HetznerCloud:
     def add(self, ip: str) -> None:
         number, kind = 4711 + len(self.floating_ips), "ipv6" if ":" in ip else "ipv4"
         floating = {"id": number, "ip": ip, "type": kind, "server": None, "blocked": False}
-        self.floating_ips.append(floating)
+        self.floating_ips.append(floating | {"home_location": {"network_zone": "eu-central"}})
 
     def holder(self, ip: str = FLOATING_IP) -> str | None:
         with self._lock:
@@ -170,7 +174,9 @@ class HetznerCloud:
             case ["GET", "floating_ips"]:
                 return _page("floating_ips", self.floating_ips, request.query)
             case ["GET", "servers", number] if int(number) in self.project:
-                return Reply(200, json.dumps({"server": {"id": int(number)}}))
+                return Reply(
+                    200, json.dumps({"server": {"id": int(number), **self.server_details}})
+                )
             case ["GET" | "PUT", "floating_ips", number] if number in known:
                 known[number].update(json.loads(request.body or "{}"))
                 return Reply(200, json.dumps({"floating_ip": known[number]}))
@@ -266,14 +272,20 @@ class AwsCloud:
         self.allowed = example_policy()
         """The actions in the role's policy, such as `ec2:ReplaceRoute`."""
         self.errors: dict[str, Reply] = {}
-        """Injected replies, by operation."""
+        """Injected replies, by operation or by the ID of the route table to be changed."""
         self.operations: list[str] = []
         """What the nodes have requested, except for dry runs."""
         self.interfaces: dict[str, list[NetworkInterface]] = {}
         self.vpc = _element(self.call("CreateVpc", CidrBlock=f"{SUBNET}.0/24"), "vpcId")
         subnet = self.call("CreateSubnet", VpcId=self.vpc, CidrBlock=f"{SUBNET}.0/24")
+        self.subnet = _element(subnet, "subnetId")
+        self.gateway = _element(self.call("CreateInternetGateway"), "internetGatewayId")
+        self.call("AttachInternetGateway", InternetGatewayId=self.gateway, VpcId=self.vpc)
+        in_vpc = {"Filter.1.Name": "vpc-id", "Filter.1.Value.1": self.vpc}
+        self.main_table = _element(self.call("DescribeRouteTables", **in_vpc), "routeTableId")
+        self.add_default_route(self.main_table, GatewayId=self.gateway)
         for index, name in enumerate(hosts.names):
-            self._add_instance(name, _element(subnet, "subnetId"), f"{SUBNET}.{201 + index}")
+            self._add_instance(name, self.subnet, f"{SUBNET}.{201 + index}")
         self.call("AllocateAddress", Domain="vpc", Address=ELASTIC_IP)
         self.tables = [self.add_route_table(), self.add_route_table()]
         for table in self.tables:
@@ -299,6 +311,13 @@ class AwsCloud:
 
     def add_route_table(self) -> str:
         return _element(self.call("CreateRouteTable", VpcId=self.vpc), "routeTableId")
+
+    def add_default_route(self, table: str, **target: str) -> None:
+        self.call("CreateRoute", RouteTableId=table, DestinationCidrBlock="0.0.0.0/0", **target)
+
+    def create(self, operation: str, tag: str, **arguments: str) -> str:
+        """Create a resource, and return the ID that the reply has in the element `tag`."""
+        return _element(self.call(operation, **arguments), tag)
 
     def set_source_dest_check(self, name: str, *, enabled: bool) -> None:
         value = {"SourceDestCheck.Value": str(enabled).lower()}
@@ -340,8 +359,9 @@ class AwsCloud:
         is_signed = re.search(scope, request.headers["Authorization"])
         if not is_signed or request.headers["X-Amz-Security-Token"] != "session":
             return ec2_error(401, "AuthFailure")
-        if operation in self.errors:
-            return self.errors[operation]
+        table = arguments.get("RouteTableId", "")
+        if injected := self.errors.get(operation) or self.errors.get(table):
+            return injected
         if f"ec2:{operation}" not in self.allowed:
             return ec2_error(403, "UnauthorizedOperation")
         if is_dry_run and operation == "ReplaceRoute":
@@ -360,6 +380,8 @@ class AwsCloud:
         for one in own:
             items[f"network/interfaces/macs/{one.mac}/interface-id"] = one.id
             items[f"network/interfaces/macs/{one.mac}/local-ipv4s"] = one.address
+            items[f"network/interfaces/macs/{one.mac}/vpc-id"] = self.vpc
+            items[f"network/interfaces/macs/{one.mac}/subnet-id"] = self.subnet
         if self.has_role:
             keys = {"AccessKeyId": f"ASIA{request.node}", "SecretAccessKey": "secret"}
             items["iam/security-credentials/"] = "node"

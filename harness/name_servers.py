@@ -78,21 +78,26 @@ class NameServer:
 
 
 @contextmanager
-def name_server(hosts: Hosts, software: str = "knot") -> Iterator[NameServer]:
+def name_server(
+    hosts: Hosts, software: str = "knot", zone: str = ZONE, name: str = NAME
+) -> Iterator[NameServer]:
+    """Serve `zone`, and let the key update `name`."""
     # Where AppArmor is active, BIND may use only its own directories.
     parent = "/var/cache/bind" if software == "bind" else str(hosts.folder)
     with tempfile.TemporaryDirectory(prefix="quorumdog-test-", dir=parent) as folder:
-        yield from _run_server(hosts, software, Path(folder))
+        yield from _run_server(hosts, software, Path(folder), zone, name)
 
 
-def _run_server(hosts: Hosts, software: str, folder: Path) -> Iterator[NameServer]:
+def _run_server(
+    hosts: Hosts, software: str, folder: Path, zone: str, name: str
+) -> Iterator[NameServer]:
     file, options, (keygen, *keygen_options), (program, *arguments) = SOFTWARE[software]
     server = NameServer(hosts, run([binary(keygen, "/usr/sbin"), *keygen_options, "quorumdog"]))
-    example = (REPOSITORY / "examples/cloud-address" / file).read_text()
+    example = (REPOSITORY / "examples/cloud-address" / file).read_text().replace(NAME, name)
     example = re.sub(r"/(etc|var/lib)/(knot|bind)", str(folder), example)
     (folder / file).write_text(options.format(folder=folder, address=CLIENT_ADDRESS) + example)
     (folder / "tsig.key").write_text(server.key)
-    (folder / "example.com.zone").write_text(ZONE)
+    (folder / "example.com.zone").write_text(zone)
     daemon = binary(program, "/usr/sbin")
     with subprocess.Popen(hosts.as_client(daemon, *arguments, "-c", str(folder / file))) as process:
         try:

@@ -3,6 +3,9 @@
 Region, network interface and the role's credentials all come from the instance metadata service
 (IMDSv2), so the configuration is the same on every node. Both providers name a network interface
 as the target, because EC2 refuses an instance that has several.
+
+EC2's reads are eventually consistent. A claim therefore writes even if the address seems to be
+here, and answers `pending`: after `here`, a stale read would count as a lost address.
 """
 
 import fcntl
@@ -72,10 +75,16 @@ class InstanceMetadata:
     def interface_id(self, mac: str) -> str:
         return self.require(f"{INTERFACES}/{mac}/interface-id")
 
-    def interface_id_with(self, private_address: str) -> str:
+    def vpc_id(self, mac: str) -> str:
+        return self.get(f"{INTERFACES}/{mac}/vpc-id")
+
+    def subnet_id(self, mac: str) -> str:
+        return self.get(f"{INTERFACES}/{mac}/subnet-id")
+
+    def mac_with(self, private_address: str) -> str:
         for mac in self.macs():
             if private_address in self.get(f"{INTERFACES}/{mac}/local-ipv4s").split():
-                return self.interface_id(mac)
+                return mac
         problem = f"{private_address} is not a private address of this instance"
         raise misconfigured(problem, "give each node its own value in `params.private_address`")
 
@@ -119,7 +128,7 @@ class Ec2:
             problem = f"the reply of {endpoint} is not XML"
             raise ProviderError(Answer(State.UNKNOWN, problem)) from error
         except botocore.exceptions.BotoCoreError as error:
-            remedy = "each node needs a public address, a NAT gateway or a VPC endpoint for EC2"
+            remedy = "give each node a path to the EC2 API, such as a VPC endpoint (docs/cloud.md)"
             raise unreachable(endpoint, error, remedy) from error
         return reply
 
@@ -135,13 +144,14 @@ class Ec2:
         if code.lower().startswith("invalidroutetableid."):
             return misconfigured(problem, "correct `params.route_tables`")
         pause_s = RATE_LIMIT_PAUSE_S if code in {"RequestLimitExceeded", "Throttling", "429"} else 0
-        return ProviderError(Answer(State.UNKNOWN, problem, "", pause_s))
+        return ProviderError(Answer(State.UNKNOWN, problem, "", pause_s), code)
 
 
 def elastic_ip(request: Request) -> Answer:
     metadata = InstanceMetadata(request)
     private = request.params.get("private_address") or metadata.require("local-ipv4")
-    interface = metadata.interface_id_with(private)
+    mac = metadata.mac_with(private)
+    interface = metadata.interface_id(mac)
     ec2 = Ec2(request, metadata)
     address = ec2.call("DescribeAddresses", PublicIps=[request.address])["Addresses"][0]
     holder = address.get("NetworkInterfaceId")
@@ -154,21 +164,52 @@ def elastic_ip(request: Request) -> Answer:
     }
     if is_access_test(request):
         ec2.call("AssociateAddress", DryRun=True, **association)
-    if is_here:
-        return Answer(State.HERE)
     if request.action == "claim":
         ec2.call("AssociateAddress", **association)
-        # EC2 is eventually consistent. After `here`, a stale read would count as a lost address.
         return Answer(State.PENDING, f"it is being associated with {interface}")
+    if is_here or is_access_test(request):
+        _require_public_subnet(ec2, metadata.vpc_id(mac), metadata.subnet_id(mac))
+    if is_here:
+        return Answer(State.HERE)
     where = address.get("InstanceId") or holder or "no instance"
     return Answer(State.ELSEWHERE, f"it is associated with {where}")
+
+
+def _require_public_subnet(ec2: Ec2, vpc: str, subnet: str) -> None:
+    """Raise ProviderError if replies from `subnet` certainly cannot reach an internet gateway."""
+    try:
+        tables = _find_tables(ec2, {"association.subnet-id": subnet})
+        tables = tables or _find_tables(ec2, {"vpc-id": vpc, "association.main": "true"})
+    except ProviderError:
+        return  # the role need not have this permission
+    if tables and not any(map(_may_lead_to_internet, tables[0]["Routes"])):
+        raise misconfigured(
+            f"{subnet} has no route to an internet gateway, so an Elastic IP does not work there",
+            f"route 0.0.0.0/0 to one in {tables[0]['RouteTableId']}, or use a public subnet",
+        )
+
+
+def _find_tables(ec2: Ec2, wanted: dict[str, str]) -> list[Json]:
+    filters = [{"Name": name, "Values": [value]} for name, value in wanted.items()]
+    return list(ec2.call("DescribeRouteTables", Filters=filters)["RouteTables"])
+
+
+def _may_lead_to_internet(entry: Json) -> bool:
+    if entry.get("State") == "blackhole" or entry.get("NatGatewayId"):
+        return False
+    if destination := entry.get("DestinationCidrBlock"):
+        # Any other target may be a firewall in front of the gateway.
+        first = ip_network(destination)[0]
+        return entry.get("GatewayId") != "local" and (first.is_unspecified or first.is_global)
+    return "DestinationPrefixListId" in entry and entry.get("GatewayId", "").startswith("igw-")
 
 
 def route(request: Request) -> Answer:
     metadata = InstanceMetadata(request)
     # The address may be on lo, a bridge or a dummy device, which EC2 does not know.
     mac = _mac_address(request.interface)
-    interface = metadata.interface_id(mac if mac in metadata.macs() else metadata.require("mac"))
+    mac = mac if mac in metadata.macs() else metadata.require("mac")
+    interface, vpc = metadata.interface_id(mac), metadata.vpc_id(mac)
     ec2 = Ec2(request, metadata)
     network = ip_network(request.address)
     key = "DestinationCidrBlock" if network.version == 4 else "DestinationIpv6CidrBlock"
@@ -177,7 +218,7 @@ def route(request: Request) -> Answer:
     # Each table is handled alone, so that an error in one does not cut off the others' clients.
     for table in split_list(request.params["route_tables"]):
         try:
-            target = _route_target(ec2, table, key, str(network))
+            target = _route_target(ec2, table, vpc, key, str(network))
             change = {"RouteTableId": table, **destination}
             if is_access_test(request):
                 # With the present target, because emulators of EC2 ignore DryRun here.
@@ -185,11 +226,12 @@ def route(request: Request) -> Answer:
                 ec2.call("ReplaceRoute", DryRun=True, NetworkInterfaceId=present, **change)
             if target != interface:
                 elsewhere.append(f"{table} routes it to {target or 'no running instance'}")
-                if request.action == "claim":
-                    ec2.call("ReplaceRoute", NetworkInterfaceId=interface, **change)
+            if request.action == "claim":
+                ec2.call("ReplaceRoute", NetworkInterfaceId=interface, **change)
         except ProviderError as error:
-            if error.answer.state is State.UNKNOWN:
-                raise
+            is_unreachable = error.answer.state is State.UNKNOWN and not error.code
+            if is_unreachable or error.answer.retry_after_s:
+                raise  # the other tables would fail too
             errors.append(error)
     # Only this answer makes the coordinator claim again, so it comes before the errors.
     if elsewhere and request.action == "report" and not is_access_test(request):
@@ -197,16 +239,18 @@ def route(request: Request) -> Answer:
     if errors:
         raise errors[0]
     _require_no_source_dest_check(ec2, interface)
-    if not elsewhere:
-        return Answer(State.HERE)
     if request.action == "claim":
         return Answer(State.PENDING, f"it is being routed to {interface}")
-    return Answer(State.ELSEWHERE, elsewhere[0])
+    return Answer(State.ELSEWHERE, elsewhere[0]) if elsewhere else Answer(State.HERE)
 
 
-def _route_target(ec2: Ec2, table: str, key: str, network: str) -> str:
+def _route_target(ec2: Ec2, table: str, vpc: str, key: str, network: str) -> str:
     """Return the network interface to which `table` delivers `network`; "" if there is none."""
-    for entry in ec2.call("DescribeRouteTables", RouteTableIds=[table])["RouteTables"][0]["Routes"]:
+    found = ec2.call("DescribeRouteTables", RouteTableIds=[table])["RouteTables"][0]
+    if vpc and found["VpcId"] != vpc:
+        problem = f"{table} belongs to {found['VpcId']}, but this node is in {vpc}"
+        raise misconfigured(problem, "list only tables of the nodes' VPC in `params.route_tables`")
+    for entry in found["Routes"]:
         if entry.get(key) == network:
             return "" if entry.get("State") == "blackhole" else entry.get("NetworkInterfaceId", "")
     remedy = "correct `address`, or create that route with any node's network interface as target"

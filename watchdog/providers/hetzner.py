@@ -161,15 +161,31 @@ def _assign(api: Api, floating: Json, server: int) -> Answer:
 
 def _test_access(api: Api, floating: Json, server: int) -> None:
     try:
-        api.call("GET", f"/servers/{server}")
+        details = api.call("GET", f"/servers/{server}")["server"]
     except ProviderError as error:
         if error.code != "not_found":
             raise
         problem = f"this server (ID {server}) is not in the project of the floating IP"
         raise misconfigured(problem, "transfer it to that project") from error
+    _require_assignable(floating, details)
     # There is no dry run. An update without fields changes nothing, but needs write permission.
     try:
         api.call("PUT", f"/floating_ips/{floating['id']}", json={})
     except ProviderError as error:
         if error.code != "invalid_input":
             raise
+
+
+def _require_assignable(floating: Json, server: Json) -> None:
+    """Raise ProviderError if the API's replies show that `server` cannot take `floating`."""
+    version = ip_network(floating["ip"], strict=False).version
+    if server.get("public_net", {}).get(f"ipv{version}", {}) is None:
+        problem = f"this server has no Primary IPv{version}, which the floating IP requires"
+        raise misconfigured(problem, "power the server off, and assign one to it")
+    # Earlier versions of the API have the location only inside of `datacenter`.
+    location = server.get("location") or server.get("datacenter", {}).get("location", {})
+    own = location.get("network_zone")
+    home = floating.get("home_location", {}).get("network_zone")
+    if own and home and own != home:
+        problem = f"this server is in the network zone {own}, but the floating IP is in {home}"
+        raise misconfigured(problem, f"replace it with a server in {home}")

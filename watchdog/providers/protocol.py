@@ -28,8 +28,9 @@ class State(StrEnum):
 
 
 FAILURES: Final = (State.UNKNOWN, State.MISCONFIGURED)
+WARNING_PREFIX: Final = "warning: "
 _LINE: Final = re.compile(
-    rf"({'|'.join(State)}):?(?: retry-after=([0-9]{{1,12}}(?:\.[0-9]+)?))?(?: (.*))?"
+    rf"({'|'.join(State)}):?(?: retry-after=([0-9]{{1,12}}(?:\.[0-9]+)?))?((?:; warning:)? .*)?"
 )
 
 
@@ -70,6 +71,7 @@ class Answer(NamedTuple):
     state: State
     detail: str = ""
     remedy: str = ""
+    """After a successful call, this may be an encoded `ProviderWarning` instead."""
     retry_after_s: int = 0
     """The provider must not be called again for this long."""
 
@@ -80,12 +82,28 @@ class Answer(NamedTuple):
         return " ".join(f"{self.state} {wait} {detail}{remedy}".split())
 
 
+class ProviderWarning(NamedTuple):
+    """Something for the operator to correct, which does not keep the address from moving."""
+
+    text: str
+    remedy: str
+
+    def encoded(self) -> str:
+        return f"{WARNING_PREFIX}{self.text}; {self.remedy}"
+
+
+def warning_in(remedy: str) -> ProviderWarning | None:
+    """Return the warning that a successful answer has in place of a remedy, if any."""
+    text, _, advice = remedy.removeprefix(WARNING_PREFIX).partition("; ")
+    return ProviderWarning(text, advice) if remedy.startswith(WARNING_PREFIX) else None
+
+
 def parse_answer(line: str) -> Answer | None:
     """Decode `STATE [retry-after=SECONDS] [DETAIL[; REMEDY]]`; None if `line` is something else."""
     printable = "".join(char if char.isprintable() else " " for char in line)
     found = _LINE.fullmatch(" ".join(printable.split()))
     if not found:
         return None
-    detail, _, remedy = (found[3] or "").partition("; ")
+    detail, _, remedy = (found[3] or "").lstrip().partition("; ")
     wait_s = min(math.ceil(float(found[2] or 0)), RETRY_AFTER_MAX_S)
     return Answer(State(found[1]), detail, remedy, wait_s)

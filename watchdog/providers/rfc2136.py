@@ -32,7 +32,7 @@ from watchdog.providers.common import (
     read_credentials,
     unreachable,
 )
-from watchdog.providers.protocol import Answer, Request, State
+from watchdog.providers.protocol import Answer, ProviderWarning, Request, State
 
 TTL_S: Final = 10
 EPOCH_LABEL: Final = "_quorumdog"
@@ -90,6 +90,20 @@ class NameServer:
     def records(self, name: str, kind: str) -> list[dns.rdata.Rdata]:
         return [record for records in self._query(name, kind).answer for record in records]
 
+    def epoch_records(self, zone: dns.name.Name, name: str) -> list[dns.rdata.Rdata]:
+        """Return the TXT records at `name`, or none if only a wildcard CNAME covers it."""
+        try:
+            return self.records(name, "TXT")
+        except ProviderError as error:
+            if error.code != "CNAME":
+                raise
+        # Unlike a query, a prerequisite does not match a wildcard (RFC 2136, section 1.1.3).
+        test = dns.update.UpdateMessage(zone)
+        test.absent(f"{name}.", "CNAME")
+        if not self.update(test):
+            raise misconfigured(f"{name} is a CNAME", "delete it")
+        return []
+
     def update(self, message: dns.update.UpdateMessage) -> bool:
         """Send an update, and return whether its prerequisites were met."""
         try:
@@ -112,7 +126,8 @@ class NameServer:
             raise misconfigured(f"{self._host} is not authoritative for {name}", CHECK_SERVER)
         if any(records.rdtype == dns.rdatatype.CNAME for records in reply.answer):
             # The server would report success, and silently ignore the new records.
-            raise misconfigured(f"{name} is a CNAME", f"replace it with an A record for {name}")
+            remedy = f"replace it with an A record for {name}"
+            raise ProviderError(Answer(State.MISCONFIGURED, f"{name} is a CNAME", remedy), "CNAME")
         return reply
 
     def _exchange(self, message: dns.message.Message) -> dns.message.Message:
@@ -151,7 +166,7 @@ def address_records(request: Request) -> Answer:
     targets = _targets(request)
     stamp = f'"cluster={request.cluster} epoch={request.epoch} node={request.node}"'
     zone = server.zone_of(name)
-    stored = server.records(epoch_name, "TXT")
+    stored = server.epoch_records(zone, epoch_name)
     is_claimed = _verify_stored_epoch(request, epoch_name, [txt.to_text() for txt in stored])
     update = dns.update.UpdateMessage(zone)
     if request.action == "claim":
@@ -160,6 +175,7 @@ def address_records(request: Request) -> Answer:
             update.present(f"{epoch_name}.", *stored)
         else:
             update.absent(f"{epoch_name}.", "TXT")
+            update.absent(f"{epoch_name}.", "CNAME")
         ttl_s = int(request.params.get("ttl", TTL_S))
         update.replace(f"{epoch_name}.", ttl_s, "TXT", stamp)
         for kind, addresses in targets.items():
@@ -175,14 +191,29 @@ def address_records(request: Request) -> Answer:
         for owner, kind in [(epoch_name, "TXT"), *((name, kind) for kind in targets)]:
             update.delete(f"{owner}.", kind, UNUSED_VALUES[kind])
         server.update(update)
+    warning = _unmanaged_records(server, name, targets)
     for kind, addresses in targets.items():
         found = sorted(str(ip_address(record.address)) for record in server.records(name, kind))
         if found != sorted(addresses):
-            return Answer(State.ELSEWHERE, f"its {kind} record is {', '.join(found) or 'missing'}")
+            detail = f"its {kind} record is {', '.join(found) or 'missing'}"
+            return Answer(State.ELSEWHERE, detail, warning)
     if request.epoch and [txt.to_text() for txt in stored] != [stamp]:
         # A predecessor's late update could still succeed, so the daemon must claim again.
         return Answer(State.PENDING, "the current epoch is not stored yet")
-    return Answer(State.HERE)
+    return Answer(State.HERE, "", warning)
+
+
+def _unmanaged_records(server: NameServer, name: str, targets: dict[str, set[str]]) -> str:
+    """Return a warning if `name` has an address of a family that no claim replaces, or "".
+
+    Such a record is not deleted, because it may be intended, such as that of a proxy.
+    """
+    for kind in {"A", "AAAA"} - targets.keys():
+        if records := server.records(name, kind):
+            text = f"its {kind} record {records[0]} does not follow the coordinator"
+            remedy = "delete it, or put both families in `params.target`"
+            return ProviderWarning(text, remedy).encoded()
+    return ""
 
 
 def _targets(request: Request) -> dict[str, set[str]]:

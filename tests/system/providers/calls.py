@@ -91,6 +91,7 @@ def example_text(file: str, params: Mapping[str, str]) -> str:
     """Return an example with the lab's addresses, and with `params` in each external address."""
     _require_lab_endpoints(params)
     text = (EXAMPLES / file).read_text().replace("10.0.0.", f"{SUBNET}.")
+    text = re.sub(r"(?m)^ping .*", f'ping = "{CLIENT_ADDRESS}"\nevery = "300ms"', text)
     for key, value in params.items():
         line = f'params.{key} = "{value}"'
         text, count = re.subn(rf"(?m)^params\.{key} .*", line, text)
@@ -125,3 +126,17 @@ def wait_for_arrival(cluster: SystemCluster, name: str) -> None:
         return status["state"] == "COORDINATOR" and status["escalated"] and states == {"here"}
 
     cluster.wait(f"the addresses on {name}", has_arrived, 60)
+
+
+@contextmanager
+def client_side_lost(cluster: SystemCluster, name: str) -> Iterator[None]:
+    """Cut a node off from the clients and the API, but not from its peers. Await the failover."""
+    nft = cluster.lab.command(name, ["nft", "-f", "-"])
+    chain = f"type filter hook input priority 0; ip saddr {CLIENT_ADDRESS} drop;"
+    run(nft, f"table ip clients {{ chain input {{ {chain} }}; }}")
+    try:
+        wait_for_arrival(cluster, PEER[name])
+        assert all(row["reachable"] for row in cluster.status(name)["nodes"])
+        yield
+    finally:
+        run(nft, "delete table ip clients")

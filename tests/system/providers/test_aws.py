@@ -16,6 +16,7 @@ from harness.clouds import (
 from tests.system.providers.calls import (
     PEER,
     Provider,
+    client_side_lost,
     example_cluster,
     expect_misconfigured,
     packaged_python,
@@ -59,7 +60,7 @@ def routed(hosts, cloud):
 def test_an_elastic_ip_is_associated_once_with_the_chosen_private_address(cloud, elastic):
     second = cloud.interfaces["alpha"][1]
     elastic = elastic.with_params(private_address=second.address)
-    assert [elastic.claim().state for _ in range(2)] == [State.PENDING, State.HERE]
+    assert [elastic.claim().state, elastic.report().state] == [State.PENDING, State.HERE]
     assert cloud.elastic_ip_target() == second.id
     assert cloud.operations.count("AssociateAddress") == 1
     expect_misconfigured(elastic.claim("beta"), "not a private address", "private_address")
@@ -85,6 +86,43 @@ def test_a_deleted_route_table_does_not_keep_the_others_from_moving(cloud, route
     routed = routed.with_params(route_tables=",".join(["rtb-00000000", *cloud.tables]))
     expect_misconfigured(routed.claim(), "rtb-00000000", "route_tables")
     assert cloud.route_targets() == {cloud.interfaces["alpha"][1].id}
+
+
+def test_a_claim_does_not_trust_a_read_that_names_this_node(cloud, elastic, routed):
+    assert elastic.claim("gamma").state is State.PENDING
+    assert replace(routed, interface="lo").claim("gamma").state is State.PENDING
+    writes = [one for one in cloud.operations if not one.startswith("Describe")]
+    assert writes == ["AssociateAddress", "ReplaceRoute", "ReplaceRoute"]
+
+
+@pytest.mark.parametrize(("code", "writes"), [("InvalidParameterValue", 2), ("Throttling", 1)])
+def test_a_claim_continues_after_an_error_of_one_table(cloud, routed, code, writes):
+    cloud.errors[cloud.tables[0]] = ec2_error(400, code)
+    assert code in routed.claim().detail
+    assert cloud.operations.count("ReplaceRoute") == writes
+
+
+def test_a_table_of_another_vpc_fails_the_access_test(cloud, routed):
+    vpc = cloud.create("CreateVpc", "vpcId", CidrBlock="10.9.0.0/24")
+    table = cloud.create("CreateRouteTable", "routeTableId", VpcId=vpc)
+    expect_misconfigured(routed.with_params(route_tables=table).test_access(), vpc, "route_tables")
+
+
+def test_an_elastic_ip_behind_a_nat_gateway_is_reported_if_the_role_may_see_it(cloud, elastic):
+    nat = cloud.create("CreateNatGateway", "natGatewayId", SubnetId=cloud.subnet)
+    cloud.call("DeleteRoute", RouteTableId=cloud.main_table, DestinationCidrBlock="0.0.0.0/0")
+    cloud.add_default_route(cloud.main_table, NatGatewayId=nat)
+    try:
+        for answer in (elastic.test_access(), elastic.report("gamma")):
+            expect_misconfigured(answer, "no route to an internet gateway", cloud.main_table)
+        cloud.allowed.remove("ec2:DescribeRouteTables")
+        assert elastic.test_access().state is State.ELSEWHERE
+    finally:
+        public = cloud.add_route_table()
+        cloud.add_default_route(public, GatewayId=cloud.gateway)
+        cloud.call("AssociateRouteTable", RouteTableId=public, SubnetId=cloud.subnet)
+    cloud.allowed = example_policy()
+    assert elastic.test_access().state is State.ELSEWHERE
 
 
 @pytest.mark.parametrize(
@@ -121,6 +159,9 @@ def test_the_example_fails_over(hosts, cloud, routed):
     with example_cluster(hosts, "aws.conf", routed.params) as cluster:
         first = cluster.wait_healthy(90)
         expect_on(first)
+        with client_side_lost(cluster, first):
+            expect_on(PEER[first])
+        first = cluster.wait_healthy(90)
         cluster.kill(first, "guardian")
         wait_for_arrival(cluster, PEER[first])
         expect_on(PEER[first])

@@ -8,11 +8,13 @@ from dataclasses import replace
 import pytest
 
 from harness.clouds import connect
-from harness.name_servers import EPOCH_NAME, NAME, name_server
+from harness.name_servers import EPOCH_NAME, NAME, ZONE, name_server
+from tests.system.operator_actions import quorumdog
 from tests.system.providers.calls import (
     PEER,
     Provider,
     answer_of,
+    client_side_lost,
     example_cluster,
     expect_misconfigured,
     packaged_python,
@@ -20,7 +22,7 @@ from tests.system.providers.calls import (
 )
 from watchdog.cli.demo.lab import CLIENT_ADDRESS
 from watchdog.cli.demo.observer import inside
-from watchdog.providers.protocol import State
+from watchdog.providers.protocol import State, warning_in
 
 ON_BOTH = pytest.mark.parametrize("server", ["knot", "bind"], indirect=True)
 OPCODE_UPDATE = 5
@@ -111,6 +113,26 @@ def test_an_access_test_names_each_mistake_and_changes_nothing(server, provider)
     assert server.lookup("example.com", "SOA") == before
 
 
+def test_a_record_of_the_other_family_is_kept_and_reported(server, provider):
+    server.update(f"add {NAME}. 10 A 192.0.2.8")
+    provider = provider.with_params(target="2001:db8::9")
+    provider.claim()
+    answer = provider.report()
+    assert answer.state is State.HERE
+    assert "A record 192.0.2.8" in warning_in(answer.remedy).text
+
+
+@pytest.mark.parametrize("software", ["knot", "bind"])
+def test_only_a_real_cname_at_the_name_of_the_epoch_prevents_a_claim(hosts, software):
+    zone = ZONE.partition("* TXT")[0] + "* CNAME @\n@ TXT other\n_quorumdog.ns CNAME @\n"
+    with name_server(hosts, software, zone, "example.com") as server:
+        apex = Provider(hosts, "dns", "example.com", {"server": CLIENT_ADDRESS}, server.key)
+        assert apex.test_access().state is State.ELSEWHERE
+        assert apex.claim().state is apex.report().state is State.HERE
+        answer = replace(apex, address="ns.example.com").test_access()
+        expect_misconfigured(answer, "_quorumdog.ns.example.com is a CNAME", "delete")
+
+
 def test_the_example_replaces_an_earlier_cluster_and_fails_over(hosts, server, provider):
     replace(provider, cluster="demo").claim("gamma", 10**15)
     with example_cluster(hosts, "dns.conf", provider.params, server.key) as cluster:
@@ -120,6 +142,13 @@ def test_the_example_replaces_an_earlier_cluster_and_fails_over(hosts, server, p
         server.update(f"delete {EPOCH_NAME}. TXT")
         first = cluster.wait_healthy(60)
         assert server.lookup() == [f"10 {hosts.address(first)}"]
+        server.update(f"add {NAME}. 10 AAAA 2001:db8::a")
+        with client_side_lost(cluster, first):
+            assert server.lookup() == [f"10 {hosts.address(PEER[first])}"]
+        first = cluster.wait_healthy(60)
+        cluster.wait("the warning", lambda: "AAAA" in str(cluster.status(first)["failover"]), 30)
+        check = quorumdog(cluster, PEER[first], "check")
+        assert (check.returncode, "AAAA" in check.stdout + check.stderr) == (0, True)
         cluster.kill(first, "guardian")
         wait_for_arrival(cluster, PEER[first])
         assert server.lookup() == [f"10 {hosts.address(PEER[first])}"]

@@ -20,6 +20,7 @@ from tests.system.operator_actions import quorumdog
 from tests.system.providers.calls import (
     PEER,
     Provider,
+    client_side_lost,
     example_cluster,
     expect_misconfigured,
     packaged_python,
@@ -140,6 +141,17 @@ def test_an_access_test_names_each_mistake_and_changes_nothing(cloud, provider):
     expect_misconfigured(provider.test_access(), "blocked", "support")
 
 
+def test_a_server_needs_a_primary_ip_of_the_family_and_the_same_network_zone(cloud, provider):
+    cloud.server_details["public_net"]["ipv6"] = None
+    assert provider.test_access().state is State.ELSEWHERE
+    answer = replace(provider, address="2001:db8:10::1").test_access()
+    expect_misconfigured(answer, "no Primary IPv6", "assign")
+    distant = {"location": {"network_zone": "us-east"}}
+    for details in (distant, {"datacenter": distant}):
+        cloud.server_details = details
+        expect_misconfigured(provider.test_access(), "zone us-east", "eu-central")
+
+
 def test_a_package_uses_the_library_of_the_distribution_or_names_it(cloud, provider, tmp_path):
     packaged = replace(provider, python=packaged_python(tmp_path))
     cloud.intercept = lambda _: hetzner_error(429, "rate_limit_exceeded")
@@ -177,6 +189,8 @@ def test_the_example_recovers_from_a_slow_move_to_a_node_that_has_failed(hosts, 
         assert cluster.wait_healthy(60) == first
         assert FLOATING_IP in hosts.lab.addresses(first)
         assert FLOATING_IP not in hosts.lab.addresses(PEER[first])
+        with client_side_lost(cluster, first):
+            assert holders() == {PEER[first]}
         (hosts.folder / "credentials").write_text(READ_ONLY_TOKEN)
         check = quorumdog(cluster, first, "check")
         assert check.returncode != 0
