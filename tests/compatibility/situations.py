@@ -279,10 +279,10 @@ def _service(scene, state, *, nodes="", overall="running", where="coordinator", 
     scene.process["services"] = {"list": [service | {"nodes": instances}]}
 
 
-def _external(scene, location, failure="", flags="", holder=""):
+def _external(scene, location, failure="", flags="", holder="", *, remedy=""):
     for name in scene.rows:
         row = ["here", "", "", "", "la"] if name == "a" else ["elsewhere", "", "", "", ""]
-        row = [location, failure, "", "", flags] if name == scene.node else row
+        row = [location, failure, "", remedy, flags] if name == scene.node else row
         scene.publish("external", {"rows": {"key": [*row, "1", holder or "a"]}}, name)
 
 
@@ -411,6 +411,7 @@ EXTERNAL = {
         LEADER,
     ),
     "not verified": (partial(_external, location="here", failure="unknown", flags="la"), LEADER),
+    "warning": (partial(_external, location="here", flags="la", remedy="warning: x"), LEADER),
     "contested": (partial(_external, location="here", flags="lac"), LEADER),
     "provider fails": (partial(_external, location="unknown", failure="misconfigured"), PEER),
     "provider fails on the holder": (

@@ -11,7 +11,7 @@ In a two-node mode, the standby counts as having the deciding vote, which a take
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from watchdog.core.readiness import drill, members, network, probes
+from watchdog.core.readiness import coordinator_network, drill, members, network, probes
 from watchdog.core.readiness import external as external_rules
 from watchdog.core.readiness import workloads as workload_rules
 from watchdog.core.readiness.evidence import Evidence, Rule, Workloads, hears
@@ -38,6 +38,7 @@ RULES: Final[tuple[Rule, ...]] = (
     probes.problems,
     members.requirement_problems,
     network.problems,
+    coordinator_network.problems,
     drill.problems,
 )
 """The functions that find problems. Their order decides between equally severe main causes."""
@@ -74,6 +75,8 @@ def assess(
         listed[0] = listed[0]._replace(severity=Severity.PROBLEM)
     if listed[PROBLEMS_MAX:]:
         listed[1:] = sorted(listed[1:], key=lambda one: [*Severity].index(one.severity))
+    unfit = {one.node for one in found if one.blocks_switchover}
+    targets = [row["name"] for row in survivors if row["name"] not in unfit]
     return {
         "state": state.value,
         "candidates": candidates,
@@ -82,7 +85,7 @@ def assess(
             for row in survivors
             if row["role"] != "witness" and all(one.node != row["name"] for one in external)
         ],
-        "problems": [one.encoded() for one in listed[:PROBLEMS_MAX]],
+        "problems": [_with_best_remedy(one, targets).encoded() for one in listed[:PROBLEMS_MAX]],
     }
 
 
@@ -316,6 +319,13 @@ def _collect(cluster: Evidence, symptoms: Sequence[Problem]) -> tuple[list[Probl
 
 
 # --- the result
+
+
+def _with_best_remedy(problem: Problem, targets: Sequence[str]) -> Problem:
+    """Advise a switchover to the first of `targets` that does not share `problem`, if any."""
+    remedies = dict(problem.switchover_remedies)
+    usable = (remedies[name] for name in targets if name in remedies)
+    return problem._replace(remedy=next(usable, problem.remedy))
 
 
 def _general(code: FailoverCode, text: str, remedy: str = "") -> Problem:

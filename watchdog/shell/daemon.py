@@ -450,7 +450,11 @@ class NodeDaemon:
     def _is_holder(self) -> bool:
         summary = self._summary()
         # Connections survive while a provider briefly routes an external address elsewhere.
-        return summary.is_on and (summary.is_ready or self._externals.is_interrupted)
+        return summary.is_on and (
+            summary.is_ready
+            or self._externals.is_interrupted
+            or (summary.armed_epoch != 0 and self._externals.is_probable_holder)
+        )
 
     def _is_handing_over(self) -> bool:
         return any(self._cluster_view(manager).preparation for manager in (KEEPER, RUNNER))

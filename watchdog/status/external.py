@@ -27,6 +27,8 @@ class Holder(NamedTuple):
 
     version: int = 0
     node: str = ""
+    epoch: int = 0
+    """The last epoch in which `node` had the address; 0 if a node of version 0.4.0 reports it."""
 
 
 class AddressRow(NamedTuple):
@@ -75,11 +77,12 @@ def _decoded(data: bytes) -> Mapping[str, AddressRow]:
     fact, found = facts.read({TOPIC: data}, TOPIC, ExternalFact), {}
     for key, columns in fact["rows"].items() if fact else ():
         match columns:
-            case [place, failure, detail, remedy, flags, version, node, *_] if version.isdecimal():
-                marks, holder = (
-                    ("l" in flags, "a" in flags, "c" in flags),
-                    Holder(int(version), node),
-                )
+            case [place, failure, detail, remedy, flags, version, node, *rest] if (
+                version.isdecimal()
+            ):
+                epoch = int(rest[0]) if rest and rest[0].isdecimal() else 0
+                marks = "l" in flags, "a" in flags, "c" in flags
+                holder = Holder(int(version), node, epoch)
                 found[key] = AddressRow(place, failure, detail, remedy, *marks, holder)
     return found
 

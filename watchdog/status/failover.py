@@ -62,6 +62,7 @@ class FailoverCode(StrEnum):
     EXTERNAL_ABSENT = "external_absent"
     EXTERNAL_CONTESTED = "external_contested"
     PROVIDER_FAILED = "provider_failed"
+    PROVIDER_WARNING = "provider_warning"
 
     # Shown by a status reply. Any other alarm has its name in lower case as its code.
     NOT_A_MEMBER = "not_a_member"
@@ -159,6 +160,11 @@ class Problem(NamedTuple):
     """True if the election ignores the problem, so the node may still become and stay leader."""
     is_detailed: bool = False
     """True if this replaces a less specific problem with the same node and code."""
+    switchover_remedies: tuple[tuple[str, str], ...] = ()
+    """For a problem of the coordinator: each standby that lacks it, with the advice to move there.
+
+    That advice replaces `remedy` if nothing prevents the switchover.
+    """
 
     @property
     def blocks_switchover(self) -> bool:

@@ -18,6 +18,9 @@ PAGE = Path(__file__).parents[3] / "docs/reference/providers.md"
 TOKEN = "Bearer 0123456789abcdefghij"
 TABLES = """
 [http]
+[notify.web]
+notify_master = "/usr/bin/touch {home}/master"
+user = "root"
 [external.web]
 provider = "{shared}/provider"
 credentials = "{home}/token"
@@ -163,14 +166,21 @@ def test_a_failing_provider_is_reported_and_neither_moves_nor_disqualifies_a_nod
 
         cluster.stop(leader)
         assert cluster.wait_coordinator(leader) == standby
+        master = cluster.home(leader) / "master"
+        master.unlink()
         cluster.start(leader)
         cluster.wait("the restart", lambda: cluster.cluster.status(leader), 30)
         expect(cluster, f"{standby} external_absent", f"{leader} provider_failed")
-        back = quorumdog(cluster, standby, "switchover", "--wait", leader)
+        back = quorumdog(cluster, standby, "switchover", leader)
         assert back.returncode == 0, back
-        expect(cluster, *both)
+        # The failed claims of the other node may have taken effect.
+        expect(cluster, f"{leader} external_absent", f"{standby} provider_failed")
+        expect_serving(cluster, leader, 503)
+        cluster.wait("notify_master", master.exists, 30)
+        assert not (cluster.home(standby) / "master").exists()
 
         cloud.is_down = False
+        expect_serving(cluster, leader, 200)
         expect(cluster)
         assert cloud.holder == leader
         assert all(TOKEN[7:] not in cluster.log(name) for name in cluster.names)

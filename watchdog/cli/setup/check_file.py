@@ -49,7 +49,7 @@ from watchdog.config.schema import Config
 from watchdog.config.two_node import active_mode
 from watchdog.guardian.programs.providers import ProviderCall
 from watchdog.plan.model import parse_plan
-from watchdog.providers.protocol import FAILURES, State
+from watchdog.providers.protocol import FAILURES, State, warning_in
 from watchdog.quorum import Weights
 from watchdog.status import postgresql
 from watchdog.status.health import coded_warnings
@@ -287,6 +287,10 @@ def _providers(report: ConfigReport) -> None:
                 answer.remedy or "check the table, the provider's API and the network path to it",
             )
             (report.refuse if is_wrong else report.warn)([problem])
+        elif warning := warning_in(answer.remedy):
+            text = f"the provider of [external.{one.name}] warns: {warning.text}"
+            effect = f"some clients of {one.address} may not reach the coordinator"
+            report.warn([OptionProblem(("external", one.name), text, effect, warning.remedy)])
 
 
 ADVISORS: Final = (_interfaces, _second_address, _neighbours, _audit)

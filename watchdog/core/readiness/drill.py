@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.core.messages import truncated
+from watchdog.core.readiness import coordinator_network
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.readiness.probes import (
     ADDRESS,
@@ -141,7 +142,15 @@ def refusal(body: StatusReply, targets: Sequence[str]) -> DrillFailure | None:
     if any(row["name"] == origin and not row["eligible"] for row in body["nodes"]):
         text = f"{origin} could not take the service back"
         return failure(origin, text, "see `quorumdog status`")
-    return next(filter(None, (obstacle(body, name) for name in targets)), None)
+    obstacles = (obstacle(body, name) for name in targets)
+    return _network_loss(body) or next(filter(None, obstacles), None)
+
+
+def _network_loss(body: StatusReply) -> DrillFailure | None:
+    """Return a fault of the coordinator's network that would keep the service from returning."""
+    own = (one for one in health.problems(body) if one["node"] == body["coordinator"])
+    losses = (one for one in own if one["code"] in coordinator_network.CODES)
+    return _first(one for one in losses if one["severity"] in health.FAILING)
 
 
 def interference(body: StatusReply, origin: str | None) -> DrillFailure | None:

@@ -3,12 +3,12 @@
 None of this affects eligibility. An API outage affects every node, and must move nothing.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.status import CoreNodeStatus
-from watchdog.providers.protocol import State
+from watchdog.providers.protocol import State, warning_in
 from watchdog.status.external import AddressRow, rows_of
 from watchdog.status.failover import FailoverCode as Code
 from watchdog.status.failover import Impact, Problem, Severity
@@ -25,7 +25,8 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     wanted = rows_of(leader["facts"]) if leader else {}
     for key, row in wanted.items():
         if leader and row.is_leading:
-            yield from _of_coordinator(leader["name"], addresses.get(key, _UNLISTED), row)
+            able = [one["name"] for one in cluster.standbys if _has_access(one, key)]
+            yield from _of_coordinator(leader["name"], addresses.get(key, _UNLISTED), row, able)
     extra: dict[str, str] = {}
     for standby in cluster.standbys:
         name, rows = standby["name"], rows_of(standby["facts"])
@@ -42,7 +43,18 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             yield _unconfigured(leader, addresses.get(key, _UNLISTED), name, Severity.WARNING)
 
 
-def _of_coordinator(name: str, address: str, row: AddressRow) -> Iterator[Problem]:
+def _has_access(standby: CoreNodeStatus, key: str) -> bool:
+    row = rows_of(standby["facts"]).get(key, AddressRow())
+    return not row.failure and row.location != State.UNKNOWN
+
+
+def _of_coordinator(
+    name: str, address: str, row: AddressRow, able: Sequence[str]
+) -> Iterator[Problem]:
+    """`able` lists the standbys whose last call of the provider succeeded."""
+    # That call may predate an outage of the API, during which a move would interrupt the service.
+    advice = "if `quorumdog check` on {0} reaches the provider, run `quorumdog switchover {0}`; {1}"
+    moves = tuple((x, advice.format(x, _remedy(name, row))) for x in able if row.failure)
     if not row.has_arrived:
         why = _ABSENCES.get(row.location, "the provider has not answered yet")
         remedy = f"wait while {name} claims it, or see `event=external_claimed` in its log"
@@ -50,13 +62,28 @@ def _of_coordinator(name: str, address: str, row: AddressRow) -> Iterator[Proble
             why, remedy = "the provider fails", _remedy(name, row)
             if (last := row.holder.node) not in ("", name):
                 remedy += f"; or return to where it was last seen: `quorumdog switchover {last}`"
-        text = _with_detail(f"{address} has not arrived on {name}, because {why}", row)
-        explains = (Code.TAKING_OVER, *[Code.PROVIDER_FAILED] * bool(row.failure))
-        code = Code.EXTERNAL_ABSENT
-        yield Problem(name, code, Impact.NONE, text, remedy, Severity.OUTAGE, explains)
+        text = f"{address} has not arrived on {name}, because {why}"
+        if row.failure and row.holder.node == name:
+            text = f"{address} was last seen on {name}, but may have moved since, and {why}"
+        yield Problem(
+            name,
+            Code.EXTERNAL_ABSENT,
+            Impact.NONE,
+            _with_detail(text, row),
+            remedy,
+            Severity.OUTAGE,
+            explains=(Code.TAKING_OVER, *[Code.PROVIDER_FAILED] * bool(row.failure)),
+            switchover_remedies=moves,
+        )
     elif row.failure:
         text = _with_detail(f"{name} cannot verify that it still has {address}", row)
-        yield Problem(name, Code.PROVIDER_FAILED, Impact.NONE, text, _remedy(name, row))
+        code, remedy = Code.PROVIDER_FAILED, _remedy(name, row)
+        yield Problem(name, code, Impact.NONE, text, remedy, switchover_remedies=moves)
+    elif warning := warning_in(row.remedy):
+        text = f"the provider of {address} warns: {warning.text}"
+        yield Problem(
+            name, Code.PROVIDER_WARNING, Impact.NONE, text, warning.remedy, Severity.WARNING
+        )
     if row.is_contested:
         text = f"something keeps moving {address} away from {name}, which now claims it less often"
         remedy = f"stop the other cluster or script, then run `quorumdog reload` on {name}"

@@ -3,7 +3,8 @@
 A standby must not send from a VIP even as a test, because switches and hosts learn from that where
 the address is. So the working coordinator is the reference, for each interface and address family:
 the standby must answer ARP or NDP, reach its routers, and route and forward what the coordinator
-does. A difference that may be harmless is only a warning.
+does. A difference that may be harmless is only a warning. `coordinator_network` applies the same
+rules to the coordinator.
 """
 
 from collections.abc import Iterator, Sequence
@@ -44,7 +45,10 @@ class LinkFact(TypedDict):
     """Maps each network in which clients may be to its next hop. A successor needs these routes."""
     discards: list[str]
     unrouted: list[str]
-    """The networks to which the coordinator has a route, but this node has none."""
+    """The networks to which this node has no route, although the coordinator has one.
+
+    On the coordinator, this and the next two fields refer to the routes of its baseline.
+    """
     detours: dict[str, str]
     """Maps a network to the interface that this node would use for it instead of the VIP's."""
     uncovered: list[str]
@@ -56,6 +60,8 @@ class LinkFact(TypedDict):
 
     An address that has missed only a few requests is neither here nor in `answering`.
     """
+    lost: list[str]
+    """On the coordinator: each `Trait` that it has lost, and each newly discarded network."""
 
 
 class NetworkFact(TypedDict):
@@ -106,19 +112,24 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             yield _unverified(name, text)
 
 
-def compare(standby: NodeLink, leader: NodeLink) -> Iterator[Problem]:
-    yield from _neighbours(standby, leader)
-    yield from _routes(standby, leader)
-    name, own, reference = standby.node, standby.fact, leader.fact
+def hears_routers(link: LinkFact) -> bool:
+    return bool(link["routers"]) and {*link["routers"]} <= {*link["answering"]}
+
+
+def compare(examined: NodeLink, model: NodeLink) -> Iterator[Problem]:
+    """Yield what `examined` lacks of the network of `model`."""
+    yield from _neighbours(examined, model)
+    yield from _routes(examined, model)
+    name, own, reference = examined.node, examined.fact, model.fact
     if reference["is_router"] and not own["forwards"]:
         setting = "ipv6.conf.all" if ":" in own["vip"] else "ipv4.conf.all"
-        text = f"{name} does not forward {_family(own)} packets, but {leader.node} is a router"
+        text = f"{name} does not forward {_family(own)} packets, but {model.node} is a router"
         remedy = f"set the sysctl net.{setting}.forwarding = 1 on {name}"
         yield _problem(name, FailoverCode.FORWARDING_OFF, text, remedy)
     if own["mtu"] < reference["mtu"]:
         text = (
             f"{own['interface']} on {name} has an MTU of {own['mtu']}, and would drop packets "
-            f"that {leader.node} receives with {reference['mtu']}"
+            f"that {model.node} receives with {reference['mtu']}"
         )
         remedy = f"run `ip link set {own['interface']} mtu {reference['mtu']}` on {name}"
         yield _problem(
@@ -126,23 +137,26 @@ def compare(standby: NodeLink, leader: NodeLink) -> Iterator[Problem]:
         )
 
 
-def _neighbours(standby: NodeLink, leader: NodeLink) -> Iterator[Problem]:
-    name, own, reference = standby.node, standby.fact, leader.fact
+def _neighbours(examined: NodeLink, model: NodeLink) -> Iterator[Problem]:
+    name, own, reference = examined.node, examined.fact, model.fact
     interface, requests = (
         own["interface"],
         "neighbour solicitations" if ":" in own["vip"] else "ARP",
     )
     is_silent = own["address"] in reference["silent"]
     dead = [router for router in own["routers"] if router in own["silent"]]
-    # Silence is the standby's fault only if the coordinator's side of the network works.
-    is_routed = bool(reference["routers"]) and {*reference["routers"]} <= {*reference["answering"]}
+    # Silence is this node's fault only if the other node's side of the network works.
+    is_routed = hears_routers(reference)
+    is_deaf = bool(reference["routers"]) and not reference["answering"] and hears_routers(own)
     hears_members = bool({*reference["answering"]} - {*reference["routers"]})
     if own["arp_off"] and not reference["arp_off"]:
         text = f"{name} would not answer {requests} for {own['vip']} because of {own['arp_off']}"
-        remedy = f"configure {interface} on {name} like {reference['interface']} on {leader.node}"
+        remedy = f"configure {interface} on {name} like {reference['interface']} on {model.node}"
         yield _problem(name, FailoverCode.ARP_UNANSWERED, text, remedy)
     elif is_silent and (
-        reference["address"] in own["answering"] or hears_members or (dead and is_routed)
+        (reference["address"] in own["answering"] and not is_deaf)
+        or hears_members
+        or (dead and is_routed)
     ):
         if not (own["rp_filter"] and own["detours"]):  # that is reported as the cause
             text = f"{name} does not answer {requests} on {interface}, so clients would not find it"
@@ -150,32 +164,32 @@ def _neighbours(standby: NodeLink, leader: NodeLink) -> Iterator[Problem]:
             yield _problem(name, FailoverCode.ARP_UNANSWERED, text, remedy)
     elif dead and is_routed:
         text = f"{name} routes through {dead[0]}, which does not answer it on {interface}"
-        remedy = f"compare `{_ip(own)} route` on {name} and {leader.node}"
+        remedy = f"compare `{_ip(own)} route` on {name} and {model.node}"
         if dead[0] in reference["routers"]:
             remedy = f"check the switches between {name} and that router"
         yield _problem(name, FailoverCode.ROUTER_SILENT, text, remedy)
     elif is_silent:
-        text = f"{name} and {leader.node} do not see each other's {requests} on {interface}"
+        text = f"{name} and {model.node} do not see each other's {requests} on {interface}"
         yield _unverified(name, text)
 
 
-def _routes(standby: NodeLink, leader: NodeLink) -> Iterator[Problem]:
-    name, own, needed = standby.node, standby.fact, leader.fact["routes"]
-    remedy = f"compare `{_ip(own)} route` and `{_ip(own)} rule` on {name} and {leader.node}"
+def _routes(examined: NodeLink, model: NodeLink) -> Iterator[Problem]:
+    name, own, needed = examined.node, examined.fact, model.fact["routes"]
+    remedy = f"compare `{_ip(own)} route` and `{_ip(own)} rule` on {name} and {model.node}"
     for destination, hop in needed.items():
         is_default = destination.endswith("/0")
         route = f"{_family(own)} default route" if is_default else f"route to {destination}"
         via = "" if hop in (DIRECT, ELSEWHERE) else f" via {hop}"
         if destination in own["unrouted"] or destination in own["uncovered"]:
-            text = f"{name} has no {route} for its answers, but {leader.node} has one{via}"
-            is_used = hop != ELSEWHERE or leader.fact["is_router"]
+            text = f"{name} has no {route} for its answers, but {model.node} has one{via}"
+            is_used = hop != ELSEWHERE or model.fact["is_router"]
             blocks = is_used and destination in own["unrouted"]
             yield _problem(name, FailoverCode.ROUTE_MISSING, text, remedy, blocks=blocks)
-        elif other := own["detours"].get(destination):
+        elif hop != ELSEWHERE and (other := own["detours"].get(destination)):
             text = f"the {route} of {name} uses {other} instead of {own['interface']}, so "
             text += "rp_filter would drop requests" if own["rp_filter"] else "answers may be lost"
             yield _problem(name, FailoverCode.ROUTE_DIFFERS, text, remedy, blocks=own["rp_filter"])
-    if own["rp_filter"] and not leader.fact["rp_filter"] and ELSEWHERE in own["routes"].values():
+    if own["rp_filter"] and not model.fact["rp_filter"] and ELSEWHERE in own["routes"].values():
         text = (
             f"rp_filter on {name} would drop requests from other networks to {own['vip']}, because "
             f"its default route does not use {own['interface']}"
@@ -184,7 +198,7 @@ def _routes(standby: NodeLink, leader: NodeLink) -> Iterator[Problem]:
         if not own["detours"]:
             yield _problem(name, FailoverCode.ROUTE_DIFFERS, text, loosen, blocks=False)
     for destination in own["discards"]:
-        if destination not in (*leader.fact["discards"], *own["unrouted"]):
+        if destination not in (*model.fact["discards"], *own["unrouted"]):
             text = f"{name} has a route that discards its answers to {destination}"
             yield _problem(name, FailoverCode.ROUTE_DIFFERS, text, remedy, blocks=False)
 

@@ -15,7 +15,7 @@ from enum import Enum, StrEnum, auto
 from functools import lru_cache
 from typing import Final, NamedTuple, TypedDict
 
-from watchdog.core.readiness import network
+from watchdog.core.readiness import coordinator_network, network
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.status import CoreStatus
 from watchdog.status import facts
@@ -283,13 +283,16 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
         for key, outcome in unpack(fact["results"], len(addresses)).items():
             seen.setdefault(key, {})[node] = outcome
     standbys = [row["name"] for row in cluster.standbys]
+    faults = coordinator_network.by_interface(cluster)
+    mute = {interface: one for interface, one in faults if one.code == FailoverCode.ARP_UNANSWERED}
     findings: dict[Finding, list[int]] = {}
     for (vip, target), outcomes in sorted(seen.items()):
         if ProbeOutcome.CHANGING in outcomes.values():
             continue
         if target == ADDRESS:
             routers = dict(_routers(cluster, published, vip))
-            found = _of_address(outcomes, routers, leader, standbys)
+            cause = mute.get(_interface(published[leader], vip))
+            found = _of_address(outcomes, routers, leader, standbys, cause)
         else:
             found = _of_service(target, outcomes, seen.get(ProbeKey(vip, ADDRESS), {}), standbys)
         for finding in found:
@@ -335,8 +338,13 @@ def _routers(
 
 
 def _of_address(
-    outcomes: Outcomes, routers: Mapping[str, bool], leader: str, standbys: Sequence[str]
+    outcomes: Outcomes,
+    routers: Mapping[str, bool],
+    leader: str,
+    standbys: Sequence[str],
+    cause: Problem | None,
 ) -> Iterator[Finding]:
+    """Assign the failed probes of an address. `cause` is a known ARP fault of the coordinator."""
     reaching = [node for node, outcome in outcomes.items() if outcome == ProbeOutcome.OK]
     failing = tuple(node for node, outcome in outcomes.items() if is_failure(outcome))
     # A witness may be on any network, so its failure only supports that of a standby.
@@ -348,6 +356,8 @@ def _of_address(
     if affected and is_holder_cut_off:
         evidence = f", and the router there answers {connected[0]} but not {leader}"
         yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT, evidence)
+    elif affected and not reaching and cause:
+        yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT, f": {cause.text}")
     elif affected and not reaching and len(failing) - len(cut_off) > 1:
         yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT)
     else:

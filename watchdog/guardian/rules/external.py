@@ -52,7 +52,7 @@ class Reconciler:
         """The epoch in which this node holds the lease; 0 on a standby."""
         self.location = State.UNKNOWN
         self._budget = budget
-        self._detail = ""
+        self._detail = self._remedy = ""
         self._report_ns = self._suspended_ns = now_ns
         self._changed_ns = now_ns
         """When the epoch began, or the address last arrived or left."""
@@ -79,7 +79,7 @@ class Reconciler:
 
     def state(self, key: str) -> ExternalState:
         failure = self._failures.get("claim") or self._failures.get("report")
-        texts = failure[:3] if failure else ("", self._detail, "")
+        texts = failure[:3] if failure else ("", self._detail, self._remedy)
         return ExternalState(key, self.epoch, self.location, self._is_contested, *texts)
 
     def set_epoch(self, epoch: int, now_ns: int) -> None:
@@ -153,7 +153,7 @@ class Reconciler:
             self._failures.pop(action, None)
 
     def _locate(self, answer: Answer, now_ns: int) -> None:
-        state, self._detail = answer.state, answer.detail
+        state, self._detail, self._remedy = answer.state, answer.detail, answer.remedy
         if not self.epoch:
             self.location = state
             return

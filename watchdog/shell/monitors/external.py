@@ -4,9 +4,10 @@ An external address, such as a cloud's floating IP, is moved by calling a provid
 privileged (guardian) process makes those calls and reports the results here. An address has
 *arrived* when it is routed to the coordinator. An *epoch* is one period as coordinator.
 
-All nodes also pass on where each address was last seen. If that node is elected again while the
-provider's API is down, as after a restart of its daemon, the address counts as arrived. This
-affects only what is reported: the guardian repeats its request until the provider confirms it.
+All nodes also pass on where, and in which epoch, each address was last seen. If that node is
+elected again while the provider's API is down, the address counts as arrived only if no epoch lies
+in between. Otherwise another coordinator may have claimed it, and a claim that seems to fail can
+still take effect. The guardian repeats its request in either case, until the provider confirms it.
 """
 
 from collections.abc import Callable, Iterable
@@ -53,6 +54,15 @@ class ExternalMonitor:
         """True if this coordinator once had all its external addresses, but now lacks some."""
         return self._has_served and not self._was_complete
 
+    @property
+    def is_probable_holder(self) -> bool:
+        """True if each address that has not arrived was last seen here, and its provider fails.
+
+        The MASTER scripts must not wait for that provider, or clients may find no server.
+        """
+        missing = (self._rows[key] for key in self._awaited())
+        return all(row.failure and row.holder.node == self._node for row in missing)
+
     def apply_plan(self, plan: Plan, *, is_serving: bool) -> None:
         self._addresses = {one.key: one.address for one in plan.externals}
         if is_serving:
@@ -97,15 +107,17 @@ class ExternalMonitor:
 
     def _updated(self, old: AddressRow, state: ExternalState) -> AddressRow:
         has_arrived, last = False, old.holder.node
-        if state.epoch and state.location == State.ELSEWHERE:
+        if state.location == State.ELSEWHERE:
             last = "" if last == self._node else last
         elif state.epoch:
-            is_presumed = last == self._node and bool(state.failure)
+            is_unbroken = last == self._node and state.epoch <= old.holder.epoch + 1
+            is_presumed = is_unbroken and bool(state.failure)
             has_arrived = state.location == State.HERE or old.has_arrived or is_presumed
             if has_arrived:
                 last = self._node
             elif state.location == State.PENDING and last != self._node:
                 last = ""
+        seen_in = state.epoch if has_arrived else old.holder.epoch
         return AddressRow(
             location=state.location,
             failure=state.failure,
@@ -114,7 +126,7 @@ class ExternalMonitor:
             is_leading=state.epoch != 0,
             has_arrived=has_arrived,
             is_contested=state.is_contested,
-            holder=Holder(old.holder.version + (last != old.holder.node), last),
+            holder=Holder(old.holder.version + (last != old.holder.node), last, seen_in),
         )
 
     def _awaited(self) -> list[str]:

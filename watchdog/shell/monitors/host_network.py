@@ -6,7 +6,8 @@ an entry valid without a probe.
 
 Hooks and services may add routes or enable forwarding during a takeover, so standbys need not have
 those yet. A node with hooks or services therefore publishes only the routes and forwarding that it
-had before it first became coordinator.
+had before it first became coordinator. They may also redirect a route on purpose, so such a
+coordinator reports only the routes that it has lost entirely.
 
 `VipRouting` finds the route that a packet from a VIP would take. The kernel refuses that lookup for
 an address that this host does not have, so the policy rules are evaluated here (rtnetlink(7),
@@ -30,6 +31,7 @@ from watchdog.child.packets import NeighbourAnswered, ProbeNeighbour
 from watchdog.core.events import FactReported
 from watchdog.core.messages import Hello, Message
 from watchdog.core.readiness import network
+from watchdog.core.readiness.coordinator_network import Baseline
 from watchdog.core.readiness.network import DIRECT, ELSEWHERE, LinkFact, NodeLink
 from watchdog.core.status import StatusSummary
 from watchdog.plan.model import Plan, VipPlan
@@ -248,6 +250,7 @@ class HostNetworkMonitor:
         self._answered: set[ProbeNeighbour] = set()
         self._has_led = False
         self._before_leading: dict[str, LinkFact] = {}
+        self._baselines: dict[str, Baseline] = {}
         self._dumps: dict[int, Dumps | None] = {}
         self._inputs: object = None
         self._is_faulty = False
@@ -383,7 +386,6 @@ class HostNetworkMonitor:
             addresses = [
                 one["address"] for one in asked if _is_adjacent(routing, one["address"], index)
             ]
-        self._omit_takeover_effects(link)
         may_ask = plan.node.probes_neighbours and link["address"] and not link["arp_off"]
         probes = [
             ProbeNeighbour(link["interface"], address)
@@ -398,6 +400,16 @@ class HostNetworkMonitor:
         if reference:
             found = network.compare(NodeLink(plan.node.name, link), NodeLink(leader, reference))
             self._is_faulty |= any(problem.impact for problem in found)
+        baseline = self._baselines.get(vip, Baseline()).including(link)
+        self._baselines[vip] = baseline.including(reference) if reference else baseline
+        if leader == plan.node.name:
+            link["lost"] = baseline.lost_by(link)
+            if routing:
+                needed = baseline.needed_routes(peers.values())
+                _add_differences(link, routing, index, needed, interfaces.names)
+            if _runs_programs(plan):
+                link["detours"], link["uncovered"] = {}, []
+        self._omit_takeover_effects(link)
         return probes
 
     def _omit_takeover_effects(self, link: LinkFact) -> None:
@@ -406,11 +418,17 @@ class HostNetworkMonitor:
         link["routes"] = {to: hop for to, hop in link["routes"].items() if to not in moving}
         if not self._has_led:
             self._before_leading[link["vip"]] = link
-        elif plan.hooks.escalation or plan.hooks.state_change or plan.node.services:
+        elif _runs_programs(plan):
             before = self._before_leading.get(link["vip"])
             kept = before["routes"] if before else {}
             link["routes"] = {to: hop for to, hop in link["routes"].items() if to in kept}
             link["is_router"] &= before is not None and before["forwards"]
+
+
+def _runs_programs(plan: Plan) -> bool:
+    """Return whether a takeover runs the operator's programs, which may change the network."""
+    hooks = plan.hooks
+    return bool(hooks.escalation or hooks.state_change or plan.notify or plan.node.services)
 
 
 @lru_cache(maxsize=1)
@@ -457,6 +475,7 @@ def _inspect(vip: VipPlan, index: int, interfaces: Interfaces, plan: Plan) -> Li
         "routers": [],
         "answering": [],
         "silent": [],
+        "lost": [],
     }
 
 

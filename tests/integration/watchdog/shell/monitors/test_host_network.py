@@ -1,4 +1,4 @@
-"""What a standby lacks of the coordinator's network. Each host is a real network namespace."""
+"""What one node lacks of the other's network. Each host is a real network namespace."""
 
 import asyncio
 import socket
@@ -13,7 +13,8 @@ from tests.integration.namespaces import ip, private_cable
 from tests.integration.plans import changed, plan_for
 from tests.unit.watchdog.core.support import hello
 from watchdog.child.packets import NeighbourAnswered
-from watchdog.core.readiness import network
+from watchdog.core.readiness import coordinator_network, network
+from watchdog.core.readiness.evidence import Evidence, Workloads
 from watchdog.core.status import StatusSummary
 from watchdog.plan.model import HookPlan, VipPlan
 from watchdog.shell.monitors import host_network
@@ -24,6 +25,7 @@ pytestmark = pytest.mark.needs("network_namespaces", "raw_sockets", "ipv6", "sys
 VIPS = (VipPlan("four", "10.0.0.100", 24, 4, "v0"), VipPlan("six", "fd00::100", 64, 6, "v0"))
 TWO_SIDES = (*VIPS, VipPlan("outside", "10.1.0.100", 24, 4, "v1"))
 DEFAULT = "route add default via 10.0.0.1"
+DEFAULT6 = "route add default via fd00::1"
 OTHER_WAY = "route add default via 10.1.0.1"
 BRANCH = "route add 192.0.2.0/24 via 10.0.0.2"
 POLICY = f"{OTHER_WAY}; {DEFAULT} table 7; rule add from 10.0.0.100 table 7"
@@ -51,7 +53,9 @@ def interfaces() -> Interfaces:
     return found if found.is_complete else interfaces()
 
 
-def published(name, commands, heard=(), *, takeover="", answers=None, **options) -> dict:
+def published(
+    name, commands, heard=(), *, takeover="", answers=None, elected="", **options
+) -> dict:
     """Return the facts of a or b under coordinator a. With `answers`, it asks for a while."""
     plan = replace(plan_for(name, ["a", "b"], 9000), **{"vips": VIPS} | options)
     plan, inbox = changed(plan, probes_neighbours=True), FakeInbox()
@@ -83,6 +87,9 @@ def published(name, commands, heard=(), *, takeover="", answers=None, **options)
         monitor.observe(peer, hello(peer, facts=tuple(dict(heard).items())))
         asyncio.run(monitor.read_routes())
         monitor.sample()
+        if elected:
+            summary = summary._replace(coordinator=elected)
+            monitor.sample()
         if answers is not None:
             with pytest.raises(asyncio.CancelledError):
                 asyncio.run(asyncio.wait_for(monitor.run(), 60))
@@ -182,3 +189,52 @@ def test_links_that_do_not_fit_into_the_facts_are_marked_as_missing() -> None:
         encoded = network.encode([link | {"vip": str(n)} for n in range(count)], is_partial=False)
         assert (len(network.links_of(encoded)) == count) == fits
         assert (b'"is_partial":true' in b"".join(encoded.values())) != fits
+
+
+def losses(leader: str, **facts: dict) -> str:
+    """Return the codes of the coordinator's problems, in parentheses if they are warnings."""
+    rows = [{"name": x, "facts": facts[x], "reachable": True, "role": "member"} for x in facts]
+    found = coordinator_network.problems(Evidence({"coordinator": leader}, rows, Workloads()))
+    return " ".join(x.code if x.severity == "problem" else f"({x.code})" for x in found)
+
+
+@pytest.mark.parametrize(
+    ("before", "change", "on_b", "expected"),
+    [
+        (DEFAULT, "route del default", DEFAULT, "route_missing"),
+        (DEFAULT, "route del default", "", ""),
+        ("", "", DEFAULT, ""),
+        (OTHER_WAY, "", DEFAULT, ""),
+        (DEFAULT, "route replace default via 10.0.0.2", DEFAULT, ""),
+        (DEFAULT, "route replace default via 10.1.0.1", OTHER_WAY, ""),
+        (DEFAULT, "rule add from 10.0.0.100 prohibit", DEFAULT, "route_missing route_missing"),
+        (DEFAULT6, "-6 route del default", DEFAULT6, "route_missing"),
+        (f"{DEFAULT}; {BRANCH}", "route del 192.0.2.0/24", BRANCH, "(route_missing)"),
+        (f"{POLICY}; {STRICT}", "rule del table 7", POLICY, "route_differs"),
+        ("", "link set v0 mtu 1400", "", "mtu_smaller"),
+        ("", "ipv4/conf/all/arp_ignore=8", "", "arp_unanswered"),
+    ],
+)
+def test_the_coordinator_reports_what_it_has_lost(before, change, on_b, expected) -> None:
+    b = published("b", on_b)
+    assert losses("a", a=published("a", before, b, takeover=change), b=b) == expected
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ("route replace default dev v1", ""),
+        ("route del default", "route_missing (route_missing)"),
+        ("ipv4/ip_forward=0", "forwarding_off"),
+    ],
+)
+def test_a_hook_may_redirect_a_route_but_excuses_no_loss(change, expected) -> None:
+    options = {"vips": TWO_SIDES, "hooks": HookPlan(escalation=("/hook",))}
+    b = published("b", f"{DEFAULT}; {FORWARD}", **options)
+    a = published("a", f"{DEFAULT}; {FORWARD}", b, takeover=change, **options)
+    assert losses("a", a=a, b=b) == expected
+
+
+def test_a_missing_route_is_still_reported_after_the_standby_is_elected() -> None:
+    a = published("a", DEFAULT)
+    assert losses("b", a=a, b=published("b", "", a, elected="b")) == "route_missing"

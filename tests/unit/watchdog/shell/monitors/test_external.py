@@ -8,7 +8,9 @@ import pytest
 from watchdog.child.packets import ExternalState
 from watchdog.core.readiness.evidence import Evidence, Workloads
 from watchdog.core.readiness.external import problems
+from watchdog.guardian.rules.external import Budget, Reconciler
 from watchdog.plan.model import EXTERNALS_MAX, ExternalPlan
+from watchdog.providers.protocol import parse_answer
 from watchdog.shell.monitors.external import ExternalMonitor
 from watchdog.status import external
 from watchdog.status.external import AddressRow, Holder
@@ -64,6 +66,46 @@ def test_during_an_api_outage_only_the_last_holder_counts_as_serving(last: str) 
     assert not a.report(0, last)
     assert not a.report(2, "unknown")
     assert a.report(2, "unknown", "unknown") == (last == "here")
+
+
+def test_after_another_coordinator_the_last_holder_runs_its_scripts_but_is_not_ready() -> None:
+    a = Node("a", WEB)
+    a.report(1, "here")
+    a.report(0, "here", "unknown")  # the claim of epoch 2 may have taken effect
+    for epoch in (3, 4):
+        assert not a.report(epoch, "unknown", "unknown")
+        assert a.monitor.is_probable_holder
+    assert found(a) == [("a", "external_absent", "outage")]
+    assert a.report(4, "here")
+    assert external.rows_of(a.published)[WEB.key].holder == Holder(1, "a", 4)
+
+
+def test_a_standby_that_has_seen_the_address_elsewhere_is_no_longer_its_holder() -> None:
+    a = Node("a", WEB)
+    a.report(1, "here")
+    a.report(0, "elsewhere")
+    assert not a.report(2, "unknown", "unknown")
+    assert not a.monitor.is_probable_holder
+
+
+@pytest.mark.parametrize("location", ["here", "unknown"])
+def test_a_coordinator_without_its_provider_points_to_the_standbys_that_have_it(location) -> None:
+    a, b, c, _ = nodes = [Node(name, WEB) for name in "abcd"]
+    a.report(1, location, "unknown")
+    b.report(0, "elsewhere", "unknown")
+    c.report(0, "elsewhere")
+    own = next(problems(Evidence({"coordinator": "a"}, [x.row for x in nodes], Workloads())))
+    assert [*dict(own.switchover_remedies)] == ["c"]
+    assert not own.blocks_switchover
+
+
+def test_a_warning_of_the_provider_is_listed_until_a_report_lacks_it() -> None:
+    a, reconciler = Node("a", WEB), Reconciler(Budget(1, 1, 1), 0)
+    reconciler.set_epoch(1, 0)
+    for line, count in (("here; warning: old record; delete it", 1), ("here so; be it", 0)):
+        reconciler.answered("report", parse_answer(line), 0)
+        a.monitor.received(reconciler.state(WEB.key))
+        assert found(a) == [("a", "provider_warning", "warning")] * count
 
 
 def test_a_wrong_table_added_by_a_reload_does_not_interrupt_the_service() -> None:
