@@ -270,6 +270,8 @@ class Finding(NamedTuple):
     observers: tuple[str, ...]
     outcome: str
     evidence: str = ""
+    repair: str = ""
+    """How to remove the cause, if that is known."""
 
 
 def problems(cluster: Evidence) -> Iterator[Problem]:
@@ -357,7 +359,8 @@ def _of_address(
         evidence = f", and the router there answers {connected[0]} but not {leader}"
         yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT, evidence)
     elif affected and not reaching and cause:
-        yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT, f": {cause.text}")
+        why = f": {cause.text}"
+        yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT, why, cause.remedy)
     elif affected and not reaching and len(failing) - len(cut_off) > 1:
         yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT)
     else:
@@ -387,7 +390,7 @@ def _network_problem(finding: Finding, vips: str, leader: str, ports: Mapping[st
     check, node = "check the VLAN, switch port and cable of", finding.observers[0]
     if finding.fault is Fault.COORDINATOR:
         text = f"{_listed(finding.observers)} cannot reach {vips} on {leader}{finding.evidence}"
-        remedy = f"{MOVE_FIRST}{check} {ports[leader]}"
+        remedy = MOVE_FIRST + (finding.repair or f"{check} {ports[leader]}")
         code = FailoverCode.VIP_UNREACHABLE
         return Problem(leader, code, Impact.NONE, text, remedy, Severity.OUTAGE, CONSEQUENCES)
     text, remedy = f"{ports[node]} cannot reach {vips}{finding.evidence}", f"{check} {ports[node]}"

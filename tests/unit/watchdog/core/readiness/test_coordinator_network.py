@@ -90,6 +90,7 @@ def test_in_a_pair_a_coordinator_that_answers_no_arp_is_blamed_for_the_vip(b_hea
     cluster = probed(PAIR, "", SILENT)
     body = reply(cluster, a={"answering": [ROUTER, "b"]}, b={"answering": b_hears, "silent": ["a"]})
     assert [one["node"] for one in problems(cluster)] == [blamed]
+    assert ("the firewall of a" in problems(cluster)[0]["remedy"]) == (blamed == "a")
     assert (("a", "arp_unanswered") in faults(body)) == (blamed == "a")
 
 
