@@ -55,6 +55,8 @@ DRIFT_FAULTS: Final = (
     "library_missing",
 )
 """The problem codes of a standby whose setup differs, so clients would fail after a failover."""
+LOGICAL_SLOTS: Final = "logical_slots"
+"""The code of the warning about logical replication slots that a move would lose."""
 NOT_COMPARED: Final = "not_compared"
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000

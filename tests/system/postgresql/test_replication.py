@@ -541,9 +541,9 @@ def test_a_logical_slot_that_a_failover_would_lose_is_named(pair) -> None:
     servers, state = pair.servers, pair.keepers["a"].state
     servers.ask("a", "SELECT pg_create_physical_replication_slot('barman')")
     servers.ask("a", "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
-    pair.until("a warning", lambda: "changes: cdc." in "".join(state.advice))
+    pair.until("a warning", lambda: "changes: cdc'" in str(state.published.get("warnings")))
     servers.ask("a", "SELECT pg_drop_replication_slot('cdc')")
-    pair.until("no warning", lambda: "logical" not in "".join(state.advice))
+    pair.until("no warning", lambda: not state.published["warnings"])
 
 
 def test_a_stalled_logical_client_does_not_hold_up_a_shutdown(pair) -> None:

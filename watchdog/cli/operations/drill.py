@@ -35,7 +35,7 @@ from watchdog.cli.common.local import (
     find,
     printable,
 )
-from watchdog.cli.operations.maintenance import wait_until_settled
+from watchdog.cli.operations.maintenance import confirm_move, wait_until_settled, warn_of_lost_slots
 from watchdog.status.drill import DrillReport, DrillResult
 from watchdog.status.parse import converted
 
@@ -103,9 +103,10 @@ def command(
         route = printable(" -> ".join(report["route"]))
         if not as_json or not (yes or dry_run):
             click.echo(f"drill: {route}; each move interrupts the service briefly", err=as_json)
+        warn_of_lost_slots(status)
         if not dry_run:
             if not yes:
-                _confirm()
+                confirm_move("drill")
             report = _follow(daemon, fields, test or "", is_quiet=as_json)
     for line in [] if as_json else summary(report):
         click.echo(printable(line), err=report["result"] == DrillResult.REFUSED)
@@ -118,17 +119,6 @@ def _parsed(body: dict[str, object]) -> DrillReport:
     report = converted(DrillReport, body)
     assert report is not None, "every object can be converted"
     return report
-
-
-def _confirm() -> None:
-    try:
-        if click.confirm("Begin?", err=True):
-            return
-    except click.Abort:
-        click.echo(err=True)
-    fail(
-        REFUSED_CODE, "the drill was not confirmed, and nothing was moved", "in scripts, add --yes"
-    )
 
 
 @contextlib.contextmanager

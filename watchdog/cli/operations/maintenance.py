@@ -12,6 +12,7 @@ waiting client.
 
 import os
 import pwd
+import sys
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -39,7 +40,8 @@ from watchdog.cli.common.local import (
     printable,
 )
 from watchdog.status import health, switchover
-from watchdog.status.failover import FailoverCode
+from watchdog.status.failover import POSTGRESQL_PREFIX, FailoverCode
+from watchdog.status.postgresql import LOGICAL_SLOTS
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import MaintenanceStatus, StatusReply
 from watchdog.status.switchover import SETTLED_S, handover_failure
@@ -147,6 +149,7 @@ LASTING: Final = (FailoverCode.DRAINED, FailoverCode.UNREACHABLE, FailoverCode.D
 @click.option("--dry-run", is_flag=True, help="Only show what would happen.")
 @click.option("--force", is_flag=True, help="Accept a target that is known not to work.")
 @click.option("--wait", is_flag=True, help="Return when the other node has taken over completely.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask before losing logical slots.")
 def switchover_command(
     *,
     node_to: str | None,
@@ -157,6 +160,7 @@ def switchover_command(
     dry_run: bool,
     force: bool,
     wait: bool,
+    yes: bool,
     **where: Unpack[DaemonOptions],
 ) -> None:
     """Move the coordinator (and its VIPs) to another node: `quorumdog switchover beta`.
@@ -165,6 +169,9 @@ def switchover_command(
 
     A target that `status` shows to be unable to serve is refused. --force overrides that, but not a
     drain, a failed check that makes it ineligible, or any guard against data loss.
+
+    PostgreSQL's logical replication slots that the move would lose are named first. On a terminal
+    you must then confirm it.
 
     --at schedules the switchover: `quorumdog switchover beta --at 02:30`. Until then `quorumdog
     status` shows it, and `quorumdog switchover --cancel` cancels it. If the target is not ready in
@@ -199,6 +206,8 @@ def switchover_command(
         return
     to = to or node_to
     to = to and arguments.node(to, status["nodes"])
+    if warn_of_lost_slots(status) and not (yes or dry_run) and is_interactive():
+        confirm_move("switchover")
     if at_ms is not None and not dry_run:
         _schedule(daemon, to, at_ms, one_line(reason))
         found = [] if to == status["coordinator"] else health.switchover(status, to).obstacles
@@ -216,6 +225,32 @@ def switchover_command(
         if to not in {None, successor}:
             advice = f"`quorumdog status` on {to} shows the reason"
             fail(REFUSED_CODE, f"{successor} became the coordinator instead of {to}", advice)
+
+
+def warn_of_lost_slots(status: StatusReply) -> bool:
+    """Print the logical replication slots that a move would lose. Return True if there are any."""
+    problems = status["failover"]["problems"] if status["failover"] else []
+    found = [one for one in problems if one["code"] == POSTGRESQL_PREFIX + LOGICAL_SLOTS]
+    for one in found:
+        click.echo(printable(f"warning: {one['text']}; {one['remedy']}"), err=True)
+    return bool(found)
+
+
+def is_interactive() -> bool:
+    return all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
+
+
+def confirm_move(what: str) -> None:
+    try:
+        if click.confirm("Begin?", err=True):
+            return
+    except click.Abort:
+        click.echo(err=True)
+    fail(
+        REFUSED_CODE,
+        f"the {what} was not confirmed, and nothing was moved",
+        "in scripts, add --yes",
+    )
 
 
 def _parse_at(at: str) -> int:
@@ -333,6 +368,7 @@ def drain_command(
     status = daemon.status()
     name = arguments.node(name, status["nodes"])
     if name == status["coordinator"] and not (off or force):
+        warn_of_lost_slots(status)
         status = wait_until_settled(daemon, status, None)
         successor, found = health.switchover(status)
         for one in found[:1] if successor else ():  # otherwise the coordinator refuses

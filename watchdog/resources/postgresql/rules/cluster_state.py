@@ -5,12 +5,15 @@ heartbeat, so they must be small and change rarely. A node of version 0.2.0 publ
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from watchdog.plan.model import MemberPlan
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import DiskState
 from watchdog.resources.postgresql.rules.synchronous import KnownLists
+from watchdog.status import postgresql
+
+WARNINGS_SIZE_MAX: Final = 3000
 
 
 class PairState(NamedTuple):
@@ -71,6 +74,7 @@ class ClusterState:
         self.published: dict[str, object] = {}
         self.on_publish: Callable[[], None] = lambda: None
         self._problems: dict[str, tuple[ReadinessProblem, ...]] = {}
+        self._warnings: dict[str, list[postgresql.NodeProblem]] = {}
         self._advice: dict[str, tuple[str, ...]] = {}
 
     def publish(self, key: str, value: object) -> None:
@@ -86,6 +90,13 @@ class ClusterState:
     @property
     def problems(self) -> list[ReadinessProblem]:
         return [problem for found in self._problems.values() for problem in found]
+
+    def set_warnings(self, source: str, node: str, found: Iterable[ReadinessProblem]) -> None:
+        """Replace one task's warnings that `status` shows on every node."""
+        self._warnings[source] = [postgresql.NodeProblem(node, *one) for one in found]
+        # Short lists come first, so that a long one does not crowd them out.
+        rows = (one for rows in sorted(self._warnings.values(), key=len) for one in rows)
+        self.publish(postgresql.WARNINGS_KEY, postgresql.encode(rows, WARNINGS_SIZE_MAX) or None)
 
     def set_advice(self, source: str, advice: Iterable[str]) -> None:
         """Replace one task's warnings. `status` prints them on this node and still exits with 0."""

@@ -16,6 +16,7 @@ must stream from the node that the cluster has chosen, and only from that one.
 import ipaddress
 import json
 import re
+import textwrap
 import zlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from types import MappingProxyType
@@ -25,6 +26,7 @@ from watchdog.resources.postgresql.rules import conninfo
 from watchdog.resources.postgresql.rules.conninfo import ServerRoute, Topology
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.status import postgresql
+from watchdog.status.postgresql import LOGICAL_SLOTS
 
 MEMBER_INFO_KEY: Final = "replication"
 """The key under which a node publishes its `MemberInfo` to its peers."""
@@ -176,16 +178,19 @@ class ReplicationSlot(NamedTuple):
     idle_s: float = 0.0
 
 
-def logical_slot_warnings(slots: Iterable[ReplicationSlot]) -> list[str]:
+def logical_slot_warnings(slots: Iterable[ReplicationSlot]) -> list[ReadinessProblem]:
     """Return the warning about a primary's logical slots that its successor would lack."""
     names = [x.name for x in slots if not (x.is_physical or x.is_failover or x.is_invalid)]
-    more = f" and {len(names[3:])} more" if names[3:] else ""
-    warning = (
+    shown = textwrap.shorten(", ".join(names), 180, placeholder=f" ... ({len(names)} in all)")
+    cause = (
         "a switchover or failover loses these logical replication slots, with their unread "
-        f"changes: {', '.join(names[:3])}{more}. On PostgreSQL 17 and later, enable their option "
-        "`failover`; otherwise resynchronize their consumers after each move"
+        f"changes: {shown}"
     )
-    return [warning] if names else []
+    remedy = (
+        "on PostgreSQL 17 and later, enable their option `failover`; otherwise resynchronize their "
+        "consumers after each move"
+    )
+    return [ReadinessProblem(LOGICAL_SLOTS, cause, remedy)] if names else []
 
 
 def default_slot_name(node: str) -> str:

@@ -36,8 +36,7 @@ from watchdog.resources.postgresql.rules.drift import (
 )
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.session import DATABASE, PG_ERRORS, PgRefusedError, PgSession
-from watchdog.status import postgresql
-from watchdog.status.postgresql import DRIFT_FAULTS, NodeProblem
+from watchdog.status.postgresql import DRIFT_FAULTS
 
 PREPARE: Final = (
     "SET statement_timeout = 2000; SET lock_timeout = 100; SET log_min_messages = fatal"
@@ -275,7 +274,6 @@ RETRY_S: Final = 5.0
 Otherwise INTERVAL_S applies."""
 SESSION_S: Final = 10.0
 VISITS_MAX: Final = 20
-WARNINGS_SIZE_MAX: Final = 3000
 SOURCE: Final = "drift"
 
 
@@ -404,6 +402,4 @@ class DriftProbe:
     def _report(self, found: Sequence[ReadinessProblem]) -> None:
         faults = [one for one in found if self._promotes and one.code in DRIFT_FAULTS]
         self._state.set_problems(SOURCE, faults)
-        warnings = (NodeProblem(self._node, *one) for one in found if one not in faults)
-        rows = postgresql.encode(warnings, WARNINGS_SIZE_MAX)
-        self._state.publish(postgresql.WARNINGS_KEY, rows or None)
+        self._state.set_warnings(SOURCE, self._node, (one for one in found if one not in faults))

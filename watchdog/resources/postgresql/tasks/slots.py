@@ -88,7 +88,7 @@ class SlotMaintainer:
             replication.publish(replication.info.describing(wanted))
             state.set_problems("slots", problems)
             at_risk = () if local.is_standby else found
-            state.set_advice("slots", streaming.logical_slot_warnings(at_risk))
+            state.set_warnings("slots", local.node, streaming.logical_slot_warnings(at_risk))
 
     async def _read(self, session: PgSession) -> tuple[list[ReplicationSlot], int | None]:
         rows, kept, maximum, feedback = (value or "" for value in await session.ask(SLOTS))

@@ -9,17 +9,18 @@ from click.testing import CliRunner
 
 from ipc.messages import ok
 from tests.integration.scripted import ScriptedDaemon
+from tests.integration.watchdog.cli.operations.test_switchover import with_logical_slot
 from tests.unit.watchdog.status.test_switchover import led_by_a
 from watchdog.cli.group import main
 
 
-def run(folder, *words, typed="", number=0):
+def run(folder, *words, typed="", number=0, status=led_by_a):
     """Return the command's result, and its requests after the dry run."""
 
     def script(request):
         report = {"id": 7, "route": ["a", "b", "a"], "coordinator": "a"}
         if request["verb"] == "status":
-            return ok(led_by_a())
+            return ok(status())
         if request.get("dry_run"):
             return ok(report | {"result": "planned"})
         if "id" not in request:
@@ -52,3 +53,8 @@ def test_every_signal_but_a_hangup_cancels_and_the_result_is_printed(tmp_path, n
     found, requests = run(tmp_path, "--yes", "--json", number=number)
     assert requests[-1]["cancel"] is (number != signal.SIGHUP)
     assert json.loads(found.stdout)["id"] == 7
+
+
+def test_logical_slots_are_named_before_the_question(tmp_path) -> None:
+    found, _ = run(tmp_path, status=with_logical_slot)
+    assert found.stderr.index("loses cdc") < found.stderr.index("Begin?")

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner, Result
 
 from ipc.messages import Reply, bad, ok
@@ -9,6 +10,7 @@ from tests.integration.scripted import Script, ScriptedDaemon
 from tests.unit.watchdog.status.test_services import with_app
 from tests.unit.watchdog.status.test_switchover import led_by_a
 from watchdog.cli.group import main
+from watchdog.cli.operations import maintenance
 
 
 def run(socket: Path, *arguments: str) -> Result:
@@ -223,3 +225,30 @@ def test_a_drain_needs_force_if_no_standby_would_work(tmp_path: Path) -> None:
         assert "drill_failed\n  fix it" in CliRunner().invoke(main, words).stderr
         assert body["coordinator"] == "a"
         assert CliRunner().invoke(main, [*words, "--force"]).exit_code == 0
+
+
+def with_logical_slot():
+    problem = {"node": "a", "code": "postgresql_logical_slots", "severity": "warning"}
+    return led_by_a() | {"failover": {"problems": [problem | {"text": "loses cdc", "remedy": ""}]}}
+
+
+@pytest.mark.parametrize(
+    ("is_terminal", "words", "typed", "code"),
+    [
+        (False, "", "", 0),
+        (True, "", "y\n", 0),
+        (True, "--yes", "", 0),
+        (True, "--dry-run", "", 0),
+        (True, "", "\n", 1),
+        (True, "--at 02:30", "", 1),
+    ],
+)
+def test_logical_slots_are_named_and_only_a_terminal_is_asked(
+    tmp_path, monkeypatch, is_terminal, words, typed, code
+):
+    monkeypatch.setattr(maintenance, "is_interactive", lambda: is_terminal)
+    with ScriptedDaemon(tmp_path / "s", lambda _: ok(with_logical_slot())) as daemon:
+        command = ["switchover", "--socket", str(tmp_path / "s"), *words.split()]
+        found = CliRunner().invoke(main, command, typed)
+    assert "loses cdc" in found.stderr
+    assert (found.exit_code, daemon.heard[-1]["verb"]) == (code, "status" if code else "switchover")
