@@ -27,7 +27,8 @@ _REQUEST: Final = struct.Struct("=BBxxI48s")
 """inet_diag_req_v2: family, protocol, states, socket ID (endpoints, interface, cookie)."""
 _REPLY: Final = struct.Struct("=BBxx48s")
 """The start of inet_diag_msg: family, state, socket ID."""
-_INODE: Final = struct.Struct("=68xI")
+_OWNER: Final = struct.Struct("=64xII")
+"""The end of inet_diag_msg: uid, inode number."""
 
 
 class TcpEndpoints(NamedTuple):
@@ -85,27 +86,36 @@ def listening_ports(files: Collection[str]) -> set[int]:
 
     `files` are the targets of the links in its /proc/PID/fd, such as `socket:[1234]`.
     """
+    return {port for port, (_, inode) in _owned_ports() if f"socket:[{inode}]" in files}
+
+
+def ports_of_user(uid: int) -> set[int]:
+    """Return the TCP ports on which the processes of a user listen. Raises OSError."""
+    return {port for port, (owner, _) in _owned_ports() if owner == uid}
+
+
+def _owned_ports() -> list[tuple[int, tuple[int, int]]]:
     try:
         found = [
-            (_ENDPOINTS.unpack_from(socket_id)[0], inode)
+            (_ENDPOINTS.unpack_from(socket_id)[0], owner)
             for family in (socket.AF_INET, socket.AF_INET6)
-            for socket_id, inode in _dump(family, _LISTENING)
+            for socket_id, owner in _dump(family, _LISTENING)
         ]
     except OSError:  # the kernel lacks the module tcp_diag
         found = list(_listeners_in("/proc/thread-self/net/tcp"))
         with contextlib.suppress(FileNotFoundError):  # no IPv6
             found += _listeners_in("/proc/thread-self/net/tcp6")
-    return {port for port, inode in found if f"socket:[{inode}]" in files}
+    return found
 
 
-def _listeners_in(table: str) -> Iterator[tuple[int, int]]:
-    """Yield port and inode number of each listening socket. They precede all connections."""
+def _listeners_in(table: str) -> Iterator[tuple[int, tuple[int, int]]]:
+    """Yield port and (uid, inode) of each listening socket. They precede all connections."""
     with open(table) as file:
         file.readline()
         for fields in map(str.split, file):
             if 1 << int(fields[3], 16) != _LISTENING:
                 return
-            yield int(fields[1].partition(":")[2], 16), int(fields[9])
+            yield int(fields[1].partition(":")[2], 16), (int(fields[7]), int(fields[9]))
 
 
 def accepted_count() -> int | None:
@@ -158,14 +168,14 @@ def _find(
     return None
 
 
-def _dump(family: int, states: int = OPEN_STATES) -> Iterator[tuple[bytes, int]]:
-    """Yield the ID and the inode number of each socket."""
+def _dump(family: int, states: int = OPEN_STATES) -> Iterator[tuple[bytes, tuple[int, int]]]:
+    """Yield the ID and (uid, inode) of each socket."""
     with _open_netlink() as kernel:
         kernel.send(_request(SOCK_DIAG_BY_FAMILY, netlink.NLM_F_DUMP, family, b"", states))
         while True:
             for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE)):
                 if message.kind == SOCK_DIAG_BY_FAMILY:
-                    yield _REPLY.unpack_from(message.body)[2], _INODE.unpack_from(message.body)[0]
+                    yield _REPLY.unpack_from(message.body)[2], _OWNER.unpack_from(message.body)
                 elif code := netlink.error_of(message.body):
                     raise OSError(code, os.strerror(code))
                 else:

@@ -7,6 +7,8 @@ gets SIGSTOP first, and the other processes are found by their parent or their w
 Every server process is attached to a shared memory segment that its postmaster created. So the
 segment shows whether a process survives, even after the postmaster has died. While one does, no
 other server can start in the data directory, so a server that was started later is never killed.
+The segment of another IPC namespace (`PrivateIPC=`, containers) is not listed. So unless it has
+been seen, the backends are also looked for in the process table.
 
 A process that waits for a hung disk does not exit. It counts as dead once it is seen in
 uninterruptible sleep with SIGKILL pending: the kernel acts on that signal before it returns to user
@@ -120,6 +122,14 @@ def ports_of(pid: int) -> tuple[int, ...] | Unknown:
         return unreadable(error.filename or "the listening sockets", error)
 
 
+def ports_of_owner(pid: int) -> tuple[int, ...]:
+    """Return all TCP ports of the user of `pid`, which needs no access to that process."""
+    with contextlib.suppress(OSError):
+        if uid := _owner_of(pid):  # PostgreSQL does not run as root
+            return tuple(sorted(tcp_sockets.ports_of_user(uid)))
+    return ()
+
+
 def _open_files(pid: int) -> tuple[set[str], str]:
     """Return what a process has open, and its network namespace."""
     found = set()
@@ -135,8 +145,10 @@ class ProcessKiller:
     def __init__(self, server: ServerIdentity) -> None:
         self._server = server
         self._pidfd = -1
+        self._is_segment_listed = False
         with contextlib.suppress(OSError):  # `kill` tries again
             self._pidfd = processes.open_pidfd(server.pid, server.start)
+            self._is_segment_listed = self._pidfd >= 0 and self._has_attached_segment
         self.unknown: Unknown | None = None
         """What the last `kill` could not read."""
         self._killed_at = 0
@@ -201,7 +213,7 @@ class ProcessKiller:
         is_complete = all(
             one.attached <= attached for one in _segments() if one.creator == server.pid
         )
-        return sorted(blocked) if is_complete else []
+        return sorted(blocked) if is_complete and {*self._unlisted_backends()} <= {*blocked} else []
 
     def _kill_remaining(self) -> str:
         if self._pidfd < 0:
@@ -232,6 +244,30 @@ class ProcessKiller:
     @property
     def _is_attached(self) -> bool:
         """True if a process is still attached to the postmaster's shared memory segment."""
+        return self._has_attached_segment or any(self._unlisted_backends())
+
+    def _unlisted_backends(self) -> Iterator[int]:
+        """Yield the backends of a server whose segment is not listed, but none of a later server.
+
+        A backend is forked without an exec, and leads a session. Its parent is the postmaster, or
+        after that one's death a process outside the server.
+        """
+        if self._is_segment_listed:
+            return
+        if (pids := self._group_members()) is None:
+            # Only an empty cgroup can be removed.
+            pids = [] if self._server.group else self._pids_in_directory()
+        for pid in pids:
+            one = processes.checked_stat_of(pid)
+            if one is None or one.session != pid or one.terminal:
+                continue
+            is_fork = one.flags & (procfs.PF_FORKNOEXEC | procfs.PF_EXITING) == procfs.PF_FORKNOEXEC
+            is_child = self._pidfd >= 0 and one.parent == self._server.pid
+            if is_fork and (is_child or one.parent not in pids):
+                yield pid
+
+    @property
+    def _has_attached_segment(self) -> bool:
         server = self._server
         if not any(one.creator == server.pid and one.attached for one in _segments()):
             return False
@@ -287,17 +323,21 @@ class ProcessKiller:
 
     def _programs(self) -> Iterator[tuple[int, int]]:
         """Yield (pid, start time) of programs that the server started before it was killed."""
-        directory = self._open_group()
-        if directory < 0:
+        if (members := self._group_members()) is None:
             yield from self._search()
             return
-        try:
-            found = [(pid, processes.checked_stat_of(pid)) for pid in _members(directory)]
-        finally:
-            os.close(directory)
-        for pid, known in found:
+        for pid in members:
+            known = processes.checked_stat_of(pid)
             if known and known.start <= self._killed_at:
                 yield pid, known.start
+
+    def _group_members(self) -> list[int] | None:
+        if (directory := self._open_group()) < 0:
+            return None
+        try:
+            return _members(directory)
+        finally:
+            os.close(directory)
 
     def _search(self) -> Iterator[tuple[int, int]]:
         """Yield (pid, start time) of the server's processes, found by their working directory.
@@ -315,13 +355,16 @@ class ProcessKiller:
             if known and known.start == start and known.state != "Z":
                 yield pid, start
 
-    def _in_directory(self) -> Iterator[tuple[int, int]]:
+    def _pids_in_directory(self) -> list[int]:
         server = self._server
+        names = server.directory, f"{server.directory} (deleted)"
         with scheduling.lowest_priority():
             pids = [pid for pid in procfs.pids() if _owner_of(pid) == server.uid]
             with libc.as_user(server.uid, server.gid):
-                here = [pid for pid in pids if _link(pid) == server.directory]
-        for pid in here:
+                return [pid for pid in pids if _link(pid) in names]
+
+    def _in_directory(self) -> Iterator[tuple[int, int]]:
+        for pid in self._pids_in_directory():
             known = processes.checked_stat_of(pid)
             if known and known.start <= self._killed_at and not known.terminal:
                 yield pid, known.start

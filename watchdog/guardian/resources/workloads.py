@@ -120,10 +120,11 @@ class PostgresTerminator:
             return
         ports = database.ports_of(found.pid)
         error = str(ports) if isinstance(ports, Unknown) else ""
-        if isinstance(ports, Unknown) or not ports:
-            if error or procfs.exists(found.pid):
-                self._loop.call_in(PORT_RETRY_NS, lambda: self._find_ports(found))
-        elif found.is_primary:
+        if error or (not ports and procfs.exists(found.pid)):
+            self._loop.call_in(PORT_RETRY_NS, lambda: self._find_ports(found))
+        if isinstance(ports, Unknown):
+            ports = database.ports_of_owner(found.pid)
+        if ports and found.is_primary:
             self.ports = ports
         if error != self.port_error:
             self.port_error = error

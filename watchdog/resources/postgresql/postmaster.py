@@ -5,7 +5,7 @@ address, shared memory key and status. The file survives SIGKILL and the pid may
 process must also have the data directory as its working directory.
 
 "Stopped" permits kills and rewinds, so it needs evidence: the file names no process that works in
-the directory, and neither does the kernel's list of shared memory segments.
+the directory, and no other process there has started with a shared memory segment.
 
 The binaries are found through `postmaster.opts` and PG_VERSION, also while the server is down.
 """
@@ -218,11 +218,18 @@ def _unlisted_server(data: Path) -> int | None:
 
     If its database was deleted as well, there is nothing to protect, and a failover must not wait.
     """
-    for pid in map(int, _segment_creators().values()):
-        with contextlib.suppress(PermissionError, *GONE):  # the segment of another program
-            if Path(f"/proc/{pid}/cwd").readlink() == data.resolve() and is_alive(pid):
+    directory = str(data.resolve())
+    for pid in procfs.pids():
+        with contextlib.suppress(PermissionError, *GONE):  # a process of another user
+            is_here = os.readlink(f"/proc/{pid}/cwd") == directory  # noqa: PTH115 thousands of pids
+            if is_here and is_alive(pid) and _has_created_segment(pid):
                 return pid if (data / "global").exists() else None
     return None
+
+
+def _has_created_segment(pid: int) -> bool:
+    """The kernel does not list the segments of other IPC namespaces. Raises OSError."""
+    return not is_child(pid) and b" /SYSV" in Path(f"/proc/{pid}/maps").read_bytes()
 
 
 def may_run(data: Path) -> bool:

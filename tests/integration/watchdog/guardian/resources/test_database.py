@@ -24,8 +24,8 @@ CHILDREN = 3
 class Running:
     """A running server: its postmaster and the pids of all its processes."""
 
-    def __init__(self, folder: Path, group: Path | None) -> None:
-        command = [sys.executable, fake_postgresql.__file__, str(folder), str(CHILDREN)]
+    def __init__(self, folder: Path, group: Path | None, *wrapper: str) -> None:
+        command = [*wrapper, sys.executable, fake_postgresql.__file__, str(folder), str(CHILDREN)]
         if group:
             join = f'echo 0 > {group}/cgroup.procs; exec "$@"'
             command = ["/bin/sh", "-c", join, "sh", *command]
@@ -51,9 +51,9 @@ class Running:
 
 
 @contextmanager
-def running(folder: Path, group: Path | None = None) -> Iterator[Running]:
+def running(folder: Path, group: Path | None = None, *wrapper: str) -> Iterator[Running]:
     """Start a server, and kill it afterwards."""
-    server = Running(folder, group)
+    server = Running(folder, group, *wrapper)
     try:
         yield server
     finally:
@@ -128,6 +128,16 @@ def test_processes_without_their_postmaster_are_killed(tmp_path: Path, group: Pa
         server.first.kill()
         server.first.wait()
         assert len(server.alive) == 2 * CHILDREN
+        kill_until_gone(killer)
+        assert server.alive == []
+
+
+@pytest.mark.needs("mounts")
+def test_orphaned_backends_in_another_ipc_namespace_are_killed(tmp_path, group):
+    with running(tmp_path, group, "unshare", "--ipc") as server:
+        killer = ProcessKiller(found(server, group))
+        server.first.kill()
+        server.first.wait()
         kill_until_gone(killer)
         assert server.alive == []
 

@@ -22,7 +22,8 @@ from watchdog.guardian.programs import processes
 from watchdog.guardian.resources import database, workloads
 from watchdog.guardian.resources.database import ProcessKiller
 from watchdog.guardian.resources.service_groups import ServiceGroups
-from watchdog.system import tcp_sockets
+from watchdog.observation import Unknown
+from watchdog.system import libc, tcp_sockets
 
 LOG = GuardianLog(os.open(os.devnull, os.O_WRONLY), is_json=False, node="a")
 
@@ -127,3 +128,20 @@ def test_ports_are_found_on_a_kernel_without_sock_diag(monkeypatch):
     monkeypatch.setattr(tcp_sockets, "NETLINK_SOCK_DIAG", 32)  # no such protocol
     with socket.create_server(("127.0.0.1", 0)) as listener:
         assert listener.getsockname()[1] in database.ports_of(os.getpid())
+
+
+@pytest.mark.needs("other_users")
+def test_a_primary_with_unreadable_descriptors_is_gated_at_all_ports_of_its_user(monkeypatch):
+    monkeypatch.setattr(database, "ports_of", lambda _: Unknown("fd", "Permission denied"))
+    rig, uid = TerminatorRig(), 54_329
+    with libc.as_user(uid, uid):
+        listener = socket.create_server(("127.0.0.1", 0))
+    with (
+        listener,
+        socket.create_server(("127.0.0.1", 0)),
+        subprocess.Popen(["cat"], stdin=subprocess.PIPE, user=uid, group=uid) as server,
+    ):
+        assert rig.terminator.register(ServerFound(1, server.pid, True, is_alone=False)) == ""
+        assert rig.terminator.ports == (listener.getsockname()[1],)
+        monkeypatch.setattr(tcp_sockets, "NETLINK_SOCK_DIAG", 32)
+        assert database.ports_of_owner(server.pid) == rig.terminator.ports

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.scripted_postgresql import FakeServer, working_in
+from tests.integration.watchdog.guardian.resources.test_database import running
 from watchdog.resources.postgresql.postmaster import Postmaster, find
 from watchdog.system import procfs
 
@@ -72,3 +73,14 @@ def test_a_server_that_is_still_allocating_its_memory_is_running(tmp_path):
     (tmp_path / "postmaster.pid").write_text(f"{os.getpid()}\n{tmp_path}\n0\n5432\n\n")
     with working_in(tmp_path):
         assert find(tmp_path) == Postmaster(os.getpid(), 5432, "", "")
+
+
+@pytest.mark.needs("mounts")
+def test_a_server_without_its_pid_file_is_seen_in_another_ipc_namespace(tmp_path):
+    (tmp_path / "global").mkdir()
+    with running(tmp_path, None, "unshare", "--ipc") as server:
+        with pytest.raises(OSError, match="but the server runs"):
+            find(tmp_path)
+        server.first.kill()
+        server.first.wait()
+        assert find(tmp_path) is None
