@@ -24,13 +24,14 @@ class Device:
         self.least_s, self.most_s, self.options = least_s, most_s, options
         self.timeout_s = most_s
         self.is_silent = False
+        self.identity = b"iTCO_wdt"
 
     def control(self, _fd: int, request: int, argument: bytes) -> bytes:
         """Answer as a driver does: with a rounded timeout, or with an error."""
         if self.is_silent:
             raise OSError(25, "Inappropriate ioctl for device")
         if request == hw.GETSUPPORT:
-            return self.options.to_bytes(4, "little") + bytes(36)
+            return self.options.to_bytes(4, "little") + bytes(4) + self.identity.ljust(32, b"\0")
         if request == hw.SETTIMEOUT:
             wanted = int.from_bytes(argument, "little")
             self.timeout_s = min(self.most_s, max(self.least_s, wanted))

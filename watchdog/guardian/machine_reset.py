@@ -27,6 +27,7 @@ GETTIMEOUT: Final = 0x80045707
 CAN_SET_TIMEOUT: Final = 0x0080
 CAN_MAGIC_CLOSE: Final = 0x0100
 MAGIC: Final = b"V"
+SOFTDOG: Final = b"Software Watchdog"
 CLASSES: Final = "/sys/class/watchdog"
 _INFO: Final = struct.Struct("=II32s")
 _SECONDS: Final = struct.Struct("=i")
@@ -41,7 +42,11 @@ control: Callable[[int, int, bytes], bytes] = fcntl.ioctl
 class HardwareWatchdog:
     """A watchdog device. Every method returns an error message, or "" on success."""
 
-    def __init__(self, path: str, timeout_s: int, classes: str = CLASSES) -> None:
+    def __init__(
+        self, path: str, timeout_s: int, classes: str = CLASSES, softdog_s: int | None = None
+    ) -> None:
+        """`softdog_s` replaces `timeout_s` if the driver turns out to be `softdog`."""
+        self._softdog_s = softdog_s or timeout_s
         self._path = path
         self._timeout_s = timeout_s
         self._classes = classes
@@ -81,7 +86,7 @@ class HardwareWatchdog:
             fd = os.open(self._path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOCTTY)
         except OSError as error:
             return f"{self._path} cannot be opened: {_why_not_opened(error)}"
-        problem = _set_up(fd, self._timeout_s)
+        problem = _set_up(fd, self._timeout_s, self._softdog_s)
         if problem:
             left = _disarm(fd)
             return f"{self._path} {problem}" + (
@@ -163,10 +168,11 @@ def _read(path: str) -> str:
         return file.read().strip()
 
 
-def _set_up(fd: int, timeout_s: int) -> str:
+def _set_up(fd: int, timeout_s: int, softdog_s: int) -> str:
     """Set and verify the timeout of an open device. Return an error message, or ""."""
     try:
-        options, _, _ = _INFO.unpack(control(fd, GETSUPPORT, bytes(_INFO.size)))
+        options, _, identity = _INFO.unpack(control(fd, GETSUPPORT, bytes(_INFO.size)))
+        timeout_s = softdog_s if identity.startswith(SOFTDOG) else timeout_s
         if not options & CAN_MAGIC_CLOSE:
             return (
                 "has no magic close: were the guardian killed, the device would be disarmed with "

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from watchdog.plan.model import Plan
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
+from watchdog.timing.intervals import Timing
 
 
 class Due(NamedTuple):
@@ -86,6 +87,8 @@ class Policy:
     has_sentinel: bool = False
     watchdog_ns: int = 0
     """Timeout of the hardware watchdog; 0 if there is none."""
+    watchdog_slew_ns: int = 0
+    """How much later than `watchdog_ns` the reset may come, because `softdog`'s clock is slewed."""
     self_fence: str = "off"
     """How the machine is reset if it cannot release its resources: `watchdog`, `sysrq` or `off`."""
     stop_timeout_ns: int = STOP_NS
@@ -94,15 +97,27 @@ class Policy:
     """True if hooks were configured before a reload, so their processes may still be running."""
 
     @property
+    def softdog_s(self) -> int:
+        """The timeout for `softdog`. It is shorter if `hard_ns` has no room for all of its slew."""
+        return (self.watchdog_ns + self.watchdog_slew_ns) * 11 // 12 // SECOND
+
+    @property
     def has_hooks(self) -> bool:
         """True if hook processes must be killed before the lease can be given up."""
         has_hook = self.has_escalation or self.has_de_escalation
         return has_hook or self.has_escalated_restarts or self.had_hooks
 
 
+def watchdog_slew_ns(timeout_ns: int, timing: Timing) -> int:
+    """Return the margin for a clock that is 1/12 slow, as far as it leaves time for a renewal."""
+    renewal_ns = min(timing.beacon_ns, max(200 * MS, 2 * timing.rtt_max_ns))
+    return max(0, min(-(-timeout_ns // 11), timing.hard_ns - timeout_ns - renewal_ns))
+
+
 def policy_of(plan: Plan) -> Policy:
     """Derive the settings from `plan`. The caller must set `has_gate` and `has_sentinel`."""
     node, timing, hooks = plan.node, plan.timing, plan.hooks
+    watchdog_ns = node.watchdog_timeout_ms * MS if node.watchdog_device else 0
     return Policy(
         soft_ns=timing.soft_ns,
         hard_ns=timing.hard_ns,
@@ -121,7 +136,8 @@ def policy_of(plan: Plan) -> Policy:
         has_services=node.has_runner and not node.is_witness,
         ticket_ns=timing.ticket_ns,
         lead_ns=timing.beacon_ns - timing.repeat_ns,
-        watchdog_ns=node.watchdog_timeout_ms * MS if node.watchdog_device else 0,
+        watchdog_ns=watchdog_ns,
+        watchdog_slew_ns=watchdog_slew_ns(watchdog_ns, timing),
         self_fence=node.self_fence,
         is_hook_first=hooks.is_first,
         stop_timeout_ns=STOP_NS + node.handover_limit_ms * MS,

@@ -244,7 +244,8 @@ class Backstops:
 
     def _is_past_petting(self, claim: Claim, now: Instant) -> bool:
         # A reset after the `hard` deadline is too late: another node may hold the VIPs by then.
-        return elapsed_hi(now, claim.s) + self._policy.watchdog_ns > claim.hard_ns
+        reset_ns = self._policy.watchdog_ns + self._policy.watchdog_slew_ns
+        return elapsed_hi(now, claim.s) + reset_ns > claim.hard_ns
 
     def disarm(self, *, is_hook_failed: bool = False) -> list[act.Action]:
         """Disarm the sentinel and watchdog once local VIPs and resources are released."""

@@ -56,6 +56,15 @@ def test_the_device_is_disarmed_by_magic_close_and_can_be_armed_again() -> None:
         assert made.written() == b"\0V"
 
 
+@pytest.mark.parametrize(("identity", "timeout_s"), [(b"Software Watchdog", 9), (b"IPMI", 10)])
+def test_only_softdog_gets_a_shorter_timeout_against_clock_slew(identity, timeout_s) -> None:
+    with device() as made:
+        made.identity = identity
+        dog = HardwareWatchdog(made.path, 10, softdog_s=9)
+        assert (dog.pet(), made.timeout_s) == ("", timeout_s)
+        dog.close()
+
+
 def test_no_child_inherits_the_device() -> None:
     """If a hook held it open, closing it would not disarm it."""
     with device() as made:

@@ -3,6 +3,7 @@
 When sentinel, hardware watchdog and self-fence are armed and disarmed.
 """
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -18,8 +19,10 @@ from tests.unit.watchdog.guardian.rig import (
     sent,
 )
 from watchdog.child.packets import Off, OffFailed
+from watchdog.config.timing import PROFILES, WATCHDOG_MARGIN_MS, timing_for
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import ClaimPhase
+from watchdog.guardian.rules.policy import watchdog_slew_ns
 from watchdog.timing.instant import MS
 
 T_HW_MS = 1200
@@ -84,6 +87,28 @@ def test_a_failing_hardware_watchdog_causes_teardown_and_the_guardian_exits() ->
     assert only(act.RaiseAlarm, failed) == [act.RaiseAlarm("watchdog_failed", "no such device")]
     assert "RemoveVips" in names(failed)
     assert only(act.TerminateNode, failed)
+
+
+@pytest.mark.parametrize("profile", PROFILES)
+@pytest.mark.parametrize("timeout_s", [1, 2, 3, 4, 5, 10, 60])
+def test_softdog_resets_the_machine_by_hard_on_a_slewed_clock(profile, timeout_s) -> None:
+    timing = timing_for(profile, hook=False)
+    least_ns = timing.beacon_ns + (1000 * timeout_s + WATCHDOG_MARGIN_MS) * MS
+    timing = replace(timing, hard_ns=max(timing.hard_ns, least_ns))
+    timeout_ns = 1000 * timeout_s * MS
+    slew_ns = watchdog_slew_ns(timeout_ns, timing)
+    softdog_s = policy(watchdog_ns=timeout_ns, watchdog_slew_ns=slew_ns).softdog_s
+    assert min(timeout_s, 2) <= softdog_s <= timeout_s
+    assert 1000 * softdog_s * MS * 12 / 11 <= timeout_ns + slew_ns
+    assert timeout_ns + slew_ns + 2 * timing.rtt_max_ns <= timing.hard_ns
+
+
+def test_the_watchdog_is_not_petted_if_clock_slew_could_delay_its_reset_beyond_hard() -> None:
+    rig = Rig(policy(**VIP_ONLY, watchdog_ns=T_HW_MS * MS, watchdog_slew_ns=20 * MS)).start().on()
+    rig.open()
+    late_ms = HARD_MS - T_HW_MS - 10
+    rig.wait(late_ms)
+    assert "PetWatchdog" not in names(rig.extend(age_ms=late_ms))
 
 
 def test_a_claim_too_old_for_the_hardware_watchdog_is_refused() -> None:
