@@ -145,7 +145,9 @@ class Machine:
         self._gateways = GatewayProber(plan, loop, log, feed, self._held_epoch)
         self._resolver = AddressResolver(loop, plan.node.scheduling, self._send_answer)
         self._hardware = machine_reset.HardwareWatchdog(
-            plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
+            plan.node.watchdog_device,
+            plan.node.watchdog_timeout_ms // 1000,
+            softdog_s=policy_of(plan).softdog_s,
         )
         self._node: NodeProcess | None = None
         self._startup: StartupState | None = None
