@@ -113,7 +113,7 @@ POSTGRES_PLANTS: Final = {
         PostmasterRegistration,
         "_has_lease",
         _skipped,
-        "primary_is_killed_during_a_pause_and_started",
+        "primary_is_killed_during_a_pause_beside_older_peers",
     ): checkers.ONE_WRITER,
     Plant(
         "a promotion is not bound to the lease",

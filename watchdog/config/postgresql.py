@@ -14,12 +14,11 @@ from watchdog.config.errors import OptionProblem
 from watchdog.config.schema import Config, plain_values
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.config_files import with_includes
 from watchdog.resources.postgresql.files import control_of
 from watchdog.resources.postgresql.rules import requirements, settings
 
 VERSION_SIZE: Final = 16
-FILES_MAX: Final = 100
-FILE_SIZE_MAX: Final = 1 << 20
 DEBIAN: Final = Path("/etc/postgresql")
 _WHERE: Final = ("postgresql", "data")
 
@@ -100,30 +99,12 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
 
 def configured_settings(data: Path, version: str) -> dict[str, str]:
     """Return the settings in the server's configuration files. Raises OSError."""
-    found = _with_includes(data / "postgresql.conf", set())
+    found = with_includes(data / "postgresql.conf", set())
     for file in DEBIAN.glob(f"{version}/*/postgresql.conf"):
-        values = _with_includes(file, set())
+        values = with_includes(file, set())
         if values.get("data_directory") == str(data):
             found = values
-    return found | _with_includes(data / "postgresql.auto.conf", set())
-
-
-def _with_includes(file: Path, seen: set[Path]) -> dict[str, str]:
-    if not file.is_file() or file.resolve() in seen or len(seen) >= FILES_MAX:
-        return {}
-    seen.add(file.resolve())
-    found: dict[str, str] = {}
-    with file.open(encoding="utf-8", errors="replace") as stream:
-        lines = stream.read(min(file.stat().st_size, FILE_SIZE_MAX)).splitlines()
-    for name, value in (item for line in lines for item in settings.read(line).items()):
-        if name == "include_dir":
-            for included in sorted((file.parent / value).glob("[!.]*.conf")):
-                found |= _with_includes(included, seen)
-        elif name in ("include", "include_if_exists"):
-            found |= _with_includes(file.parent / value, seen)
-        else:
-            found[name] = value
-    return found
+    return found | with_includes(data / "postgresql.auto.conf", set())
 
 
 def _takeover_warnings(data: Path, version: str, table: PostgresqlPlan) -> Iterator[OptionProblem]:

@@ -18,6 +18,7 @@ from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import SEGMENT
 from watchdog.resources import process
 from watchdog.resources.postgresql import (
+    config_files,
     controller,
     files,
     keeper,
@@ -175,7 +176,9 @@ class SimulatedDiskProbe:
             sync_ms = max(stalled_ms, server.sync_ns // MS)
             is_running = server.instance is not None
             is_lost = is_running and server.lacks_volume
-            self._state.disk = DiskState(is_running, stalled_ms, sync_ms, not is_lost, is_lost)
+            self._state.disk = DiskState(
+                is_running, stalled_ms, sync_ms, not is_lost, is_lost, is_wal_stalled=stalled_ms > 0
+            )
 
 
 class SimulatedArchiveProbe:
@@ -321,6 +324,8 @@ def _origin_of(_: object, server: ServerState) -> DataOrigin:
 
 
 def _written_end(_: object) -> WalExtent:
+    if code := local_machine().postgres.wal_errno:
+        raise OSError(code, os.strerror(code))
     written = local_machine().postgres.data.written
     return max(WalExtent(SYSTEM, one.number, end - end % 8192) for one, end in written.items())
 
@@ -357,6 +362,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (files, "entries", SimulatedPath.glob),
     (volumes, "fault_of", _volume_fault),
     (wal_files, "written_end", _written_end),
+    (config_files, "standby_names", lambda _: local_machine().database.standby_names),
     (markers, "origin_of", _origin_of),
     (monitor, "Path", SimulatedPath),
     (controller, "Path", SimulatedPath),

@@ -4,10 +4,12 @@ Each starts with alpha as the primary. Afterwards all faults end, and the cluste
 The seed decides whether there is a kernel gate, unless the name begins with `the_gate_`.
 """
 
+import errno
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
 from typing import Final
+from unittest.mock import patch
 
 from tests.simulation.cluster_stop import expect_clean_stop
 from tests.simulation.context import Violation
@@ -19,6 +21,7 @@ from tests.simulation.postgresql.wal import RECORD, DataDirectory, Timeline
 from tests.simulation.postgresql.world import PostgresWorld
 from watchdog.core.events import Command
 from watchdog.core.maintenance import DRAIN, PAUSE
+from watchdog.resources.postgresql.rules.machine import unlock_notice
 from watchdog.resources.postgresql.rules.server import KeeperRecord, SetupState
 from watchdog.resources.postgresql.rules.synchronous import StandbyList
 from watchdog.timing.instant import MS, SECOND
@@ -127,6 +130,36 @@ def primary_exceeds_the_lag_limit_during_a_brief_refusal(world, alpha, beta):
     world.advance(15 * SECOND)
     alpha.machine.lose_power()
     _expect_no_promotion(world, beta, FAILOVER_NS)
+
+
+@scenario("2w", standby_count=0, lag_max=12 << 20)
+def hung_primary_exceeds_the_lag_limit_with_unreadable_wal(world, alpha, beta):
+    alpha.wal_errno = errno.EACCES
+    backends_of_a_hung_postmaster_exceed_the_lag_limit(world, alpha, beta)
+
+
+@scenario("2w", standby_count=0)
+def silent_primary_with_unreadable_wal_is_lost_before_a_poll_times_out(world, alpha, beta):
+    alpha.wal_errno, alpha.instance.is_hung = errno.EACCES, True
+    for disconnect in alpha.instance.on_disconnect:
+        disconnect()
+    world.advance(2500 * MS)
+    alpha.machine.lose_power()
+    _expect_no_promotion(world, beta, FAILOVER_NS)
+
+
+@scenario("2w", standby_count=0)
+def primary_is_replaced_when_even_reads_of_its_wal_volume_hang(world, alpha, beta):
+    alpha.wal_errno = errno.ETIMEDOUT
+    alpha.is_disk_hung = alpha.instance.is_hung = True
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 48 * SECOND)
+
+
+@scenario("2w", standby_count=0)
+def primary_is_replaced_when_its_wal_volume_dies(world, alpha, beta):
+    alpha.wal_errno = errno.EIO
+    alpha.shut_down()
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 5 * SECOND)
 
 
 def _expect_clean_handover(world: PostgresWorld, old: PostgresServer, new: PostgresServer) -> None:
@@ -278,6 +311,19 @@ def the_old_standby_list_is_forgotten_once_the_new_one_has_its_commits(world, al
     world.wait_until(EXPECTATION, lambda: beta.machine.is_serving, FAILOVER_NS)
 
 
+@scenario(standby_count=2)
+def primary_crashes_right_after_an_edit_of_its_standby_list(world, alpha, beta, gamma):
+    """Under the stored list beta would suffice, but only gamma has the last commits."""
+    alpha.machine.keeper.loop.is_frozen = beta.is_cut_off = True
+    alpha.machine.database, alpha.need = replace(world.database, standby_count=1), 1
+    world.advance(600 * MS)
+    alpha.kill()
+    gamma.kill()
+    alpha.machine.keeper.thaw()
+    beta.is_cut_off = False
+    world.expect_commits(3 * FAILOVER_NS)
+
+
 @scenario()
 def old_primary_is_started_during_the_promotion(world, alpha, *_):
     """A supervisor or an operator restarts the crashed server before quorumdog does."""
@@ -322,12 +368,55 @@ def primary_is_killed_during_a_pause_and_started(world, alpha, *_):
 
 
 @scenario()
+def primary_is_killed_during_a_pause_beside_older_peers(world, alpha, *_):
+    """They echo no notice, so only the guardian's answer keeps the start lock in place."""
+    with patch.object(unlock_notice, "is_echoed", return_value=True):
+        primary_is_killed_during_a_pause_and_started(world, alpha)
+
+
+@scenario()
 def primary_is_restarted_during_a_pause(world, alpha, *_):
     _pause(world, alpha)
     alpha.shut_down()
     _start_by_hand(world, alpha, 3 * SECOND)
     if not (alpha.accepts_writes and alpha.data.is_locked):
         raise Violation(EXPECTATION, f"alpha is not a locked primary: {alpha.describe()}")
+
+
+@scenario("2w", standby_count=0)
+def unlocked_primary_is_cut_off_and_started(world, alpha, beta):
+    _pause(world, alpha)
+    alpha.kill()
+    world.advance(SECOND)
+    alpha.machine.keeper.loop.is_frozen = True
+    world.network.isolate(alpha.machine.index)
+    _expect_no_promotion(world, beta, 5 * SECOND)
+    for machine in world.machines[1:]:
+        machine.keeper.stop()
+        machine.keeper.start()
+    _start_by_hand(world, alpha, 3 * SECOND)
+    _expect_no_promotion(world, beta, SECOND)
+    alpha.machine.keeper.thaw()
+
+
+@scenario("2w", standby_count=0)
+def primary_stays_locked_if_no_peer_hears_of_its_stop(world, alpha, beta):
+    _pause(world, alpha)
+    world.network.isolate(alpha.machine.index)
+    alpha.kill()
+    world.advance(300 * MS)
+    alpha.machine.keeper.loop.is_frozen = True
+    _expect_primary(world, beta)
+    _start_by_hand(world, alpha, 3 * SECOND)
+    alpha.machine.keeper.thaw()
+
+
+@scenario("2w", standby_count=0)
+def restarted_primary_is_replaced_during_the_same_pause(world, alpha, beta):
+    primary_is_restarted_during_a_pause(world, alpha)
+    world.advance(2 * SECOND)
+    alpha.machine.lose_power()
+    _expect_primary(world, beta)
 
 
 @scenario()
@@ -723,6 +812,24 @@ def isolated_primary_is_fenced_before_it_falls_back(world, alpha, beta):
 def isolated_asynchronous_primary_is_fenced(world, alpha, beta):
     world.checker.unnoticed_s = 5
     isolated_primary_is_fenced_before_it_falls_back(world, alpha, beta)
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
+def isolated_primary_that_cannot_hold_its_commits_is_killed(world, alpha, beta):
+    world.checker.unnoticed_s, alpha.instance.is_hung = 7, True
+    beta.machine.fence_ns = 9 * SECOND
+    world.network.isolate(alpha.machine.index)
+    world.wait_until(EXPECTATION, lambda: not alpha.accepts_writes, 8 * SECOND)
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, FAILOVER_NS)
+    _expect_primary(world, beta)
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
+def hung_primary_of_a_pair_recovers_without_its_standby(world, alpha, beta):
+    hung, alpha.instance.is_hung = alpha.instance, True
+    beta.machine.lose_power()
+    world.wait_until(EXPECTATION, lambda: alpha.instance is not hung, 48 * SECOND)
+    world.expect_commits(2 * FAILOVER_NS)
 
 
 @scenario("fence", falls_back=True)

@@ -106,6 +106,8 @@ class PostgresServer:
         self.is_disk_hung = False
         """Queries are still answered, but nothing that needs a write makes progress."""
         self.lacks_volume = False
+        self.wal_errno = 0
+        """The error with which the keeper's reads of `pg_wal` fail."""
         """A tablespace with tables is not mounted. PostgreSQL does not notice."""
         self.has_clients = True
         self.names_override: str | None = None

@@ -91,7 +91,7 @@ class PostgresWorld(World):
             server.replay_speed, server.slowness_ns = FULL_SPEED, 0
             server.sync_ns, server.is_disk_hung = 0, False
             server.is_cut_off, server.has_clients = False, True
-            server.lacks_volume = False
+            server.lacks_volume, server.wal_errno = False, 0
             server.continue_postmaster()
 
     def make_synchronous(self, count: int = 1) -> None:

@@ -18,7 +18,14 @@ from watchdog.plan.model import Plan
 from watchdog.resources.postgresql.rules import actions, summary
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState, ServerMembers
-from watchdog.resources.postgresql.rules.machine import commands, events, report, schedule, storage
+from watchdog.resources.postgresql.rules.machine import (
+    commands,
+    events,
+    report,
+    schedule,
+    storage,
+    unlock_notice,
+)
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.step import step
 from watchdog.resources.postgresql.rules.machine.view import TakeoverTimes
@@ -29,6 +36,7 @@ from watchdog.resources.postgresql.rules.server import (
     KeeperRecord,
     PrimaryRecord,
     Provenance,
+    ServerRole,
     ServerState,
     describe_record,
 )
@@ -94,6 +102,9 @@ class Monitor(Protocol):
     async def poll(self) -> ServerState:
         """Return the server's current state."""
 
+    async def with_files(self, server: ServerState) -> ServerState:
+        """Add what the files show of a server that has not answered."""
+
     async def sleep(self, seconds: float) -> None:
         """Wait until the next poll is due."""
 
@@ -149,6 +160,7 @@ class Keeper:
         self._background = background
         self._state = state or ClusterState()
         self._state.on_publish = self._report
+        self._state.announce_unlock = self._announce_unlock
         self._servers = servers or ServerMembers()
         self.machine = machine
         """Only `_step` replaces this."""
@@ -166,6 +178,7 @@ class Keeper:
         self._may_save = asyncio.Event()
         self._may_act = asyncio.Event()
         self._may_allow_vips = asyncio.Event()
+        self._is_overdue = asyncio.Event()
         self._polling = asyncio.Lock()
         """A lock that keeps a slow poll from overwriting the result of a later one."""
         self._sleep_timeout: asyncio.Timeout | None = None
@@ -183,6 +196,7 @@ class Keeper:
             group.create_task(self._save_loop())
             if self._monitor is not None:
                 group.create_task(self._poll_loop(self._monitor))
+                group.create_task(self._overdue_loop(self._monitor))
             if self._controller is not None:
                 group.create_task(self._action_loop(self._controller))
                 group.create_task(self._allow_vips(self._controller))
@@ -238,14 +252,37 @@ class Keeper:
     async def _poll_loop(self, monitor: Monitor) -> None:
         while True:
             requested, self._requested_poll = self._requested_poll, None
-            async with self._polling:
-                self._on_poll(await monitor.poll())
+            await self._poll(monitor)
             self._has_polled = True
             self._on_change()
             if requested is not None:
                 requested.set()
             if self._requested_poll is None:
                 await self._sleep(monitor)
+
+    async def _poll(self, source: Monitor | Controller) -> None:
+        async with self._polling:
+            timer = asyncio.get_running_loop().call_later(POLL_INTERVAL_S, self._is_overdue.set)
+            self._on_poll(await source.poll())
+            timer.cancel()
+            self._is_overdue.clear()
+
+    async def _overdue_loop(self, monitor: Monitor) -> None:
+        """Read the files while a poll hangs, because open sessions may still commit."""
+        while await self._is_overdue.wait():
+            server = await monitor.with_files(ServerState(ServerRole.STARTING))
+            if self._is_overdue.is_set():
+                self._step(
+                    events.PollOverdue(server._replace(disk=self._state.disk), clock.now_ms())
+                )
+                self._on_change()
+            await asyncio.sleep(POLL_INTERVAL_S)
+
+    def _announce_unlock(self) -> None:
+        before = self.machine.unlock_notice
+        self._step(events.UnlockWanted(clock.now_ms()))
+        if self.machine.unlock_notice != before:
+            self._on_change()
 
     def _request_poll(self) -> asyncio.Event:
         self._requested_poll = self._requested_poll or asyncio.Event()
@@ -259,7 +296,9 @@ class Keeper:
 
     def _on_poll(self, server: ServerState) -> None:
         self._state.flushed = server.position or self._state.flushed
-        server = server._replace(announced_lists=self._state.announced_lists)
+        server = server._replace(
+            announced_lists=self._state.announced_lists, is_unlocked=self._state.is_unlocked
+        )
         self._step(events.Polled(server._replace(disk=self._state.disk), clock.now_ms()))
 
     async def _sleep(self, monitor: Monitor) -> None:
@@ -368,8 +407,7 @@ class Keeper:
             await self._request_poll().wait()
         elif not isinstance(action, actions.RegisterPromotion | actions.AwaitLease):
             # Those two do not change the server. Only a new session surely has reloaded settings.
-            async with self._polling:
-                self._on_poll(await controller.poll())
+            await self._poll(controller)
         self._step(outcome)
         return is_done
 
@@ -414,6 +452,7 @@ class Keeper:
         shared.peers = {node: payload.published or {} for node, payload in view.payloads.items()}
         shared.is_paused = view.cluster.paused
         shared.restart_epoch = report.restart_epoch(view) or 0
+        shared.may_unlock = unlock_notice.is_echoed(machine.unlock_notice, view)
         if shared.restart_epoch:
             shared.on_restart_allowed()
         shared.is_held = machine.is_held or not self._has_polled

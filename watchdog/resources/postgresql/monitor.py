@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from watchdog.observation import Unknown, UnknownError
-from watchdog.resources.postgresql import files, markers, postmaster, wal_files
+from watchdog.resources.postgresql import config_files, files, markers, postmaster, wal_files
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules import conninfo, control_data
@@ -28,7 +28,6 @@ from watchdog.resources.postgresql.rules.server import (
     ServerRole,
     ServerState,
     SetupState,
-    WalExtent,
     position_of,
 )
 from watchdog.resources.postgresql.rules.settings import SAVED_STANDBY_NAMES, split_override
@@ -147,7 +146,7 @@ class ServerMonitor:
             server = await self._timed_out()
         unknown = server.unreadable
         self._state.set_problems("poll", [] if unknown is None else [unreadable_problem(unknown)])
-        return server if server.is_known else server._replace(written=await self._written())
+        return server if server.is_known else await self.with_files(server)
 
     async def _timed_out(self) -> ServerState:
         """Tell a hung server, which may be restarted, from hung reads, which may hide a restore."""
@@ -158,13 +157,27 @@ class ServerMonitor:
                     return await self._with_origin(server)
         return server._replace(unreadable=Unknown(str(self._data), server.why))
 
-    async def _written(self) -> WalExtent | None:
+    async def with_files(self, server: ServerState) -> ServerState:
+        """Add what the files show of a server that has not answered."""
+        server, names = await asyncio.gather(self._with_wal(server), self._names_in_files())
+        return server._replace(names_in_files=names)
+
+    async def _with_wal(self, server: ServerState) -> ServerState:
         loop, directory = asyncio.get_running_loop(), self._data / "pg_wal"
         try:
             async with asyncio.timeout(FILES_TIMEOUT_S):
-                return await loop.run_in_executor(_wal_reader, wal_files.written_end, directory)
-        except OSError:
-            return None
+                end = await loop.run_in_executor(_wal_reader, wal_files.written_end, directory)
+        except OSError as error:
+            is_gone = error.errno == errno.ENOENT and str(error.filename) == str(directory)
+            is_lost = is_gone or error.errno in (errno.EIO, errno.ESTALE)
+            return server._replace(is_wal_lost=is_lost and server.role is ServerRole.STARTING)
+        return server._replace(written=end)
+
+    async def _names_in_files(self) -> str | None:
+        with contextlib.suppress(OSError, ValueError):
+            async with asyncio.timeout(FILES_TIMEOUT_S):
+                return await in_thread(config_files.standby_names, self._data)
+        return None
 
     async def _with_origin(self, server: ServerState) -> ServerState:
         if server.setup is SetupState.UNPREPARED or server.unreadable is not None:

@@ -10,7 +10,7 @@ A primary must be registered before the VIPs may be added. So every poll that fi
 registers it, and the poll fails if the guardian does not reply.
 
 A running primary is locked even during a pause. Its operator may restart it then, so the lock is
-lifted when the server begins to stop, provided that the guardian still has the lease.
+lifted when the server begins to stop, once a quorum knows that, and if the guardian has the lease.
 """
 
 import asyncio
@@ -129,7 +129,6 @@ class PostmasterRegistration:
         self._known = ServerFound(0, 0, is_primary=False, is_alone=False)
         self._is_left = False
         """The server was unregistered, so that it keeps running after the daemon exits."""
-        self._is_unlocked_for_restart = False
 
     async def run(self) -> None:
         """During a pause, lift and restore the start lock as an operator restarts the primary."""
@@ -139,14 +138,17 @@ class PostmasterRegistration:
             if not self._state.restart_epoch:
                 allowed.clear()
                 await allowed.wait()
+            allowed.clear()
             with suppress(OSError):  # the regular poll reports it
                 running = postmaster.find(self._data)
                 if running is None or running.is_stopping:
                     await self.on_stopping()
-                elif self._is_unlocked_for_restart:
+                elif self._state.is_unlocked:
                     is_standby = (self._data / markers.STANDBY_SIGNAL).exists()
                     await self.register(running.pid, is_primary=not is_standby)
-            await asyncio.sleep(PAUSED_POLL_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(PAUSED_POLL_S):
+                    await allowed.wait()  # the peers may have echoed the notice
 
     async def register(self, pid: int, *, is_primary: bool) -> None:
         """Send the postmaster's pid and role to the guardian process. Raises OSError.
@@ -166,19 +168,23 @@ class PostmasterRegistration:
         before the restart, this call waits until `standby.signal` is written. Raises OSError.
         """
         if epoch := self._state.restart_epoch:
-            if self._is_unlocked_for_restart:
+            if self._state.is_unlocked:
                 return
             # The guardian may have killed the server, and the view of the cluster may be stale.
-            if await self._has_lease(epoch) and epoch == self._state.restart_epoch:
-                self._is_unlocked_for_restart = True
+            was_echoed = self._state.may_unlock  # an echo counts only before the lease ends
+            if not await self._has_lease(epoch) or epoch != self._state.restart_epoch:
+                return
+            self._state.announce_unlock()
+            if was_echoed and self._state.may_unlock:
+                self._state.is_unlocked = True
                 self._start_lock.remove(as_standby=False)
         elif postmaster.find(self._data) is not None:
-            if self._is_unlocked_for_restart and self._known.is_primary:
+            if self._state.is_unlocked and self._known.is_primary:
                 await self._lock_starts()
-        elif self._is_unlocked_for_restart:
+        elif self._state.is_unlocked:
             with suppress(OSError):  # `SettingsReconciler` repeats the job, and logs its error
                 await self._admin.run("adopt")
-            self._is_unlocked_for_restart = postmaster.find(self._data) is not None
+            self._state.is_unlocked = postmaster.find(self._data) is not None
         else:
             # With `standby.signal`, an operator's interrupted recovery would never end.
             self._start_lock.remove(as_standby=self._state.restore_problem != UNFINISHED)
@@ -195,7 +201,7 @@ class PostmasterRegistration:
         if running is None or (running.is_stopping and self._state.restart_epoch):
             return
         if running.pid == self._known.pid and postmaster.has_recorded_options(self._data):
-            self._is_unlocked_for_restart = False
+            self._state.is_unlocked = False
             await self._start_lock.acquire(running.pid)
 
     async def may_promote(self, epoch: int) -> bool:

@@ -1,7 +1,7 @@
 """What the PostgreSQL manager's background tasks know about the cluster, and share with peers.
 
-Only `disk` and `announced_lists` affect the choice of a primary. Published values travel in every
-heartbeat, so they must be small and change rarely. A node of version 0.2.0 publishes nothing.
+Only `disk`, `announced_lists` and `is_unlocked` affect the choice of a primary. Published values
+travel in every heartbeat, so they must be small and change rarely. Version 0.2.0 publishes nothing.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -38,6 +38,10 @@ class ClusterState:
         """The current coordinator term (epoch) while a cluster pause lets an operator restart the
         local primary as a primary; otherwise 0."""
         self.on_restart_allowed: Callable[[], None] = lambda: None
+        self.announce_unlock: Callable[[], None] = lambda: None
+        self.may_unlock = False
+        """A quorum knows that the start lock is about to be lifted for such a restart."""
+        self.is_unlocked = False
         self.is_held = False
         """Tasks must leave the data alone, because an operator has restored it. Also true before
         the first poll, when that is still unknown."""

@@ -169,6 +169,8 @@ class KeeperPayload(NamedTuple):
     nodes."""
     is_reached_outdated: bool = False
     """The recorded primary may have written any amount of WAL beyond `reached`."""
+    unlock_notice: int | None = None
+    """Not 0 while the recorded primary may lack its start lock; None up to version 0.4.0."""
 
     @property
     def is_keeper_down(self) -> bool:
@@ -232,6 +234,8 @@ def write(payload: KeeperPayload) -> str:
         "extent": payload.extent and [*payload.extent[:3], payload.extent.branches[-BRANCHES_MAX:]],
     }
     present = {key: value for key, value in extension.items() if value}
+    if payload.unlock_notice is not None:
+        present["unlock"] = payload.unlock_notice
     return f"{text} {json.dumps(present, separators=(',', ':'))}" if present else text
 
 
@@ -309,6 +313,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         is_declared=extension.get("declared") is True,
         declared_in=epoch if isinstance(epoch := extension.get("declared_in"), int) else 0,
         is_reached_outdated=extension.get("outdated") is True,
+        unlock_notice=notice if isinstance(notice := extension.get("unlock"), int) else None,
         is_stopped=extension.get("stopped") is True,
         extent=_extent(extension.get("extent")),
         asks_in=asked if isinstance(asked := extension.get("asks_in"), int) else 0,

@@ -82,6 +82,8 @@ class DiskState(NamedTuple):
     """False if a volume of the running server is missing, stale or unreadable."""
     has_lost_tables: bool = False
     """Such a volume is known to be missing or stale, and to have had tables."""
+    is_wal_stalled: bool = False
+    """`stalled_ms` applies to the file system of `pg_wal`, so no commit becomes durable."""
 
     @property
     def is_stalled(self) -> bool:
@@ -171,6 +173,12 @@ class ServerState(NamedTuple):
     """The name and the flush position of each of the `senders`."""
     written: WalExtent | None = None
     """The last page in `pg_wal`, if the server did not answer and its files could be read."""
+    is_wal_lost: bool = False
+    """The server did not answer, and `pg_wal` is gone or fails with I/O errors."""
+    names_in_files: str | None = None
+    """`synchronous_standby_names` in the configuration files, if the server did not answer."""
+    is_unlocked: bool = False
+    """This process has lifted the start lock for a restart during a pause."""
 
     @property
     def extent(self) -> WalExtent:

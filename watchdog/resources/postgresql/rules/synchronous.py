@@ -264,6 +264,13 @@ class CommitPolicy(NamedTuple):
         possible = {self.names, *lists}
         return self._replace(names=covering(possible), waits=self.waits and all(possible))
 
+    def allowing_for(self, lists: Iterable[str]) -> "CommitPolicy":
+        """Return a policy that also holds if one of `lists` has taken effect unnoticed."""
+        others = [self._replace(names=names).standbys for names in lists]
+        known = [managed(*one) for one in others if one.need]
+        earlier = covering([self.earlier, *known]) if known else self.earlier
+        return self._replace(waits=self.waits and len(known) == len(others), earlier=earlier)
+
     def succeeding(self, old: "CommitPolicy") -> "CommitPolicy":
         """Return a policy that also holds for the commits that were made under `old`."""
         others = [managed(*one) for one in old.lists - self.lists]

@@ -61,6 +61,7 @@ class DiskProbe:
         self._error = ""
         self._warnings: list[str] = []
         self._is_failing = False
+        self._on_wal_device = {self._data / "pg_wal"}
         self._progress: object = None
         self._volumes: tuple[int | None, VolumeFault | Unknown | None] = None, None
         """The postmaster's pid at the last probe, and what its data lacked."""
@@ -104,6 +105,7 @@ class DiskProbe:
             sync_ms,
             is_complete=pid is None or fault is None,
             has_lost_tables=bool(pid) and isinstance(fault, VolumeFault) and fault.affects_tables,
+            is_wal_stalled=bool(is_stuck and access and access.directory in self._on_wal_device),
         )
         problems, advice = [], []
         if access and self._state.disk.is_stalled:
@@ -171,6 +173,10 @@ class DiskProbe:
         self._access = _Access(directory, time.monotonic())
         path = as_seen_by(pid, directory)
         status = path.stat()
+        if status.st_dev == wal_device:
+            self._on_wal_device.add(directory)
+        else:
+            self._on_wal_device.discard(directory)
         if status.st_dev in tested:
             return 0
         tested.add(status.st_dev)

@@ -135,6 +135,8 @@ def test_a_server_that_is_being_stopped_is_left_alone(tmp_path: Path) -> None:
         poller = ServerMonitor(str(tmp_path), "postgres")
         await poller.poll()
         server.write_pid_file(state="stopping")
+        assert (await poller.poll()).is_wal_lost
+        (tmp_path / "pg_wal").mkdir()
         assert await poller.poll() == ServerState(ServerRole.STARTING, "it is being stopped")
         await poller.sleep(0)
         assert len(server.logins) == 1

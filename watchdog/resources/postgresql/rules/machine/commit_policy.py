@@ -4,13 +4,16 @@ New settings describe only later commits. An earlier one may exist only on a sta
 longer listed, or on none. So the published policy also covers the stored one, until enough of the
 listed standbys have flushed all WAL from before the change. As that is in the state file, it does
 not matter who made the change, or whether the keeper has restarted since.
+
+A primary that has stopped answering may have reloaded its files since the last poll. So the policy
+also covers the list in those files, and the report of a crash already carries it.
 """
 
 from typing import NamedTuple
 
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
-from watchdog.resources.postgresql.rules.server import PrimaryRecord, is_same
+from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerState, is_same
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
 
@@ -23,7 +26,16 @@ class PolicyBarrier(NamedTuple):
 
 
 def updated(barrier: PolicyBarrier | None, view: KeeperView) -> PolicyBarrier | None:
-    return _current(barrier, view) if view.is_primary else None
+    return _current(barrier, view) if view.is_primary and not view.unpolled_lists else None
+
+
+def with_files(view: KeeperView, server: ServerState) -> KeeperView:
+    record, names = view.stored.record, server.names_in_files
+    if record is None or record.node != view.node or server.is_known:
+        return view._replace(unpolled_lists=frozenset())
+    if names is None or names == view.policy.names:
+        return view
+    return view._replace(unpolled_lists=view.unpolled_lists | {names})
 
 
 def published(barrier: PolicyBarrier | None, view: KeeperView, own: PrimaryRecord) -> CommitPolicy:

@@ -17,6 +17,8 @@ def _server_blocker(state: KeeperState) -> Blocker | None:
     view = state.view
     if isinstance(state.phase, phases.Abandoning | phases.Resigning):
         return Blocker("its promotion did not complete")
+    if state.pair.must_stop:
+        return Blocker("it exceeds lag_max_mib, and its commits cannot be made to wait")
     if state.hold.is_declared:
         return None
     if (peer := view.declared_peer) is not None:

@@ -16,6 +16,19 @@ class Polled(NamedTuple):
     now_ms: int
 
 
+class PollOverdue(NamedTuple):
+    """A poll is still waiting for its answer. `server` has only what the files show."""
+
+    server: ServerState
+    now_ms: int
+
+
+class UnlockWanted(NamedTuple):
+    """The local primary is stopping during a pause, and its operator may want to restart it."""
+
+    now_ms: int
+
+
 class ClusterChanged(NamedTuple):
     cluster: ClusterView
 
@@ -68,6 +81,8 @@ class Consent(Enum):
 
 Event = (
     Polled
+    | PollOverdue
+    | UnlockWanted
     | ClusterChanged
     | TimesChanged
     | SaveBegun

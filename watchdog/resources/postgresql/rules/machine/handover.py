@@ -255,7 +255,7 @@ def progress(state: KeeperState) -> HandoverProgress:
     if record is None or not view.config.is_automatic:
         return HandoverProgress()
     # A primary that is overruled has no successor to wait for. The guardian kills it.
-    if state.is_held or view.declared_peer is not None:
+    if state.is_held or view.declared_peer is not None or state.pair.must_stop:
         return HandoverProgress()
     if view.has_claimed:
         result = phase.handover.result if isinstance(phase, HandingOver) else HandoverProgress()

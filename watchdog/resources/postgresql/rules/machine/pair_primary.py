@@ -30,6 +30,9 @@ longer arrive either, so that the standby may underestimate its lag."""
 UNHELD_MS: Final = 5_000
 """The maximum duration of a promise to the standby, if `synchronous_commit` lets some commits
 return without it. Those commits cannot be held back, so only a short promise limits their loss."""
+HOLD_MS: Final = 3_000
+HOLD_SYNCS: Final = 5
+"""A primary has HOLD_MS and this many syncs to make its commits wait. Then it is killed."""
 
 
 class _Mark(NamedTuple):
@@ -101,6 +104,10 @@ class PairPrimary(NamedTuple):
     until the next poll supplies the current time."""
     shorter_since_ms: int | None = None
     """Since when the promises have been shorter than the stored length."""
+    unheld_ms: int | None = None
+    """Since when commits should have been waiting for the standby, but have not."""
+    must_stop: bool = False
+    """The server has not obeyed in time, so only its kill keeps the promise."""
 
     @classmethod
     def recovered(cls, view: KeeperView) -> Self:
@@ -122,6 +129,15 @@ class PairPrimary(NamedTuple):
         if pair._must_go_alone(view):
             pair = pair._gone_alone()
         return pair._replace(expires_ms=0) if pair._is_released(view) else pair
+
+    def enforcing(self, view: KeeperView, now_ms: int, sync_ms: int, *, may_commit: bool) -> Self:
+        """Watch whether commits are held back. That needs a login and a working postmaster."""
+        applies = may_commit and view.has_claimed and view.cluster.two_node
+        if not (applies and self._override(view)) or view.server.names_override:
+            return self._replace(unheld_ms=None, must_stop=False)
+        since_ms = self.unheld_ms or now_ms
+        is_late = now_ms - since_ms >= HOLD_MS + HOLD_SYNCS * sync_ms
+        return self._replace(unheld_ms=since_ms, must_stop=is_late)
 
     def _with_event(self, event: Event) -> Self:
         match event:
@@ -239,10 +255,12 @@ class PairPrimary(NamedTuple):
         lag_max = view.config.lag_max
         if self._is_released(view):
             return "" if falls_back(view) and not self.standby.keeps_up(view) else None
-        if lag_max is None or synchronous.read(view.server.policy.names).need:
+        policy = view.server.policy if view.server.is_known else view.policy
+        if lag_max is None or synchronous.read(policy.names).need:
             return None
         # Asynchronous commits wait as soon as the standby could underestimate its lag.
-        is_close = view.server.position - self.standby.streamed <= lag_max
+        lag = max(view.server.position, view.reached) - self.standby.streamed
+        is_close = lag <= lag_max and not view.is_reached_outdated
         is_too_late = self._is_expired(view) and view.server.names_override is None
         if is_close or is_too_late or self.standby.is_heard(view, SILENT_MS):
             return None

@@ -5,18 +5,41 @@ sessions can commit while the primary does not answer its keeper, so its WAL fil
 
 A primary that does not respond is given up after HUNG_MS. But one that merely refuses its keeper's
 login, cannot be inspected or has lost its keeper may serve clients indefinitely. Its last position
-is then *outdated*, and proves nothing about the lag of a standby.
+is then *outdated*, and proves nothing about the lag of a standby. It is outdated at once if the
+files cannot be read either, unless their volume has completed no write since then.
 """
 
 from typing import Final
 
 from watchdog.resources.postgresql.rules.choice import TORN_RECORD_MAX
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
-from watchdog.resources.postgresql.rules.machine.view import KeeperView
-from watchdog.resources.postgresql.rules.server import HUNG_MS, PrimaryRecord, ServerRole, is_same
+from watchdog.resources.postgresql.rules.machine.view import NOT_POLLED, KeeperView
+from watchdog.resources.postgresql.rules.server import (
+    HUNG_MS,
+    PrimaryRecord,
+    ServerRole,
+    ServerState,
+    WalExtent,
+    is_same,
+)
 
 SAMPLE_MS: Final = 1000
 """The interval at which the primary publishes its WAL position."""
+STALL_NOTICED_MS: Final = 3000
+"""How long the disk probe takes to begin counting a stall: its interval and one tick."""
+
+
+def with_reading(state: KeeperState, server: ServerState, now_ms: int) -> KeeperState:
+    """Note what a poll, finished or not, has found out about the end of the local WAL."""
+    view, unread_ms, is_unknown = state.view, None, False
+    if not server.is_known and server.written is None:
+        unread_ms, disk = state.polls.unread_ms or now_ms, server.disk
+        is_covered = now_ms - unread_ms <= disk.stalled_ms + STALL_NOTICED_MS
+        is_unknown = not (disk.is_wal_stalled and is_covered)
+    if (record := view.stored.record) is not None:
+        view = view._replace(reached=max(view.reached, _written(view, record, server.written)))
+    polls = state.polls._replace(unread_ms=unread_ms, is_position_unknown=is_unknown)
+    return state._replace(view=view, polls=polls)
 
 
 def updated(state: KeeperState) -> KeeperState:
@@ -25,7 +48,7 @@ def updated(state: KeeperState) -> KeeperState:
         return state
     if record.node != view.node or view.poll.role is not ServerRole.PRIMARY:
         known = (one.reached for one in view.payloads.values() if is_same(one.record, record))
-        reached = max([view.reached, _written(view, record), *known])
+        reached = max([view.reached, _written(view, record, view.poll.written), *known])
     elif polls.sampled_ms is None or view.has_lasted(polls.sampled_ms, SAMPLE_MS):
         reached, polls = view.server.position, polls._replace(sampled_ms=view.now_ms)
     else:
@@ -34,13 +57,12 @@ def updated(state: KeeperState) -> KeeperState:
     return state._replace(view=view, polls=polls)
 
 
-def _written(view: KeeperView, record: PrimaryRecord) -> int:
+def _written(view: KeeperView, record: PrimaryRecord, wal: WalExtent | None) -> int:
     """Return the position that the local files prove for the primary of `record`; else 0.
 
     With synchronous replication, the WAL that was in transit at a crash is unacknowledged. It must
     neither hold up the failover nor be reported as lost.
     """
-    wal = view.poll.written
     if wal is None or record != PrimaryRecord(record.epoch, wal.system, wal.timeline, view.node):
         return 0
     return wal.position - (TORN_RECORD_MAX if view.policy.is_synchronous else 0)
@@ -50,11 +72,11 @@ def _is_outdated(state: KeeperState, record: PrimaryRecord) -> bool:
     """Only a new measurement ends this, because a failover needs to know it afterwards."""
     view = state.view
     if record.node == view.node:
-        if view.poll.role is ServerRole.PRIMARY:
-            return False
         may_serve = view.poll.role in (ServerRole.REFUSING, ServerRole.UNKNOWN)
         if may_serve and view.has_lasted(state.polls.unmeasured_ms, HUNG_MS):
             return True
+        if state.may_commit and view.poll is not NOT_POLLED:
+            return state.polls.is_position_unknown
     elif view.has_primary(record):
         payload = view.payloads[record.node]
         return payload.is_reached_outdated or payload.is_keeper_down

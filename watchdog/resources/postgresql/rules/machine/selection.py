@@ -18,7 +18,7 @@ from watchdog.resources.postgresql.rules.choice import (
     LastPrimary,
     choose,
 )
-from watchdog.resources.postgresql.rules.machine import pair_proof, phases
+from watchdog.resources.postgresql.rules.machine import pair_proof, phases, unlock_notice
 from watchdog.resources.postgresql.rules.machine.standby import Detached
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
@@ -181,6 +181,8 @@ def _choice_among(
         record, end.synchronous, view.reached, policies, view.is_stopped, view.is_reached_outdated
     )
     chosen = choose(answers, last, view.config.members, view.config.lag_max)
+    if chosen.node not in (None, record.node) and (unlocked := _unlock_blocker(state, record)):
+        return CandidateChoice(None, unlocked.text)
     # The last primary has become a standby, with no more WAL than this one.
     has_its_wal = record.node != view.node and any(
         (one.node, one.timeline) == (record.node, record.timeline)
@@ -193,6 +195,13 @@ def _choice_among(
         return chosen
     is_proof_coming = pair_proof.can_ask_peer(view) and not pair_proof.is_peer_alone(view)
     return None if is_proof_coming else CandidateChoice(None, blocker.text)
+
+
+def _unlock_blocker(state: KeeperState, record: PrimaryRecord) -> Blocker | None:
+    if not unlock_notice.is_pending(state.unlock_notice, state.view, record):
+        return None
+    why = f"waits for {record.node}: its stopped server could be started as a primary"
+    return Blocker(f"{why}. If it will stay down, run {pair_proof.ACCEPT_LOSS} here")
 
 
 def _answers(state: KeeperState, detached: Detached) -> list[Candidate] | None:
@@ -253,7 +262,7 @@ def blocker_without_peer(state: KeeperState, record: PrimaryRecord) -> Blocker |
         return None
     if record == state.standby.may_lose or record.epoch == view.cluster.inherited:
         return None
-    if blocker := state.proof.blocker(view, record):
+    if blocker := state.proof.blocker(view, record) or _unlock_blocker(state, record):
         return blocker
     if state.standby.detached or not server.is_end_known:
         return None
@@ -286,6 +295,8 @@ def due_promotion(state: KeeperState) -> Promote | None:
     if epoch is None or not (state.has_usable_standby and view.hears_quorum):
         return None
     if is_successor(state):
+        if (record := view.last_record) and _unlock_blocker(state, record):
+            return None
         # In an epoch in between, another standby may have accepted asynchronous commits.
         is_lossless = epoch == view.cluster.inherited + 1 or view.policy.is_synchronous
         why = "it has all that the last primary has written"

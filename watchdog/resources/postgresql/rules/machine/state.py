@@ -11,12 +11,14 @@ from watchdog.resources.postgresql.rules.machine.phases import Loading, Phase
 from watchdog.resources.postgresql.rules.machine.recovery import Recovery
 from watchdog.resources.postgresql.rules.machine.restore import RestoreHold
 from watchdog.resources.postgresql.rules.machine.standby import StandbyHistory
+from watchdog.resources.postgresql.rules.machine.unlock_notice import ASSUMED
 from watchdog.resources.postgresql.rules.machine.view import KeeperConfig, KeeperView
 from watchdog.resources.postgresql.rules.payload import Token
 from watchdog.resources.postgresql.rules.server import (
     KeeperRecord,
     PrimaryRecord,
     Provenance,
+    ServerRole,
     SetupState,
 )
 
@@ -32,6 +34,10 @@ class PollHistory(NamedTuple):
     """Since when the server has been starting or not responding."""
     unmeasured_ms: int | None = None
     """Since when the server has been running without showing its WAL position."""
+    unread_ms: int | None = None
+    """Since when `pg_wal` has not shown that position either."""
+    is_position_unknown: bool = False
+    """The server may have flushed WAL since `unread_ms`."""
     has_concluded: bool = False
     """Some poll of this process has shown the server's role, or that the server has failed."""
     rival_polls: int = 0
@@ -72,6 +78,8 @@ class KeeperState(NamedTuple):
     hold: RestoreHold = RestoreHold()
     disks: DiskWatch = DiskWatch()
     barrier: PolicyBarrier | None = None
+    unlock_notice: int | None = None
+    """Set while the recorded primary may lack its start lock; see `unlock_notice`."""
     # two-node clusters
     token: Token = Token()
     pair: PairPrimary = PairPrimary()
@@ -95,6 +103,15 @@ class KeeperState(NamedTuple):
         """True if a restarted keeper would know that the server may be promoted in this epoch."""
         records = self.view.stored, self.writing or self.view.stored
         return all(record.promoted_in == self.view.epoch for record in records)
+
+    @property
+    def may_commit(self) -> bool:
+        """True if the local server is kept as the primary, whether or not it answers."""
+        view = self.view
+        if view.poll.role in (ServerRole.ABSENT, ServerRole.STANDBY):
+            return False
+        is_spared = view.cluster.paused or not self.polls.has_concluded
+        return view.is_primary or (view.has_claimed and is_spared)
 
     @property
     def is_held(self) -> bool:
@@ -127,11 +144,13 @@ class KeeperState(NamedTuple):
 def initial_state(config: KeeperConfig, stored: KeeperRecord) -> KeeperState:
     """Return the state of a new keeper process, which knows only its state file."""
     view = KeeperView(config, stored=stored)
+    notice = ASSUMED if stored.is_stopped else None
     if not config.is_automatic:
-        return KeeperState(view, hold=RestoreHold(Provenance()))
+        return KeeperState(view, hold=RestoreHold(Provenance()), unlock_notice=notice)
     return KeeperState(
         view,
         pending_promotion=stored.promoted_in or None,
         hold=RestoreHold(stored.provenance),
+        unlock_notice=notice,
         pair=PairPrimary.recovered(view),
     )

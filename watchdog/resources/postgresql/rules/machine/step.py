@@ -21,6 +21,7 @@ from watchdog.resources.postgresql.rules.machine import (
     schedule,
     selection,
     transitions,
+    unlock_notice,
 )
 from watchdog.resources.postgresql.rules.machine.phases import AwaitingLease
 from watchdog.resources.postgresql.rules.machine.state import (
@@ -55,7 +56,9 @@ def _with_event(state: KeeperState, event: events.Event) -> KeeperState:
     view = state.view
     match event:
         case events.Polled(server, now_ms):
-            return _with_poll(state, server, now_ms)
+            return _with_files(_with_poll(state, server, now_ms), server, now_ms)
+        case events.PollOverdue(server, now_ms):
+            return _with_files(state, server, now_ms)
         case events.ClusterChanged(cluster):
             return _with_cluster(state, cluster)
         case events.TimesChanged(times):
@@ -72,10 +75,15 @@ def _with_event(state: KeeperState, event: events.Event) -> KeeperState:
             return _with_success(state, action)._replace(running=None)
         case events.ActionFailed():
             return state._replace(running=None)
-        case events.AnswersOverdue() | events.Consent():
+        case events.AnswersOverdue() | events.Consent() | events.UnlockWanted():
             return state
         case _:
             assert_never(event)
+
+
+def _with_files(state: KeeperState, server: ServerState, now_ms: int) -> KeeperState:
+    state = state._replace(view=commit_policy.with_files(state.view, server))
+    return primary_position.with_reading(state, server, now_ms)
 
 
 def _with_poll(state: KeeperState, polled: ServerState, now_ms: int) -> KeeperState:
@@ -90,7 +98,7 @@ def _with_poll(state: KeeperState, polled: ServerState, now_ms: int) -> KeeperSt
     # A server that is briefly unresponsive keeps its last known role, so that crash recovery or a
     # refused login causes no failover.
     is_conclusive = poll.is_known or poll.role is ServerRole.ABSENT
-    is_given_up = poll != polled or view.has_lasted(silent_ms, HUNG_MS)
+    is_given_up = poll != polled or poll.is_wal_lost or view.has_lasted(silent_ms, HUNG_MS)
     if is_conclusive or is_given_up or not view.server.is_known:
         view = view._replace(server=poll)
     own, peer_leads = view.own_record, view.cluster.coordinator not in (None, view.node)
@@ -99,6 +107,7 @@ def _with_poll(state: KeeperState, polled: ServerState, now_ms: int) -> KeeperSt
     polls = PollHistory(
         silent_ms,
         unmeasured_ms=view.since(state.polls.unmeasured_ms, holds=not is_conclusive),
+        unread_ms=state.polls.unread_ms,
         has_concluded=state.polls.has_concluded or is_conclusive or is_given_up,
         rival_polls=rival_polls,
         sampled_ms=state.polls.sampled_ms,
@@ -121,7 +130,8 @@ def _with_cluster(state: KeeperState, cluster: ClusterView) -> KeeperState:
 def _with_stored(state: KeeperState, stored: KeeperRecord) -> KeeperState:
     view, polls, rejoined = state.view._replace(stored=stored), state.polls, state.rejoined
     if stored.record is None or not is_same(stored.record, state.view.stored.record):
-        view = view._replace(reached=0, is_reached_outdated=False)
+        view = view._replace(reached=0, is_reached_outdated=False, unpolled_lists=frozenset())
+        state = state._replace(unlock_notice=None)
         polls = polls._replace(sampled_ms=None)
     if not stored.fork:
         rejoined = rejoined._replace(clears_fork=False)
@@ -144,7 +154,8 @@ def _with_success(state: KeeperState, action: actions.Action) -> KeeperState:
 def _with_histories(state: KeeperState, event: events.Event, before: KeeperView) -> KeeperState:
     """Update everything that is remembered regardless of the phase."""
     view = state.view
-    state = state._replace(barrier=commit_policy.updated(state.barrier, view))
+    notice = unlock_notice.after(state.unlock_notice, event, view)
+    state = state._replace(barrier=commit_policy.updated(state.barrier, view), unlock_notice=notice)
     hold = state.hold.after(event, view)
     peer_record = state.peer_record.after(event, view, before)
     if not view.config.is_automatic:
@@ -153,6 +164,9 @@ def _with_histories(state: KeeperState, event: events.Event, before: KeeperView)
     is_promotion_over = is_accepted or view.poll.role is ServerRole.ABSENT
     is_bound_again = view.leads and view.handover_request is None
     token = state.token.renewed(view.cluster, view.now_ms)
+    pair = state.pair.after(event, view, token, is_polled=view.now_ms != before.now_ms)
+    if isinstance(event, events.Polled | events.PollOverdue):
+        pair = pair.enforcing(view, event.now_ms, state.disks.sync_ms, may_commit=state.may_commit)
     return state._replace(
         pending_promotion=None if is_promotion_over else state.pending_promotion,
         is_released=state.is_released and not is_bound_again,
@@ -161,7 +175,7 @@ def _with_histories(state: KeeperState, event: events.Event, before: KeeperView)
         hold=hold,
         disks=state.disks.after(event, view),
         token=token,
-        pair=state.pair.after(event, view, token, is_polled=view.now_ms != before.now_ms),
+        pair=pair,
         proof=state.proof.after(view),
         peer_record=peer_record,
     )

@@ -124,7 +124,8 @@ def _is_stopped(state: KeeperState, record: PrimaryRecord | None) -> bool:
         is_running = payload.has_primary(record)
     else:
         return was_stopped
-    return is_planned or cluster.paused or (was_stopped and not is_running)
+    is_settled = is_running and state.unlock_notice is None
+    return is_planned or cluster.paused or (was_stopped and not is_settled)
 
 
 def _policy(state: KeeperState, record: PrimaryRecord, *, is_alone: bool) -> CommitPolicy | None:
@@ -132,12 +133,13 @@ def _policy(state: KeeperState, record: PrimaryRecord, *, is_alone: bool) -> Com
     view = state.view
     if is_same(record, view.own_record):
         policy = commit_policy.published(state.barrier, view, record)
+        policy = policy.allowing_for(view.unpolled_lists)
         has_fallen_back = is_alone and pair_primary.falls_back(view)
         return policy_of(policy._replace(waits=False) if has_fallen_back else policy)
     payload = view.payloads.get(record.node)
     if payload is not None and payload.record == record:
         return payload.policy
-    return view.stored.policy if is_same(record, view.stored.record) else None
+    return view.stored.policy and view.policy if is_same(record, view.stored.record) else None
 
 
 # --- the local server

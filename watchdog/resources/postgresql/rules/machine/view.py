@@ -78,6 +78,8 @@ class KeeperView(NamedTuple):
     """The highest known WAL position of the recorded primary."""
     is_reached_outdated: bool = False
     """The primary kept running while its keeper could not measure it, so any lag is possible."""
+    unpolled_lists: frozenset[str] = frozenset()
+    """The new standby lists that the local primary's files have had since it last answered."""
 
     @property
     def node(self) -> str:
@@ -172,7 +174,7 @@ class KeeperView(NamedTuple):
     @property
     def policy(self) -> CommitPolicy:
         """The last primary's synchronous replication settings, or else the local server's."""
-        return self.stored.policy or self.server.policy
+        return (self.stored.policy or self.server.policy).allowing_for(self.unpolled_lists)
 
     @property
     def known_lists(self) -> KnownLists:

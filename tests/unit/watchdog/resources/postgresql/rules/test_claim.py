@@ -30,7 +30,7 @@ B_WROTE = PrimaryRecord(8, 7, 2, "b")
 
 def payload_of(record: PrimaryRecord) -> str:
     """Return the payload of a keeper that has stored this record."""
-    return write(KeeperPayload(record, is_manual=True))
+    return write(KeeperPayload(record, is_manual=True, unlock_notice=0))
 
 
 def cluster_view(epoch: int = 0, coordinator: str | None = None, **payloads: Any) -> ClusterView:
@@ -226,6 +226,6 @@ def test_a_witness_stores_the_record_and_is_never_eligible() -> None:
     keeper.on_cluster_view(cluster_view(coordinator="b", b=B_WROTE))
     assert settle(keeper) == ResourceReport(
         Reason(ReasonCode.POSTGRESQL, "this node has no PostgreSQL"),
-        payload=write(KeeperPayload(B_WROTE)),
+        payload=write(KeeperPayload(B_WROTE, unlock_notice=0)),
         record=write(KeeperPayload(B_WROTE)),
     )

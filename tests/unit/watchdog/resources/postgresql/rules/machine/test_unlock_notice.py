@@ -1,0 +1,75 @@
+"""No standby replaces a primary that could still be started as one."""
+
+from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    CRASHED,
+    NOW,
+    PRIMARY,
+    RECORD,
+    SILENT,
+    STANDBY,
+    UNREADABLE,
+    cases,
+    elected,
+    leader,
+    pair,
+    successor,
+    vary,
+)
+from watchdog.resources.postgresql.rules.machine import selection, unlock_notice
+from watchdog.resources.postgresql.rules.machine.events import Polled
+from watchdog.resources.postgresql.rules.machine.state import initial_state
+from watchdog.resources.postgresql.rules.server import DataOrigin
+
+ECHO = {"unlock_notice": NOW, "is_stopped": True}
+STOPPING = leader(is_stopped=True, b={"unlock_notice": 0}, c=None)
+
+
+@cases(
+    ("state", "is_lifted"),
+    no_echo=(STOPPING, False),
+    echo=(vary(STOPPING, b=ECHO), True),
+    earlier_echo=(vary(STOPPING, b=ECHO | {"unlock_notice": 1}), False),
+    peer_could_forget=(vary(STOPPING, b=ECHO | {"is_stopped": False}), False),
+    this_node_could_forget=(vary(STOPPING, b=ECHO, is_stopped=False), False),
+    older_peer=(vary(STOPPING, b={"unlock_notice": None}), True),
+    pair=(pair(STOPPING, b=ECHO), True),
+    pair_with_a_promise=(pair(STOPPING, b=None, need=1, is_alone=True, promise_ms=9), False),
+    released_pair=(pair(STOPPING, b=None, is_alone=True), True),
+)
+def test_the_lock_is_lifted_only_once_every_failover_would_know(state, is_lifted):
+    assert unlock_notice.is_echoed(NOW, state.view) == is_lifted
+
+
+@cases(
+    ("server", "notice"),
+    locked_again=(PRIMARY, None),
+    polled_before_the_stop=(PRIMARY._replace(is_unlocked=True), NOW),
+    standby=(STANDBY._replace(is_unlocked=True), None),
+    starting=(SILENT, NOW),
+    marked_as_a_standby=(CRASHED, None),
+    unreadable=(CRASHED._replace(unreadable=UNREADABLE), NOW),
+    unmarked=(CRASHED._replace(origin=DataOrigin(starts_as_primary=True)), NOW),
+    unmounted=(CRASHED._replace(origin=DataOrigin(is_incomplete=True)), NOW),
+    being_restored=(CRASHED._replace(origin=DataOrigin(is_restoring=True)), NOW),
+)
+def test_the_notice_lasts_until_no_start_gives_a_primary(server, notice):
+    assert unlock_notice.after(NOW, Polled(server, NOW), STOPPING.view) == notice
+
+
+@cases(
+    ("state", "promotes"),
+    remembered_here=(elected(unlock_notice=NOW), False),
+    remembered_by_a_witness=(elected(w=ECHO), False),
+    about_a_former_primary=(elected(w=ECHO | {"record": RECORD._replace(timeline=1)}), True),
+    switchover=(successor(a=ECHO), False),
+    withdrawn=(successor(c=ECHO), True),
+    overruled_by_an_operator=(elected(unlock_notice=NOW, may_lose=RECORD), True),
+)
+def test_a_promotion_waits_for_the_withdrawal(state, promotes):
+    assert (selection.due_promotion(state) is not None) == promotes
+
+
+@cases("is_automatic", server=True, witness=False)
+def test_a_keeper_that_starts_during_a_pause_assumes_a_notice(is_automatic):
+    view = elected(is_stopped=True, is_automatic=is_automatic).view
+    assert initial_state(view.config, view.stored).unlock_notice

@@ -1,0 +1,44 @@
+"""Reads a server's configuration files without its help. All functions raise OSError."""
+
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.rules import settings, synchronous
+
+FILES_MAX: Final = 100
+FILE_SIZE_MAX: Final = 1 << 20
+
+
+def with_includes(file: Path, seen: set[Path]) -> dict[str, str]:
+    if not file.is_file() or file.resolve() in seen or len(seen) >= FILES_MAX:
+        return {}
+    seen.add(file.resolve())
+    found: dict[str, str] = {}
+    with file.open(encoding="utf-8", errors="replace") as stream:
+        lines = stream.read(min(file.stat().st_size, FILE_SIZE_MAX)).splitlines()
+    for name, value in (item for line in lines for item in settings.read(line).items()):
+        if name == "include_dir":
+            for included in sorted((file.parent / value).glob("[!.]*.conf")):
+                found |= with_includes(included, seen)
+        elif name in ("include", "include_if_exists"):
+            found |= with_includes(file.parent / value, seen)
+        else:
+            found[name] = value
+    return found
+
+
+def standby_names(data: Path) -> str | None:
+    """Return the `synchronous_standby_names` that a reload sets, if known. Raises ValueError."""
+    arguments = postmaster.last_start(data, data.stat().st_uid)[1:]
+    options = settings.options_of(arguments)
+    if options != settings.options_of(arguments, without=[settings.STANDBY_NAMES]):
+        return None  # the command line overrules the files
+    directory = Path(options.directory) if options.directory.startswith("/") else data
+    main = directory / (options.config_file or "postgresql.conf")
+    values = with_includes(main, set()) | with_includes(data / settings.AUTO_CONF, set())
+    if (names := values.get(settings.STANDBY_NAMES)) is None:
+        return "" if main.is_file() else None
+    names, _ = settings.split_override(names, values.get(settings.SAVED_STANDBY_NAMES, ""))
+    synchronous.read(names)
+    return names
