@@ -14,6 +14,16 @@ from watchdog.resources.postgresql.rules.machine.pair_primary import PairPrimary
 from watchdog.resources.postgresql.rules.machine.pair_proof import PairProof
 
 
+def _skipped_beside_older_peers(_: Function) -> Function:
+    """No echo is awaited from them, so only the guardian's answer keeps the start lock."""
+
+    async def wrong(self: PostmasterRegistration, _: int) -> bool:
+        self._state.may_unlock = True
+        return True
+
+    return wrong
+
+
 def _end_always_known(right: Function) -> Function:
     return lambda *args: right(*args)._replace(is_end_known=True)
 
@@ -112,8 +122,8 @@ POSTGRES_PLANTS: Final = {
         "a pause unlocks a primary that the guardian has killed",
         PostmasterRegistration,
         "_has_lease",
-        _skipped,
-        "primary_is_killed_during_a_pause_beside_older_peers",
+        _skipped_beside_older_peers,
+        "primary_is_killed_during_a_pause_and_started",
     ): checkers.ONE_WRITER,
     Plant(
         "a promotion is not bound to the lease",

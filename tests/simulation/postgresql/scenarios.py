@@ -9,7 +9,6 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
 from typing import Final
-from unittest.mock import patch
 
 from tests.simulation.cluster_stop import expect_clean_stop
 from tests.simulation.context import Violation
@@ -21,7 +20,6 @@ from tests.simulation.postgresql.wal import RECORD, DataDirectory, Timeline
 from tests.simulation.postgresql.world import PostgresWorld
 from watchdog.core.events import Command
 from watchdog.core.maintenance import DRAIN, PAUSE
-from watchdog.resources.postgresql.rules.machine import unlock_notice
 from watchdog.resources.postgresql.rules.server import KeeperRecord, SetupState
 from watchdog.resources.postgresql.rules.synchronous import StandbyList
 from watchdog.timing.instant import MS, SECOND
@@ -365,13 +363,6 @@ def primary_is_killed_during_a_pause_and_started(world, alpha, *_):
     _pause(world, alpha)
     alpha.machine.node.frozen = True
     _start_by_hand(world, alpha, 10 * SECOND)
-
-
-@scenario()
-def primary_is_killed_during_a_pause_beside_older_peers(world, alpha, *_):
-    """They echo no notice, so only the guardian's answer keeps the start lock in place."""
-    with patch.object(unlock_notice, "is_echoed", return_value=True):
-        primary_is_killed_during_a_pause_and_started(world, alpha)
 
 
 @scenario()

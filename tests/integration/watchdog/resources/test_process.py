@@ -16,14 +16,13 @@ class FakeGuardian:
     def __init__(self, connection: socket.socket) -> None:
         self.connection = connection
         self.why = ""
-        self.asked: list[ServerFound] = []
+        self.asked = []
 
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
         self.connection.setblocking(False)
         while data := await loop.sock_recv(self.connection, 4096):
             found = unpack_from_keeper(data)
-            assert isinstance(found, ServerFound)
             self.asked.append(found)
             answer = RequestEnded(found.ticket, not self.why, self.why)
             await loop.sock_sendall(self.connection, pack(answer))

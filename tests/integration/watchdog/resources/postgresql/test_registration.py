@@ -95,3 +95,17 @@ def test_a_shared_cgroup_does_not_count_as_the_servers_own() -> None:
             sleeper.kill()
     assert not has_own_cgroup(os.getpid())
     assert not has_own_cgroup(2**22 + 1)
+
+
+@pytest.mark.parametrize(
+    ("is_echoed", "refusal", "changes"),
+    [(True, "", ["unlocked"]), (False, "", []), (True, "no lease", [])],
+)
+def test_a_pause_unlocks_only_with_an_echo_and_the_lease(server, is_echoed, refusal, changes):
+    async def story(guard: GuardianClient, guardian: FakeGuardian) -> None:
+        state, guardian.why = ClusterState(), refusal
+        state.restart_epoch, state.may_unlock = 5, is_echoed
+        await PostmasterRegistration(Path(), guard, None, state).on_stopping()
+        assert server.changes == changes
+
+    play(story)
