@@ -17,6 +17,7 @@ def with_includes(file: Path, seen: set[Path]) -> dict[str, str]:
     found: dict[str, str] = {}
     with file.open(encoding="utf-8", errors="replace") as stream:
         lines = stream.read(min(file.stat().st_size, FILE_SIZE_MAX)).splitlines()
+    lines = [line for line in map(str.lstrip, lines) if line and line[0] != "#"]  # for speed
     for name, value in (item for line in lines for item in settings.read(line).items()):
         if name == "include_dir":
             for included in sorted((file.parent / value).glob("[!.]*.conf")):
