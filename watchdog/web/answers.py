@@ -133,7 +133,10 @@ Check = Callable[[StatusReply, float, Query], HealthAnswer]
 
 UNITS: Final = {"B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
 NOT_SERVING: Final = ("stopped", "starting", "not responding", "restoring")
-_size: Final = re.compile(r"(\d{1,20}(?:\.\d*)?|\.\d+)([eE]\d\d?)? *([kMGT]?B)?")
+_size: Final = re.compile(
+    r"\+?(?:0x(?P<hex>[0-9a-fA-F]{1,20})|0(?P<octal>[0-7]{1,22})"
+    r"|(?P<decimal>(?:\d{1,20}(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d\d?)?)) *(?P<unit>[kMGT]?B)?"
+)
 
 
 def primary(status: StatusReply, age_s: float, _query: Query) -> HealthAnswer:
@@ -191,7 +194,12 @@ def running(status: StatusReply, _age_s: float, _query: Query) -> HealthAnswer:
 def size_of(text: str) -> int | None:
     """Convert a size with PostgreSQL's units, such as `16MB`, to bytes; None if it is invalid."""
     found = _size.fullmatch(text.strip())
-    return round(float(found[1] + (found[2] or "")) * UNITS[found[3] or "B"]) if found else None
+    if found is None:
+        return None
+    unit = UNITS[found["unit"] or "B"]
+    if found["decimal"]:
+        return round(float(found["decimal"]) * unit)
+    return (int(found["hex"], 16) if found["hex"] else int(found["octal"], 8)) * unit
 
 
 def _node_fault(status: StatusReply) -> str:

@@ -15,6 +15,7 @@ connection and discard the answer.
 import asyncio
 import errno
 import json
+import re
 import signal
 import socket
 from collections import Counter
@@ -77,6 +78,8 @@ class HttpRoutes:
     async def respond(
         self, method: str, path: str, query: answers.Query, accept: str = ""
     ) -> web.Response:
+        if path != PAGE:
+            path = path.removesuffix("/")
         if path == PAGE and method in METHODS and _is_browser(accept):
             self._requests[PAGE, HTTPStatus.OK] += 1
             headers = {**HEADERS, **page.HEADERS, "Content-Type": page.CONTENT_TYPE}
@@ -212,14 +215,40 @@ def _bind(address: str, port: int) -> socket.socket:
     return listener
 
 
+_method_in_target: Final = re.compile(rb"\AOPTIONS (?:GET|HEAD|OPTIONS)/")
+
+
+class HttpConnection(web.RequestHandler):
+    """Also accepts HAProxy's `option httpchk OPTIONS/master`, which lacks a space.
+
+    HAProxy then sends `OPTIONS OPTIONS/master HTTP/1.0`, in one segment on a new connection.
+    Patroni answers that, so the typo is widespread, but aiohttp's parser rejects the target.
+    """
+
+    _is_new = True
+
+    def data_received(self, data: bytes) -> None:
+        if self._is_new:
+            self._is_new = False
+            data = _method_in_target.sub(b"OPTIONS /", data)
+        super().data_received(data)
+
+
 class HttpServer(web.Server):
     """An aiohttp server that reports the activity of each connection to a `ConnectionLimiter`."""
 
     full = FULL
 
     def __init__(self, pages: HttpRoutes, limiter: ConnectionLimiter) -> None:
-        super().__init__(
-            self._answer,
+        super().__init__(self._answer)
+        self._pages = pages
+        self._limiter = limiter
+        self._by_handler: dict[web.RequestHandler, ClientConnection] = {}
+
+    def __call__(self) -> HttpConnection:
+        return HttpConnection(
+            self,
+            loop=self._loop,
             access_log=None,
             keepalive_timeout=QUIET_S,
             lingering_time=0,
@@ -227,9 +256,6 @@ class HttpServer(web.Server):
             max_field_size=LINE_SIZE_MAX,
             max_headers=HEADERS_MAX,
         )
-        self._pages = pages
-        self._limiter = limiter
-        self._by_handler: dict[web.RequestHandler, ClientConnection] = {}
 
     async def receive(self, connection: socket.socket, client: ClientConnection) -> None:
         handler = self()

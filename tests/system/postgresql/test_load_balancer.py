@@ -29,6 +29,8 @@ SHUTDOWN = "default-server on-marked-down shutdown-sessions"
 WRITE_POOLS = {
     "bare": ("option httpchk", EXPECT, SHUTDOWN, "default-server inter 3s fall 3 rise 2"),
     "master": ("option httpchk OPTIONS /master",),
+    "no-space": ("option httpchk OPTIONS/master",),
+    "slash": ("option httpchk GET /primary/",),
     "get": (
         "option httpchk",
         "http-check send meth GET uri /primary ver HTTP/1.1 hdr Host db",

@@ -56,6 +56,15 @@ def test_head_and_options_have_the_code_of_get(path: str) -> None:
     run_scenario(scenario)
 
 
+@pytest.mark.parametrize("form", ["{}/", "{}/?lag=1", "OPTIONS{}", "GET{}/", "HEAD{}?lag=1"])
+def test_a_trailing_slash_or_a_method_before_the_path_is_ignored(form: str) -> None:
+    async def scenario(fixture: WebFixture) -> None:
+        for path, code in {"/leader": 200, "/standby": 503, "/nowhere": 404}.items():
+            assert (await fixture.ask(form.format(path), "OPTIONS")).code == code
+
+    run_scenario(scenario)
+
+
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE", "PATCH", "TRACE"])
 def test_other_methods_are_refused(method: str) -> None:
     """The port is read-only."""
@@ -73,7 +82,7 @@ def test_the_answer_to_an_unknown_path_lists_the_known_ones() -> None:
     """So a wrong path in the configuration of a load balancer is found quickly."""
 
     async def scenario(fixture: WebFixture) -> None:
-        for path in ("/", "/leader/", "/LEADER", "/v1"):
+        for path in ("/", "/leader/x", "/LEADER", "/v1"):
             found = await fixture.ask(path)
             assert found.code == 404
             assert "/leader /standby" in found.body

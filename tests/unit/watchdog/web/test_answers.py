@@ -101,7 +101,23 @@ def test_sizes_have_the_units_of_postgresql(text, size):
     assert size_of(text) == size
 
 
-@pytest.mark.parametrize("text", ["1mb", "10s", "nan", "1e999", "9" * 400])
+@pytest.mark.parametrize(
+    ("text", "size"),
+    [
+        ("0x100000", 1 << 20),
+        ("0x10MB", 16 << 20),
+        ("0x1B", 27),
+        ("010kB", 8192),
+        ("010.0", 10),
+        ("+1e+3", 1000),
+        ("5e-1kB", 512),
+    ],
+)
+def test_numbers_are_read_as_in_patroni(text, size):
+    assert size_of(text) == size
+
+
+@pytest.mark.parametrize("text", ["0x", "1mb", "10s", "nan", "1e999", "9" * 400])
 def test_an_invalid_lag_is_ignored_and_reported(text):
     found = ROUTES["/replica"](standby(), 0, {"lag": text})
     assert found.is_yes
