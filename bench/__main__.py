@@ -31,6 +31,7 @@ from bench import (
     services,
     slow_disks,
     soak,
+    verdict,
 )
 from bench.ha import measure as ha
 from bench.peers import measure as peers
@@ -97,6 +98,7 @@ MORE: Final = {
     "bgp": Part(lambda chosen: bgp.measure(chosen.reps or bgp.REPS), bgp.table),
     "peers": Part(_peers, peers_table.text),
     "pairs": Part(lambda chosen: pairs.measure(chosen.reps or peers.REPS), pairs.text),
+    "verdict": Part(lambda chosen: verdict.measure(chosen.reps or verdict.REPS), verdict.text),
     "services": Part(lambda chosen: services.measure(chosen.reps or services.REPS), services.table),
     "postgres ha": Part(_ha, ha.table),
     "postgres delays": Part(

@@ -38,6 +38,8 @@ class Verdict(NamedTuple):
     """When, after the fault, two held for the last time; 0 when they never did."""
     took: tuple[str, ...]
     """The nodes that became holders, in order."""
+    first_answer_ms: float | None
+    """From the fault until another node answered the client; None if none did."""
 
 
 @dataclass
@@ -108,6 +110,7 @@ def judge(observations: Sequence[Observation], vip: str, begin: int, end: int) -
         _seconds(two_addresses),
         round((last - begin) / NS_PER_S, 3),
         tuple(_took(pieces)),
+        _first_answer_ms(observations, begin, end),
     )
 
 
@@ -120,6 +123,15 @@ def _took(pieces: Sequence[Span]) -> Iterator[str]:
     for piece in pieces[1:]:
         yield from sorted(piece.addresses - before)
         before = piece.addresses
+
+
+def _first_answer_ms(observations: Sequence[Observation], begin: int, end: int) -> float | None:
+    changes = [
+        one["until"]
+        for one in observations
+        if one["kind"] == "gap" and begin < one["until"] <= end and one["node"] != one["was"]
+    ]
+    return round((min(changes) - begin) / NS_PER_MS, 2) if changes else None
 
 
 def outage_ms(observations: Sequence[Observation], begin: int, end: int) -> float | None:

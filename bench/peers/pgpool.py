@@ -1,8 +1,8 @@
-"""The pgpool-II watchdog with heartbeat lifecheck, no trusted servers, and `ip` and `arping`.
+"""The pgpool-II watchdog without trusted servers, with `ip` and `arping`.
 
 It monitors only pgpool, so "service killed" kills pgpool's main process together with the
 responder. Nothing listens at the backend address (raw mode); the watchdog does not use it.
-Lifecheck starts after 10 intervals, so faults wait until every node has logged its start. A
+Its own lifecheck starts after 10 intervals, so faults wait until every node has logged that. A
 switchover is `pgpool stop` on the leader. An exited pgpool is restarted, as by a service manager.
 Each node has an IPC namespace, because SysV shared memory survives SIGKILL.
 """
@@ -10,6 +10,7 @@ Each node has an IPC namespace, because SysV shared memory survives SIGKILL.
 import os
 import signal
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from bench.peers.testbed import PeerTestbed
@@ -30,6 +31,7 @@ class Settings(NamedTuple):
     interval_s: int
     heartbeat_s: int
     deadtime_s: int
+    method: str = "heartbeat"
 
 
 DEFAULT: Final = Settings(10, 2, 30)
@@ -61,6 +63,7 @@ def text(addresses: dict[str, str], home: str, settings: Settings) -> str:
         f"if_down_cmd = 'ip addr del $_IP_$/24 dev {INTERFACE}'",
         "arping_path = '/usr/bin'",
         f"arping_cmd = 'arping -U $_IP_$ -w 1 -I {INTERFACE}'",
+        f"wd_lifecheck_method = '{settings.method}'",
         f"wd_interval = {settings.interval_s}",
         f"wd_heartbeat_keepalive = {settings.heartbeat_s}",
         f"wd_heartbeat_deadtime = {settings.deadtime_s}",
@@ -114,6 +117,9 @@ class Pgpool:
         command = ["unshare", "--ipc", "/usr/sbin/pgpool", "-n", "-f", str(home / "pgpool.conf")]
         command += ["-F", str(home / "pcp.conf"), "-a", str(home / "pool_hba.conf")]
         self._running[node] = RunningNode(self._stage.lab.command(node, command), log, {})
+
+    def socket(self, node: str) -> Path:
+        return self._stage.home(node) / ".s.PGPOOLWD_CMD.9000"
 
     def is_ready(self) -> bool:
         """Return whether lifecheck runs on all nodes. Restart any pgpool that has exited."""

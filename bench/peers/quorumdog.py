@@ -1,5 +1,6 @@
 """quorumdog with default settings and a process check on the responder's pid file."""
 
+from pathlib import Path
 from typing import Final
 
 from bench.peers.testbed import PIDFILE, PeerTestbed
@@ -13,10 +14,16 @@ assert PIDFILE == WATCHED
 class Quorumdog:
     """A quorumdog cluster. `options` are more lines for `[cluster]`."""
 
-    def __init__(self, testbed: PeerTestbed, timing: str, options: str = "") -> None:
+    def __init__(
+        self, testbed: PeerTestbed, timing: str, options: str = "", *, is_external: bool = False
+    ) -> None:
         self._stage = testbed
         self._cluster = testbed.install(
-            vips=(f"{VIP}/24",), timing=timing, has_service=True, cluster=options
+            vips=(f"{VIP}/24",),
+            timing=timing,
+            has_service=not is_external,
+            cluster=options,
+            tables='[lifecheck]\nmethod = "external"' if is_external else "",
         )
 
     def start_all(self) -> None:
@@ -29,6 +36,9 @@ class Quorumdog:
     def start(self, node: str) -> None:
         self._cluster.running[node].kill()
         self._cluster.start(node)
+
+    def socket(self, node: str) -> Path:
+        return self._cluster.socket(node)
 
     def is_ready(self) -> bool:
         return self._cluster.is_healthy()

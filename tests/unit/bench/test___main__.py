@@ -14,7 +14,17 @@ def _chosen(*only: str, profiles: tuple[str, ...] = ("default",)) -> argparse.Na
 def test_all_benchmarks_run_by_default() -> None:
     """What takes longest comes last."""
     files = ["failover-default", "idle", "postgres-killed", "ipc", "operations", "procd-2008"]
-    files += ["detection", "scale", "many-vips", "bgp", "peers", "pairs", "services", "postgres-ha"]
+    files += [
+        "detection",
+        "scale",
+        "many-vips",
+        "bgp",
+        "peers",
+        "pairs",
+        "verdict",
+        "services",
+        "postgres-ha",
+    ]
     files += ["postgres-delays", "slow-disks", "idle-comparison", "memory", "soak"]
     assert list(parts(_chosen())) == files
 

@@ -19,8 +19,9 @@ def _wire(t_s: float, node: str, *, answers: bool, last_s: float = 0) -> Seen:
     return seen if answers else {**seen, "last": int(last_s * NS_PER_S)}
 
 
-def _gap(from_s: float, until_s: float) -> Seen:
-    return {"t": int(from_s * NS_PER_S), "until": int(until_s * NS_PER_S), "kind": "gap"}
+def _gap(from_s: float, until_s: float, node: str = "a") -> Seen:
+    times = {"t": int(from_s * NS_PER_S), "until": int(until_s * NS_PER_S)}
+    return {**times, "kind": "gap", "was": "a", "node": node}
 
 
 def _alive(t_s: float, ago_s: float = 0) -> Seen:
@@ -40,6 +41,12 @@ def test_a_hand_over_has_one_holder() -> None:
     """However quick it is: the order is the kernels'."""
     verdict = _judge(HANDED)
     assert (verdict.two_holders_s, verdict.took) == (0, ("b",))
+
+
+def test_the_first_answer_of_another_node_is_timed_from_the_fault() -> None:
+    unrelated = [_gap(2, 3, "b"), _gap(4.1, 4.2), _gap(11, 12, "b")]
+    assert _judge(unrelated).first_answer_ms is None
+    assert _judge([*unrelated, _gap(5, 5.5, "b"), _gap(7, 9, "c")]).first_answer_ms == 1500
 
 
 def test_an_overlap_is_counted_to_its_end() -> None:
