@@ -249,7 +249,7 @@ class HttpServer(web.Server):
         return HttpConnection(
             self,
             loop=self._loop,
-            access_log=None,
+            access_log=None,  # type: ignore[arg-type]  # None disables it
             keepalive_timeout=QUIET_S,
             lingering_time=0,
             max_line_size=LINE_SIZE_MAX,
