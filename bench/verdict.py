@@ -35,6 +35,8 @@ GOAL_FACTOR: Final = 10
 FAULT: Final = "reported dead"
 LEADER, STANDBY = 4, 7
 """Values of WDState."""
+ESCALATED: Final = b"successfully acquired the delegate IP"
+"""pgpool logs this about 3 s after adding the VIP, when its escalation is complete."""
 
 
 class MonitoredQuorumdog(quorumdog.Quorumdog):
@@ -63,9 +65,11 @@ class MonitoredPgpool(pgpool.Pgpool):
 
     def _is_checking(self, node: str) -> bool:
         try:
-            return client.variable(self.socket(node), "WDState") in (LEADER, STANDBY)
+            state = client.variable(self.socket(node), "WDState")
         except (client.UnreachableError, client.RefusedError):
             return False
+        log = (self._stage.home(node) / "log").read_bytes()
+        return state == STANDBY or (state == LEADER and ESCALATED in log)
 
 
 def _report_dead(testbed: PeerTestbed, peer: Peer, holder: str) -> None:
@@ -88,7 +92,17 @@ def _report_dead(testbed: PeerTestbed, peer: Peer, holder: str) -> None:
 FAULTS: Final = {FAULT: Fault(_report_dead, lambda *_: None, leaves_alarm=True)}
 WAVES: Final = (
     (Variant("quorumdog", "external", MonitoredQuorumdog, (), "timing default"),),
-    (Variant("pgpool", "external", MonitoredPgpool, pgpool.PACKAGES, "default", ready_s=60.0),),
+    (
+        Variant(
+            "pgpool",
+            "external",
+            MonitoredPgpool,
+            pgpool.PACKAGES,
+            "default",
+            ready_s=60.0,
+            waits_s=60.0,
+        ),
+    ),
 )
 
 
@@ -101,7 +115,8 @@ def text(results: Mapping[str, Any]) -> str:
     lines = [
         "",
         "from a quorum's verdict to the first answer of another node",
-        f"{'':12}{'answered':>9}{'median ms':>11}{'worst ms':>10}{'two holders s':>15}{'CPU %':>7}",
+        f"{'':12}{'answered':>9}{'best ms':>10}{'median ms':>11}{'worst ms':>10}"
+        f"{'two holders s':>15}{'CPU %':>7}",
     ]
     medians = []
     for row in results["rows"]:
@@ -110,8 +125,8 @@ def text(results: Mapping[str, Any]) -> str:
         line = f"{row['peer']:12}{len(times):>6}/{results['reps']:<2}"
         if times:
             overlap_s = max(run["two_holders_s"] for run in runs)
-            line += f"{statistics.median(times):>11.1f}{max(times):>10.1f}{overlap_s:>15.3f}"
-            line += f"{row['busy_percent']:>7.0f}"
+            line += f"{min(times):>10.1f}{statistics.median(times):>11.1f}{max(times):>10.1f}"
+            line += f"{overlap_s:>15.3f}{row['busy_percent']:>7.0f}"
         if len(times) == results["reps"]:
             medians.append(statistics.median(times))
         lines.append(line)
