@@ -112,12 +112,9 @@ def measure(reps: int) -> dict[str, Any]:
 
 
 def text(results: Mapping[str, Any]) -> str:
-    lines = [
-        "",
-        "from a quorum's verdict to the first answer of another node",
-        f"{'':12}{'answered':>9}{'best ms':>10}{'median ms':>11}{'worst ms':>10}"
-        f"{'two holders s':>15}{'CPU %':>7}",
-    ]
+    head = f"{'':12}{'answered':>9}{'best ms':>10}{'median ms':>11}{'worst ms':>10}"
+    head += f"{'two holders s':>15}{'CPU %':>7}"
+    lines = ["", "from a quorum's verdict to the first answer of another node", head]
     medians = []
     for row in results["rows"]:
         runs = row["faults"][FAULT]
