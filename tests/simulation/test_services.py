@@ -37,6 +37,12 @@ ENGINES = {
     "witness runner hung": REDIS,
     "witness runner down": REDIS,
     "witness runner long down": REDIS,
+    "witness reboots without the removal": REDIS,
+    "primary unwatched": MYSQL,
+    "primary unwatched before a removal": REDIS,
+    "primary unwatched for a while": REDIS,
+    "primary unwatched in a pair": REDIS,
+    "primary unwatched briefly": REDIS,
     "node of the replica frozen": REDIS,
 }
 

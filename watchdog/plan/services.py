@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, ClassVar, Final, Literal, NamedTuple
 
-from watchdog.plan.codec import INLINE, LIVE, PlainOption
+from watchdog.plan.codec import INLINE, LIVE, LOCAL, PlainOption
 
 AgentKind = Literal["ocf", "lsb", "systemd", "program"]
 Where = Literal["coordinator", "everywhere", "promoted"]
@@ -67,6 +67,7 @@ class ServicePlan:
     monitors: tuple[MonitorPlan, ...] = (MonitorPlan(0, 10_000, 20_000),)
     """The recurring monitor actions: at least one, the lowest level first."""
     pid_file: str = ""
+    data_dir: Annotated[str | None, PlainOption("path"), LIVE, LOCAL] = None
     unit: str = ""
     """The systemd unit that the agent starts, if one is configured."""
     shared_storage: bool = False
@@ -82,7 +83,7 @@ class ServicePlan:
     def instance(self) -> tuple[object, ...]:
         """The settings that cannot change without a restart of the service."""
         params = sorted(self.params.items())
-        files = self.target, self.pid_file, self.unit
+        files = self.target, self.pid_file, self.unit, *filter(None, [self.data_dir])
         return self.kind, *files, params, self.where, self.shared_storage
 
     @property
@@ -105,6 +106,15 @@ class ServicePlan:
         """The unit of the service's replication lag; "" if that cannot be measured."""
         is_replicated = self.kind == "ocf" and self.where == "promoted"
         return LAG_UNITS.get(self.target.rpartition("/")[2], "") if is_replicated else ""
+
+    @property
+    def stamp_dir(self) -> str:
+        """Where the data is, according to the configuration; "" if that is unknown."""
+        return self.data_dir or self.params.get("datadir") or self.params.get("pgdata", "")
+
+    @property
+    def has_stamp(self) -> bool:
+        return self.where == "promoted" and bool(self.lag_unit or self.stamp_dir)
 
     def lag_text(self, count: int) -> str:
         return f"{count:,} {self.lag_unit[:-1] if count == 1 else self.lag_unit}"

@@ -4,7 +4,7 @@ Replication is asynchronous, so a new primary may lack writes. Unless an operato
 must have each acknowledged write that still exists on some disk, if
 
 - the write is older than the cluster, or the server itself had held it for `NOTICE_NS`;
-- the server has not received it for `NOTICE_NS`, while the primary served and could notice that;
+- the server has not received it for `NOTICE_NS`, while the primary served with a quorum;
 - or a server that has been running and within reach for `NOTICE_NS` has received it.
 
 What remains is the documented loss: the last seconds.
@@ -42,8 +42,6 @@ class WriteChecker:
         self._held: dict[Server, History] = {}
         self._due_ns = 0
         """A replica that lacks an earlier write has been left behind."""
-        self.is_gap_known = False
-        """No voter reboots, so each knows if it was unable to store a record."""
         self._current: set[Process] = set()
         """The processes that have been the latest primary, or its steady replica."""
 
@@ -56,7 +54,8 @@ class WriteChecker:
         primary = world.primary
         voters = [x for x in awake if primary and x.reaches(primary.machine)]
         can_record = primary and primary.machine in voters and world.is_quorum(voters)
-        if primary and primary.machine in voters and (can_record or self.is_gap_known):
+        leased_by = [x for x in world.machines if primary and x.votes_for(primary.machine)]
+        if primary and world.is_network_fast and world.is_quorum(leased_by):
             facts.append(("notices", primary.process))
         for server in world.servers if can_record else ():
             is_linked = server is primary or server.replicates_from(primary)

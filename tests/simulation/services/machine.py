@@ -81,6 +81,10 @@ class ServiceMachine(PairMachine):
         is_awake = all(x.power and not x.kernel.suspended for x in (self, other))
         return is_awake and (a == b or (up[a][b] and up[b][a]))
 
+    def votes_for(self, other: "ServiceMachine") -> bool:
+        """Whether the node processes are in contact, whatever their runners and disks do."""
+        return self.reaches(other) and all(x.node and not x.node.frozen for x in (self, other))
+
     @property
     def is_responsive(self) -> bool:
         """Whether the daemon can learn of a change, store it and report it without delay."""

@@ -58,6 +58,10 @@ class Mariadb(Server):
             return self._status()
         if statements == client.TABLES:
             return {"count": str(int(bool(self.data.written)))}
+        if "AS names" in statements:
+            return {"names": "74.74" if statements == client.NEXT_TABLES.format("") else ""}
+        if "EXECUTE IMMEDIATE" in statements:
+            return {"Checksum": "0" + "".join(str(x.server_id) for x in self.data.written)}
         if "Innodb_lsn_flushed" in statements:
             return {"Value": str(1 + len(self.data.written) - len(self._waiting))}
         if "@@datadir" in statements:

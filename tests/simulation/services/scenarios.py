@@ -95,7 +95,6 @@ def removal_not_stored(cause: str, world: ServiceWorld) -> None:
     """The witness renews the lease, while a fault keeps the record from it."""
     primary, replica = _roles(world)
     (runner,) = (x.keeper for x in world.machines if not x.has_services)
-    world.checker.is_gap_known = True
     if cause == "hung":
         runner.loop.is_frozen = True
     else:
@@ -111,11 +110,52 @@ def removal_not_stored(cause: str, world: ServiceWorld) -> None:
     _allow_takeover(world)
 
 
+def removal_forgotten(world: ServiceWorld) -> None:
+    """The witness hears of the removal, cannot store it, and reboots."""
+    primary, replica = _roles(world)
+    (witness,) = (x for x in world.machines if not x.has_services)
+    witness.disk.fails = True
+    world.network.isolate(replica.machine.index)
+    world.advance(2 * NOTICE_NS)
+    for machine in (primary.machine, witness):
+        machine.lose_power()
+    witness.disk.fails = False
+    witness.power_on()
+    world.network.heal()
+    world.wait_until(lambda: world.primary, 2 * TAKEOVER_NS)
+
+
+def primary_unwatched(world: ServiceWorld, *, after_s: int = 0, resumes: bool = False) -> None:
+    """The primary's runner hangs `after_s` after the replica has begun to fall behind."""
+    primary, replica = _roles(world)
+    replica.is_link_slow = True
+    world.advance(after_s * SECOND)
+    primary.machine.keeper.loop.is_frozen = True
+    world.advance(2 * NOTICE_NS - after_s * SECOND)
+    if resumes:
+        primary.machine.keeper.thaw()
+        world.advance(3 * SECOND)
+    primary.machine.lose_power()
+    if world.mix.two_node:
+        world.advance(world.slowest.promise_ns + SECOND)
+        replica.machine.continue_without(primary.name)
+    _allow_takeover(world)
+
+
+def runner_hangs_briefly(world: ServiceWorld) -> None:
+    primary, _ = _roles(world)
+    world.take_backups()
+    primary.machine.keeper.loop.is_frozen = True
+    world.advance(3 * SECOND)
+    primary.machine.lose_power()
+    if not _allow_takeover(world):
+        raise Violation(FAILS_OVER, world.describe())
+
+
 def node_of_replica_frozen(world: ServiceWorld) -> None:
     """Its runner keeps a view with the primary in it, and the witness keeps no record."""
     primary, replica = _roles(world)
     (runner,) = (x.keeper for x in world.machines if not x.has_services)
-    world.checker.is_gap_known = True
     runner.stop()
     world.advance(3 * NOTICE_NS)
     replica.is_link_broken = True
@@ -246,6 +286,12 @@ SCENARIOS: Final = {
         f"witness runner {cause}": Scenario(partial(removal_not_stored, cause))
         for cause in ("hung", "down", "long down")
     },
+    "witness reboots without the removal": Scenario(removal_forgotten),
+    "primary unwatched": Scenario(primary_unwatched),
+    "primary unwatched before a removal": Scenario(partial(primary_unwatched, after_s=7)),
+    "primary unwatched for a while": Scenario(partial(primary_unwatched, resumes=True)),
+    "primary unwatched in a pair": Scenario(primary_unwatched, "2"),
+    "primary unwatched briefly": Scenario(runner_hangs_briefly),
     "node of the replica frozen": Scenario(node_of_replica_frozen),
     "switchover after apply error": Scenario(switchover_after_apply_error),
     "older files after a promotion": Scenario(older_files_after_promotion),

@@ -24,6 +24,7 @@ from watchdog.timing.instant import MS, SECOND
 
 SERVICE_RETURNS: Final = "the service returns on all servers"
 FORCED: Final = "forced promotion"
+INCOMPARABLE: Final = "choice among incomparable servers"
 POLL_NS: Final = 250 * MS
 OPERATOR_NS: Final = 15 * SECOND
 RECOVERY_NS: Final = 180 * SECOND
@@ -143,7 +144,7 @@ class ServiceWorld(World):
         return bool(is_met())
 
     def _operate(self) -> None:
-        """Do what the manual asks for after a repair. Choose data only if the right one is gone."""
+        """Do what the manual asks for after a repair. Choose data only if no rule can."""
         best = min(self.servers, key=lambda server: len(self.checker.lacking(server)))
         best.machine.keeper.command("start")
         best.machine.keeper.command("reset")
@@ -151,9 +152,14 @@ class ServiceWorld(World):
             for server in self.servers:
                 if isinstance(server, Mariadb) and server is not primary:
                     _repair_replica(server, primary)
-        elif not self.checker.heirs:
-            self.context.faults[FORCED] += 1
+        elif not self.checker.heirs or self._is_incomparable:
+            self.context.faults[INCOMPARABLE if self.checker.heirs else FORCED] += 1
             best.machine.keeper.command("promote")
+
+    @property
+    def _is_incomparable(self) -> bool:
+        """Redis has no position after a restart, and no voter saw the end of the primary."""
+        return self.engine.plan.is_redis and "cannot be compared" in self.describe()
 
     def describe(self) -> str:
         states = [f"{server.name}: {server.describe()}" for server in self.servers]

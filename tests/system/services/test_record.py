@@ -1,5 +1,7 @@
 """The voters, witnesses included, store the record of a promotable service."""
 
+import json
+
 from harness.processes import put_script
 from tests.system.operator_actions import quorumdog
 from tests.system.services.managed import managed
@@ -38,6 +40,34 @@ def test_a_restarted_witness_keeps_an_outdated_replica_from_taking_over():
         assert lab.row(replica, "db")["state"] == "running"
         lab.command(replica, "service", "promote", "db")
         lab.wait(lambda: lab.row(replica, "db").get("state") == "promoted")
+
+
+def test_a_primary_whose_data_dir_was_emptied_is_not_promoted_again():
+    def prepare(lab):
+        install(lab)
+        for name in lab.cluster.names:
+            lab.file(name, "store").mkdir()
+
+    table = TABLE + '\ndata_dir = "{home}/store"'
+    with managed(table, before_start=prepare, nodes={"gamma": 'role = "witness"'}) as lab:
+        servers = lab.cluster.names[:2]
+
+        def state(node):
+            return lab.row(node, "db").get("state")
+
+        def stamp(node):
+            return lab.file(node, "store") / "quorumdog.stamp"
+
+        def is_stamped(node):
+            return stamp(node).exists() and json.loads(stamp(node).read_text())["generation"]
+
+        lab.wait(lambda: all(map(is_stamped, servers)))
+        primary, replica = sorted(servers, key=state)
+        lab.command(primary, "service", "stop", "db")
+        lab.wait(lambda: all(state(node) == "stopped" for node in servers))
+        stamp(primary).unlink()
+        lab.command(primary, "service", "start", "db")
+        lab.wait(lambda: state(replica) == "promoted")
 
 
 def test_a_member_gets_the_record_and_its_vote_while_the_service_is_stopped():

@@ -289,6 +289,20 @@ def test_the_mysql_agent_does_not_skip_a_write_from_before_the_promotion(pair, a
     assert replica.run(replica.server.settings())[SEMI_SYNC_AT_START] != "ON"
 
 
+def test_the_checksum_of_mariadb_finds_a_row_that_the_binary_log_lacks(pair):
+    def are_equal():
+        return len({x.run(x.server.checksum()) for x in pair}) == 1
+
+    unlogged, table = "SET NAMES utf8mb4; SET sql_log_bin = 0;", "test.`a``'.\u0416//`"
+    for one in pair:
+        one.sql(f"{unlogged} DROP TABLE IF EXISTS test.other; CREATE TABLE {table} SELECT 1 AS i")
+    assert are_equal()
+    pair[1].sql(f"{unlogged} UPDATE {table} SET i = 2")
+    assert not are_equal()
+    for one in pair:
+        one.sql(f"{unlogged} DROP TABLE {table}")
+
+
 def test_a_commit_advances_the_extent_of_mariadb(pair):
     primary = pair[0]
     old = primary.run(primary.server.extent())

@@ -156,8 +156,8 @@ def instance_lines(body: StatusReply) -> Iterator[str]:
                 yield f"service {name} on {node}: {'; '.join(details)}"
         for node in service["record"]["exempt"] if service["record"] else ():
             yield (
-                f"service {name}: the witness {node} keeps no record, so an outdated replica "
-                f"could take over; upgrade quorumdog there, or check its configuration and log"
+                f"service {name}: the witness {node} keeps no record, so a failover may need "
+                f"an operator; upgrade quorumdog there, or check its configuration and log"
             )
 
 

@@ -521,7 +521,8 @@ class MemberChanges:
                 pending.delay += ", or its service runner has not stored where services may run"
             elif settings.has_services:
                 pending.delay = (
-                    f"the service runner of {names} has not stored where services may run"
+                    f"the service runner of {names} has not stored where services may run "
+                    f"(promotable ones need a version after 0.4.0, also on a witness)"
                 )
             return
         if not self._keeps_quorum(self._with_joining(request.entries), leadership, now):

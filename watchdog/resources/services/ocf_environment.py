@@ -27,6 +27,7 @@ from watchdog.resources.services.rules.ocf_exchange import (
 from watchdog.resources.services.rules.payload import ServicesPayload, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import AgentJob, ReplicationSample, ServiceState
+from watchdog.resources.services.stamp_keeper import ConfiguredFiles, StampKeeper
 from watchdog.resources.services.worker import Outcome, ServiceWorker
 from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.timing import clock
@@ -68,6 +69,8 @@ class OcfEnvironment:
         self._acting: set[str] = set()
         self._notifying: dict[str, asyncio.Task[None]] = {}
         self._watches: dict[str, tuple[ReplicationWatch, asyncio.Task[None]]] = {}
+        self._stamps: dict[str, tuple[StampKeeper, asyncio.Task[None]]] = {}
+        """For the services that have a stamp, but no watch."""
         self._inputs: object = None
         self._problems: dict[str, str] = {}
 
@@ -107,11 +110,17 @@ class OcfEnvironment:
         self._stepped.clear()
 
     def watch_replication(self) -> None:
-        """Start or adjust the sampling of each Redis or MariaDB service, and log lag warnings."""
+        """Start or adjust the sampling and stamping of each service, and log lag warnings."""
+        shared = self._planner, self._log, self._wake, self._owner
         for name, service in self._planner.services.items():
-            if service.plan.lag_unit and name not in self._watches:
-                watch = ReplicationWatch(service, self._planner, self._log, self._wake, self._owner)
+            if name in self._watches or name in self._stamps:
+                continue
+            if service.plan.lag_unit:
+                watch = ReplicationWatch(service, *shared)
                 self._watches[name] = watch, self._tasks.create_task(watch.run())
+            elif service.plan.has_stamp:
+                stamps = StampKeeper(service, *shared, ConfiguredFiles(service.plan.stamp_dir))
+                self._stamps[name] = stamps, self._tasks.create_task(stamps.run())
         for watch, _ in self._watches.values():
             watch.step()
         while self._planner.catch_up.warnings:
@@ -124,6 +133,8 @@ class OcfEnvironment:
             self._notifying[name].cancel()
         if name in self._watches:
             self._watches.pop(name)[1].cancel()
+        if name in self._stamps:
+            self._stamps.pop(name)[1].cancel()
         self.view.forget(name, clock.wall_ms())
         self._inputs = None
         self._show()
@@ -164,7 +175,13 @@ class OcfEnvironment:
         run = partial(self._act_and_notify, service, job)
         if service.plan.name in self._watches:
             return await self._watches[service.plan.name][0].execute(job, run)
-        return await run()
+        if service.plan.name not in self._stamps:
+            return await run()
+        stamps, _ = self._stamps[service.plan.name]
+        stamps.before(job)
+        state, why = await run()
+        await stamps.after(state)
+        return state, why
 
     async def _act_and_notify(self, service: ServiceState, job: AgentJob) -> Outcome:
         notifier = self.view.notifiers.get(service.plan.name)

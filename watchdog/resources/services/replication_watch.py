@@ -12,6 +12,7 @@ that action. It also keeps the stamp of the data, and reads the settings that ca
 
 import asyncio
 import contextlib
+import hashlib
 import os
 import re
 from asyncio.subprocess import PIPE, Process
@@ -22,7 +23,6 @@ from typing import Final, TypeVar
 
 from lifecheck.probes import outcomes
 from watchdog.log.writer import LogWriter
-from watchdog.observation import Unknown
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import ENVIRONMENT
 from watchdog.resources.services import stamp_file
@@ -33,7 +33,6 @@ from watchdog.resources.services.rules.promotion import PromotionChoice
 from watchdog.resources.services.rules.state import (
     DIVERGED,
     AgentJob,
-    DataStamp,
     FileExtent,
     LagMeter,
     Position,
@@ -44,6 +43,7 @@ from watchdog.resources.services.rules.state import (
     missing,
     written_by,
 )
+from watchdog.resources.services.stamp_keeper import StampKeeper
 from watchdog.resources.services.worker import Outcome
 from watchdog.timing import clock
 
@@ -65,8 +65,14 @@ SELECT @@gtid_binlog_pos AS written, CONCAT(@@gtid_binlog_state, ',', @@gtid_sla
   @@server_id /*M!100600 * 0 */ AS skipped_id;
 SELECT COUNT(*) AS busy {THREADS} {APPLIERS} AND state NOT RLIKE 'read all relay|for work from';
 SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT 1"""
-TABLES: Final = """SELECT COUNT(*) AS count FROM information_schema.tables
+USER_TABLES: Final = """FROM information_schema.tables
   WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')"""
+TABLES: Final = f"SELECT COUNT(*) AS count {USER_TABLES}"
+NEXT_TABLES: Final = f"""SET group_concat_max_len = 1000000;
+SELECT IFNULL(GROUP_CONCAT(name), '') AS names FROM (
+  SELECT CONCAT(HEX(table_schema), '.', HEX(table_name)) AS name {USER_TABLES}
+  AND table_type <> 'VIEW' HAVING name > '{{}}' ORDER BY name LIMIT 1000
+) AS page"""  # noqa: S608 only hexadecimal digits are inserted
 AT_START: Final = """SELECT 1 AS one /*M! , (
   SELECT global_value FROM information_schema.system_variables
   WHERE variable_name = 'RPL_SEMI_SYNC_SLAVE_ENABLED' AND global_value_origin <> 'SQL'
@@ -101,6 +107,19 @@ class MariadbServer:
             self._tables = int((await self._query(TABLES))["count"])
             self._count_ms = clock.now_ms() + TABLES_PERIOD_MS
         return sample._replace(tables=self._tables, is_empty=not self._tables)
+
+    async def checksum(self) -> str:
+        """Return a digest of the names and rows of all tables. This reads all data."""
+        digest, last = hashlib.sha256(), ""
+        while names := (await self._query(NEXT_TABLES.format(last)))["names"]:
+            for last in sorted(names.split(",")):
+                parts = (bytes.fromhex(x).replace(b"`", b"``") for x in last.split("."))
+                text = (b"CHECKSUM TABLE `%b`.`%b` EXTENDED" % tuple(parts)).hex()
+                row = await self._query(f"SET NAMES utf8mb4; EXECUTE IMMEDIATE _utf8mb4 x'{text}'")
+                if not row["Checksum"].isdecimal():
+                    raise OSError("a table cannot be read")
+                digest.update(f"{last} {row['Checksum']}\n".encode())
+        return digest.hexdigest()[:16]
 
     async def has_position(self) -> bool:
         """Return False for Oracle's MySQL, which ignores the comment, and has other GTIDs."""
@@ -483,6 +502,11 @@ URGENT_MS: Final = 10_000
 TIMEOUT_S: Final = 10
 WHY_SIZE_MAX: Final = 100
 SETTINGS_PERIOD_MS: Final = 10_000
+CHECKSUM_RETRY_S: Final = 30
+
+
+def _digest_of(sample: ReplicationSample) -> str:
+    return hashlib.sha256(repr(sorted(sample.applied.items())).encode()).hexdigest()[:8]
 
 
 class ReplicationWatch:
@@ -501,13 +525,12 @@ class ReplicationWatch:
         owner: str,
     ) -> None:
         self._service, self._planner, self._log, self._wake = service, planner, log, wake
-        plan, self._owner = service.plan, owner
+        plan = service.plan
         self._server = RedisServer(plan) if plan.is_redis else MariadbServer(plan)
         self._settings_ms = 0
-        self._stamp_path: Path | None = None
         self._index_path: Path | None = None
-        self._stamp_failure = ""
-        self._forget_stamp("the server has not answered yet")
+        self._stamps = StampKeeper(service, planner, log, wake, owner, self)
+        self._checksum = ""
         self._lock = asyncio.Lock()
         self._due = asyncio.Event()
         self._meter = LagMeter()
@@ -518,74 +541,47 @@ class ReplicationWatch:
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._keep_stamp())  # a slow disk must not delay the samples
+            tasks.create_task(self._stamps.run())  # a slow disk must not delay the samples
+            tasks.create_task(self._keep_checksum())
             await self._keep_polling()
 
-    async def _keep_stamp(self) -> None:
-        """Write a new stamp whenever the data of a live instance has changed."""
+    async def _keep_checksum(self) -> None:
+        """Read the rows of MariaDB before the first promotion, if several servers have tables."""
         service = self._service
-        stamped: object = None
-        latest: FileExtent | None = None
-        while True:
+        while not self._rank.newest:
             await asyncio.sleep(PERIOD_MS / 1000)
-            rank, old, path = self._rank, service.stamp, self._stamp_path
-            if not (path and rank.is_live and service.is_up) or service.is_changing:
-                latest = None
+            instances = self._choice.instances.values() if self._choice else ()
+            filled = sum(bool(x.sample and x.sample.tables) for x in instances)
+            starts, position = service.starts, _digest_of(service.replication)
+            if filled < 2 or not service.replication.tables or self._checksum.startswith(position):
                 continue
-            last = old if isinstance(old, DataStamp) else DataStamp()
-            serial = max(rank.stamp, last.serial) + 1
-            # The newest extent can end within a command, which Redis cuts off after a crash.
-            extent = latest or last.extent
-            if service.replication.is_known:
-                with suppress(OSError):  # an earlier extent stays valid
-                    latest = await self._extent()
-            data = service.starts, rank.generation, service.replication.applied, extent
-            if data == stamped or service.stamp is not old:
-                continue
-            new = DataStamp(serial, rank.generation, rank.is_source, extent)
+            self._checksum = ""
             try:
-                await asyncio.to_thread(stamp_file.write, path, self._owner, new)
+                with contextlib.closing(MariadbServer(service.plan)) as client:
+                    rows = await client.checksum()
             except OSError as error:
-                self._log_stamp_failure(f"cannot write the stamp of {service.plan.name}: {error}")
+                why = f"cannot compare its rows: {outcomes.clean(str(error))}"
+                self._log.warning("service_not_following", service=service.plan.name, why=why)
+                await asyncio.sleep(CHECKSUM_RETRY_S)
                 continue
-            if service.stamp is old:  # else the server has restarted meanwhile
-                service.stamp, stamped, self._stamp_failure = new, data, ""
-                self._wake()
+            if (starts, position) == (service.starts, _digest_of(service.replication)):
+                self._checksum = f"{position} {rows}"
+                self._due.set()
 
-    async def _extent(self) -> FileExtent:
+    async def extent(self) -> FileExtent:
         if isinstance(self._server, MariadbServer):
             return await self._ask(self._server.extent)
         path = self._index_path
         return await asyncio.to_thread(stamp_file.extent_of, path) if path else FileExtent()
 
-    async def _inspect(self) -> None:
-        """Find out what kind of server has started, and with which data."""
-        service, server = self._service, self._server
-        try:
-            service.is_measured = await self._ask(server.has_position)
-            path = self._stamp_path = await self._ask(server.stamp_path)
-            if isinstance(server, RedisServer):
-                self._index_path = path.parent / await self._ask(server.index_name)
-            stamp, rank = await asyncio.to_thread(stamp_file.read, path, self._owner), self._rank
-            if not (stamp.serial or rank.stamp):
-                stamp = DataStamp(1, rank.generation, rank.is_source)
-                await asyncio.to_thread(stamp_file.write, path, self._owner, stamp)
-            if (await self._extent()).is_before(stamp.extent):
-                stamp = DataStamp()  # on disk too: the server's next save makes its files look new
-                await asyncio.to_thread(stamp_file.write, path, self._owner, stamp)
-            service.stamp = stamp
-        except OSError as error:
-            self._forget_stamp(str(error) or f"no answer within {TIMEOUT_S} s")
-            self._log_stamp_failure(str(service.stamp))
-
-    def _forget_stamp(self, cause: str) -> None:
-        subject = f"the stamp of {self._service.plan.name}"
-        self._service.stamp = Unknown(subject, outcomes.clean(cause))
-
-    def _log_stamp_failure(self, why: str) -> None:
-        if why != self._stamp_failure:
-            self._stamp_failure = why
-            self._log.warning("services_not_stored", why=why)
+    async def stamp_path(self) -> Path:
+        """Also find out what kind of server has started."""
+        server = self._server
+        self._service.is_measured = await self._ask(server.has_position)
+        path = await self._ask(server.stamp_path)
+        if isinstance(server, RedisServer):
+            self._index_path = path.parent / await self._ask(server.index_name)
+        return path
 
     async def _read_settings(self) -> None:
         if clock.now_ms() < self._settings_ms or self._was_urgent:
@@ -653,12 +649,13 @@ class ReplicationWatch:
             await self._sample(self._server.reject_writes)
         loss = await self._prepare_promotion() if job.verb == "promote" else ""
         if job.verb == "start" or not service.is_up:
-            self._stamp_path, self._settings_ms = None, 0
+            self._checksum, self._settings_ms = "", 0
             self._server.close()
-            self._forget_stamp("the server has not answered yet")
+        if job.verb == "follow" and (why := await self._compare_rows(job.leader)):
+            return "failed", why
+        self._stamps.before(job)
         state, why = await run()
-        if state in ("running", "promoted") and isinstance(service.stamp, Unknown):
-            await self._inspect()
+        await self._stamps.after(state)
         if state in ("running", "promoted") or (job.verb, state) == ("monitor", "failed"):
             await self._sample()
         if state == "promoted" and loss:
@@ -705,6 +702,17 @@ class ReplicationWatch:
         is_notifying = service.job is not None and service.job.verb == "follow"
         return service.followed if service.status == "running" and not is_notifying else ""
 
+    async def _compare_rows(self, leader: str) -> str:
+        """Remember if an operator has chosen other rows than these. Return an error, or ""."""
+        primary = self._choice.instances.get(leader) if self._choice else None
+        source = primary.sample if primary else None
+        if source and self._service.replication.contradicts(source) and not self._rank.generation:
+            try:
+                await self._stamps.mark_as_foreign()
+            except OSError as error:
+                return f"cannot write its stamp: {error}"
+        return ""
+
     async def _prepare_promotion(self) -> str:
         """Discard the relay log if the promotion is forced. Describe the lost writes, if any."""
         sample, choice = self._service.replication, self._choice
@@ -743,7 +751,7 @@ class ReplicationWatch:
                 sample = sample._replace(is_diverged=True, why=sample.why or DIVERGED)
             sample = sample._replace(why=sample.why or self._missing_data(sample))
             why = sample.why and cut(outcomes.clean(sample.why), WHY_SIZE_MAX)
-            sample = sample._replace(is_final=is_final, why=why)
+            sample = sample._replace(is_final=is_final, why=why, checksum=self._checksum)
             if sample != service.replication or self._was_urgent:
                 self._wake()
             is_broken = not sample.is_known or (sample.is_stopped and sample.lag > 0)
@@ -758,6 +766,8 @@ class ReplicationWatch:
 
     def _missing_data(self, own: ReplicationSample) -> str:
         """Explain why a new MariaDB replica stays incomplete although it has no lag."""
+        if self._service.has_foreign_data:
+            return "its rows differ from the primary's; rebuild it in an empty data directory"
         choice = self._choice
         if not (choice and choice.promoted) or choice.tracker.rank.generation or own.lag:
             return ""

@@ -96,15 +96,12 @@ class RankFile:
     def __init__(self, directory: str) -> None:
         self._path = Path(directory, "ranks")
         self._written: Mapping[str, DataRank] | None = None
-        self.was_found = False
-        """Another runner has run since the boot."""
 
     def restore(self, stored: ServicesPayload) -> ServicesPayload:
         """Return `stored`, the state file's contents, with the more recent ranks of this file."""
         found = None
         with contextlib.suppress(OSError, ValueError):
             found = payload.read(self._path.read_text())
-        self.was_found = found is not None
         ranks = found.ranks if found else {}
         return stored._replace(ranks={x: ranks.get(x, rank) for x, rank in stored.ranks.items()})
 
@@ -260,7 +257,7 @@ class ServiceRunner:
         self._may_save = asyncio.Event()
         self._vips_epoch = 0
         self._silence_ms = context.plan.timing.promise_ms
-        self._stalled_until_ms, self._has_restarted = 0, self._ranks.was_found
+        self._stalled_until_ms = 0
         self._boot_ms = clock.wall_ms() - clock.now_ms()
 
     def _recover_services(self) -> list[ServiceState]:
@@ -417,7 +414,7 @@ class ServiceRunner:
             configured=configured_addresses(self._node),
             silence_ms=self._silence_ms,
             fence_delay_ms=self._node.fence_delay_ms,
-            has_stalled=self._has_restarted or now < self._stalled_until_ms,
+            has_stalled=now < self._stalled_until_ms,
         )
         if not self._groups.is_permitted(election.epoch):
             election = election._replace(epoch=0, has_vips=False)
@@ -439,7 +436,6 @@ class ServiceRunner:
         self._ocf.step()
         self._administration.step()
         planner.decide()
-        self._has_restarted = False
         self._ocf.watch_replication()
         # The ranks must be stored before an agent acts on them, in case this process then dies.
         if planner.promotion.recorders:

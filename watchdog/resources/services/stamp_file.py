@@ -33,6 +33,7 @@ def read(path: Path, owner: str) -> DataStamp:
         extent = FileExtent(*found.get("extent", ()))
         if all(type(x) is int and 0 <= x < GENERATION_MAX // 2 for x in (*numbers, *extent)):
             stamp = DataStamp(*numbers, is_source=found["is_source"] is True, extent=extent)
+            stamp = stamp._replace(is_foreign=found.get("is_foreign") is True)
             return stamp if found["owner"] == owner else DataStamp()
     except (ValueError, TypeError, KeyError, RecursionError):
         pass

@@ -1,18 +1,24 @@
 """Tracks whether a primary can have served for long without this node's knowledge.
 
-That matters where no quorum has stored which replicas it has lost: in a pair, and while a voter
-keeps no record. A silent primary may be serving until another node leads. So what a node knows
-stays *current* only if that takes no longer than an undisturbed takeover.
+A record *covers* the primary's writes until a listed replica may be due for its removal. The
+primary does not wait for that removal, and serves on if its runner hangs. So the runner sends
+*pulses* that extend the cover, and a voter that sees its node lead beyond the cover has a *gap*.
+So has a voter that has stalled or restarted: it may have heard of a removal, and not stored it.
+
+A silent primary may be serving until another node leads. So what a node knows stays *current* only
+if that takes no longer than an undisturbed takeover.
 """
 
 from typing import Final, NamedTuple
 
-from watchdog.resources.services.rules.payload import ElectionState
+from watchdog.resources.services.rules.payload import ElectionState, RecordCopy
 
 SLACK_MS: Final = 5_000
 """What a takeover may need beyond its configured waits: probes, a second round of votes, syncs."""
 OPERATOR_WAIT_MS: Final = 5_000
 """`form --without` waits this long, and for a lease to expire, while the peer is already off."""
+PULSES_PER_COVER: Final = 4
+PULSE_PERIOD_MIN_MS: Final = 250
 
 
 class PeerContact:
@@ -51,20 +57,44 @@ class PeerContact:
 
 
 class PrimaryContact(NamedTuple):
-    """For one service, with three or more voters."""
+    """For one service. The first four fields are those of `RecordCopy`."""
 
-    seen_ms: int | None = None
-    """When this node last heard the primary or a timely successor; None if that is too long ago."""
-    has_gap: bool = False
-    """Since then, the node may have renewed the primary's lease while this process did not run."""
+    is_current: bool = False
+    has_gap: bool = True
+    pulse: int = 0
+    cover_ms: int = 0
+    until_ms: int | None = None
+    """The end of the cover. A lease that was renewed by then may still be in force."""
+    heard: tuple[str | None, int] = ("", 0)
+    """The coordinator and its pulse at the last update. A pulse at first sight may be old."""
 
-    def after(self, election: ElectionState, now: int, *, hears_primary: bool) -> "PrimaryContact":
-        is_recent = (
-            self.seen_ms is not None and now - self.seen_ms <= election.silence_ms + SLACK_MS
-        )
+    def after(
+        self, election: ElectionState, now: int, leader: RecordCopy | None, *, is_informed: bool
+    ) -> "PrimaryContact":
+        """Listen to the coordinator, whose copy is `leader`.
+
+        `is_informed` is True while a primary is heard that sends no pulses: a former one, or one of
+        version 0.4.0.
+        """
+        name, pulse = election.coordinator, leader.pulse if leader else 0
         reporting = {election.me, *(peer.name for peer in election.peers if peer.payload)}
-        is_informed = hears_primary or (is_recent and election.coordinator in reporting)
-        if is_informed and not election.has_stalled:
-            return PrimaryContact(now)
-        has_gap = self.has_gap or election.has_stalled
-        return PrimaryContact(self.seen_ms if is_recent else None, has_gap)
+        is_silent = bool(name) and name not in reporting
+        may_serve = bool(pulse or self.pulse) or (is_silent and not is_informed)
+        state = self._replace(heard=(name if leader else "", pulse))
+        is_current = self.until_ms is not None and now <= self.until_ms + election.silence_ms
+        if not election.has_stalled:
+            if leader and leader.cover_ms > 0 and self.heard[0] == name and self.heard[1] != pulse:
+                return state.covered(now + leader.cover_ms)
+            if not may_serve and (is_informed or (is_current and name)):
+                return state.covered(now + SLACK_MS)
+        has_gap = self.has_gap or election.has_stalled or (may_serve and not is_current)
+        return state._replace(is_current=is_current, has_gap=has_gap)
+
+    def covered(self, until_ms: int) -> "PrimaryContact":
+        return self._replace(is_current=True, has_gap=False, until_ms=until_ms)
+
+    def pulsed(self, now: int, *, is_urgent: bool) -> "PrimaryContact":
+        period_ms = max(self.cover_ms // PULSES_PER_COVER, PULSE_PERIOD_MIN_MS)
+        if self.pulse and now - self.pulse < period_ms and not is_urgent:
+            return self
+        return self._replace(pulse=now, cover_ms=max(0, (self.until_ms or 0) - now))

@@ -1,4 +1,4 @@
-"""Ties the rank of a Redis or MariaDB instance to what its data shows.
+"""Ties the rank of an instance to what its data shows.
 
 A rank is stored apart from the data, so after a restart it is only a claim. The *stamp*, a file in
 the data directory, supports that claim. Its serial number grows while the data changes, and enters
@@ -6,8 +6,9 @@ the rank only once the file is durable. A stamp that is missing, or older than t
 proves that the directory was emptied, replaced or restored from a backup. The rank keeps the serial
 number that it expects, so data that was only unmounted regains its rank.
 
-The first stamp is written when the server starts, before it can earn a rank. A stamp also has the
-extent of the server's files, and is void beside older ones.
+The first stamp is written when the server starts, before it can earn a rank. It proves nothing, so
+a rank expects it only once the instance is live. A stamp also has the extent of the server's files,
+and is void beside older ones.
 
 A replica gets a rank only by reaching a recent position of the primary (`ReplicaProgress`). The
 primary decides when it has fallen behind again (`LagLimit`), as that replica may not report.
@@ -27,6 +28,7 @@ from watchdog.resources.services.rules.state import (
     missing,
 )
 
+FIRST_SERIAL: Final = 1
 BEHIND_MS: Final = 2_000
 """How long a replica must lack writes before it counts as left behind. Its link also drops just
 before its node learns that the primary has failed."""
@@ -42,6 +44,8 @@ def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
     """
     if stamp.serial < rank.stamp:
         return rank._replace(generation=0, is_source=False)
+    if stamp.serial <= FIRST_SERIAL:
+        return rank
     is_forgotten = not rank.stamp and stamp.generation > rank.generation
     if stamp.generation > rank.generation:
         # Without a stored rank, this could be a backup. So it ranks behind its equals.
@@ -97,7 +101,7 @@ class ReplicaProgress:
             return False
         if has_diverged(mark.received, own.applied, is_redis=self._is_redis):
             return False
-        if rank.generation:  # a promotion waits until the rest is applied
+        if rank.generation and (rank.stamp or rank.is_live):  # a promotion awaits the backlog
             return not own.lacks(mark.received)
         if own.skips_part_of(mark):
             return False
@@ -134,3 +138,28 @@ class LagLimit:
             # Redis can change its replication ID, which makes the earlier position unreachable.
             if missing(self._due, received) and missing(own.received, received)
         }
+
+
+class ReceiptTimes:
+    """Tracks up to which time each replica has received the writes of the local primary.
+
+    Unlike `LagLimit`, this also counts the time in which this process did not run.
+    """
+
+    def __init__(self) -> None:
+        self.reached_ms: dict[str, int] = {}
+        self._marks: list[tuple[int, Position]] = []
+
+    def observe(
+        self, own: ReplicationSample, replicas: Mapping[str, ReplicationSample], now: int
+    ) -> None:
+        """A primary that does not answer keeps its last position: it must be replaceable."""
+        if not (own.is_known or self._marks):
+            return
+        position = own.received if own.is_known else self._marks[-1][1]
+        earlier = (x for x in self._marks if now - x[0] < LAG_MAX_MS and x[1] != position)
+        self._marks = [*earlier, (now, position)]
+        for node, one in replicas.items():
+            reached = (ms for ms, x in reversed(self._marks) if one.is_known and not one.lacks(x))
+            if reached_ms := next(reached, 0):
+                self.reached_ms[node] = reached_ms

@@ -121,7 +121,11 @@ class RecordCopy(NamedTuple):
     is_current: bool = False
     """The sender has heard the primary for about as long as that can have served."""
     has_gap: bool = False
-    """The sender may have voted for the primary without hearing of a newer record."""
+    """The sender may have voted for the primary while the record did not cover its writes."""
+    pulse: int = 0
+    """Changes while the sender watches its own primary; 0 if it has none. See `contact`."""
+    cover_ms: int = 0
+    """For how long after that change the record covers the primary's writes."""
 
 
 class LegacyOrder(NamedTuple):

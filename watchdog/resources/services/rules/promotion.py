@@ -83,6 +83,8 @@ class PromotionChoice:
         self.complete: set[str] = set()
         """Those of them that have the current data, and are not merely the best that is left."""
         self._certainty = Certainty.UNKNOWN
+        self._is_uncovered = False
+        """The last primary is reachable, and may have gone on without its listed replicas."""
         self._absent: Mapping[str, int] = {}
         self._unread: list[str] = []
         """The other data nodes that are silent, lack this service, or cannot query its server."""
@@ -137,6 +139,7 @@ class PromotionChoice:
         self._unread = sorted(others - answering)
         self._apply_record(kept.copy._replace(record=kept.wanted), newest, election)
         is_behind = not is_current or own.rank.generation < own.rank.newest
+        is_behind |= kept.contact.has_gap and newest.primary == election.pair_peer
         self.unseen = election.pair_peer if is_behind and election.pair_peer in absent else ""
         promoted = coordinator if state in ("promoting", "promoted") else ""
         if service.epoch and service.status in ("unknown", "promoting", "promoted"):
@@ -159,12 +162,23 @@ class PromotionChoice:
     ) -> None:
         rank, instances = self.tracker.rank, self.instances
         self.record = records.in_force(newest, rank)
-        emptied = [node for node in instances if self._has_data_unlike(node)]
+        emptied = [node for node in instances if self._is_emptied(node)]
         self.admitted = records.admitted(self.record, instances, emptied, rank.saved)
         if not rank.newest:
             self.admitted = {x for x in self.admitted if not records.first_rivals(x, instances)}
+        primary, service = self.record.primary, self.service
+        self._is_uncovered = (
+            primary in instances
+            and not self.record.is_inferred
+            and not records.is_covered(self._name, own, newest, election)
+        )
+        if self._is_uncovered:
+            keeps_position = service.is_measured and not service.plan.is_redis
+            self.admitted = records.without_cover(
+                primary, self.admitted, instances, keeps_position=keeps_position
+            )
         self.complete = {*self.admitted}
-        if not (self.service.plan.lag_unit or self._absent_holders):
+        if not (service.plan.has_stamp or self._absent_holders):
             self.admitted = {*instances}  # without a stamp, only the ranks describe the data
         self.admitted |= {node for node, one in instances.items() if one.rank.is_forced}
         ranked = self._unranked | {x for x, one in instances.items() if one.rank.generation}
@@ -227,7 +241,7 @@ class PromotionChoice:
                 return f"{name} is still syncing on {node}{cause}"
         elif better := self.better_than(node) or self._ahead_of(node):
             return f"{name} has more recent data on {better} than on {node}"
-        elif self.service.plan.lag_unit and one.rank.newest and not one.rank.generation:
+        elif self.service.plan.has_stamp and one.rank.newest and not one.rank.generation:
             return f"the data of {name} on {node} is incomplete, or was lost or replaced"
         elif self._is_excluded(node):
             return self._mismatch(node)
@@ -244,12 +258,21 @@ class PromotionChoice:
     def _mismatch(self, node: str) -> str:
         name, rivals = self._name, records.first_rivals(node, self.instances)
         if rivals and not self.tracker.rank.newest:
-            return f"{name} has existing data on {', '.join(rivals)} that {node} may lack"
+            why = f"{name} has existing data on {', '.join(rivals)} that {node} may lack"
+            samples = (x.sample for x in self.instances.values() if x.sample)
+            is_pending = any(x.tables and not x.checksum for x in samples)
+            return f"{why} (the rows are not compared yet)" if is_pending else why
         if self.admitted:
-            return f"{name} has more recent data on {min(self.admitted)} than on {node}"
+            how = "may have" if self._is_uncovered else "has"
+            return f"{name} {how} more recent data on {min(self.admitted)} than on {node}"
         if holders := self._absent_holders:
             how = "has" if len(holders) == 1 else "may have"
             return f"waiting for {', '.join(holders)}, which {how} newer data of {name}"
+        if self._is_uncovered and any(x.rank.is_live for x in self.instances.values()):
+            return (
+                f"{name} cannot be compared: {self.record.primary} may have gone on without its "
+                f"replicas, but has lost what it had not saved"
+            )
         return f"the newest data of {name} was lost or replaced; waiting until it is back"
 
     def better_than(self, node: str) -> str:
@@ -272,6 +295,12 @@ class PromotionChoice:
         if not sample or rank.is_live or rank.is_forced or (rank.was_empty and rank.generation):
             return False
         return sample.is_empty if sample.is_known else not self.tracker.rank.newest
+
+    def _is_emptied(self, node: str) -> bool:
+        """Without a stamp, an empty server may have an unmounted disk, even if all are empty."""
+        rank = self.instances[node].rank
+        is_unproven = bool(rank.generation) and not rank.stamp and self._may_lack_data(node)
+        return is_unproven or bool(self._has_data_unlike(node))
 
     def _has_data_unlike(self, node: str) -> str:
         """Return a node with data that the promotion of an empty `node` would discard, or ""."""
@@ -392,8 +421,8 @@ class PromotionChoice:
             return f"waiting{limit} for {nodes}, which may have newer data of {self._name}"
         if why := unverified(self.service, rank):
             return why
-        is_first = self.service.is_measured and not rank.newest
-        if (is_first or self._may_lack_data(self._me)) and self._unread:
+        is_unproven = self.service.is_measured and not (rank.stamp or rank.is_live)
+        if (is_unproven or self._may_lack_data(self._me)) and self._unread:
             nodes = ", ".join(self._unread)
             return f"waiting until {self._name} answers on {nodes}, where it may have existing data"
         is_scored = rank.has_scores and not rank.is_source
@@ -441,7 +470,7 @@ class PromotionChoice:
         """The unreachable nodes that may have newer data. No timeout ends the wait for them."""
         if self.unseen:
             return [self.unseen]
-        has_restarted = self.service.plan.lag_unit and not self.tracker.rank.is_live
+        has_restarted = self.service.plan.has_stamp and not self.tracker.rank.is_live
         is_unrecorded = self._certainty is Certainty.UNRECORDED and has_restarted
         if self.tracker.rank.newest and (self._certainty is Certainty.UNKNOWN or is_unrecorded):
             return [*self._absent]
@@ -595,7 +624,11 @@ class PromotionPolicy:
                     is_disabled=is_disabled,
                     is_current=is_current,
                 )
-            self.recorders[name] = self._recorded(kept, election, silent, now)
+            kept = self._recorded(kept, election, silent, now)
+            if choice:
+                reached_ms, is_active = choice.tracker.receipts.reached_ms, choice.service.epoch > 0
+                kept = recorder.pulse(kept, reached_ms, election, now, is_active=is_active)
+            self.recorders[name] = kept
         self.objection = self.ineligible = self.waiting = ""
         if self._wanted:
             self._judge(election)

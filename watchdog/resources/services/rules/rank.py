@@ -15,7 +15,13 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
-from watchdog.resources.services.rules.evidence import LagLimit, Mark, ReplicaProgress, verified
+from watchdog.resources.services.rules.evidence import (
+    LagLimit,
+    Mark,
+    ReceiptTimes,
+    ReplicaProgress,
+    verified,
+)
 from watchdog.resources.services.rules.payload import (
     DataRank,
     ServiceRecord,
@@ -79,7 +85,7 @@ def next_promotion(epoch: int, known: int) -> int:
 
 def unverified(service: ServiceState, rank: DataRank) -> str:
     """Return why `rank` could not be compared with the local data; "" if it was, or need not be."""
-    is_needed = rank.stamp and not rank.is_live and service.is_up
+    is_needed = (rank.stamp or service.replication.is_known) and not rank.is_live and service.is_up
     return str(service.stamp) if is_needed and isinstance(service.stamp, Unknown) else ""
 
 
@@ -92,6 +98,9 @@ class RankTracker:
     def __init__(self, me: str, rank: DataRank, *, is_redis: bool) -> None:
         self.rank = rank
         self.limit = LagLimit()
+        self.receipts = ReceiptTimes()
+        self._resumed_ms = 0
+        """The end of the last stall. An earlier sample says nothing about the present."""
         self._me = me
         self._progress = ReplicaProgress(is_redis=is_redis)
         self._status, self._now = "unknown", 0
@@ -137,7 +146,7 @@ class RankTracker:
         if service.status == "promoted" and service.epoch:
             self._track_replicas(service, peers, now, is_disabled=is_disabled)
         else:
-            self.limit = LagLimit()
+            self.limit, self.receipts = LagLimit(), ReceiptTimes()
         is_lagging = any(self._me in peer.row.lagging.split() for peer in peers.values())
         if is_lagging and service.status == "running":
             self.rank = self.rank._replace(is_syncing=True)
@@ -217,6 +226,11 @@ class RankTracker:
         running = {name for name, peer in peers.items() if peer.row.state == "running"}
         within_reach = running - self.limit.lagging
         replicas = {name for name in within_reach if peers[name].follows(own)}
+        if now - self._now >= STALL_MS:
+            self._resumed_ms = now
+        if service.sampled_ms >= self._resumed_ms:
+            self.receipts.observe(service.replication, samples, now)
+        self.receipts.reached_ms |= dict.fromkeys(replicas - samples.keys(), now)
         has_lost = self._replicas is None or self._replicas - replicas
         if (has_lost or self._within_reach - within_reach) and not is_disabled:
             self._advance(self.rank.generation + 1)
@@ -261,12 +275,12 @@ class RankTracker:
             self._progress.observe(service.replication, latest, is_syncing=self.rank.is_syncing)
             if self._progress.is_left_behind:
                 self.rank = self.rank._replace(is_live=False, is_syncing=True)
-        elif self.rank.is_syncing:
+        elif self.rank.is_syncing and not unverified(service, self.rank):
             self._complete(source.rank.generation)
 
     def _track_completion(self, service: ServiceState) -> None:
         """Complete a replica that has reached the primary's position, even if that is now gone."""
-        if not self.rank.is_syncing or unverified(service, self.rank):
+        if not self.rank.is_syncing or unverified(service, self.rank) or service.has_foreign_data:
             return
         if generation := self._progress.reached(service.replication, self.rank):
             self._complete(generation)

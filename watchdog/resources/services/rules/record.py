@@ -4,9 +4,9 @@ A coordinator promotes nothing until a quorum has stored its claim (`recorder`).
 intersect, so a node that hears a quorum of *vouching* voters knows of every earlier promotion. A
 voter that is new, or has lost its state file, does not vouch until it has a record again.
 
-A primary does not wait until the loss of a replica is stored. But each voter that renews its lease
-hears of it, unless that voter's runner is down. So a copy with such a *gap* does not vouch either,
-unless some voter has stayed in `contact` with the primary.
+A primary does not wait until the loss of a replica is stored. So the listed replicas count only if
+the record has covered its writes to the end (`contact`), which one of these shows: a quorum without
+a gap, as it has a voter that renewed the last lease; a current voter; the primary without a gap.
 
 Versions up to 0.4.0 write no record. For their primaries one is *inferred* from the ranks.
 """
@@ -21,7 +21,7 @@ from watchdog.resources.services.rules.payload import (
     ServiceRecord,
 )
 from watchdog.resources.services.rules.rank import GENERATIONS_PER_PROMOTION, Instance
-from watchdog.resources.services.rules.state import has_all_of
+from watchdog.resources.services.rules.state import ReplicationSample, has_all_of
 
 
 class Certainty(Enum):
@@ -65,6 +65,16 @@ def without_record(name: str, record: ServiceRecord, election: ElectionState) ->
     return (reporting - copies_of(name, election).keys()) | exempt_witnesses(record, election)
 
 
+def is_covered(name: str, own: RecordCopy, record: ServiceRecord, election: ElectionState) -> bool:
+    """Return True if the primary cannot have gone on for long without a listed replica."""
+    copies = copies_of(name, election) | {election.me: own}
+    if any(x.is_current and x.record.primary == record.primary for x in copies.values()):
+        return True
+    gapless = {node for node, x in copies.items() if x.record.generation and not x.has_gap}
+    is_quorum = not election.pair_peer and election.voters.has_quorum(gapless - {*record.exempt})
+    return is_quorum or record.primary in gapless
+
+
 def certainty(
     name: str, own: RecordCopy, record: ServiceRecord, ranked: set[str], election: ElectionState
 ) -> Certainty:
@@ -74,17 +84,19 @@ def certainty(
     recovered from the stamp, after the loss of the state file.
     """
     copies = copies_of(name, election) | {election.me: own}
-    is_current = any(x.is_current for x in copies.values())
     vouching = {node for node, x in copies.items() if x.record.generation} - {*record.exempt}
-    if not is_current and record.primary != election.me:
-        vouching -= {node for node, x in copies.items() if x.has_gap}
     vouching |= ranked if record.is_inferred else ranked - copies.keys()
+    if record.primary not in vouching and not is_covered(name, own, record, election):
+        if not record.is_inferred:
+            return Certainty.UNKNOWN
+        vouching -= {node for node, x in copies.items() if x.has_gap}
     if election.voters.has_quorum(vouching):
         return Certainty.CERTAIN
     excused = copies.keys() & (copies.keys() if record.is_inferred else record.exempt)
     is_unrecorded = election.voters.has_quorum(
         vouching | excused | without_record(name, record, election)
     )
+    is_current = any(x.is_current for x in copies.values())
     return Certainty.UNRECORDED if is_unrecorded and is_current else Certainty.UNKNOWN
 
 
@@ -114,16 +126,39 @@ def admitted(
 
     Beside a matching instance, another one is admitted if it measurably has all of that one's data.
     So is a live one with the `saved` generation, because the matching one may have restarted from
-    an older snapshot.
+    an older snapshot. A claim has listed those.
     """
     matching = {node: x for node, x in instances.items() if matches(record, node, x.rank)}
     found = {node for node in matching if node not in emptied}
-    marks = [x for node in found if (x := matching[node].sample) and x.is_final and x.received]
-    for node, (_, rank, sample) in instances.items() if matching else ():
-        has_all = sample and rank.generation and any(has_all_of(sample, x) for x in marks)
-        if has_all or (rank.is_live and rank.generation >= saved):
-            found.add(node)
+    found |= _with_all_of(found, instances)
+    if matching and not record.is_claim:
+        found |= {n for n, x in instances.items() if x.rank.is_live and x.rank.generation >= saved}
     return found
+
+
+def without_cover(
+    primary: str, found: set[str], instances: Mapping[str, Instance], *, keeps_position: bool
+) -> set[str]:
+    """Narrow the admitted nodes `found`, because the `primary` may have gone on without them.
+
+    Unless a server `keeps_position` across a restart, it cannot be compared with a live replica.
+    Each may then have writes that the other lacks, and an operator must choose.
+    """
+    row, rank, _ = instances[primary]
+    if primary not in found and row.state == "running":
+        return found  # it has lost its data
+    if not (keeps_position or rank.is_live) and any(instances[x].rank.is_live for x in found):
+        return set()
+    return {primary} | _with_all_of([primary], instances)
+
+
+def _with_all_of(nodes: Collection[str], instances: Mapping[str, Instance]) -> set[str]:
+    marks = [x for node in nodes if (x := instances[node].sample) and x.is_final and x.received]
+    return {
+        node
+        for node, (_, rank, sample) in instances.items()
+        if sample and rank.generation and any(has_all_of(sample, x) for x in marks)
+    }
 
 
 def first_rivals(node: str, instances: Mapping[str, Instance]) -> list[str]:
@@ -133,5 +168,10 @@ def first_rivals(node: str, instances: Mapping[str, Instance]) -> list[str]:
         other
         for other, (_, _, sample) in instances.items()
         if own and own.is_known and sample and sample.is_known and not sample.is_empty
-        if other != node and not has_all_of(own, sample)
+        if other != node and not (has_all_of(own, sample) and _has_rows_of(own, sample))
     ]
+
+
+def _has_rows_of(one: ReplicationSample, other: ReplicationSample) -> bool:
+    """Unlike the replication ID of Redis, a GTID proves no common origin of the data."""
+    return not other.tables or (bool(one.checksum) and one.checksum == other.checksum)

@@ -16,12 +16,15 @@ from typing import Final, NamedTuple
 
 from watchdog.resources.services.rules import record as records
 from watchdog.resources.services.rules.contact import PrimaryContact
+from watchdog.resources.services.rules.evidence import LAG_MAX_MS
 from watchdog.resources.services.rules.payload import ElectionState, RecordCopy, ServiceRecord
 from watchdog.resources.services.rules.rank import Instance, next_promotion
 
 GRACE_MS: Final = 2_000
 """How long a replica stays listed after it has ceased to follow. A primary that is about to fail
 often loses its replicas first, and that must not prevent the failover."""
+COVER_MS: Final = LAG_MAX_MS + GRACE_MS
+"""How long a replica can lack a write before it leaves the record."""
 STAMP_PERIOD_MS: Final = 5_000
 """How often the primary's stamp is recorded, and how old it then is. The replicas have long stored
 one of that age."""
@@ -68,6 +71,8 @@ class Recorder:
     """What the state file must contain."""
     phase: Following | Relaying | Claiming | Serving = field(default_factory=Following)
     contact: PrimaryContact = field(default_factory=PrimaryContact)
+    pulsed_key: object = None
+    """The record to which the last pulse applied."""
 
     @property
     def copy(self) -> RecordCopy:
@@ -80,8 +85,7 @@ class Recorder:
                 record, is_announced = self.wanted, True
             case _:
                 record, is_announced = self.stored, is_stored or isinstance(self.phase, Serving)
-        seen_ms, has_gap = self.contact
-        return RecordCopy(record, record == self.stored, is_announced, seen_ms is not None, has_gap)
+        return RecordCopy(record, record == self.stored, is_announced, *self.contact[:4])
 
     def newest(self, election: ElectionState) -> ServiceRecord:
         copies = records.copies_of(self.name, election).values()
@@ -109,12 +113,41 @@ def digest(states: Collection[Recorder]) -> str:
 
 def listen(state: Recorder, election: ElectionState, now: int) -> Recorder:
     """Track the contact with the primary. A former one counts only if it has the same record."""
-    rows = (x.payload.rows.get(state.name) for x in election.peers if x.payload)
-    former = records.copies_of(state.name, election).get(state.wanted.primary)
-    is_heard = any(row and row.state == "promoted" for row in rows)
-    is_heard |= former is not None and former.record.key == state.wanted.key
-    is_heard |= isinstance(state.phase, Serving)
-    return replace(state, contact=state.contact.after(election, now, hears_primary=is_heard))
+    copies = records.copies_of(state.name, election)
+    older = (x.payload for x in election.peers if x.payload and x.name not in copies)
+    is_informed = any((row := x.rows.get(state.name)) and row.state == "promoted" for x in older)
+    if former := copies.get(state.wanted.primary):
+        is_informed |= former.record.key == state.wanted.key and not (
+            former.pulse or former.has_gap
+        )
+    leader = copies.get(election.coordinator or "")
+    contact = state.contact.after(election, now, leader, is_informed=is_informed)
+    return replace(state, contact=contact)
+
+
+def pulse(
+    state: Recorder,
+    reached_ms: Mapping[str, int],
+    election: ElectionState,
+    now: int,
+    *,
+    is_active: bool,
+) -> Recorder:
+    """Extend the cover of the local instance, which may accept writes if it `is_active`.
+
+    Each replica has received what it had at the time in `reached_ms`.
+    """
+    contact, record, since_ms = state.contact, state.copy.record, -COVER_MS
+    if not (is_active or isinstance(state.phase, Claiming)):
+        return replace(state, contact=contact._replace(pulse=0, cover_ms=0))
+    if isinstance(state.phase, Serving):
+        since_ms = min((reached_ms.get(x, -COVER_MS) for x in record.replicas), default=now)
+    elif not contact.has_gap or (not is_active and state.stored == state.wanted):
+        since_ms = now
+    if since_ms + COVER_MS > now and not election.has_stalled:
+        contact = contact.covered(since_ms + COVER_MS)
+    is_news = record.key != state.pulsed_key
+    return replace(state, contact=contact.pulsed(now, is_urgent=is_news), pulsed_key=record.key)
 
 
 def relay(state: Recorder, election: ElectionState) -> Recorder:

@@ -67,6 +67,13 @@ class ReplicationSample(NamedTuple):
     """Its `server_id`, if it skips replicated transactions that have it: MariaDB before 10.6."""
     own_logged: int = 0
     """How far its binary log has those transactions; see `written_by`."""
+    checksum: str = ""
+    """Digests of MariaDB's position and rows before the first promotion, separated by a space."""
+
+    def contradicts(self, other: "ReplicationSample") -> bool:
+        """Return True if the servers had different rows at the same position."""
+        ours, theirs = self.checksum.split(), other.checksum.split()
+        return ours[:1] == theirs[:1] and ours != theirs
 
     @property
     def backlog(self) -> int:
@@ -103,6 +110,8 @@ class DataStamp(NamedTuple):
     generation: int = 0
     is_source: bool = False
     extent: FileExtent = FileExtent()
+    is_foreign: bool = False
+    """The data differs from that of the first primary, and replication cannot correct that."""
 
 
 def written_by(server_id: int, position: Position) -> int:
@@ -323,6 +332,10 @@ class ServiceState:
         A promotable service would come back in the wrong role, and possibly with older data.
         """
         return not self.is_exclusive or (self.plan.where == "coordinator" and self.epoch != 0)
+
+    @property
+    def has_foreign_data(self) -> bool:
+        return isinstance(self.stamp, DataStamp) and self.stamp.is_foreign
 
     @property
     def is_in_doubt(self) -> bool:

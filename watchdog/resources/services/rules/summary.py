@@ -104,15 +104,10 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) 
 
 
 def _required_prefix(planner: ServicePlanner, epoch: int) -> str | None:
-    """Return what a quorum of the next voters must report before the members change.
-
-    A member that keeps no record would delay that forever, so beside one only the holders count.
-    """
+    """Return what a quorum of the next voters must report before the members change."""
     holders, kept = planner.fencing.record(epoch), planner.promotion.recorders.values()
     if holders is None or any(isinstance(x.phase, Following) or x.stored != x.wanted for x in kept):
         return None
-    if any(without_record(x.name, x.stored, planner.election) for x in kept):
-        return holders
     return f"{holders} {recorder.digest(kept)}".strip()
 
 
@@ -161,8 +156,8 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
         phase = kept.phase if (kept := planner.promotion.recorders.get(name)) else None
         if isinstance(phase, Serving) and planner.now - phase.confirmed_ms >= BROKEN_MS:
             found["SERVICE_REPLICATION"] = (
-                f"no quorum has stored which replicas of {name} are complete, so an outdated one "
-                f"could take over; look for `services_not_stored` in the log of each node"
+                f"no quorum has stored which replicas of {name} are complete, which can block "
+                f"a failover; look for `services_not_stored` in the log of each node"
             )
         if service.unsafe_settings:
             risk, remedy = durability.describe(service.unsafe_settings)

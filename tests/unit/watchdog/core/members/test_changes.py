@@ -555,7 +555,7 @@ def test_services_without_a_fence_do_not_delay_a_change() -> None:
 @pytest.mark.parametrize(
     ("has_two_managers", "words"),
     [
-        (False, "the service runner of b has not stored where services may run; the members"),
+        (False, "the service runner of b has not stored where services may run (promotable"),
         (True, "is the primary, or its service runner has not stored where services may run"),
     ],
 )

@@ -28,11 +28,11 @@ def at(count, **more):
 class StampedCluster(Cluster):
     """Servers a and b, and a witness c of version 0.4.0. Only the test changes their positions."""
 
-    def __init__(self, agent):
-        super().__init__(service("db", kind="ocf", target=f"/{agent}", where="promoted"))
+    def __init__(self, agent, **options):
+        super().__init__(service("db", kind="ocf", target=f"/{agent}", where="promoted", **options))
         self.witnesses, self.silent = {"c"}, {"c"}
-        self.samples = dict.fromkeys(NAMES, at(10, tables=2))
-        self.stamps: dict[str, DataStamp | Unknown] = dict.fromkeys(NAMES, DataStamp())
+        self.samples = dict.fromkeys(NAMES, at(10, tables=2, checksum="same"))
+        self.stamps: dict[str, DataStamp | Unknown] = dict.fromkeys(NAMES, DataStamp(1))
         self.settle()
         self.stamp("ab")
 
@@ -41,7 +41,7 @@ class StampedCluster(Cluster):
         choice = self.nodes[name].promotion.choices.get("db")
         sample = self.samples[name]._replace(is_final=not (choice and choice.promoted))
         instance.replication = sample if instance.is_up else ReplicationSample()
-        instance.stamp = self.stamps[name]
+        instance.stamp, instance.sampled_ms = self.stamps[name], self.now
 
     def rank(self, node):
         return self.nodes[node].promotion.ranks["db"]
@@ -157,12 +157,44 @@ def test_an_unreadable_stamp_neither_proves_nor_voids_a_rank(cluster):
     assert cluster.promoted() == "a"
 
 
-def test_a_rank_of_version_0_4_needs_no_stamp(cluster):
+def upgrade_while_stopped(cluster):
     for node in "ab":
         stored = json.loads(ServicesPayload().text) | {"ranks": {"db": cluster.rank(node)[:8]}}
-        cluster.payloads[node], cluster.stamps[node] = payload.read(json.dumps(stored)), DataStamp()
+        cluster.payloads[node], cluster.stamps[node] = (
+            payload.read(json.dumps(stored)),
+            DataStamp(1),
+        )
+    cluster.blackout()
+
+
+def test_a_rank_of_version_0_4_needs_no_stamp(cluster):
+    upgrade_while_stopped(cluster)
+    assert cluster.promoted() == "a"
+
+
+def test_disks_that_are_unmounted_before_their_first_stamp_are_waited_for(cluster):
+    upgrade_while_stopped(cluster)
+    disks, cluster.samples = cluster.samples, dict.fromkeys("ab", at(0, is_empty=True))
+    assert cluster.promoted() == ""
+    cluster.samples, cluster.stamps = disks, dict.fromkeys("ab", DataStamp())
     cluster.blackout()
     assert cluster.promoted() == "a"
+
+
+def test_a_replica_that_was_emptied_before_its_first_stamp_needs_all_tables():
+    cluster = StampedCluster("mysql")
+    upgrade_while_stopped(cluster)
+    cluster.samples["b"] = at(10, tables=1)
+    assert (cluster.promoted(), cluster.rank("b").is_syncing) == ("a", True)
+
+
+@pytest.mark.parametrize("options", [{"data_dir": "/srv"}, {"params": {"datadir": "/srv"}}])
+@pytest.mark.parametrize(("lost", "promoted"), [("", "a"), ("a", "b"), ("ab", "")])
+def test_the_stamp_protects_any_agent_with_a_known_data_directory(options, lost, promoted):
+    cluster = StampedCluster("other", **options)
+    cluster.blackout()
+    cluster.stamps |= dict.fromkeys(lost, DataStamp())
+    assert cluster.promoted() == promoted
 
 
 @pytest.mark.parametrize(

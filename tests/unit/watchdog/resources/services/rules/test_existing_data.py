@@ -16,16 +16,17 @@ class AdoptedCluster(Cluster):
     def __init__(self, with_keys, agent="/redis"):
         super().__init__(replace(DB, target=agent))
         self.with_keys, self.unreadable = with_keys, set()
-        self.positions = {}
+        self.positions, self.checksums = {}, {}
 
     def _run_job(self, name, instance):
         super()._run_job(name, instance)
         is_known = instance.is_up and name not in self.unreadable
         is_empty = is_known and name not in self.with_keys
+        instance.sampled_ms = self.now
         position = self.positions.get(name, {})
         instance.replication = ReplicationSample(
             position, position, is_known=is_known, is_final=True, is_empty=is_empty
-        )
+        )._replace(tables=int(name in self.checksums), checksum=self.checksums.get(name, ""))
 
     def promotions(self, after_ms=HOUR_MS):
         done = [*self.run_elections(), *self.run_elections(after_ms)]
@@ -80,6 +81,17 @@ def test_the_server_that_has_the_history_of_all_others_is_promoted_first():
     cluster = AdoptedCluster("abc")
     cluster.positions = {"a": {"0-1": 4}, "b": {"0-1": 5}, "c": {"0-1": 5, "0-2": 6}}
     assert cluster.promotions() == "c"
+
+
+@pytest.mark.parametrize("position", [{}, {"0-1": 5}])
+@pytest.mark.parametrize(
+    ("ours", "theirs", "promoted"),
+    [("p x", "p x", "b"), ("p x", "p y", ""), ("p x", "q x", ""), ("p x", "", ""), ("", "", "")],
+)
+def test_servers_with_tables_must_have_the_same_rows(position, ours, theirs, promoted):
+    cluster = AdoptedCluster("bc", "/mysql")
+    cluster.positions, cluster.checksums = dict.fromkeys("bc", position), {"b": ours, "c": theirs}
+    assert cluster.promotions() == promoted
 
 
 def test_an_operator_can_promote_an_empty_server():

@@ -173,14 +173,17 @@ def test_after_a_cold_start_the_last_promoted_node_is_preferred():
     assert promoted(cluster) == "c"
 
 
-def test_after_a_cold_start_a_missing_node_is_waited_for_only_a_while():
+@pytest.mark.parametrize(
+    ("absent", "wait", "result"), [("c", "up to 30 s for c", "a"), ("a", "for a", "")]
+)
+def test_after_a_cold_start_only_the_primary_is_waited_for_without_a_limit(absent, wait, result):
     cluster = filled(is_durable=True)
     for node in NAMES:
         cluster.reboot(node)
-    cluster.away = {"a"}
+    cluster.away = {absent}
     assert promoted(cluster) == ""
-    assert cluster.nodes["b"].waiting.startswith("waiting up to 30 s for a")
-    assert promoted(cluster, ABSENT_MS) == "b"
+    assert cluster.nodes[cluster.election.coordinator].waiting.startswith(f"waiting {wait}")
+    assert promoted(cluster, ABSENT_MS) == result
 
 
 def test_after_a_cold_start_a_drained_node_with_the_same_data_is_not_waited_for():
@@ -361,7 +364,7 @@ def test_a_comparison_of_positions_overrules_the_ranks_of_one_promotion():
     cluster.away = {"c"}
     cluster.run_elections()
     cluster.away, cluster.scores["c"] = {"a"}, 100
-    assert promoted(cluster, 60_000) == ""
+    assert promoted(cluster) == promoted(cluster, 60_000) == ""
     compare_positions(cluster, "")
     assert promoted(cluster) == "c"
 

@@ -27,8 +27,9 @@ class WitnessedCluster(StampedCluster):
         self.silent.clear()
         self.settle()
 
-    def install_witness(self):
-        self.nodes["c"] = ServicePlanner("c", "::3", [], ServicesPayload(), has_fence=False)
+    def install_witness(self, stored=None):
+        stored = stored or ServicesPayload()
+        self.nodes["c"] = ServicePlanner("c", "::3", [], stored, has_fence=False)
         self.nodes["c"].promotion.witnessed, self.payloads["c"] = ("db",), None
 
     def step(self, name):
@@ -109,12 +110,26 @@ def test_the_only_complete_server_restarts_without_a_wait(cluster):
     assert "a promote db" in cluster.run_elections()
 
 
-@pytest.mark.parametrize(("present", "absent"), ["ab", "ba"])
-def test_after_a_blackout_one_complete_server_is_enough(cluster, present, absent):
+@pytest.mark.parametrize(("absent", "promoted"), [("b", "a"), ("a", "b")])
+def test_one_complete_server_is_enough_if_the_witness_stays_in_contact(cluster, absent, promoted):
     cluster.run(2 * STAMP_PERIOD_MS)
     cluster.blackout()
     cluster.away = {absent}
-    assert cluster.promoted() == present
+    assert cluster.promoted() == promoted
+
+
+@pytest.mark.parametrize(("absent", "promoted"), [("b", "a"), ("a", "")])
+def test_after_a_reboot_of_all_voters_only_the_primary_returns_alone(cluster, absent, promoted):
+    cluster.blackout()
+    cluster.install_witness(cluster.payloads["c"])
+    cluster.away = {absent}
+    assert cluster.promoted() == promoted
+
+
+def test_a_member_that_keeps_no_record_does_not_count_for_a_change_of_the_members(cluster):
+    cluster.older = frozenset("b")
+    cluster.settle()
+    assert cluster.report("a").record
 
 
 @pytest.mark.parametrize(("restored", "absent"), ["ab", "ba"])

@@ -1,0 +1,135 @@
+"""Reads the stamp of a promotable service at each start, and renews it (`rules/evidence.py`)."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple, Protocol
+
+from lifecheck.probes import outcomes
+from watchdog.log.writer import LogWriter
+from watchdog.observation import Unknown
+from watchdog.resources.services import stamp_file
+from watchdog.resources.services.rules.evidence import FIRST_SERIAL
+from watchdog.resources.services.rules.payload import DataRank
+from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.state import AgentJob, DataStamp, FileExtent, ServiceState
+
+PERIOD_S: Final = 1.0
+NOT_READ: Final = "the server has not answered yet"
+
+
+class DataFiles(Protocol):
+    """The files of a running server. Both methods raise OSError."""
+
+    async def stamp_path(self) -> Path: ...
+
+    async def extent(self) -> FileExtent: ...
+
+
+class ConfiguredFiles(NamedTuple):
+    """The `data_dir` of a server that cannot be asked for it."""
+
+    directory: str
+
+    async def stamp_path(self) -> Path:
+        return Path(self.directory, "quorumdog.stamp")
+
+    async def extent(self) -> FileExtent:
+        return FileExtent()
+
+
+class StampKeeper:
+    """Keeps `service.stamp` current. `owner` identifies this node and its cluster."""
+
+    def __init__(
+        self,
+        service: ServiceState,
+        planner: ServicePlanner,
+        log: LogWriter,
+        wake: Callable[[], None],
+        owner: str,
+        files: DataFiles,
+    ) -> None:
+        self._service, self._planner, self._log, self._wake = service, planner, log, wake
+        self._owner, self._files = owner, files
+        self._path: Path | None = None
+        self._writing = asyncio.Lock()
+        self._failure = ""
+        self._forget(NOT_READ)
+
+    def before(self, job: AgentJob) -> None:
+        if job.verb == "start" or not self._service.is_up:
+            self._path = None
+            self._forget(NOT_READ)
+
+    async def after(self, state: str) -> None:
+        """Find out with which data the server has started, if a job has found it running."""
+        if state not in ("running", "promoted") or not isinstance(self._service.stamp, Unknown):
+            return
+        try:
+            path = self._path = await self._files.stamp_path()
+            stamp = await asyncio.to_thread(stamp_file.read, path, self._owner)
+            if not (stamp.serial or self._rank.stamp):
+                await self._write(path, stamp := DataStamp(FIRST_SERIAL))
+            if (await self._files.extent()).is_before(stamp.extent):
+                # On disk too: the server's next save makes its files look new.
+                await self._write(path, stamp := DataStamp())
+            self._service.stamp = stamp
+        except OSError as error:
+            self._forget(str(error) or "the server does not answer")
+            self._log_failure(str(self._service.stamp))
+
+    async def mark_as_foreign(self) -> None:
+        """Record that the data is no copy of the primary's. Raises OSError."""
+        stamp = DataStamp(FIRST_SERIAL, is_foreign=True)
+        await self._write(await self._files.stamp_path(), stamp)
+        self._service.stamp = stamp
+
+    async def run(self) -> None:
+        """Write a new stamp whenever the data of a live instance may have changed."""
+        service = self._service
+        stamped: object = None
+        latest: FileExtent | None = None
+        while True:
+            await asyncio.sleep(PERIOD_S)
+            rank, old, path = self._rank, service.stamp, self._path
+            if not (path and rank.is_live and service.is_up) or service.is_changing:
+                latest = None
+                continue
+            last = old if isinstance(old, DataStamp) else DataStamp()
+            serial = max(rank.stamp, last.serial, FIRST_SERIAL) + 1
+            # The newest extent can end within a command, which Redis cuts off after a crash.
+            extent = latest or last.extent
+            if service.replication.is_known:
+                with suppress(OSError):  # an earlier extent stays valid
+                    latest = await self._files.extent()
+            data = service.starts, rank.generation, service.replication.applied, extent
+            if (data == stamped and service.is_measured) or service.stamp is not old:
+                continue
+            new = DataStamp(serial, rank.generation, rank.is_source, extent)
+            try:
+                await self._write(path, new)
+            except OSError as error:
+                self._log_failure(f"cannot write the stamp of {service.plan.name}: {error}")
+                continue
+            if service.stamp is old:  # else the server has restarted meanwhile
+                service.stamp, stamped, self._failure = new, data, ""
+                self._wake()
+
+    @property
+    def _rank(self) -> DataRank:
+        return self._planner.promotion.ranks.get(self._service.plan.name, DataRank())
+
+    async def _write(self, path: Path, stamp: DataStamp) -> None:
+        async with self._writing:
+            await asyncio.to_thread(stamp_file.write, path, self._owner, stamp)
+
+    def _forget(self, cause: str) -> None:
+        subject = f"the stamp of {self._service.plan.name}"
+        self._service.stamp = Unknown(subject, outcomes.clean(cause))
+
+    def _log_failure(self, why: str) -> None:
+        if why != self._failure:
+            self._failure = why
+            self._log.warning("services_not_stored", why=why)
