@@ -30,6 +30,7 @@ ENGINES = {
     "machine snapshot": REDIS,
     "witness forgets": REDIS,
     "replica forgets": REDIS,
+    "switchover while promoting": REDIS,
     "link slow": REDIS,
     "link broken and runner hung": REDIS,
     "pair loses its primary": REDIS,

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from tests.simulation.context import Violation
 from tests.simulation.services import faults
-from tests.simulation.services.checker import NOTICE_NS
+from tests.simulation.services.checker import BEST_REPLICA, NOTICE_NS
 from tests.simulation.services.mix import Engine, draw_service
 from tests.simulation.services.server import Server
 from tests.simulation.services.world import ServiceWorld
@@ -40,6 +40,22 @@ def primary_lost(world: ServiceWorld) -> None:
     primary.machine.lose_power()
     if not _allow_takeover(world):
         raise Violation(FAILS_OVER, world.describe())
+
+
+def switchover_while_promoting(world: ServiceWorld) -> None:
+    """A stop would make the best replica rank behind the one that lags."""
+    primary, lagging, best = _roles(world)
+    world.take_backups()
+    lagging.is_link_slow, best.slowness_s = True, 3.0
+    world.advance(3 * SECOND)
+    primary.machine.lose_power()
+    world.wait_until(lambda: best.machine.kernel.held_epoch, TAKEOVER_NS)
+    last = best.process.received[-1]
+    world.advance(SECOND)
+    best.machine.command(Command.SWITCHOVER)
+    world.advance(2 * TAKEOVER_NS)
+    if not (world.primary and last.is_in(world.primary.data.written)):
+        raise Violation(BEST_REPLICA, world.describe())
 
 
 def replica_cut_off(world: ServiceWorld) -> None:
@@ -276,6 +292,7 @@ class Scenario(NamedTuple):
 SCENARIOS: Final = {
     "primary lost": Scenario(primary_lost),
     "one replica lags": Scenario(primary_lost, "3"),
+    "switchover while promoting": Scenario(switchover_while_promoting, "3"),
     "replica cut off": Scenario(replica_cut_off),
     "link broken": Scenario(link_broken),
     "link slow": Scenario(link_slow),

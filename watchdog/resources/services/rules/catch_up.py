@@ -73,8 +73,8 @@ class CatchUp:
     def update(self, services: Collection[ServiceState], election: ElectionState, now: int) -> None:
         self._election, self._now = election, now
         leaving = [x for x in services if x.is_measured and (election.is_leaving or x.must_restart)]
-        is_probing = any(x.state == "unknown" for x in leaving)
-        handover_key = election.epoch, election.preparation, bool(leaving), is_probing
+        is_pending = any(x.state == "unknown" or x.must_finish for x in leaving)
+        handover_key = election.epoch, election.preparation, bool(leaving), is_pending
         if handover_key != self._handover_key:
             self._handover_key, self._began_ms, self.failure = handover_key, now, ""
             promoted = (x for x in leaving if x.state == "promoted" and x.epoch)

@@ -505,7 +505,7 @@ class ServicePlanner:
             service = self.services[name]
             # A cancelled action may have done any part of its work, so the service counts as
             # failed.
-            if service.status in ("starting", "promoting"):
+            if service.status in ("starting", "promoting") and not service.must_finish:
                 service.job, service.state = None, "failed"
             is_stuck = service.state == "stop_failed"
             needs = set(service.plan.after)

@@ -334,6 +334,11 @@ class ServiceState:
         return not self.is_exclusive or (self.plan.where == "coordinator" and self.epoch != 0)
 
     @property
+    def must_finish(self) -> bool:
+        """True while a promotion may not be cancelled: no replica has copied the best data yet."""
+        return self.status == "promoting" and self.is_measured
+
+    @property
     def has_foreign_data(self) -> bool:
         return isinstance(self.stamp, DataStamp) and self.stamp.is_foreign
 
