@@ -35,6 +35,9 @@ SERVICE_PLANTS: Final = {
         "witness forgets",
     ): LEFT_BEHIND,
     Plant(
+        "gaps are ignored", record, "is_covered", _returns(True), "primary unwatched"
+    ): LEFT_BEHIND,
+    Plant(
         "the stamp is ignored", rank, "verified", lambda _: lambda own, _: own, "restored directory"
     ): REPLACED_DATA,
     Plant(
