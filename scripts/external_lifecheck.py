@@ -14,15 +14,19 @@ import socket
 import struct
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 EVERY_S, TIMEOUT_S = 1.0, 0.5
 FAILS, RISES = 3, 2  # number of equal results in a row before a node is reported
-DEAD, ALIVE = 1, 2  # NodeStatus
+VALID_S = 5 + 2 * (EVERY_S + TIMEOUT_S)  # if this program hangs for so long, it counts as missing
 KEY = {}  # {"IPCAuthKey": "..."} if [ipc] authkey_file is set
 
 
 def answers(host: str, port: int) -> bool:
-    """Return True if the node works: here, if it accepts a connection. Put your own test here."""
+    """Return True if the node works: here, if it accepts a connection. Put your own test here.
+
+    It runs in one thread per node, and should return within TIMEOUT_S.
+    """
     try:
         socket.create_connection((host, port), TIMEOUT_S).close()
     except OSError:
@@ -49,24 +53,36 @@ def request(sock: socket.socket, kind: bytes, fields: dict) -> dict:
     return body
 
 
+def other_nodes(sock: socket.socket) -> list:
+    """Return the name and address of each node to test. The first in the list is the local one."""
+    nodes = request(sock, b"3", {"NodeID": -1})["WatchdogNodes"][1:]
+    return [(node["NodeName"], node["HostName"]) for node in nodes if not node.get("Witness")]
+
+
 def watch(sock: socket.socket, port: int) -> None:
-    """Register, then test all other nodes periodically and report changes."""
-    # Reports remain valid while this connection is open. The first node in the list is the local
-    # one.
-    nodes = request(sock, b"0", {"Name": "external_lifecheck"})["WatchdogNodes"][1:]
-    streak = [0] * len(nodes)  # successes in a row, or failures as a negative number
+    """Register, then test all other nodes periodically and report the results."""
+    request(sock, b"0", {"Name": "external_lifecheck"})
+    streaks: dict = {}  # successes in a row, or failures as a negative number
+    verdicts: dict = {}
     while True:
-        for index, node in enumerate(nodes):
-            host = node["HostName"]
-            is_up = answers(host, port)
-            streak[index] = max(streak[index], 0) + 1 if is_up else min(streak[index], 0) - 1
-            if streak[index] in (RISES, -FAILS):
-                text = f"port {port} of {host} {'answers' if is_up else 'does not answer'}"
-                status = ALIVE if is_up else DEAD
-                request(sock, b"2", {"NodeID": node["ID"], "NodeStatus": status, "Message": text})
-                print(text, flush=True)
-        # Wait, and read pushed messages meanwhile: the daemon disconnects clients that do not read.
         next_s = time.monotonic() + EVERY_S
+        nodes = other_nodes(sock)
+        with ThreadPoolExecutor(len(nodes) or 1) as pool:
+            tests = {node: pool.submit(answers, node[1], port) for node in nodes}
+        for node, test in tests.items():
+            is_up, streak = test.result(), streaks.get(node, 0)
+            streaks[node] = max(streak, 0) + 1 if is_up else min(streak, 0) - 1
+            if streaks[node] in (RISES, -FAILS):
+                text = f"port {port} of {node[1]} {'answers' if is_up else 'does not answer'}"
+                verdicts[node] = {"verdict": "alive" if is_up else "dead", "reason": text}
+                print(text, flush=True)
+        nodes = other_nodes(sock)  # a machine may have been replaced during its test
+        streaks = {node: streaks[node] for node in nodes if node in streaks}
+        verdicts = {node: verdicts[node] for node in nodes if node in verdicts}
+        peers = {name: verdict for (name, _), verdict in verdicts.items()}
+        report = {"own": {"verdict": "unknown"}, "peers": peers, "valid_ms": int(VALID_S * 1000)}
+        request(sock, b"q", {"verb": "report", **report})
+        # Wait, and read pushed messages meanwhile: the daemon disconnects clients that do not read.
         while select.select([sock], [], [], max(0, next_s - time.monotonic()))[0]:
             receive(sock)
 

@@ -377,6 +377,7 @@ CLUSTER = {
     "escalated check down": (partial(_check, verdict="down", when="escalated"), ANY),
     "elsewhere check down": (partial(_check, verdict="down", on_fail="elsewhere"), PEER),
     "checks silent": (_silent_checks, ANY),
+    "monitor missing": (partial(_fact, topic="monitors", unwatched=None, had_monitor=True), PEER),
     "lacks a VIP": (partial(_role, vips=[], vip_count=0, vip_digest=""), (*LEADER, *PEERS)),
     "lacks a hook": (partial(_role, hooks=[]), PEER),
     "lacks a service": (partial(_role, services={}), PEER),

@@ -24,6 +24,7 @@ from ipc.messages import (
     Ping,
     Register,
     Reply,
+    Report,
     Request,
     StatusChange,
     Variable,
@@ -75,6 +76,13 @@ class FakeCluster:
             case Native(Inform(name, verdict, message)):
                 row = next((n for n in self.nodes if self.name_of(n) == name), None)
                 return bad("no such node") if row is None else self.judge(row, verdict, message)
+            case Native(Report(_, peers)) if peers:
+                known = {name: verdict for name, verdict, _ in self.verdicts}
+                for row in self.nodes:
+                    name = self.name_of(row)
+                    if name in peers and peers[name].verdict != known.get(name):
+                        self.judge(row, peers[name].verdict, peers[name].reason)
+                return ok()
             case Variable(name) if name.lower() == "wdstate":
                 return ok({"ValueDataType": 1, "ValueData": 4})
             case Variable(name) if name.lower() == "escalated":

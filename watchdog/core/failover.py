@@ -11,7 +11,7 @@ In a two-node mode, the standby counts as having the deciding vote, which a take
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from watchdog.core.readiness import coordinator_network, drill, members, network, probes
+from watchdog.core.readiness import coordinator_network, drill, members, monitors, network, probes
 from watchdog.core.readiness import external as external_rules
 from watchdog.core.readiness import workloads as workload_rules
 from watchdog.core.readiness.evidence import Evidence, Rule, Workloads, hears
@@ -40,6 +40,7 @@ RULES: Final[tuple[Rule, ...]] = (
     network.problems,
     coordinator_network.problems,
     drill.problems,
+    monitors.problems,
 )
 """The functions that find problems. Their order decides between equally severe main causes."""
 PROBLEMS_MAX: Final = 64

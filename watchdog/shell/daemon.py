@@ -316,6 +316,7 @@ class NodeDaemon:
             control = ipc_server.Server(listener, self._control, read_ipc_key(ipc.authkey_file))
             self._open()
             self._lifecheck.start()
+            self._lifecheck.pgpool.load(control.key)
             if self._feed is not None:
                 self._feed.listen(asyncio.get_running_loop(), partial(self._apply_plan, control))
             contain = self._containment.run
@@ -373,6 +374,7 @@ class NodeDaemon:
     def _apply_plan(self, control: ipc_server.Server, update: PlanUpdate) -> None:
         plan = self._plan = with_members(update.plan, self._election.node.membership)
         control.key = None if update.ipc_key is None else update.ipc_key.encode()
+        self._lifecheck.pgpool.use_key(control.key)
         self._log.use_json(is_json=plan.node.log_json)
         self._control.apply_plan(plan)
         self._lifecheck.apply_plan(plan)

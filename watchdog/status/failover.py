@@ -89,6 +89,7 @@ class FailoverCode(StrEnum):
     HOOKS_MISSING = "hooks_missing"
     CHECK_FAILED = "check_failed"
     CHECKS_SILENT = "checks_silent"
+    MONITORS_MISSING = "monitors_missing"
     INTERNAL_ERROR = "internal_error"
     UNVERIFIED = "unverified"
     CONFIG_DIFFERS = "config_differs"

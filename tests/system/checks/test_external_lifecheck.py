@@ -17,7 +17,7 @@ from typing import Final
 import pytest
 
 from harness.deadlines import expect_in_time
-from ipc.messages import Register, StatusChange
+from ipc.messages import Register
 from tests.integration.ipc_serving import FakeCluster, Served
 from tests.support import REPOSITORY
 
@@ -38,7 +38,7 @@ def local_cluster() -> FakeCluster:
     """Three nodes with addresses of this machine."""
     cluster = FakeCluster()
     for row, host in zip(cluster.nodes, ("127.0.0.1", BETA, GAMMA), strict=True):
-        row["HostName"] = host
+        row["HostName"], row["NodeName"] = host, cluster.name_of(row)
     return cluster
 
 
@@ -91,7 +91,17 @@ def test_node_that_stops_answering_is_reported_dead_and_then_alive(tmp_path: Pat
                 until(lambda: len(cluster.verdicts) == 4)
             assert cluster.verdicts[3][:2] == ("gamma", "alive")
     assert isinstance(cluster.heard[0][1], Register)
-    assert all(isinstance(request, StatusChange) for _, request in cluster.heard[1:])
+    assert not any(isinstance(request, Register) for _, request in cluster.heard[1:])
+
+
+def test_a_replaced_machine_is_tested_at_its_new_address_and_a_witness_is_not(tmp_path) -> None:
+    path, cluster = tmp_path / "s", local_cluster()
+    cluster.nodes[2]["Witness"] = 1
+    with listen("127.0.0.4") as new, Served(path, cluster), lifecheck(path, new.getsockname()[1]):
+        until(lambda: cluster.verdicts)
+        cluster.nodes[1]["HostName"] = "127.0.0.4"
+        until(lambda: len(cluster.verdicts) > 1)
+    assert [one[:2] for one in cluster.verdicts] == [("beta", "dead"), ("beta", "alive")]
 
 
 def test_lifecheck_survives_the_daemon_and_reports_everything_again(tmp_path: Path) -> None:

@@ -203,9 +203,11 @@ def test_the_example_moves_the_lead_when_two_nodes_run_it() -> None:
         first, second = [name for name in cluster.names if name != leader]
         with unmoved(cluster):
             stack.enter_context(example(cluster, first))
-            until(cluster, "it speaks", lambda: cluster.status(first)["lifecheck"]["clients"])
-            warnings = cluster.status(first)["warnings"]
-            assert not any("no lifecheck is registered" in warning for warning in warnings)
+            until(
+                cluster,
+                "it reports",
+                lambda: "no lifecheck is registered" not in str(cluster.status(first)["warnings"]),
+            )
             os.kill(pids[leader], 9)
             until(cluster, "one says it", lambda: callers(cluster, leader, leader) == {first})
             cluster.pause(2 * timing(cluster).promise_ns / 1e9)

@@ -59,7 +59,7 @@ from ipc.messages import (
 )
 from ipc.requests import Access, required_access
 from ipc.server import Server
-from ipc.words import BAD, DEAD_STATUS, NATIVE_PUSH, NODES_PUSH, OK, STARTED_STATUS
+from ipc.words import BAD, NATIVE_PUSH, NODES_PUSH, OK
 from watchdog.child.resource_api import KEEPER, RUNNER, ClusterView
 from watchdog.core.events import Command, CommandReceived
 from watchdog.core.maintenance import FOREVER_MS
@@ -69,7 +69,7 @@ from watchdog.core.status import CoreStatus, StatusSummary
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.handlers.drill import HandOver
-from watchdog.shell.handlers.health import HealthRegistry
+from watchdog.shell.handlers.health import HealthRegistry, may_report
 from watchdog.shell.handlers.member_edit import EditError, prepare
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.transport.link import SignOfLife
@@ -112,6 +112,8 @@ class Subscribers:
         self._natives: set[int] = set()
         self._last: StatusSummary | None = None
         self._servers: tuple[tuple[str, str], ...] = ()
+        self._has_new_members = False
+        """A replaced machine may have the same state as before, so the summary can miss it."""
 
     def __len__(self) -> int:
         return len(self._channels)
@@ -145,6 +147,7 @@ class Subscribers:
         self._servers = tuple((m.name, m.address) for m in members if not m.is_witness)
         self._managers = {number: (name, None) for number, (name, _) in self._managers.items()}
         self._update_managers()
+        self._has_new_members = bool(self._channels)
 
     def notify(self) -> None:
         """Push all changes since the last call to the clients. Call after each election step."""
@@ -154,13 +157,16 @@ class Subscribers:
         if self._leases:
             self._update_leases()
         old, new = self._last, self._summary()
-        if old is None or old == new:
+        if old is None or (old == new and not self._has_new_members):
             return
         self._last = new
         if old.armed_epoch != new.armed_epoch:
             for number in tuple(self._natives):
                 self._channels[number].push(NATIVE_PUSH, _armed(new.armed_epoch))
         events = list(changes(old, new))
+        if self._has_new_members and "membership" not in events:
+            events.append("membership")
+        self._has_new_members = False
         if events:
             nodes = self._listing()
             for event in events:
@@ -277,9 +283,11 @@ class ControlHandler:
             case Native(verb):
                 return await self._verb(client, verb)
             case NodeList(node_id):
+                if node_id < 0:
+                    self._lifecheck.listed(client)
                 return ok(self.nodes(node_id))
             case StatusChange():
-                return self._status_change(client, request)
+                return self._lifecheck.status_change(client, request)
             case Variable(name):
                 return self._variable(name)
             case Register():
@@ -308,8 +316,10 @@ class ControlHandler:
             waiting.set_result(Reply(OK if ok else BAD, {"MESSAGE": text}))
 
     def nodes(self, node_id: int = ALL) -> dict[str, object]:
-        is_checked = self._lifecheck.was_started
-        return pgpool.node_list(self._plan, self._core(), is_checked=is_checked, node_id=node_id)
+        is_checked, ids = self._lifecheck.was_started, self._lifecheck.pgpool.ids
+        return pgpool.node_list(
+            self._plan, self._core(), is_checked=is_checked, node_id=node_id, ids=ids
+        )
 
     # --- requests
 
@@ -366,20 +376,6 @@ class ControlHandler:
         if found is None:
             return bad("unknown variable requested")
         return ok({"ValueDataType": found.kind, "ValueData": found.value})
-
-    def _status_change(self, client: Client, change: StatusChange) -> Reply:
-        members = self._plan.node.members
-        if not 0 <= change.node_id < len(members):
-            known = ", ".join(f"{number} {m.name}" for number, m in enumerate(members))
-            return bad(f"no node has the id {change.node_id}; the nodes are: {known}")
-        name = members[change.node_id].name
-        if change.status == STARTED_STATUS:
-            self._lifecheck.was_started = True
-            return ok()
-        is_dead = change.status == DEAD_STATUS
-        inform = Inform(name, "dead" if is_dead else "alive", change.message)
-        reply = self._lifecheck.inform(client, inform)
-        return ok() if reply.kind == OK else reply
 
     async def _leave_out(self, client: Client, nodes: tuple[str, ...]) -> Reply:
         # The core refuses for connected nodes, but knows nothing of failed handshakes.
@@ -487,9 +483,7 @@ class ControlHandler:
         return client.uid in (0, os.geteuid(), *self._plan.node.ipc.admin_uids)
 
     def _may_report(self, client: Client) -> bool:
-        node = self._plan.node
-        is_keeper = node.postgresql is not None and client.uid == node.postgresql.uid
-        return self._may_administer(client) or is_keeper or client.uid in node.ipc.report_uids
+        return may_report(self._plan.node, client.uid)
 
     def _refuse(self, client: Client, request: Request, option: str) -> Reply:
         now_s = asyncio.get_running_loop().time()

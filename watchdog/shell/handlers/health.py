@@ -13,7 +13,8 @@ stays in effect for as long as it reports a restart. A runner that does not answ
 second.
 
 The *lifecheck* is the built-in health-check process. The two *resource managers* are the *keeper*,
-which runs PostgreSQL, and the *service runner*, which runs the other services.
+which runs PostgreSQL, and the *service runner*, which runs the other services. Any other
+program that keeps running and reports is a *monitor*.
 """
 
 import asyncio
@@ -34,12 +35,13 @@ from ipc.messages import (
     Reply,
     Report,
     ServiceOrder,
+    StatusChange,
     bad,
     in_transition,
     ok,
     timed_out,
 )
-from ipc.words import NATIVE_PUSH
+from ipc.words import DEAD_STATUS, NATIVE_PUSH, OK, STARTED_STATUS
 from watchdog.core.events import (
     INFORM,
     LIFECHECK,
@@ -53,6 +55,7 @@ from watchdog.core.events import (
 from watchdog.core.members.membership import unknown_node_error
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import NodePlan, Plan
+from watchdog.shell.handlers.pgpool_clients import PgpoolClients, watched_nodes
 from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.views.status import (
@@ -64,6 +67,7 @@ from watchdog.shell.views.status import (
     LifecheckState,
     checks_fact,
 )
+from watchdog.status import facts, monitors
 from watchdog.status.failover import FailoverCode
 from watchdog.status.role import CHECKS
 from watchdog.timing import clock
@@ -198,6 +202,14 @@ class HealthClient:
     is_current: bool = False
     """Whether this client has sent a report that has not expired."""
     timer: asyncio.TimerHandle | None = None
+    """Expires the last `report`. None for a client that sends only changes."""
+    listed: set[str] = field(default_factory=set)
+    """The members in the node list that this client last requested. It may ignore pushes."""
+
+
+def may_report(node: NodePlan, uid: int) -> bool:
+    is_keeper = node.postgresql is not None and uid == node.postgresql.uid
+    return is_keeper or uid in (0, os.geteuid(), *node.ipc.admin_uids, *node.ipc.report_uids)
 
 
 class HealthRegistry:
@@ -211,6 +223,8 @@ class HealthRegistry:
         self._builtin: HealthClient | None = None
         self._managers: dict[str, HealthClient] = {}
         self.resources = ResourceRegistry(plan.node, inbox)
+        self.pgpool = PgpoolClients(plan.node, inbox, self._publish_monitors)
+        self._monitors_fact = b""
         self._grace = CheckGrace(self._ask_if_restarting)
         self._rid = 0
         self._pending: dict[int, asyncio.Future[Answer]] = {}
@@ -246,7 +260,39 @@ class HealthRegistry:
         self.resources.apply_plan(plan.node)
         if runner := self.resources.runner:
             self._due_ns.setdefault(runner, clock.boot_ns() + int(START_S * SECOND))
+        if gone := self.pgpool.apply_plan(plan.node) - {plan.node.name}:
+            for source in self._external_sources():  # the core has dropped these verdicts too
+                source.listed -= gone
+                source.verdicts = {x: one for x, one in source.verdicts.items() if x not in gone}
+                source.last = None
         self._publish_checks()
+        self._publish_monitors()
+
+    def _external_sources(self) -> list[HealthClient]:
+        return [x for x in self._sources.values() if x.id not in (LIFECHECK, *self._managers)]
+
+    def _watched(self) -> set[str]:
+        """Return the nodes that the monitors on this node test."""
+        node, found = self._plan.node, [*self.pgpool.monitors()]
+        for source in self._external_sources():
+            if source.is_current:
+                unknown = {name for name, one in source.verdicts.items() if one == "unknown"}
+                listed = () if source.timer else source.listed
+                names = watched_nodes(node.name, listed, source.verdicts)
+                found.append((source.uid, names - unknown))
+        return {name for uid, names in found if may_report(node, uid) for name in names}
+
+    def _publish_monitors(self) -> None:
+        data = b""
+        if self._plan.node.lifecheck.method == "external":
+            if watched := self._watched():
+                self.pgpool.monitor_seen()
+            unwatched = [name for name in self._names if name not in watched] if watched else None
+            fact = monitors.MonitorsFact(unwatched=unwatched, had_monitor=self.pgpool.had_monitor)
+            data = facts.encode(fact) or facts.encode({**fact, "unwatched": None})
+        if data != self._monitors_fact:
+            self._monitors_fact = data
+            self._inbox.put_local(FactReported(monitors.TOPIC, data))
 
     def _publish_checks(self) -> None:
         """Send the results of the health checks to the peers, if any result has changed."""
@@ -273,6 +319,7 @@ class HealthRegistry:
         if is_builtin or is_manager:
             name = request.name
         source = HealthClient(name, request.name, client.uid, client.pid, channel)
+        source.listed = set(self._names)
         self._sources[channel.id] = source
         if is_builtin:
             if self._builtin is not None:
@@ -284,6 +331,17 @@ class HealthRegistry:
                 self._withdraw(self._managers[name], "another one has registered")
             self._managers[name] = source
         return name
+
+    def listed(self, client: Client) -> None:
+        """Record that `client` has fetched the whole node list."""
+        if source := self._source_of(client):
+            source.listed = set(self._names)
+            self._publish_monitors()
+        elif client.channel is None and may_report(self._plan.node, client.uid):
+            self.pgpool.listed(client)
+
+    def _source_of(self, client: Client) -> HealthClient | None:
+        return None if client.channel is None else self._sources.get(client.channel.id)
 
     def gone(self, channel: Channel) -> None:
         source = self._sources.pop(channel.id, None)
@@ -324,6 +382,7 @@ class HealthRegistry:
                 self._log.warning("lifecheck_lost", source=source.id, why=why)
             self._inbox.put_local(LifecheckLost(source.id, why))
             self._publish_checks()
+            self._publish_monitors()
 
     # --- verdicts
 
@@ -333,7 +392,7 @@ class HealthRegistry:
         The client may have read a newer configuration file with different nodes. Entries for
         non-members are ignored, and the others still count.
         """
-        source = None if client.channel is None else self._sources.get(client.channel.id)
+        source = self._source_of(client)
         if source is None:
             return bad("only a registered client can report; others may use `inform`")
         if self._is_replaced(source):
@@ -380,6 +439,7 @@ class HealthRegistry:
             self._has_builtin_reported = True
             self._publish_checks()
         self._extend(source, report.valid_ms)
+        self._publish_monitors()
         return reply
 
     def _log_non_members(self, source: HealthClient, names: Iterable[str]) -> None:
@@ -432,8 +492,8 @@ class HealthRegistry:
             return bad(error)
         if self._inbox.is_crowded:
             return in_transition("too many verdicts at once, try again")
-        reason = inform.message or f"reported {inform.verdict} by uid {client.uid}"
-        source = None if client.channel is None else self._sources.get(client.channel.id)
+        reason = _reason(client, inform)
+        source = self._source_of(client)
         if source is not None and self._is_replaced(source):
             return bad(REPLACED)
         source_id = INFORM if source is None else source.id
@@ -451,10 +511,34 @@ class HealthRegistry:
         if source is not None:
             source.verdicts[inform.node], source.last = inform.verdict, None
             source.is_current = True
+            self._publish_monitors()
+        elif verdict is not Verdict.DEAD:
+            self.pgpool.withdraw(inform.node)
         message = f"{inform.node} is taken to be {inform.verdict}"
         if inform.verdict == "dead" and inform.node != self._plan.node.name:
             message += " by this node; a failover needs the same report from a quorum"
         return ok({"MESSAGE": message})
+
+    def status_change(self, client: Client, change: StatusChange) -> Reply:
+        """Record a verdict in pgpool's format, or that its client has started."""
+        names = {number: name for name, number in self.pgpool.ids.items()}
+        if change.node_id not in names:
+            known = ", ".join(f"{number} {name}" for number, name in sorted(names.items()))
+            return bad(f"no node has the id {change.node_id}; the nodes are: {known}")
+        inform = None
+        if change.status != STARTED_STATUS:
+            is_dead = change.status == DEAD_STATUS
+            inform = Inform(names[change.node_id], "dead" if is_dead else "alive", change.message)
+            if (reply := self.inform(client, inform)).kind != OK:
+                return reply
+            inform = replace(inform, message=_reason(client, inform))
+        self.was_started = True
+        if (source := self._source_of(client)) is None:
+            self.pgpool.reported(client, inform)
+        elif source in self._external_sources():
+            source.is_current = True
+            self._publish_monitors()
+        return ok()
 
     @property
     def _names(self) -> list[str]:
@@ -611,9 +695,7 @@ class HealthRegistry:
         elif lifecheck.is_expected and self._builtin and not self._builtin.is_current:
             found.append(LIFECHECK_LATE)
         found += self._manager_warnings()
-        if lifecheck.method == "external" and not any(
-            source.is_current for source in self._sources.values() if source is not self._builtin
-        ):
+        if lifecheck.method == "external" and not self._watched():
             found.append(
                 "no lifecheck is registered ([lifecheck] method is external): "
                 "node health is not monitored and cannot trigger a failover"
@@ -646,6 +728,10 @@ class HealthRegistry:
             return []
         found = [NO_RUNNER] if runner and not self._current(runner) else []
         return found + self.keeper_warnings()
+
+
+def _reason(client: Client, inform: Inform) -> str:
+    return inform.message or f"reported {inform.verdict} by uid {client.uid}"
 
 
 def _message(answer: Answer) -> str:

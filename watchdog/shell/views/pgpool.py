@@ -1,9 +1,10 @@
 """Builds the node list and the runtime variables in the format of pgpool's watchdog.
 
 Node states are mapped to the numbers and names that `wd_cli` expects (see docs/reference/ipc.md).
-As with pgpool, the local node comes first. `ID` is a node's position in the configuration file.
+As with pgpool, the local node comes first.
 """
 
+from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from ipc.words import BOOL_VALUE, INT_VALUE
@@ -52,22 +53,31 @@ class PgpoolVariable(NamedTuple):
     value: int
 
 
-def node_list(plan: Plan, core: CoreStatus, *, is_checked: bool, node_id: int = UNKNOWN_ID) -> Body:
+def node_list(
+    plan: Plan,
+    core: CoreStatus,
+    *,
+    is_checked: bool,
+    node_id: int = UNKNOWN_ID,
+    ids: Mapping[str, int] | None = None,
+) -> Body:
     """Return pgpool's node list: all nodes, or only the one with `node_id`.
 
-    `is_checked` is true if a health checker has reported to this node.
+    `is_checked` is true if a health checker has reported to this node. Without `ids`, the nodes are
+    numbered in order.
     """
     rows = {row["name"]: row for row in core["nodes"]}
+    ids = ids or {member.name: number for number, member in enumerate(plan.node.members)}
     nodes = [
-        _node(plan, member, number, rows[member.name], core, is_checked=is_checked)
-        for number, member in enumerate(plan.node.members)
+        _node(plan, member, ids[member.name], rows[member.name], core, is_checked=is_checked)
+        for member in plan.node.members
     ]
     alive = sum(node["State"] == STANDBY for node in nodes) if core["coordinator"] else 0
     leader = next((m for m in plan.node.members if m.name == core["coordinator"]), None)
     if node_id < 0:
         nodes.sort(key=lambda node: node["NodeName"] != plan.node.name)
     else:
-        nodes = nodes[node_id : node_id + 1] or [_empty_row()]
+        nodes = [node for node in nodes if node["ID"] == node_id] or [_empty_row()]
     return {
         "RemoteNodeCount": len(plan.node.members) - 1,
         "MemberRemoteNodeCount": len(plan.node.members) - 1,
@@ -141,6 +151,7 @@ def _node(
         "PgpoolPort": member.pgpool_port,
         "Priority": row["priority"],
         "LifecheckStarted": int(is_local and is_checked),
+        **({"Witness": 1} if member.is_witness else {}),
     }
 
 

@@ -156,3 +156,12 @@ def test_only_a_resource_manager_receives_the_payloads_of_peers() -> None:
     rig.cluster_view = rig.cluster_view._replace(epoch=9)
     rig.subscribers.notify()
     assert len(views) == 2
+
+
+def test_new_members_are_pushed_even_if_no_state_changes() -> None:
+    rig, channel = SubscribersRig(), FakeChannel()
+    rig.subscribers.add(channel, native=False)
+    rig.subscribers.use_members(())
+    rig.change()
+    rig.change()
+    assert [body["Event"] for _, body in channel.pushed] == ["membership"]
