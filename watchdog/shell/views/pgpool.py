@@ -151,12 +151,12 @@ def _node(
         "PgpoolPort": member.pgpool_port,
         "Priority": row["priority"],
         "LifecheckStarted": int(is_local and is_checked),
-        **({"Witness": 1} if member.is_witness else {}),
+        "Witness": int(member.is_witness),
     }
 
 
 def _empty_row() -> dict[str, Any]:
     """Return the placeholder row that pgpool sends for an unknown node ID."""
     texts = ("MembershipString", "NodeName", "HostName", "StateName", "DelegateIP")
-    numbers = {"ID": -1, "State": -1, "Membership": -1, "WdPort": 0, "PgpoolPort": 0}
+    numbers = {"ID": -1, "State": -1, "Membership": -1, "WdPort": 0, "PgpoolPort": 0, "Witness": 0}
     return {**numbers, "Priority": 0, "LifecheckStarted": 0, **dict.fromkeys(texts, NOT_SET)}

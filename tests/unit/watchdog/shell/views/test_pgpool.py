@@ -97,8 +97,10 @@ def test_node_list_has_every_field_that_a_client_reads() -> None:
         "PgpoolPort": 9999,
         "Priority": 3,
         "LifecheckStarted": 1,
+        "Witness": 0,
     }
     assert [row["LifecheckStarted"] for row in rows] == [1, 0, 0]
+    assert [row["Witness"] for row in rows] == [0, 0, 1]
     for row in rows:
         assert row.keys() == rows[0].keys()
 
