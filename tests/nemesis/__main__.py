@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.safety import UNSAFE, SafetyViolation
-from tests.nemesis import pair_faults, plan, report
+from tests.nemesis import monitor_faults, pair_faults, plan, report
 from tests.nemesis.engine import Result, Run
 from tests.nemesis.faults import FAULTS
 from tests.nemesis.latent import command as latent
@@ -38,6 +38,7 @@ CATALOGUES: Final = (
     WITH_POSTGRESQL,
     IN_PRODUCTION,
     WITH_POOLER,
+    monitor_faults.WITH_MONITORS,
     pair_faults.faults_of("manual"),
 )
 NAMES: Final = {fault.name: None for catalogue in CATALOGUES for fault in catalogue}
@@ -74,6 +75,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
             parser.error("--two-node cannot be used with --nodes, --postgresql or --release")
         options.nodes, short = PAIR, pair_faults.SHORT
         options.catalogue = pair_faults.faults_of(options.two_node)
+    if options.monitors:
+        if options.postgresql or options.nodes == "2w":
+            parser.error("--monitors always runs five nodes without PostgreSQL")
+        options.nodes, short = "5", monitor_faults.SHORT
+        options.catalogue = monitor_faults.WITH_MONITORS
     only = list(short) if options.short else options.only
     try:
         steps = plan.steps(options.nodes, options.seed, options.faults, only, options.catalogue)
@@ -91,6 +97,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         options.release,
         options.pgbouncer,
         options.two_node,
+        options.monitors,
     )
     run = Run(shape)
     began = time.monotonic()
@@ -146,6 +153,9 @@ def _parser() -> argparse.ArgumentParser:
         "--two-node", choices=pair_faults.MODES, default="", help="a pair in this mode"
     )
     variants.add_argument(
+        "--monitors", action="store_true", help="five nodes with only external monitors"
+    )
+    variants.add_argument(
         "--latent", action="store_true", help="test whether `status` predicts the next failover"
     )
     variants.add_argument(
@@ -186,6 +196,7 @@ def repeat(options: argparse.Namespace) -> str:
     words += [f"--postgresql {options.postgresql}"] if options.postgresql else []
     words += ["--production"] if options.production else []
     words += ["--pgbouncer"] if options.pgbouncer else []
+    words += ["--monitors"] if options.monitors else []
     words += [f"--release {options.release}"] if options.release else []
     words += [f"--faults {options.faults}"] if options.faults is not None else []
     words += [f'--only "{name}"' for name in options.only]

@@ -199,6 +199,11 @@ def judge(testbed: NemesisTestbed, step: Step, result: Result) -> None:
     result.two_answered_s = verdict.seconds(overlaps)
     result.two_present_s = verdict.seconds(verdict.overlaps(record, window, gates=False))
     result.outage_s = verdict.outage_s(record, window)
+    if testbed.monitored is not None:
+        due = testbed.window(max(result.begin_ns, testbed.service_due_ns), result.end_ns)
+        result.outage_s = verdict.unserved_s(record, due, testbed.monitored.was_serving)
+        if result.outage_s > (limit_s := testbed.shape.outage_limit_s):
+            _is_late(result, f"no service for {result.outage_s:.2f} s, allowed are {limit_s:.2f} s")
     result.moves = verdict.moves(record, window, result.leader)
     result.disturbances = verdict.disturbances(record, window)
     result.blind_s = verdict.unwatched_s(record, window)

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from harness import monitors
 from harness.cluster import VIPS, SystemCluster, open_cluster
 from harness.disks import SIZE, Disk
 from harness.hosts import NAMES, create_hosts
@@ -36,6 +37,7 @@ from tests.support import REPOSITORY
 from watchdog.cli.demo.lab import LabError, TooLateError, pids
 from watchdog.cli.demo.observer import now_ns
 from watchdog.cli.demo.scenario import RunningNode
+from watchdog.config.timing import outage_ms, timing_for
 from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
 
@@ -84,6 +86,14 @@ class Topology:
     """PgBouncer, a second service and a fence agent run beside PostgreSQL."""
     two_node: str = ""
     """The mode of a pair."""
+    has_monitors: bool = False
+    """External monitors test a service on each node, and there is no built-in check."""
+
+    @property
+    def outage_limit_s(self) -> float:
+        """The monitors' detection time plus the worst case of the failover budget."""
+        timing = timing_for(self.timing, hook=False, gate=self.gate != "none")
+        return monitors.DETECTION_S + outage_ms(timing)[2] / 1000
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -110,6 +120,9 @@ class NemesisTestbed:
     pooler: Pooler | None = None
     power_switch: PowerSwitch | None = None
     released: ReleasedNodes | None = None
+    monitored: monitors.MonitoredServices | None = None
+    service_due_ns: int = 0
+    """When a fault last restored a quorum of monitors or a healthy node."""
     judged_ns: int = 0
     """The observations up to this time have been checked for two holders."""
     judged_fences: int = 0
@@ -217,6 +230,8 @@ class NemesisTestbed:
     def all_say_well(self) -> bool:
         """True if every node reports that all is well, and none is in its sit-out."""
         bodies = [self.cluster.cluster.status(name) for name in self.names]
+        if self.monitored and "no lifecheck is registered" in str(bodies):
+            return False
         return all(body is not None and is_healthy(body) for body in bodies)
 
     def alarms(self) -> list[str]:
@@ -287,7 +302,8 @@ def opened(
     shape: Topology, prepare: Callable[[NemesisTestbed], None] | None = None
 ) -> Iterator[NemesisTestbed]:
     """Run a cluster, and yield it once it is healthy. `prepare` runs before any daemon starts."""
-    tables = CHECK + (HOOKS if shape.kind == "hooks" else "") + (TABLE if shape.postgresql else "")
+    tables = monitors.TABLE if shape.has_monitors else CHECK
+    tables += (HOOKS if shape.kind == "hooks" else "") + (TABLE if shape.postgresql else "")
     tables += f"wal_keep_mib = {KEEP_MIB}\n" if shape.is_production else ""
     tables += pooler.TABLES if shape.has_pooler else ""
     fence = pooler.FENCE_OPTION if shape.has_pooler else ""
@@ -314,6 +330,10 @@ def opened(
             testbed.power_switch = cleanup.enter_context(power_switch(cluster))
         if shape.release:
             testbed.released = ReleasedNodes(cluster.cluster, shape.release)
+        if shape.has_monitors:
+            testbed.monitored = monitors.MonitoredServices(cluster, shape.names[1::2])
+            cleanup.callback(testbed.monitored.close)
+            testbed.monitored.start(*shape.names)
         if prepare:
             prepare(testbed)
         with closing(_start_judge(testbed, vips)):

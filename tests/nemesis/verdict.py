@@ -9,7 +9,7 @@ overlap is found and the tolerance is 0.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import combinations, pairwise
 from typing import Any, Final, NamedTuple
@@ -289,6 +289,13 @@ def outage_s(record: Record, window: Span) -> float | None:
     if not inside or inside[-1] < window.end.t - NS:
         return None
     return max((b - a for a, b in pairwise([*inside, window.end.t])), default=0) / NS
+
+
+def unserved_s(record: Record, window: Span, was_serving: Callable[[str, int], bool]) -> float:
+    """Return the longest time in the window without an answer from a node whose service ran."""
+    begin, end = window.begin.t, window.end.t
+    times = [t for t, node in record.served if begin <= t <= end and was_serving(node, t)]
+    return max(b - a for a, b in pairwise([begin, *times, end])) / NS
 
 
 def unwatched_s(record: Record, window: Span) -> float:
