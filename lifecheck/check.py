@@ -180,8 +180,9 @@ class CheckState:
 
         Probes that tell where the VIPs belong or whether a fence is safe are never delayed.
         """
-        if self.probes[index].kind != "ping" and self.plan.on_fail.kind != "elsewhere":
-            self.detectors[index].tolerate_scripts(now_ms, active_until_ms)
+        detector, kind = self.detectors[index], self.probes[index].kind
+        if kind != "ping" and self.plan.on_fail.kind != "elsewhere":
+            detector.tolerate_scripts(now_ms, active_until_ms, is_polled=kind != "process")
 
     def restart_is_due(self, now_ms: int) -> bool:
         """Return True if the service should be restarted now.

@@ -59,7 +59,7 @@ class Detector:
         self._was_ok = True
         self._absent_until_ms: int | None = None
         self._failing_since_ms: int | None = None
-        self._tolerated_until_ms = 0
+        self._tolerated_until_ms = self._tolerance_limit_ms = 0
 
     def start_over(self, now_ms: int) -> None:
         """Reset the verdict to UNKNOWN and begin a new start-up grace period; keep the totals."""
@@ -69,6 +69,7 @@ class Detector:
         self._clear_streaks()
         self._was_ok = True
         self._absent_until_ms = self._failing_since_ms = None
+        self._tolerated_until_ms = 0
 
     def reset(self) -> None:
         """Clear all counters for `check reset`; the next outcome alone sets the verdict."""
@@ -86,14 +87,17 @@ class Detector:
         """Mark a new probe DOWN until its first result, because the one it replaces was DOWN."""
         self.verdict, self.detail, self._is_next_final = CheckVerdict.DOWN, detail, True
 
-    def tolerate_scripts(self, now_ms: int, active_until_ms: int) -> None:
-        """Ignore failures for a while if they began before the node's scripts had ended."""
+    def tolerate_scripts(self, now_ms: int, active_until_ms: int, *, is_polled: bool) -> None:
+        """Ignore failures for a while if they may have begun while a script of this node ran."""
         if self._failing_since_ms is None:
-            self._failing_since_ms = now_ms
+            self._failing_since_ms = (self.last_ms or now_ms) if is_polled else now_ms
+        elif self._failed_at_ms and self._failed_at_ms[-1] == self.last_ms:
+            return  # this failure has counted already, so no script explains it
         if active_until_ms and self._failing_since_ms <= active_until_ms:
             recovery_ms = max(RECOVERY_MS, self.thresholds.start_delay_ms)
-            limit_ms = self._failing_since_ms + TOLERANCE_MAX_MS
-            self._tolerated_until_ms = min(active_until_ms, limit_ms) + recovery_ms
+            if not self._tolerated_until_ms:
+                self._tolerance_limit_ms = now_ms + TOLERANCE_MAX_MS
+            self._tolerated_until_ms = min(active_until_ms, self._tolerance_limit_ms) + recovery_ms
 
     def record(self, now_ms: int, *, ok: bool, detail: str) -> bool:
         """Record one probe outcome. Return True if the verdict changed."""

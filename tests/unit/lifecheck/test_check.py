@@ -387,8 +387,8 @@ def test_a_service_that_a_script_has_stopped_gets_three_seconds_from_its_exit():
 def test_a_service_that_is_back_after_a_script_fails_without_delay():
     subject = quick("web")
     assert not goes_down(subject, 100, scripts_until_ms=30_000)
-    succeed(subject, 400)
-    assert goes_down(subject, 501, scripts_until_ms=500)
+    succeed(subject, 501)
+    assert goes_down(subject, 502, scripts_until_ms=500)
 
 
 def test_absent_for_does_not_shorten_the_time_after_a_script():
@@ -405,3 +405,16 @@ def test_an_endless_series_of_scripts_does_not_hide_a_failure():
 
 def test_a_script_does_not_delay_the_ping_that_prevents_a_wrong_fence():
     assert goes_down(check("uplink", probe("ping", fails=1)), 100, scripts_until_ms=30_000)
+
+
+def test_a_periodic_probe_tolerates_a_restart_that_it_notices_only_after_the_script():
+    subject = check("web", probe("http", fails=1))
+    succeed(subject, 100)
+    assert not goes_down(subject, 2100, scripts_until_ms=500)
+    assert goes_down(subject, 3500, scripts_until_ms=500)
+
+
+def test_a_script_does_not_excuse_a_failure_that_began_before_it():
+    subject = check("web", probe(fails=2))
+    assert not goes_down(subject, 100, scripts_until_ms=0)
+    assert goes_down(subject, 1100, scripts_until_ms=30_000)
