@@ -56,6 +56,9 @@ def command(
     daemon = _find(config, node, settings, socket)
     if pid is not None:
         _wait_for(daemon.socket)
+        # This is `systemctl reload`, whose list of changes nobody sees.
+        if errors := _ask(daemon, {"dry_run": True, "node": node}).get("cut_off"):
+            fail(REFUSED_CODE, "\n".join(map(printable, errors[0].splitlines())))
     fields: dict[str, object] = {"dry_run": dry_run, "node": node}
     body = _ask(daemon, fields | {"file": None if socket else str(Path(config).absolute())})
     if "code" not in body:  # the daemon uses another path for its file, and has not reloaded

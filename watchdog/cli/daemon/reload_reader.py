@@ -61,11 +61,14 @@ def reread(
     except ConfigError as error:
         return None, _refusal(error)
     key = socket_key(checked.config, os.environ)
+    is_bare = not (result.plan["vips"] or result.plan.get("externals"))
+    suspicions = _cut_off(running, result.plan, checked, is_signal=is_bare)
     return result.plan, {
         "code": 0,
         "changes": _lines([*result.changes, *_file_changes(running, result.plan)]),
         "restart": _lines(result.restart),
         "warnings": _lines(checked.warnings),
+        "cut_off": _lines(map(checked.loaded.locate, suspicions)),
         "members": _file_members(result.plan),
         "ipc_key": None if key is None else key.decode(),
         "files": inspect_files(running) if running.get("watched_files") else None,

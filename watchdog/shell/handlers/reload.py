@@ -140,6 +140,7 @@ class ReloadHandler:
             about
             | {key: outcome[key] for key in (*SHOWN, "code", "dry_run", "warnings")}
             | {"notices": list(self._notices(outcome)), "members_differ": members}
+            | {"cut_off": outcome.get("cut_off", [])}
             | {"differing": {} if request.dry_run else differing}
         )
 

@@ -6,8 +6,10 @@ from pathlib import Path
 
 from ipc.messages import Reply, bad, ok
 from tests.integration.scripted import ScriptedDaemon
-from tests.unit.watchdog.cli.runs import run
+from tests.integration.watchdog.cli.daemon.test_reload_reader import VIPS, started
+from tests.unit.watchdog.cli.runs import configured, run
 from watchdog.cli.daemon.reload import lines
+from watchdog.cli.daemon.reload_reader import reread
 
 SOCKET = ".s.PGPOOLWD_CMD.9000"
 
@@ -56,3 +58,12 @@ def test_a_file_with_outdated_members_is_not_recommended_to_other_nodes() -> Non
     *_, unknown = lines(body | {"members_differ": []}, "quorumdog")
     assert outdated == "  do: correct [nodes] in /f on c, and reload again"
     assert unknown.startswith("  do: compare the files")
+
+
+def test_systemctl_reload_does_not_apply_a_file_that_has_lost_its_end_and_all_vips(tmp_path):
+    running = started(tmp_path, VIPS)
+    file, socket = configured(tmp_path), tmp_path / SOCKET
+    with ScriptedDaemon(socket, lambda _: ok(reread(running)[1])) as daemon:
+        found = run("reload", "--config", file, "--socket", str(socket), "--pid", "1")
+    assert (found.exit_code, len(daemon.heard)) == (1, 1), "only a dry run"
+    assert "seems to be cut off" in found.stderr
