@@ -424,6 +424,11 @@ class Story:
         )
         self.machine(name).post(ev.FactReported(external.TOPIC, external.encode({"web": row})))
 
+    def do_api(self, how: str) -> None:
+        """`api up|down`: the result of a provider call that a node process asks for."""
+        for machine in self.world.machines.values():
+            machine.is_api_up = how == "up"
+
     def do_stranded(self, name: str) -> None:
         """`stranded a`: it could not hand over through its second link, and will give that up."""
         self.machine(name).post(ev.Stranded())

@@ -45,6 +45,11 @@ an ordinary check."""
 RESTARTING: Final = STILL_VOTING + 1
 """The request ID with which the guardian answers STILL_VOTING if the daemon is being restarted
 rather than stopped."""
+VERIFY_PROVIDERS: Final = STILL_VOTING + 2
+"""A special request ID for CheckReady, which has the providers of the external addresses called
+now. An older guardian treats the request as an ordinary check, and answers with this ID."""
+PROVIDERS_VERIFIED: Final = STILL_VOTING + 3
+"""The request ID with which the guardian reports the result of VERIFY_PROVIDERS."""
 ASK_NONE: Final = 0
 ASK_ECHO: Final = 1
 ASK_NEIGHBOUR: Final = 2

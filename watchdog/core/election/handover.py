@@ -27,7 +27,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.child.packets import STORE_EPOCH, CheckReady, ReadyChecked
+from watchdog.child.packets import STORE_EPOCH, VERIFY_PROVIDERS, CheckReady, ReadyChecked
 from watchdog.child.resource_api import KEEPER, RUNNER
 from watchdog.core.context import NodeContext
 from watchdog.core.effects import CommandReply
@@ -336,6 +336,10 @@ VOTES_WAIT_NS: Final = 8 * SECOND
 behind another one, and a stopping daemon is killed after ten seconds."""
 FAILBACK: Final = Reason.of(ReasonCode.FAILBACK)
 FAILBACK_DELAY_MAX_NS: Final = 3600 * SECOND
+VERIFY_GAP_NS: Final = 10 * SECOND
+"""The shortest interval between the provider calls that precede a failback."""
+VERIFIED_NS: Final = SECOND
+"""How long a successful call permits a failback."""
 FAILBACK_HOLDS_NS: Final = 60 * SECOND
 """A failback has succeeded once its target has led this long, plus the escalation timeout."""
 
@@ -397,6 +401,7 @@ class Handover:
         """The number of the period as leader in which `ask_best` last ran; it offers only once."""
         self._eligible_since_ns: dict[str, int] = {}
         self._failback_risks: dict[str, str] = {}
+        self._verify_ns = self._verified_until_ns = 0
         self._failback_delay_ns = ctx.timing.failback_delay_ns
         self._failed_back: Instant | None = None
         """When this node last resigned for a failback; None once the outcome is known."""
@@ -681,11 +686,36 @@ class Handover:
         self._eligible_since_ns = {n: self._eligible_since_ns.get(n, now.boot_ns) for n in fit}
         for name in fit:
             if now.boot_ns - self._eligible_since_ns[name] >= self._failback_delay_ns:
+                if not self._verify_providers(now):
+                    return None
                 self._eligible_since_ns[name] = now.boot_ns
                 doubled = 2 * self._failback_delay_ns
                 self._failback_delay_ns = min(doubled, FAILBACK_DELAY_MAX_NS)
                 return name
         return None
+
+    def _verify_providers(self, now: Instant) -> bool:
+        """Return True if the providers, if any, have just answered. Otherwise have them called.
+
+        Their regular calls are too rare to reveal a recent outage of an API.
+        """
+        if now.boot_ns < self._verified_until_ns or not external.rows_of(
+            self._ctx.roster.own_facts
+        ):
+            return True
+        if now.boot_ns >= self._verify_ns:
+            self._verify_ns = now.boot_ns + VERIFY_GAP_NS
+            self._ctx.out.put(CheckReady(VERIFY_PROVIDERS))
+        return False
+
+    def providers_verified(self, now: Instant, *, is_ok: bool) -> None:
+        if is_ok:
+            self._verified_until_ns = now.boot_ns + VERIFIED_NS
+            return
+        for name in self._eligible_since_ns:
+            reason = "the provider of an external address did not answer"
+            self._ctx.out.log("failback_postponed", to=name, reason=reason)
+        self._eligible_since_ns.clear()
 
     def _without_risky_targets(self, names: list[str]) -> list[str]:
         """Return `names` without the nodes to which moving an external (cloud) address may fail.

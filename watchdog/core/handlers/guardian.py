@@ -8,8 +8,10 @@ leader").
 from typing import Final, assert_never
 
 from watchdog.child.packets import (
+    PROVIDERS_VERIFIED,
     RESTARTING,
     STORE_EPOCH,
+    VERIFY_PROVIDERS,
     CheckReady,
     Escalated,
     ExtendRefused,
@@ -96,6 +98,8 @@ class GuardianHandler:
                 self._self_checked(answer)
             case ReadyChecked(rid=rid) if rid == RESTARTING:
                 parts.departure.is_restart = True
+            case ReadyChecked(rid=rid) if rid in (VERIFY_PROVIDERS, PROVIDERS_VERIFIED):
+                parts.handover.providers_verified(now, is_ok=answer.ok or rid == VERIFY_PROVIDERS)
             case ReadyChecked(rid=rid) if rid & STORE_EPOCH:
                 parts.handover.votes.guardian_replied(answer, now)
             case ReadyChecked():

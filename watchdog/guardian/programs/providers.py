@@ -16,7 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.child.packets import ExternalState
+from watchdog.child.packets import PROVIDERS_VERIFIED, ExternalState, ReadyChecked
 from watchdog.guardian import scheduling
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop, WakeupTimer
@@ -26,7 +26,7 @@ from watchdog.guardian.rules.external import Budget, Reconciler
 from watchdog.guardian.rules.policy import Claim, Due
 from watchdog.plan.codec import encode
 from watchdog.plan.model import EXTERNALS_MAX, ExternalPlan, NodePlan, Plan
-from watchdog.providers.protocol import Action, Answer, Request, State, parse_answer
+from watchdog.providers.protocol import FAILURES, Action, Answer, Request, State, parse_answer
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 
@@ -91,10 +91,14 @@ class _Address:
     reconciler: Reconciler
     call: ProviderCall | None = None
     sent: ExternalState | None = None
+    is_awaited: bool = False
+    """The node process waits for the result of the next call."""
 
     @property
     def due_ns(self) -> int:
-        return self.call.limit_ns if self.call else self.reconciler.due_ns
+        if self.call:
+            return self.call.limit_ns
+        return 0 if self.is_awaited else self.reconciler.due_ns
 
     def cancel(self) -> None:
         if self.call:
@@ -114,7 +118,7 @@ class ProviderRunner:
         loop: EventLoop,
         reaper: Reaper,
         log: GuardianLog,
-        send: Callable[[ExternalState], None],
+        send: Callable[[ExternalState | ReadyChecked], None],
     ) -> None:
         self._node = node
         self._reaper = reaper
@@ -161,6 +165,23 @@ class ProviderRunner:
             address.sent = None
             self._publish(address)
 
+    def verify(self) -> None:
+        """Call the providers now, and tell the node process whether all have answered.
+
+        One that is known to fail is left to its back-off. The node process knows of that failure.
+        """
+        for key, address in self._addresses.items():
+            address.is_awaited = not address.reconciler.state(key).failure
+        self._end_verification(is_ok=True)
+        self._wakeups.arm()
+
+    def _end_verification(self, *, is_ok: bool) -> None:
+        if is_ok and any(address.is_awaited for address in self._addresses.values()):
+            return
+        for address in self._addresses.values():
+            address.is_awaited = False
+        self._send(ReadyChecked(PROVIDERS_VERIFIED, is_ok, ""))
+
     def _apply_lease(self) -> None:
         lease = self._lease
         epoch = lease.epoch if lease else 0
@@ -192,8 +213,8 @@ class ProviderRunner:
             os.kill(call.pid, signal.SIGKILL)
             address.cancel()
             self._on_answer(address, call.action, HUNG)
-        elif action := address.reconciler.action(now_ns):
-            self._start(address, action)
+        else:
+            self._start(address, address.reconciler.action(now_ns) or "report")
 
     def _start(self, address: _Address, action: Action) -> None:
         if len(self._pids) >= SUPERVISORS_MAX:
@@ -228,6 +249,9 @@ class ProviderRunner:
             if (other.plan.provider, other.plan.credentials) == (plan.provider, plan.credentials):
                 other.reconciler.suspend(now_ns + answer.retry_after_s * SECOND)
         self._publish(address)
+        if address.is_awaited:
+            address.is_awaited = False
+            self._end_verification(is_ok=answer.state not in FAILURES)
 
     def _publish(self, address: _Address) -> None:
         state = address.reconciler.state(address.plan.key)
