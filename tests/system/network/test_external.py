@@ -62,10 +62,15 @@ def set_token(cluster: SystemCluster, name: str, token: str) -> None:
 
 
 @contextmanager
-def cloud_cluster(table: str) -> Iterator[tuple[SystemCluster, Cloud]]:
+def cloud_cluster(table: str, options: str = "") -> Iterator[tuple[SystemCluster, Cloud]]:
     nodes = {"alpha": "priority = 2", "gamma": 'role = "witness"'}
     with run_cluster(
-        start=False, vips=(), tables=TABLES + table, nodes=nodes, outsiders=("api",)
+        start=False,
+        vips=(),
+        tables=TABLES + table,
+        nodes=nodes,
+        outsiders=("api",),
+        cluster=options,
     ) as cluster:
         api = cluster.lab.places["api"]
         script = cluster.folder / "provider"
@@ -184,6 +189,20 @@ def test_a_failing_provider_is_reported_and_neither_moves_nor_disqualifies_a_nod
         expect(cluster)
         assert cloud.holder == leader
         assert all(TOKEN[7:] not in cluster.log(name) for name in cluster.names)
+
+
+def test_a_failback_waits_for_the_end_of_an_api_outage_that_has_just_begun() -> None:
+    options = 'failback = "auto"\nfailback_delay = "1s"'
+    with cloud_cluster('address = "www.example.com"', options) as (cluster, cloud):
+        start(cluster)
+        assert quorumdog(cluster, "alpha", "drain", "alpha", "--for", "5m").returncode == 0
+        expect_serving(cluster, "beta", 200)
+        cloud.is_down = True
+        assert quorumdog(cluster, "alpha", "drain", "alpha", "--off").returncode == 0
+        cluster.wait("the postponement", lambda: "failback_postponed" in cluster.log("beta"), 30)
+        assert cluster.wait_coordinator() == "beta"
+        cloud.is_down = False
+        cluster.wait("the failback", lambda: cloud.holder == "alpha", 30)
 
 
 def test_a_table_added_by_reload_survives_a_frozen_coordinator() -> None:
