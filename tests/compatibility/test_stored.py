@@ -64,8 +64,10 @@ DECIDED_DIFFERENTLY = {
     "0.4.0/recording-called_dead-23.xz": 97,
     "0.3.0/recording-pause-203.xz": 7,
     "0.4.0/recording-pause-212.xz": 7,
+    "0.4.0/recording-provider_failback-228.xz": 418,
 }
-"""The step in which a node learns that a quorum reports it dead. These releases ignored that."""
+"""The step in which a node learns that a quorum reports it dead, which these releases ignored, or
+in which it now calls the providers before a failback."""
 
 
 @pytest.mark.parametrize("name", RECORDINGS)
@@ -84,8 +86,9 @@ def test_a_recording_replays_with_the_same_decisions(name, tmp_path):
     ):
         recorded, replayed = json.loads(line)["step"]["effects"], recording.encode(step.effects)
         if number == DECIDED_DIFFERENTLY.get(name):
-            assert step.event.message.verdicts
-            assert step.effects[-1].message.standing_down
+            if packets.CheckReady(packets.VERIFY_PROVIDERS) not in step.effects:
+                assert step.event.message.verdicts
+                assert step.effects[-1].message.standing_down
             assert len([*recording.Recording(file).replay(is_strict=False)]) == len(lines)
             break
         where = f"step {number}, {type(step.event).__name__}: "

@@ -16,6 +16,7 @@ from typing import NamedTuple, assert_never
 
 from watchdog.child.packets import (
     STILL_VOTING,
+    VERIFY_PROVIDERS,
     AbortConnections,
     AddressResolved,
     ArmExitRelease,
@@ -551,6 +552,8 @@ class Machine:
             self._vips.probe_neighbour(*packet, lambda: self._send_answer(answer))
         elif isinstance(packet, ResolveAddress):
             self._resolver.ask(packet, self._plan.announced_vips, has_vips=self._deadline.has_vips)
+        elif isinstance(packet, CheckReady) and packet.rid == VERIFY_PROVIDERS:
+            self.providers.verify()
         else:
             self._feed(act.FromNode(packet))
 
