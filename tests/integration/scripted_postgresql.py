@@ -16,6 +16,7 @@ from tests.unit.watchdog.resources.postgresql.server_messages import (
     READY,
     row_of,
 )
+from watchdog.resources.postgresql import linked_data
 
 PORT = 5432
 
@@ -78,6 +79,8 @@ class FakeServer:
         writer.close()
 
     def _answer_to(self, question: str) -> bytes:
+        if question == linked_data.DATABASES:
+            return READY
         self.asked.append(question)
         for word, answers in self.answers.items():
             if word in question:

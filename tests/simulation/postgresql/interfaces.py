@@ -21,6 +21,7 @@ from watchdog.resources.postgresql import (
     controller,
     files,
     keeper,
+    linked_data,
     markers,
     monitor,
     postmaster,
@@ -74,6 +75,11 @@ class SimulatedSession:
         row = self._execute(sql)
         await self.round_trip()
         return row
+
+    async def rows(self, sql: str) -> list[Row]:
+        """Databases are not modelled."""
+        assert sql == linked_data.DATABASES
+        return []
 
     async def begin(self, sql: str) -> None:
         """Execute a statement without waiting."""
@@ -356,6 +362,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (files, "control_of", _control_of),
     (files, "entries", SimulatedPath.glob),
     (volumes, "fault_of", _volume_fault),
+    (linked_data, "problem", lambda *_, **__: None),
     (wal_files, "written_end", _written_end),
     (markers, "origin_of", _origin_of),
     (monitor, "Path", SimulatedPath),

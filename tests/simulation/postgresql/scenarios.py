@@ -6,6 +6,7 @@ The seed decides whether there is a kernel gate, unless the name begins with `th
 
 from collections.abc import Callable
 from contextlib import closing
+from copy import copy
 from dataclasses import replace
 from typing import Final
 
@@ -182,6 +183,35 @@ def the_only_standby_with_the_last_commits_boots_without_a_volume(world, alpha, 
     _expect_no_promotion(world, beta, FAILOVER_NS)
     gamma.lacks_volume = False
     world.expect_commits(3 * FAILOVER_NS)
+
+
+def _snapshot(server: PostgresServer) -> DataDirectory:
+    snapshot = copy(server.data)
+    snapshot.flushed = dict(snapshot.flushed)
+    snapshot.lose_power()
+    return snapshot
+
+
+def _boot_from_a_snapshot(world, restored, absent, lagging) -> None:
+    """Afterwards only `absent` has the last commits."""
+    _fall_behind(world, lagging)
+    snapshot = _snapshot(restored)
+    world.advance(2 * SECOND)
+    absent.machine.lose_power()
+    restored.machine.lose_power()
+    restored.data, lagging.is_cut_off = snapshot, False
+    restored.machine.power_on()
+    _expect_no_promotion(world, restored, 2 * FAILOVER_NS)
+
+
+@scenario()
+def the_primary_boots_from_a_snapshot_of_all_volumes(world, alpha, beta, gamma):
+    _boot_from_a_snapshot(world, alpha, beta, gamma)
+
+
+@scenario()
+def the_synchronous_standby_boots_from_a_snapshot_of_all_volumes(world, alpha, beta, gamma):
+    _boot_from_a_snapshot(world, beta, alpha, gamma)
 
 
 @scenario()
@@ -901,6 +931,19 @@ def the_prepared_server_is_down_at_the_first_start(world, alpha, beta, gamma):
     if gamma.instance is not None:
         raise Violation(EXPECTATION, "an unprepared server was started")
     gamma.data.setup = SetupState.PREPARED
+
+
+@scenario()
+def two_prepared_servers_are_down_at_the_first_start(world, alpha, beta, gamma):
+    _reinstall(alpha, beta, gamma)
+    alpha.data.setup = gamma.data.setup = SetupState.FIRST_PRIMARY
+    for server in (alpha, beta, gamma):
+        server.machine.power_on()
+    world.advance(30 * SECOND)
+    if alpha.instance or gamma.instance:
+        raise Violation(EXPECTATION, "one of two prepared servers was started")
+    gamma.data.setup = SetupState.PREPARED
+    _expect_primary(world, alpha)
 
 
 @scenario()

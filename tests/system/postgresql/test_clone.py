@@ -412,3 +412,13 @@ def test_a_clone_imports_nothing_as_the_database_user(servers):
     hook = "lambda event, args: event == 'import' and os.geteuid() and print('late:', args[0])"
     output = clone(servers, "--yes", prelude=f"import os, sys; sys.addaudithook({hook})")
     assert "late:" not in output
+
+
+def test_a_copy_without_a_spare_slot_reports_no_flush_position(make_servers):
+    servers = make_servers("max_replication_slots = 2")
+    with cloning(servers, "--yes", "--max-rate=256k"):
+        servers.wait("a", STREAMING, "quorumdog")
+        servers.ask("a", TABLE + "; select pg_switch_wal()")
+        replied = "select flush_lsn is null from pg_stat_replication where write_lsn > '0/0'"
+        wait("a reply", lambda: servers.ask("a", replied))
+        assert servers.ask("a", replied) == "t"

@@ -1,15 +1,21 @@
 """Real servers with links, unrelated files or a trigger file that an operator has left."""
 
+import asyncio
 import shutil
+from contextlib import closing
 
 import pytest
 
-from harness.postgresql import make_directory
+from harness.postgresql import Instance, make_directory
 from tests.system.postgresql import test_clone, test_volumes
 from tests.system.postgresql.test_admin import ROWS, diverged
 from tests.system.postgresql.test_clone import STREAMING, clone
 from tests.system.postgresql.test_rejoin import put
 from tests.system.versions import major_version
+from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.monitor import ServerMonitor
+from watchdog.resources.postgresql.rules.server import ServerRole
+from watchdog.resources.postgresql.tasks.replication_stats import ServerSampler
 
 servers = test_clone.servers
 volume = test_volumes.volume
@@ -87,3 +93,73 @@ def test_a_stale_trigger_file_promotes_no_standby(servers, starter):
         assert servers.work("start", "b", "a") == ""
     assert servers.ask("b", "select current_setting('promote_trigger_file', true)") == ""
     servers.wait("a", STREAMING, "b")
+
+
+@pytest.mark.parametrize("is_option", [False, True])
+def test_adoption_disables_the_trigger_file_of_a_running_standby(servers, is_option):
+    trigger, standby = servers.folder / "b/trigger", Instance(servers.data("b"))
+    setting = f"promote_trigger_file='{trigger}'" if major_version() < 16 else "jit=off"
+    servers.copy()
+    servers.stop("b")
+    standby.configure("" if is_option else setting)
+    standby.start(*(("-o", f"--{setting}") if is_option else ()))
+    before = postmaster.find(standby.data)
+    assert servers.work("adopt", "b") == ""
+    shown = "select current_setting('promote_trigger_file', true), pg_is_in_recovery()"
+    assert servers.ask("b", shown) == "|t"
+    assert is_option or postmaster.find(standby.data) == before
+    servers.stop("b")
+    put(trigger, "")
+    assert servers.work("start", "b", "a") == ""
+    assert servers.ask("b", shown) == "|t"
+
+
+@pytest.mark.parametrize("how", ["rewind", "clone"])
+def test_files_that_a_rebuild_replaces_and_that_are_not_postgresqls_are_kept(make_servers, how):
+    servers = make_servers("", "-k")
+    diverged(servers)
+    for name in "ab":
+        put(servers.data(name) / "backups/dump", name)
+        put(servers.data(name) / "backups/same", "both")
+    for name in ("pg_wal/notes", "base/export.sql"):
+        put(servers.data("a") / name, "a")
+    if how == "clone":
+        clone(servers, "--yes", "--accept-loss", name="a")
+    else:
+        assert servers.work("rejoin", "a", "b", how) == ""
+    servers.wait("a", ROWS, "1 3")
+    assert test_volumes.kept(servers, "a") == dict.fromkeys(("dump", "notes", "export.sql"), b"a")
+
+
+def test_a_standby_without_a_linked_database_is_neither_promoted_nor_copied_from(servers):
+    async def poll():
+        with closing(ServerMonitor(str(servers.data("b")), "postgres")) as monitor:
+            return await monitor.poll()
+
+    database = servers.data("a") / "base/1"
+    move_and_link(database, servers.folder / "a/large")
+    servers.copy()
+    make_directory(servers.data("b") / "base/1")  # as replay does
+    found = asyncio.run(poll())
+    assert found.role is ServerRole.STARTING
+    assert "template1" in found.why
+    servers.ask("b", "select pg_promote(); checkpoint")
+    servers.ask("a", "create table later ()")
+    assert "lacks the database" in servers.work("rejoin", "a", "b")
+    assert (database / "PG_VERSION").exists()
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+def test_no_clone_is_advised_or_made_where_a_running_server_was_renamed(servers, is_recreated):
+    data = servers.data("a")
+    moved = data.rename(data.with_name("moved"))
+    try:
+        if is_recreated:
+            make_directory(data)
+        sampler = ServerSampler(data, "postgres")
+        asyncio.run(sampler.sample(0))
+        assert f"still runs, in {moved}" in sampler.failure.cause
+        assert "clone" not in sampler.failure.remedy
+        assert "rename that back" in clone(servers, "--yes", name="a", code=1)
+    finally:
+        moved.rename(data)

@@ -11,7 +11,7 @@ from harness.safety import expect_safe
 from tests.system.postgresql import test_clone
 from tests.system.postgresql.test_clone import clone, replication_role
 from watchdog.cli.demo.lab import LabError
-from watchdog.resources.postgresql import postmaster, volumes
+from watchdog.resources.postgresql import files, postmaster, volumes
 
 servers = test_clone.servers
 COUNT = "select count(*) from rows"
@@ -139,6 +139,7 @@ def test_a_rewind_and_an_empty_or_dropped_tablespace_raise_no_alarm(servers, vol
     servers.ask("a", "insert into rows values (-1)")
     assert servers.work("rejoin", "a", "b", "rewind") == ""
     servers.wait("a", COUNT, "1000")
+    assert not kept(servers, "a")
     for statement in ("drop table rows", "checkpoint", "drop tablespace space"):
         servers.ask("b", statement)
         assert volumes.fault_of(servers.data("b")) is None
@@ -205,3 +206,50 @@ def test_an_unlogged_index_that_a_base_backup_omits_is_not_missed(servers, volum
     servers.stop("b")
     clone(servers, "--yes", "--accept-loss")
     assert servers.ask("b", COUNT) == "1000"
+
+
+def kept(servers, name):
+    """The contents of the files that a rewind or clone has set aside, which `status` reports."""
+    places = [*(servers.folder / name).rglob("*kept-files")]
+    assert bool(places) == ("kept-files" in "".join(files.saved_wal_notices(servers.data(name))))
+    return {x.name: x.read_bytes() for one in places for x in one.rglob("*") if x.is_file()}
+
+
+@pytest.mark.parametrize("how", ["rewind", "clone"])
+def test_a_table_is_kept_if_the_primary_may_have_lost_its_end(servers, volume, how):
+    """That looks like a truncation by VACUUM."""
+    table = servers.ask("a", "select pg_relation_filepath('rows')")
+    content = (servers.data("a") / table).read_bytes()
+    (servers.data("b") / table).write_bytes(content[:8192])
+    servers.start("b")
+    servers.ask("b", "select pg_promote(); checkpoint")
+    servers.ask("a", "create table diverged tablespace space as select 1")
+    servers.stop("a")
+    if how == "clone":
+        clone(servers, "--yes", "--accept-loss", name="a")
+    else:
+        assert servers.work("rejoin", "a", "b", how) == ""
+    assert kept(servers, "a") == {table.rpartition("/")[2]: content}
+
+
+def test_a_standby_is_not_recloned_from_a_snapshot_of_its_primary(servers):
+    servers.ask("a", "create table rows (n int)")
+    servers.copy()
+    servers.stop("a")
+    snapshot = Instance(servers.folder / "a/snapshot")
+    snapshot.copy_from(Instance(servers.data("a")))
+    servers.stop("b")
+    servers.start("a")
+    servers.ask("a", "insert into rows select generate_series(1, 1000)")
+    catch_up(servers)
+    servers.stop("a")
+    shutil.rmtree(servers.data("a"))
+    snapshot.data.rename(servers.data("a"))
+    servers.start("a")
+    assert "--accept-loss" in servers.work("start", "b", "a")
+    for _ in range(3):
+        servers.ask("a", "insert into rows values (0); select pg_switch_wal(); checkpoint")
+    servers.start("b")
+    assert "--accept-loss" in servers.work("start", "b", "a")
+    assert "--accept-loss" in clone(servers, "--yes", code=1)
+    expect_safe(servers.ask("b", COUNT) == "1000", "the only copy of some commits was replaced")

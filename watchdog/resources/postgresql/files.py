@@ -12,6 +12,7 @@ import shutil
 import stat
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
@@ -162,6 +163,9 @@ def timeline_at(data: Path, position: int, segment_size: int, lowest: int) -> in
 
 NODE_FILES: Final = "node-files"
 """The backup of the node's configuration, keys and logs. It exists only during a rewind."""
+KEPT: Final = "kept-files"
+KEPT_ON_VOLUME: Final = f"pgsql_tmp.quorumdog-{KEPT}"
+"""Where a rewind and a clone set aside files that the primary lacks. Backups skip the prefix."""
 README: Final = "README"
 """The last file written to a directory of diverged WAL, so it marks the copy as complete."""
 
@@ -170,6 +174,11 @@ def workspace(data: Path) -> Path:
     """Return quorumdog's directory next to the data directory, which `pg_rewind` does not touch."""
     real = data.resolve()
     return real.with_name(f"{real.name}.quorumdog")
+
+
+def volume_roots(data: Path) -> list[Path]:
+    """Return the paths in `data` that may lead to a volume of their own. Raises OSError."""
+    return [data, data / "pg_wal", *filter(Path.is_symlink, entries(data / "pg_tblspc"))]
 
 
 def diverged_wal_directory(data: Path) -> Path:
@@ -194,7 +203,14 @@ def unarchived_wal_directory(data: Path) -> Path:
 
 
 def saved_wal_notices(data: Path) -> Iterator[str]:
-    """Yield the warnings about saved WAL that `status` shows."""
+    """Yield the warnings about saved WAL and other files that `status` shows."""
+    with suppress(OSError):
+        places = workspace(data) / KEPT, *(root / KEPT_ON_VOLUME for root in volume_roots(data))
+        for kept in filter(entries, places):
+            yield (
+                f"files that the primary lacks are kept in {kept.resolve()}; check that they are "
+                "not needed, as after DROP TABLE, then delete the directory"
+            )
     if found := saved_diverged_wal(data):
         yield (
             f"WAL that the primary never received is kept in {found[-1]}; "

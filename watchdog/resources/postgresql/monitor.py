@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from watchdog.observation import Unknown, UnknownError
-from watchdog.resources.postgresql import files, markers, postmaster, wal_files
+from watchdog.resources.postgresql import files, linked_data, markers, postmaster, wal_files
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules import conninfo, control_data
@@ -134,6 +134,8 @@ class ServerMonitor:
         self._data = Path(data)
         self._user = user
         self._session: PgSession | None = None
+        self._complete_pid = 0
+        """The last standby that was found to have all its databases."""
         self._login_due = 0.0
         self._refusal = ""
         """Why the last new connection was refused, while the open one still works."""
@@ -239,11 +241,23 @@ class ServerMonitor:
         if running.is_stopping:
             self.close()  # a smart shutdown waits until all clients have left
             return ServerState(ServerRole.STARTING, "it is being stopped")
-        found = await query_state(await self._connect(running), self._data)
+        session = await self._connect(running)
+        found = await query_state(session, self._data)
         if self._registration is not None:
             is_primary = found.role is ServerRole.PRIMARY
             await self._registration.register(running.pid, is_primary=is_primary)
+        is_standby = found.role is ServerRole.STANDBY
+        skipped = await self._skipped_data(session, running.pid) if is_standby else None
+        self._state.set_problems("copy", [skipped] if skipped else [])
+        if skipped:
+            return ServerState(ServerRole.STARTING, skipped.cause)
         return found._replace(why=self._refusal)
+
+    async def _skipped_data(self, session: PgSession, pid: int) -> ReadinessProblem | None:
+        rows = [] if pid == self._complete_pid else await session.rows(linked_data.DATABASES)
+        found = await in_thread(partial(linked_data.problem, pid=pid, databases=rows), self._data)
+        self._complete_pid = 0 if found else pid
+        return found
 
     async def _find(self) -> Postmaster | None:
         """Return the postmaster, or None if the server is down.

@@ -80,6 +80,29 @@ def observe(data: Path) -> Postmaster | Unknown | None:
     and its children may still be running. Raises FileNotFoundError if there is no such directory.
     """
     try:
+        found = _observe_in_place(data)
+    except FileNotFoundError:
+        if (found := _renamed_server(data)) is None:
+            raise
+    return _renamed_server(data) if found is None else found
+
+
+def _renamed_server(data: Path) -> Unknown | None:
+    """Describe a server that was started in `data`, and whose directory has another name now."""
+    for pid in _segment_creators().values():
+        with contextlib.suppress(OSError):  # the segment of another program
+            link = Path(f"/proc/{pid}/cwd")
+            place = link.readlink()
+            if place == data.resolve():
+                continue
+            file = _read_pid_file(link)
+            if file.pid == pid and _is_own_file(file, data) and is_alive(int(pid)):
+                return Unknown(str(data), f"its server still runs, in {place}; rename that back")
+    return None
+
+
+def _observe_in_place(data: Path) -> Postmaster | Unknown | None:
+    try:
         file = _read_pid_file(data)
         if _names_server(file, data):
             return _described(file, data)

@@ -21,6 +21,7 @@ from watchdog.resources.postgresql.admin import (
     local_wal,
     maintenance,
     rejoin,
+    trigger_file,
 )
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import (
@@ -66,6 +67,7 @@ class AdminJob:
                 case "adopt":
                     adoption.adopt(instance, state, options.node)
                     completeness.note_damage(instance)
+                    trigger_file.disable_while_running(instance, state.changes.unit)
                     local_wal.archive_while_streaming(instance, self.write_report)
                 case "start":
                     starter.start()

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql import files, markers, volumes, wal_files
-from watchdog.resources.postgresql.admin import completeness, durable, lifecycle
+from watchdog.resources.postgresql.admin import completeness, durable, kept_files, lifecycle
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
@@ -37,9 +37,8 @@ from watchdog.resources.postgresql.volumes import tablespace_links
 # --- node files
 
 SERVER_ENTRIES: Final = (
-    *("base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify"),
-    *("pg_replslot", "pg_serial", "pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans"),
-    *("pg_tblspc", "pg_twophase", "pg_wal", "pg_xact", "pgsql_tmp*", "PG_VERSION", "*.signal"),
+    *kept_files.SERVER_DIRECTORIES,
+    *("pgsql_tmp*", "PG_VERSION", "*.signal"),
     *("backup_label*", "backup_manifest", "tablespace_map*", "postmaster.pid", "promote"),
     *("lost+found", "core", "core.[0-9]*", ".s.PGSQL.*"),
 )
@@ -85,7 +84,7 @@ def _entry_of(instance: Installation, setting: str) -> str:
     return path.partition("/")[0]
 
 
-def _unknown_directories(instance: Installation) -> list[Path]:
+def unknown_directories(instance: Installation) -> list[Path]:
     """Return the directories in the data that hold an extension's data or the operator's files."""
     names = _entries(instance.data) - node_file_names(instance)
     found = (instance.data / name for name in sorted(names))
@@ -98,7 +97,7 @@ def _holds_wal(entry: Path) -> bool:
 
 def lost_in_rewind(instance: Installation, source: SourceServer) -> Iterator[Path]:
     """Yield what a clone would keep, whereas `pg_rewind` deletes all that the primary lacks."""
-    for path in _unknown_directories(instance):
+    for path in unknown_directories(instance):
         is_own = _holds_wal(path) or path.is_mount() or not source.has_file(path.name)
         if is_own and files.entries(path):
             yield path
@@ -287,7 +286,7 @@ TABLESPACES: Final = f"{STAGE}/tablespaces"
 """A JSON file that lists the tablespaces in which a staging directory may need cleaning up."""
 UNTOUCHED: Final = frozenset(
     (STAGE, "pg_wal", "PG_VERSION", "pg_stat_tmp", "lost+found", markers.STANDBY_SIGNAL)
-)
+) | {files.KEPT_ON_VOLUME}
 INSTALLED: Final = f"{STAGE}/installed"
 """A marker file which shows that `quorumdog postgresql clone` has swapped the data, and that the
 old data has not been deleted yet."""
@@ -317,6 +316,7 @@ class BaseBackup:
         """Check the layout and the free space, without changing anything."""
         self._instance, self._data, self._source = instance, instance.data, source
         self.tablespaces = list(tablespaces)
+        self._lacking: list[Path] = []
         self._shared: set[Path] = set()
         """The local tablespace directories that are on storage shared with the primary, and whose
         contents must therefore not be removed."""
@@ -343,6 +343,9 @@ class BaseBackup:
             with self._finding_shared_storage():
                 self._fetch(on_progress, max_rate_kib)
             completeness.require_complete_copy(self._instance, self._data / NEW, self._source)
+            self._lacking = kept_files.lacking_in_copy(
+                self._instance, self._source, self._data / NEW
+            )
             self._relink_tablespaces()
             for lock in (self._data / NEW).glob(".s.PGSQL.*.lock"):
                 lock.unlink()  # it prevents a start if the primary's pid is in use here
@@ -405,7 +408,6 @@ class BaseBackup:
         right afterwards. A renewed slot retains only the WAL since the last checkpoint.
         """
         overlaps, retained_at = self._source.has_spare_slot(), time.monotonic()
-        has_own_slot = not (overlaps or self._source.could_await_copy())
         if overlaps:
             self._source.retain_wal()
 
@@ -423,8 +425,7 @@ class BaseBackup:
                     raise AdminError(f"no space is left for the copy in {directory}; free some")
 
         args = ["-D", str(self._data / NEW), f"--waldir={self._data / 'pg_wal' / NEW}"]
-        args += ["-X", "stream", "-c", "fast", "-P", "-w", "--no-sync"]
-        args += [] if has_own_slot else ["--no-slot"]
+        args += ["-X", "stream", "-c", "fast", "-P", "-w", "--no-sync", "--no-slot"]
         args += [f"--max-rate={max_rate_kib}"] if max_rate_kib else []
         for one in self.tablespaces:
             paths = (str(path).replace("=", r"\=") for path in (one.origin, one.directory / NEW))
@@ -475,7 +476,8 @@ class BaseBackup:
         lifecycle.block_starts(data)  # the entries must not change once they are listed
         foreign = {entry.name for entry in (data / NEW).iterdir() if is_node_file(entry)}
         skipped = node_file_names(self._instance) | foreign
-        for path in _unknown_directories(self._instance):
+        unknown = unknown_directories(self._instance)
+        for path in unknown:
             if _holds_wal(path) or not (data / NEW / path.name).exists():
                 skipped.add(path.name)
         old = FAILED if _has_old_data(data) else OLD
@@ -492,6 +494,8 @@ class BaseBackup:
                 raise AdminError(f"{volume / min(taken)} belongs to another server; move it away")
             renames += [(volume / name, volume / old / name) for name in sorted(own)]
             renames += [(volume / NEW / name, volume / name) for name in sorted(new)]
+        replaced = (path for path in unknown if path.name not in skipped)
+        kept_files.before_swap(self._instance, data / NEW, replaced, self._lacking)
         rows = [(path, content, modes.get(path, ANY_MODE)) for path, content in writes.items()]
         durable.write(data / WRITES, json.dumps(rows, default=str), 0o600)
         durable.write(data / JOURNAL, json.dumps(renames, default=str))

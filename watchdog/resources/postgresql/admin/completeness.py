@@ -60,6 +60,11 @@ IN_CATALOG: Final = """
 SELECT file FROM pg_catalog.unnest(ARRAY[{}]::pg_catalog.oid[]) file
 WHERE pg_catalog.pg_filenode_relation({}, file) IS NOT NULL
 """
+WITHOUT_FILES: Final = """
+SELECT path FROM pg_database, concat('base/', oid) path
+WHERE dattablespace = 1663 AND datconnlimit <> -2
+  AND (pg_stat_file(path || '/PG_VERSION', true)).size IS NULL
+"""
 REDO: Final = "SELECT redo_lsn FROM pg_control_checkpoint()"
 LACKS: Final = (
     "the primary lacks data in its tablespace {}, so the data here is kept; check that volume there"
@@ -129,8 +134,14 @@ def require_complete_source(instance: Installation, source: SourceServer) -> boo
         source.require_privileges()
     except AdminError:
         return False
+    for path in source.query(WITHOUT_FILES).splitlines():
+        if (instance.data / path / "PG_VERSION").exists():
+            raise AdminError(
+                f"the primary lacks the database in {path}, so the data here is kept; make this "
+                "server the primary, or drop that database"
+            )
     found = source.query(INCOMPLETE).splitlines()
-    for one in _comparable(instance, source):
+    for one in comparable(instance, source):
         redo = position_of(source.query(REDO).strip())
         names = ",".join(map(literal, one.files_begun_before(redo)))
         rows = (row.rpartition("|") for row in source.query(TAILS.format(names)).splitlines())
@@ -147,7 +158,7 @@ def require_complete_copy(instance: Installation, copy: Path, source: SourceServ
     require_complete_source(instance, source)
     links = volumes.tablespace_links(copy)
     found = [x for x in links if not volumes.version_directories(links[x], instance.version)]
-    for one in _comparable(instance, source):
+    for one in comparable(instance, source):
         names = one.files_begun_before(source.position)  # the backup's checkpoint came later
         found += [one.oid for name in names if _is_recreated(copy / name, source.position)]
         if _is_any_in_use(source, one.oid, [x for x in names if not (copy / x).exists()]):
@@ -191,7 +202,7 @@ def _is_recreated(file: Path, position: int) -> bool:
     return any(_predates(volumes.read_header(file, page), position) for page in tail)
 
 
-def _comparable(instance: Installation, source: SourceServer) -> list[volumes.Tablespace]:
+def comparable(instance: Installation, source: SourceServer) -> list[volumes.Tablespace]:
     """Return the local tablespaces, if they belong to the primary's database cluster."""
     if volumes.tablespace_links(instance.data):
         with suppress(FileNotFoundError, ValueError):  # replacing such data needs --accept-loss

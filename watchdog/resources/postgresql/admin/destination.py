@@ -68,6 +68,8 @@ def is_owned(data: Path, owner: DataOwner) -> bool:
 
 def inspect(data: Path) -> LocalData:
     """Describe the database in `data`. Raises AdminError if it holds other files, and OSError."""
+    with suppress(FileNotFoundError):
+        postmaster.find(data)  # this raises if the directory was renamed under its server
     for path in (data, data / "pg_wal"):
         if path.is_symlink() and not path.exists():
             raise AdminError(

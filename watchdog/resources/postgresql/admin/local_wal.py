@@ -187,6 +187,8 @@ class RebuildCause(NamedTuple):
     """The WAL position from which the local WAL may exist nowhere else; None if there is no such
     WAL."""
     is_rewindable: bool = False
+    is_within_timeline: bool = False
+    """The WAL differs in a range that both servers share according to their timeline histories."""
 
 
 def divergence(wal: LocalWal, source: SourceServer) -> RebuildCause | None:
@@ -205,7 +207,7 @@ def divergence(wal: LocalWal, source: SourceServer) -> RebuildCause | None:
     if is_ancestor and position <= shared.end and not wal.has_record_from(shared.end):
         return None
     if wal.timeline == source.timeline:
-        return _same_number(wal.timeline, shared.end)
+        return _same_number(wal.timeline, shared.end)._replace(is_within_timeline=False)
     text = f"its WAL diverged from the primary's at {text_of(shared.end)}"
     return RebuildCause(text, shared.end, is_rewindable=True)
 
@@ -245,7 +247,7 @@ def _is_same_wal(wal: LocalWal, source: SourceServer, shared: TimelineSpan) -> b
 
 def _same_number(timeline: int, position: int) -> RebuildCause:
     text = f"both servers have begun timeline {timeline} independently, which pg_rewind cannot undo"
-    return RebuildCause(text, position)
+    return RebuildCause(text, position, is_within_timeline=True)
 
 
 def missing_wal(wal: LocalWal, source: SourceServer, position: int | None) -> RebuildCause | None:

@@ -276,9 +276,11 @@ class NewStandby:
         if lacks_wal:
             where = (self._data / "pg_wal").resolve()
             loss = loss or f"cannot be compared with the primary, because {where} lacks WAL"
-        if cause is None:
+        is_ahead = wal is not None and (self._data / rejoin.AHEAD.format(wal.timeline)).exists()
+        if cause is None and not is_ahead:
             return loss, None
-        return loss or f"has WAL that {self.source_node} never received", cause.diverged_at
+        fork = cause.diverged_at if cause else None
+        return loss or f"has WAL that {self.source_node} never received", fork
 
     def check(self) -> None:
         """Raise AdminError if the clone would fail, without changing anything on disk.

@@ -23,9 +23,11 @@ from watchdog.resources.postgresql.admin import (
     commands,
     completeness,
     durable,
+    kept_files,
     lifecycle,
     local_wal,
     source,
+    trigger_file,
 )
 from watchdog.resources.postgresql.admin.commands import AdminError, ProgressCallback
 from watchdog.resources.postgresql.admin.installation import AdoptionFile, Installation
@@ -217,6 +219,7 @@ class DataRebuild:
         if not completeness.require_complete_source(instance, source):
             raise AdminError("cannot inspect the primary's tablespaces")
         volumes.require_complete(instance.data)
+        kept_files.before_rewind(instance, source, clone.unknown_directories(instance), fork)
         volumes.forget_tablespaces(instance.data)  # pg_rewind might delete a stamp first
         self._state.update(half_done=HALF_DONE)
         with LocalWal(instance).preserving(fork):
@@ -247,8 +250,8 @@ class DataRebuild:
 
 TARGET: Final = "recovery_target_timeline"
 TARGET_ACTION: Final = "recovery_target_action"
-TRIGGER: Final = "promote_trigger_file"
-TRIGGER_UNTIL: Final = 15
+AHEAD: Final = f"global/{volumes.PREFIX}ahead-on-timeline-{{}}"
+"""Marks a standby with WAL that the primary has lost. The evidence is recycled with the WAL."""
 LATEST: Final = "latest"
 CONSISTENT_S: Final = 300.0
 """How long to wait for a re-cloned server to become consistent before the old data is removed.
@@ -369,6 +372,8 @@ class StandbyStarter:
         cause = local_wal.divergence(wal, source)
         if cause is not None and cause.is_rewindable:
             cause = local_wal.hidden_fork(wal, source, was_promoted=False) or cause
+        if cause is not None:
+            self._require_no_rollback(wal, cause)
         self._follow(source, cause)
 
     def _repair_running(self) -> None:
@@ -393,6 +398,7 @@ class StandbyStarter:
             cause = cause or missing
         if cause is not None:
             self._require_standby()
+            self._require_no_rollback(wal, cause)
             self._follow(source, cause)
             return
         self._is_archive_down = not wal.has_responsive_archive(ARCHIVE_HUNG_S)
@@ -403,6 +409,17 @@ class StandbyStarter:
         elif not status and (server := postmaster.find(instance.data)):
             self._point()  # the keeper cannot do this while the server refuses connections
             os.kill(server.pid, signal.SIGHUP)
+
+    def _require_no_rollback(self, wal: LocalWal, cause: RebuildCause) -> None:
+        """Refuse a rebuild that no failover explains, as after a snapshot of the primary."""
+        mark = self._instance.data / AHEAD.format(wal.timeline)
+        if cause.is_within_timeline:
+            durable.write(mark, "")
+        if mark.exists():
+            raise AdminError(
+                "it has WAL that the primary has lost, as after a restore there; to discard that, "
+                "run `quorumdog postgresql clone --accept-loss` on that node"
+            )
 
     def _require_standby(self) -> None:
         if not self._is_standby():
@@ -447,13 +464,6 @@ class StandbyStarter:
         if self._is_archive_down or not LocalWal(self._instance).has_responsive_archive(limit_s):
             lifecycle.set_archive_suspended(self._instance.data, is_suspended=True)
 
-    def _disable_trigger(self, *, is_manual: bool) -> None:
-        """Keep a trigger file from promoting the server. The daemon cannot see one in /tmp."""
-        instance = self._instance
-        name = instance.setting(TRIGGER) if int(instance.version) <= TRIGGER_UNTIL else ""
-        if name and (not is_manual or (instance.data / name).exists()):
-            lifecycle.change_settings(instance, {TRIGGER: ""})
-
     def launch(self, timeline: int, *, is_manual: bool = False) -> None:
         """Start the server as a standby that recovers towards `timeline`.
 
@@ -464,7 +474,9 @@ class StandbyStarter:
         lifecycle.mark_standby(instance.data)
         lifecycle.override_settings(instance, {})
         self._point()
-        self._disable_trigger(is_manual=is_manual)
+        unit, trigger = self._state.changes.unit, trigger_file.configured(instance)
+        if not is_manual or (trigger and (instance.data / trigger).exists()):
+            instance, unit = trigger_file.disabled(instance, unit)
         self._bypass_unresponsive_archive()
         target = LATEST if LocalWal(instance).latest_timeline() == timeline else str(timeline)
         self._state.update(target=target)
@@ -484,7 +496,7 @@ class StandbyStarter:
                 raise failure
             overrides |= raised
             try:
-                lifecycle.start(instance, self._state.changes.unit, overrides)
+                lifecycle.start(instance, unit, overrides)
             except AdminError as error:
                 failure = error
             else:

@@ -17,13 +17,8 @@ from watchdog.resources.postgresql.admin import commands
 from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, ExitStatusError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.remote_login import MAY_REWIND, RemoteLogin
-from watchdog.resources.postgresql.rules import conninfo, synchronous, timelines
+from watchdog.resources.postgresql.rules import conninfo, timelines
 from watchdog.resources.postgresql.rules.server import position_of, text_of
-from watchdog.resources.postgresql.rules.settings import (
-    SAVED_STANDBY_NAMES,
-    STANDBY_NAMES,
-    split_override,
-)
 
 REQUIRED: Final = (
     "primary_conninfo",
@@ -230,15 +225,6 @@ class SourceServer:
         with suppress(ExitStatusError):
             return self.query(HAS_SPARE_SLOT).strip() == "t"
         return False
-
-    def could_await_copy(self) -> bool:
-        """Return True if `synchronous_standby_names` matches our own replication connections."""
-        names, saved = self.replication(f"SHOW {STANDBY_NAMES}").strip(), ""
-        with suppress(ExitStatusError):  # it exists only while a pair overrides the list
-            saved = self.replication(f"SHOW {SAVED_STANDBY_NAMES}").strip()
-        lists = map(synchronous.read, (names, split_override(names, saved)[0]))
-        own = conninfo.read(self.login.base_backup)["application_name"]
-        return any(x.lower() in (synchronous.ANY_NAME, own) for one in lists for x in one.names)
 
     def retain_wal(self) -> None:
         """Make the primary keep its WAL from the last checkpoint on, if it has a free slot.

@@ -56,6 +56,9 @@ class CandidateProfile(NamedTuple):
     """The standby has already tried to fetch its missing WAL from another standby."""
     promoted_at: int = 0
     """The end of the server's WAL before the unconfirmed promotion; 0 if unknown."""
+    may_be_stale: bool = False
+    """The standby has not caught up since it started, so it may be running on a snapshot that lacks
+    commits which it had confirmed."""
 
 
 class Candidate(NamedTuple):
@@ -130,6 +133,9 @@ def choose(
     on_timeline = [a for a in ours if a.timeline == record.timeline and not a.is_fork]
     end = max((answer.position for answer in on_timeline), default=0)
     own = next((answer for answer in on_timeline if answer.node == record.node), None)
+    if awaited := _awaited_after_restart(ours, own, end, last, members):
+        why = "a restarted server lacks WAL, and may have been restored from a snapshot"
+        return CandidateChoice(None, f"waits for {', '.join(awaited)}: {why}")
     # The last primary is back: it still runs, or it has restarted without losing WAL.
     if own and (not own.position or own.position + TORN_RECORD_MAX >= max(end, last.position)):
         # An unconfirmed primary in between may have accepted asynchronous commits.
@@ -168,6 +174,30 @@ def choose(
     # position may be a second old.
     is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)
     return _best_of(on_timeline, lag if is_known else None)
+
+
+def _awaited_after_restart(
+    answers: Sequence[Candidate],
+    own: Candidate | None,
+    end: int,
+    last: LastPrimary,
+    members: Collection[str],
+) -> list[str]:
+    """Return the absent servers that may have synchronous commits which a restarted one has lost.
+
+    A server vouches for its earlier commits unless it has restarted and lacks known WAL. `own` is
+    the last primary, and `end` the highest position on its timeline.
+    """
+    if not last.is_synchronous:
+        return []
+    if own is not None:
+        is_short = 0 < own.position < max(end, last.position)
+        return _missing(answers, last, members) if is_short else []
+    if not 0 < end < last.position or any(one.node == last.record.node for one in answers):
+        return []
+    current = [answer for answer in answers if answer.is_fork or not _profile(answer).may_be_stale]
+    is_decisive = _missing(current, last, members) and not _missing(answers, last, members)
+    return [last.record.node] if is_decisive else []
 
 
 def _doubt_after_outage(on_timeline: Sequence[Candidate], last: LastPrimary) -> str:

@@ -252,9 +252,12 @@ def _object(text: str | None) -> dict[str, Any]:
 
 def _profile(value: object) -> CandidateProfile | None:
     match value:
-        case [int(bits), str(name), int(promoted_in), bool(has_fetched), int(promoted_at), *_]:
+        case [int(bits), str(name), int(promoted_in), bool(has_fetched), int(promoted_at), *more]:
             drawbacks = Drawback(bits & (~Drawback.NONE).value)
-            return CandidateProfile(drawbacks, name, promoted_in, has_fetched, promoted_at)
+            is_stale = more[:1] == [True]
+            return CandidateProfile(
+                drawbacks, name, promoted_in, has_fetched, promoted_at, is_stale
+            )
     return None
 
 

@@ -72,6 +72,7 @@ def quoted_value(value: str) -> str:
 
 # --- a temporary `synchronous_standby_names`
 
+TRIGGER_FILE: Final = "promote_trigger_file"
 STANDBY_NAMES: Final = "synchronous_standby_names"
 SAVED_STANDBY_NAMES: Final = "quorumdog.synchronous_standby_names"
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
-from watchdog.resources.postgresql import files, postmaster, volumes
+from watchdog.resources.postgresql import files, linked_data, markers, postmaster, volumes
 from watchdog.resources.postgresql.monitor import unreadable_problem
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
@@ -64,6 +64,8 @@ class DiskProbe:
         self._progress: object = None
         self._volumes: tuple[int | None, VolumeFault | Unknown | None] = None, None
         """The postmaster's pid at the last probe, and what its data lacked."""
+        self._linked: tuple[int, str | None] = 0, None
+        """The last postmaster whose tables were searched for links, and the first such link."""
 
     async def run(self) -> None:
         is_cancelled = threading.Event()
@@ -105,6 +107,7 @@ class DiskProbe:
             is_complete=pid is None or fault is None,
             has_lost_tables=bool(pid) and isinstance(fault, VolumeFault) and fault.affects_tables,
         )
+        self._state.publish(linked_data.KEY, self._linked[1])
         problems, advice = [], []
         if access and self._state.disk.is_stalled:
             cause = f"it cannot write, because the disk of {access.directory} does not respond"
@@ -143,6 +146,17 @@ class DiskProbe:
         self._is_tested = server is not None and not errors
         self._error = errors[0] if errors and server and procfs.exe(server.pid) else ""
         self._access = None
+        if server is not None and not self._state.is_unprepared:
+            with suppress(OSError):  # the next probe tries again
+                self._inspect_links(server.pid)
+
+    def _inspect_links(self, pid: int) -> None:
+        searched, own = self._linked
+        if pid != searched or (own and not (self._data / own).is_symlink()):
+            self._linked = pid, next(linked_data.linked_tables(self._data), None)
+        table = self._state.peers.get(self._state.primary or "", {}).get(linked_data.KEY)
+        if isinstance(table, str) and (self._data / markers.STANDBY_SIGNAL).exists():
+            linked_data.note_linked_table(self._data, pid, table)
 
     def _inspect_volumes(self, pid: int | None) -> list[str]:
         """Look for missing volumes. Return why they could not be marked. Raises OSError."""

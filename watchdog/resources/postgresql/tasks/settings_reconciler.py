@@ -3,6 +3,7 @@
 - The server keeps old WAL and replication slots for the other members, up to a limit. Harmful slots
   of other programs are reported.
 - A primary has the replication user that it would need as a standby, and no recovery target.
+- No trigger file can promote the server.
 - In a prepared database, pg_hba.conf and `synchronous_standby_names` follow the members.
 """
 
@@ -47,6 +48,10 @@ UNSETTLED_S: Final = 1.0
 """The time between passes while the server is starting or a standby is not streaming."""
 LIMIT_S: Final = 10.0
 LIMIT_SYNCS: Final = 15
+HAS_TRIGGER: Final = f"""
+SELECT true FROM pg_settings
+WHERE name = '{settings.TRIGGER_FILE}' AND setting <> '' AND source <> 'command line'
+"""  # noqa: S608 only a constant is inserted
 USER: Final = "SELECT usename FROM pg_stat_replication WHERE state = 'streaming' LIMIT 1"
 
 
@@ -100,6 +105,8 @@ class SettingsReconciler:
                 with contextlib.closing(session):
                     async with self._replication.locked(session) as local:
                         await restore_log_level(session)
+                        if await session.ask(HAS_TRIGGER):
+                            await alter_system(session, {settings.TRIGGER_FILE: ""})
                         await self._remove_slot_limit(session, local)
                         await self._inherit_login(session, local)
                         await self._forget_recovery_target(session, local)

@@ -112,7 +112,7 @@ def test_a_primary_record_is_on_disk_before_a_payload_announces_it(descriptor: i
     async def story(harness: KeeperHarness) -> None:
         harness.keeper._step(Polled(PRIMARY, 0))
         harness.node.pushed(VIEW)
-        assert harness.link.sent[-1]["note"] == NO_RECORD
+        assert harness.link.sent[-1]["note"] == f"{NO_RECORD} ?"
         await harness.settled(
             lambda: harness.link.sent[-1]["note"].startswith(PAYLOAD.removesuffix(" off"))
         )
@@ -177,7 +177,7 @@ def test_a_failed_write_of_the_record_leaves_the_payload_unchanged(
         harness.node.pushed(VIEW)
         await called.wait()
         harness.node.repeat()
-        assert harness.link.sent[-1]["note"] == NO_RECORD
+        assert harness.link.sent[-1]["note"] == f"{NO_RECORD} ?"
 
     play(descriptor, story)
 

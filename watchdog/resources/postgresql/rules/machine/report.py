@@ -23,7 +23,7 @@ from watchdog.resources.postgresql.rules.payload import (
     PairReport,
     Token,
 )
-from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole
+from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole, SetupState
 from watchdog.status.reasons import Reason, ReasonCode
 
 COARSE: Final = 1 << 20
@@ -36,7 +36,9 @@ def report_of(state: KeeperState, published: Mapping[str, object] | None = None)
     """Return the report to the election. `published` has the values of the background tasks."""
     view, record, blocker = state.view, state.view.stored.record, eligibility.blocker(state)
     if record is None:
-        text = payload.without_record(_timeline(view))
+        # No peer may start a second prepared database beside this one.
+        is_first = view.is_primary or view.server.setup is SetupState.FIRST_PRIMARY
+        text = payload.without_record(None if is_first else _timeline(view))
     else:
         text = payload.write(_payload(state, record)._replace(published=published))
     return ResourceReport(

@@ -113,7 +113,12 @@ def profile(state: KeeperState) -> CandidateProfile:
     drawbacks = Drawback(sum(drawback.value for drawback, is_so in facts.items() if is_so))
     name = (server.policy.application_name or view.node) if server.is_known else ""
     return CandidateProfile(
-        drawbacks, name, stored.promoted_in, state.standby.has_fetched, stored.promoted_at
+        drawbacks,
+        name,
+        stored.promoted_in,
+        state.standby.has_fetched,
+        stored.promoted_at,
+        state.standby.catch_up.may_be_stale,
     )
 
 

@@ -19,6 +19,25 @@ class Detached(NamedTuple):
     end: DetachResult
 
 
+class CatchUp(NamedTuple):
+    """Whether the standby has regained all WAL that it may have had before it last started."""
+
+    position: int = 0
+    target: int | None = None
+    """The first position that the primary has reported since that start."""
+
+    @property
+    def may_be_stale(self) -> bool:
+        return self.target is None or self.position < self.target
+
+    def after(self, view: KeeperView) -> "CatchUp":
+        server = view.server
+        if not view.is_standby or server.position < self.position:
+            return CatchUp()
+        reported = view.reached if view.is_led else 0
+        return CatchUp(server.position, self.target or reported or None)
+
+
 class StandbyHistory(NamedTuple):
     receiver: Follow | Detached | None = None
     """What this process last did to the WAL receiver; None if that may no longer be in effect."""
@@ -43,6 +62,7 @@ class StandbyHistory(NamedTuple):
     """Since when the primary has reported too few synchronous standbys."""
     is_delay_restored: bool = False
     """`recovery_min_apply_delay` is restored on the server, but is still in the state file."""
+    catch_up: CatchUp = CatchUp()
 
     @property
     def detached(self) -> Detached | None:
@@ -57,6 +77,7 @@ class StandbyHistory(NamedTuple):
         is_lacking = payload is not None and payload.lacks_standbys
         return history._replace(
             receiver=_receiver(history.receiver, view),
+            catch_up=history.catch_up.after(view),
             has_all_of=_has_all_of(history.has_all_of, view),
             lacking_ms=view.since(history.lacking_ms, holds=is_lacking),
             is_delay_restored=history.is_delay_restored and bool(view.stored.suspended_delay),

@@ -7,6 +7,7 @@ from contextlib import chdir
 import pytest
 
 from tests.integration.scripted_postgresql import FakeServer
+from watchdog.resources.postgresql import linked_data
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.server import HUNG_MS
 from watchdog.resources.postgresql.tasks import disk_probe
@@ -127,3 +128,17 @@ def test_an_unreadable_volume_is_neither_complete_nor_lost(data, space):
     state = probed(data)
     assert (state.disk.is_complete, state.disk.has_lost_tables) == (False, False)
     assert state.problems[0].cause.startswith(f"cannot read {space}:")
+
+
+@pytest.mark.parametrize("has_link", [True, False])
+def test_a_standby_without_the_primarys_linked_table_stays_incomplete(data, space, has_link):
+    (table := space / "PG_15_1/5/16391").symlink_to("16390")
+    state = ClusterState()
+    state.primary, state.peers = "a", {"a": probed(data).published}
+    (data / "standby.signal").touch()
+    if not has_link:
+        table.unlink()
+        table.touch()  # as replay does
+    DiskProbe(str(data), state).probe()
+    probed(data)
+    assert (linked_data.problem(data, os.getpid(), []) is None) == has_link

@@ -35,6 +35,7 @@ from watchdog.resources.postgresql.rules.machine.events import (
     Consent,
     Polled,
 )
+from watchdog.resources.postgresql.rules.machine.standby import CatchUp
 from watchdog.resources.postgresql.rules.payload import WalPosition
 
 FOLLOW, FETCH = Follow("a", EPOCH), Fetch("c", POSITION)
@@ -155,3 +156,16 @@ def test_a_standby_knows_that_it_has_all_wal(state):
 )
 def test_a_standby_does_not_claim_to_have_all_wal(state):
     assert after(state).has_all_of is None
+
+
+@cases(
+    ("before", "state", "may_be_stale"),
+    caught_up=(CatchUp(), standby(reached=POSITION), False),
+    still_behind=(CatchUp(), standby(reached=POSITION + 1), True),
+    fell_behind_later=(CatchUp(1, 1), standby(reached=POSITION + 1), False),
+    started_without_a_primary=(CatchUp(), orphan(reached=POSITION), True),
+    went_back_between_polls=(CatchUp(POSITION + 1, 1), orphan(), True),
+    crashed=(CatchUp(1, 1), standby(server=CRASHED), True),
+)
+def test_a_restarted_standby_may_be_stale_until_it_has_caught_up(before, state, may_be_stale):
+    assert before.after(state.view).may_be_stale == may_be_stale
