@@ -684,3 +684,12 @@ def test_a_delay_that_an_operator_changes_while_it_is_suspended_is_not_restored(
     assert [set_delay(value) for value in ("0", "1h", "0")] == ["0", "1h", "0"]
     keeper.configure(recovery_min_apply_delay="0")
     assert set_delay("1h") == "0"
+
+
+def test_a_trigger_file_that_is_configured_later_is_cleared(pair) -> None:
+    shown = "SELECT current_setting('promote_trigger_file', true)"
+    if pair.servers.ask("b", f"{shown} IS NOT NULL") == "t":
+        pair.servers.ask("b", "ALTER SYSTEM SET promote_trigger_file = 'trigger'")
+        pair.servers.ask("b", "SELECT pg_reload_conf()")
+        pair.servers.wait("b", shown, "trigger")
+    pair.until_answer("b", shown, "")

@@ -191,7 +191,7 @@ def test_a_failed_write_of_the_record_is_retried_without_another_event(descripto
         monkeypatch.setattr(harness.file, "save", fail_once)
         harness.keeper._step(Polled(PRIMARY, 0))
         harness.node.pushed(VIEW)
-        await harness.settled(lambda: harness.link.sent[-1]["note"] != NO_RECORD)
+        await harness.settled(lambda: harness.link.sent[-1]["note"] != f"{NO_RECORD} ?")
         assert harness.file.load()[0].record == A_CLAIMS
 
     play(descriptor, story)
