@@ -11,7 +11,9 @@ from harness.safety import expect_safe
 from tests.system.postgresql import test_clone
 from tests.system.postgresql.test_clone import clone, replication_role
 from watchdog.cli.demo.lab import LabError
-from watchdog.resources.postgresql import files, postmaster, volumes
+from watchdog.resources.postgresql import files, markers, postmaster, volumes
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.postgresql.tasks.disk_probe import DiskProbe
 
 servers = test_clone.servers
 COUNT = "select count(*) from rows"
@@ -253,3 +255,16 @@ def test_a_standby_is_not_recloned_from_a_snapshot_of_its_primary(servers):
     assert "--accept-loss" in servers.work("start", "b", "a")
     assert "--accept-loss" in clone(servers, "--yes", code=1)
     expect_safe(servers.ask("b", COUNT) == "1000", "the only copy of some commits was replaced")
+
+
+def test_a_keeper_that_runs_as_root_leaves_no_file_that_blocks_a_start(servers, volume):
+    data = servers.data("b")
+    (data / volumes.PROBE).touch(0o600)  # as version 0.4.0 did
+    assert servers.work("start", "b", "a") == ""
+    DiskProbe(str(data), ClusterState()).probe()
+    servers.stop("b")
+    for name in (postmaster.LAST_START, markers.STANDBY_SIGNAL):
+        (data / name).unlink()
+    markers.lock_starts(data)
+    markers.unlock_as_standby(data)
+    assert {x.owner() for x in (*data.rglob("*"), *volume.place.iterdir())} == {"postgres"}

@@ -66,7 +66,8 @@ def unarchived_wal(data: Path) -> set[str]:
 
 def unreadable_entries(data: Path) -> list[str]:
     """Return files and directories at the top level that this user cannot read. Raises OSError."""
-    found = (entry for entry in data.iterdir() if not entry.is_symlink())
+    copied = (entry for entry in data.iterdir() if not entry.name.startswith("pgsql_tmp"))
+    found = (entry for entry in copied if not entry.is_symlink())
     denied = (entry for entry in found if not os.access(entry, os.R_OK, effective_ids=True))
     return [entry.name for entry in denied if entry.exists()]
 

@@ -28,6 +28,7 @@ from typing import Final
 
 from watchdog.observation import Unknown, UnknownError
 from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.admin import durable
 from watchdog.resources.postgresql.postmaster import LAST_START
 from watchdog.resources.postgresql.rules.control_data import CONTROL_FILE, IN_PRODUCTION
 from watchdog.resources.postgresql.rules.server import (
@@ -54,7 +55,7 @@ def create_standby_signal(directory: int) -> bool:
     """Create `standby.signal` in an open data directory; False if it exists. Raises OSError."""
     mode = os.fstat(directory).st_mode & 0o640  # a backup tool with group access must read it
     try:
-        file = os.open(STANDBY_SIGNAL, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode, dir_fd=directory)
+        file = durable.create_at(directory, STANDBY_SIGNAL, mode)
     except FileExistsError:
         return False
     try:
@@ -97,7 +98,8 @@ def is_start_locked(data: Path) -> bool:
 
 def lock_starts(data: Path) -> None:
     """Make every start of a postmaster fail, also after a power loss. Raises OSError."""
-    file = os.open(data / LAST_START, os.O_RDONLY | os.O_CREAT, data.stat().st_mode & 0o440)
+    durable.touch(data / LAST_START, data.stat().st_mode & 0o440)
+    file = os.open(data / LAST_START, os.O_RDONLY)
     try:
         os.fchmod(file, os.fstat(file).st_mode & ~0o222)
         os.fsync(file)

@@ -174,7 +174,7 @@ class Tablespace:
 
     def mark_damaged(self) -> None:
         if not self.is_damaged:
-            self._damage.touch(0o600)  # an empty file also fits on a full disk
+            durable.touch(self._damage)  # an empty file also fits on a full disk
             durable.sync(self._damage.parent)
 
     def stamp(self, *, is_new_start: bool) -> None:
@@ -235,8 +235,17 @@ def tablespaces(data: Path, pid: int | None = None) -> list[Tablespace]:
     return [Tablespace(data, *link, pid) for link in tablespace_links(data).items()]
 
 
+def is_left_by_root(probe: Path) -> bool:
+    """Return True for a probe file that version 0.4.0 wrote as root. It has no WAL mark."""
+    with suppress(FileNotFoundError):
+        return probe.lstat().st_uid == 0 != probe.parent.stat().st_uid
+    return False
+
+
 def _wal_mark(data: Path) -> tuple[int, int] | None:
     """Return the timeline and the position that `pg_wal` must have reached, if any."""
+    if is_left_by_root(data / PROBE) and not os.access(data / PROBE, os.R_OK, effective_ids=True):
+        return None
     with suppress(FileNotFoundError):
         if found := re.match(rb"WAL (\d+) (\d+)\n", (data / PROBE).read_bytes()):
             return int(found[1]), int(found[2])

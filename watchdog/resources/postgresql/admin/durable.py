@@ -6,7 +6,6 @@ import shutil
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -43,12 +42,42 @@ def read(file: Path) -> str:
         return ""
 
 
+def create_at(directory: int, name: str, mode: int) -> int:
+    """Open a new file for writing. Root gives it to the directory's owner, who must read it."""
+    descriptor = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode, dir_fd=directory)
+    try:
+        if os.geteuid() == 0:
+            owner = os.fstat(directory)
+            os.fchown(descriptor, owner.st_uid, owner.st_gid)
+    except OSError:
+        os.close(descriptor)
+        raise
+    return descriptor
+
+
+def _create(file: Path, mode: int) -> int:
+    directory = os.open(file.parent, os.O_PATH | os.O_DIRECTORY)
+    try:
+        return create_at(directory, file.name, mode)
+    except OSError as error:
+        error.filename = str(file)
+        raise
+    finally:
+        os.close(directory)
+
+
+def touch(file: Path, mode: int = 0o600) -> None:
+    """Create an empty file unless it exists. The caller flushes it if needed."""
+    with suppress(FileExistsError):
+        os.close(_create(file, mode))
+
+
 def write(file: Path, content: str | bytes, mode: int = 0) -> None:
     """Replace a file atomically. Without `mode`, its permissions are preserved."""
     data = content.encode(errors="surrogateescape") if isinstance(content, str) else content
     new = file.with_name(f"{file.name}.quorumdog-tmp")
     new.unlink(missing_ok=True)
-    with open(new, "xb", opener=partial(os.open, mode=0o600)) as output:
+    with os.fdopen(_create(new, 0o600), "wb") as output:
         output.write(data)
     if mode or not file.exists():
         new.chmod(mode or file.parent.stat().st_mode & 0o640)

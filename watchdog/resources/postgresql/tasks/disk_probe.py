@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql import files, linked_data, markers, postmaster, volumes
+from watchdog.resources.postgresql.admin import durable
 from watchdog.resources.postgresql.monitor import unreadable_problem
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
@@ -192,7 +193,10 @@ class DiskProbe:
         self._access = access
         is_home = directory == self._data
         mark = volumes.next_wal_mark(self._data, pid, self._state.flushed) if is_home else b""
-        file = os.open(path / FILE, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+        if volumes.is_left_by_root(path / FILE):
+            (path / FILE).unlink()
+        durable.touch(path / FILE)
+        file = os.open(path / FILE, os.O_WRONLY | os.O_NOFOLLOW)
         try:
             if not os.fstat(file).st_size:  # a backup tool with group access must read it
                 os.fchmod(file, status.st_mode & 0o640)
