@@ -131,7 +131,9 @@ class MemberAdmission:
         if error and (wanted != text or self._is_reload_due):
             raise ValueError(error)  # the invalid line may be meant as a stricter rule
         if wanted != text:
-            if (await in_thread(Path.stat, file)).st_uid != os.geteuid():
+            (data,) = await session.ask("SHOW data_directory")
+            writer = os.geteuid() or (await in_thread(Path.stat, Path(data or ""))).st_uid
+            if (await in_thread(Path.stat, file)).st_uid != writer:
                 raise ValueError("it belongs to another user")
             if await in_thread(Path.read_bytes, file) != content:
                 raise ValueError("another program is changing it")
