@@ -121,14 +121,16 @@ def test_files_that_a_rebuild_replaces_and_that_are_not_postgresqls_are_kept(mak
     for name in "ab":
         put(servers.data(name) / "backups/dump", name)
         put(servers.data(name) / "backups/same", "both")
-    for name in ("pg_wal/notes", "base/export.sql"):
+    for name in ("pg_wal/notes", "pg_wal/old/2026", "base/export.sql"):
         put(servers.data("a") / name, "a")
     if how == "clone":
         clone(servers, "--yes", "--accept-loss", name="a")
     else:
         assert servers.work("rejoin", "a", "b", how) == ""
     servers.wait("a", ROWS, "1 3")
-    assert test_volumes.kept(servers, "a") == dict.fromkeys(("dump", "notes", "export.sql"), b"a")
+    assert test_volumes.kept(servers, "a") == dict.fromkeys(
+        ("dump", "notes", "2026", "export.sql"), b"a"
+    )
 
 
 def test_a_standby_without_a_linked_database_is_neither_promoted_nor_copied_from(servers):

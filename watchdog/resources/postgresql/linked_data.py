@@ -3,7 +3,7 @@
 `pg_basebackup` skips such a link with a warning, and replay recreates the files that change. It
 never recreates a database's `PG_VERSION`, so the standby's own catalog reveals a skipped database.
 A skipped table leaves no such trace. So the primary publishes its linked tables, and a standby
-without these links gets a mark, which only a new copy removes.
+without these links gets a mark, which a new copy removes. An operator overrules it by emptying it.
 
 All functions raise OSError.
 """
@@ -39,7 +39,8 @@ def problem(data: Path, pid: int, databases: Iterable[Sequence[str]]) -> Readine
     """Return what a running standby lacks. `databases` are rows of DATABASES."""
     if table := durable.read(data / MARK):
         cause = f"its copy may lack {table}, which was a link on the primary"
-        return ReadinessProblem("data_incomplete", cause, REMEDY)
+        remedy = f"if it is older than the link, empty {data / MARK}; otherwise {REMEDY}"
+        return ReadinessProblem("data_incomplete", cause, remedy)
     for name, tablespace, oid in databases:
         # `volumes` reports a tablespace that is missing altogether.
         found = [home / oid for home in _homes(data, pid, tablespace)]

@@ -47,10 +47,14 @@ SIZE: Final = "coalesce((pg_stat_file(file, true)).size, 0)"
 DIGEST: Final = f"encode(sha256(pg_read_binary_file(file, 0, {DIGEST_MAX + 1}, true)), 'hex')"
 _server_file: Final = re.compile(
     r"(?:(?:t\d+_)?\d+(?:_fsm|_vm|_init)?(?:\.\d+)?"
-    r"|[0-9A-F]+(?:[-.][0-9A-F]+)*(?:\.(?:history|partial|backup|summary|snap[.\d]*))?"
+    r"|[0-9A-F]{4,}(?:\.(?:history|partial|summary|\w{8}\.backup))?|\w+-\w+\.snap[.\d]*"
     r"|PG_VERSION|pg_control|pg_filenode\.map|pg_internal\.init(?:\.\d+)?|state|\w+\.stat"
     r"|replorigin_checkpoint|(?:mmap|xlogtemp)\.\d+|map-[\w-]+|xid-[\w-]+\.spill|temp\.summary"
     r"|RECOVERY(?:XLOG|HISTORY))(?:\.(?:ready|done|tmp|quorumdog-tmp))?"
+)
+_server_directory: Final = re.compile(
+    r"\w+|(?:base|PG_\w+)/\d+|pg_tblspc/\d+/PG_\w+/\d+|pg_wal/(?:archive_status|summaries)"
+    r"|pg_multixact/(?:members|offsets)|pg_logical/(?:mappings|snapshots)|pg_replslot/[\w.]+"
 )
 _table_file: Final = re.compile(r"\d+(?:\.\d+)?")
 
@@ -153,8 +157,10 @@ def _unrelated(instance: Installation, unknown: Iterable[Path]) -> Iterator[Path
         yield from _walk(directory)
     known = (instance.data / name for name in SERVER_DIRECTORIES)
     for directory in (*known, *_in_tablespaces(instance)):
-        found = _walk(directory, ("pgsql_tmp", "lost+found"))
-        yield from (file for file in found if not _server_file.fullmatch(file.name))
+        for file in _walk(directory, ("pgsql_tmp", "lost+found")):
+            place = str(file.parent.relative_to(directory.parent))
+            if not (_server_directory.fullmatch(place) and _server_file.fullmatch(file.name)):
+                yield file
 
 
 def _is_same(file: Path, other: Path) -> bool:

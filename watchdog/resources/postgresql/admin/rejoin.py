@@ -349,6 +349,7 @@ class StandbyStarter:
         if not self._primary:
             raise AdminError(f"{why}; a re-clone needs a running primary")
         wal, source = LocalWal(self._instance), self._source()
+        self._require_no_rollback(wal, RebuildCause(why))
         # Version 0.2.0 did not save the WAL first, but some of it may be left.
         fork = last_shared(wal.lineage, source.lineage).end
         if fork is not None and local_wal.diverged_directory(self._instance, wal, fork).exists():

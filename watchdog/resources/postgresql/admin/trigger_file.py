@@ -3,6 +3,8 @@
 All functions raise AdminError and OSError.
 """
 
+import os
+import signal
 from typing import Final
 
 from watchdog.resources.postgresql import markers, postmaster
@@ -33,10 +35,12 @@ def disabled(instance: Installation, unit: str) -> tuple[Installation, str]:
 
 def disable_while_running(instance: Installation, unit: str) -> None:
     """Clear the setting by a reload. If that is impossible, restart a standby."""
-    if postmaster.find(instance.data) is None or not configured(instance):
+    if (server := postmaster.find(instance.data)) is None or not configured(instance):
         return
     instance.query(f"ALTER SYSTEM SET {TRIGGER_FILE} = ''")
-    is_cleared = instance.query("SELECT pg_reload_conf()") and not configured(instance)
-    if not is_cleared and (instance.data / markers.STANDBY_SIGNAL).exists():
+    if not instance.query("SELECT true"):  # so the keeper cannot be writing the file either
+        lifecycle.change_settings(instance, {TRIGGER_FILE: ""})
+    os.kill(server.pid, signal.SIGHUP)
+    if configured(instance) and (instance.data / markers.STANDBY_SIGNAL).exists():
         lifecycle.stop(instance.data)
         lifecycle.start(*disabled(instance, unit), {})
