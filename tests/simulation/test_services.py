@@ -30,6 +30,7 @@ ENGINES = {
     "machine snapshot": REDIS,
     "witness forgets": REDIS,
     "replica forgets": REDIS,
+    "switchover while promoting": REDIS,
     "link slow": REDIS,
     "link broken and runner hung": REDIS,
     "pair loses its primary": REDIS,
@@ -37,6 +38,12 @@ ENGINES = {
     "witness runner hung": REDIS,
     "witness runner down": REDIS,
     "witness runner long down": REDIS,
+    "witness reboots without the removal": REDIS,
+    "primary unwatched": MYSQL,
+    "primary unwatched before a removal": REDIS,
+    "primary unwatched for a while": REDIS,
+    "primary unwatched in a pair": REDIS,
+    "primary unwatched briefly": REDIS,
     "node of the replica frozen": REDIS,
 }
 

@@ -16,6 +16,7 @@ from typing import NamedTuple, assert_never
 
 from watchdog.child.packets import (
     STILL_VOTING,
+    VERIFY_PROVIDERS,
     AbortConnections,
     AddressResolved,
     ArmExitRelease,
@@ -145,7 +146,9 @@ class Machine:
         self._gateways = GatewayProber(plan, loop, log, feed, self._held_epoch)
         self._resolver = AddressResolver(loop, plan.node.scheduling, self._send_answer)
         self._hardware = machine_reset.HardwareWatchdog(
-            plan.node.watchdog_device, plan.node.watchdog_timeout_ms // 1000
+            plan.node.watchdog_device,
+            plan.node.watchdog_timeout_ms // 1000,
+            softdog_s=policy_of(plan).softdog_s,
         )
         self._node: NodeProcess | None = None
         self._startup: StartupState | None = None
@@ -549,6 +552,8 @@ class Machine:
             self._vips.probe_neighbour(*packet, lambda: self._send_answer(answer))
         elif isinstance(packet, ResolveAddress):
             self._resolver.ask(packet, self._plan.announced_vips, has_vips=self._deadline.has_vips)
+        elif isinstance(packet, CheckReady) and packet.rid == VERIFY_PROVIDERS:
+            self.providers.verify()
         else:
             self._feed(act.FromNode(packet))
 

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from tests.simulation.context import Violation
 from tests.simulation.services import faults
-from tests.simulation.services.checker import NOTICE_NS
+from tests.simulation.services.checker import BEST_REPLICA, NOTICE_NS
 from tests.simulation.services.mix import Engine, draw_service
 from tests.simulation.services.server import Server
 from tests.simulation.services.world import ServiceWorld
@@ -40,6 +40,22 @@ def primary_lost(world: ServiceWorld) -> None:
     primary.machine.lose_power()
     if not _allow_takeover(world):
         raise Violation(FAILS_OVER, world.describe())
+
+
+def switchover_while_promoting(world: ServiceWorld) -> None:
+    """A stop would make the best replica rank behind the one that lags."""
+    primary, lagging, best = _roles(world)
+    world.take_backups()
+    lagging.is_link_slow, best.slowness_s = True, 3.0
+    world.advance(3 * SECOND)
+    primary.machine.lose_power()
+    world.wait_until(lambda: best.machine.kernel.held_epoch, TAKEOVER_NS)
+    last = best.process.received[-1]
+    world.advance(SECOND)
+    best.machine.command(Command.SWITCHOVER)
+    world.advance(2 * TAKEOVER_NS)
+    if not (world.primary and last.is_in(world.primary.data.written)):
+        raise Violation(BEST_REPLICA, world.describe())
 
 
 def replica_cut_off(world: ServiceWorld) -> None:
@@ -95,7 +111,6 @@ def removal_not_stored(cause: str, world: ServiceWorld) -> None:
     """The witness renews the lease, while a fault keeps the record from it."""
     primary, replica = _roles(world)
     (runner,) = (x.keeper for x in world.machines if not x.has_services)
-    world.checker.is_gap_known = True
     if cause == "hung":
         runner.loop.is_frozen = True
     else:
@@ -111,11 +126,52 @@ def removal_not_stored(cause: str, world: ServiceWorld) -> None:
     _allow_takeover(world)
 
 
+def removal_forgotten(world: ServiceWorld) -> None:
+    """The witness hears of the removal, cannot store it, and reboots."""
+    primary, replica = _roles(world)
+    (witness,) = (x for x in world.machines if not x.has_services)
+    witness.disk.fails = True
+    world.network.isolate(replica.machine.index)
+    world.advance(2 * NOTICE_NS)
+    for machine in (primary.machine, witness):
+        machine.lose_power()
+    witness.disk.fails = False
+    witness.power_on()
+    world.network.heal()
+    world.wait_until(lambda: world.primary, 2 * TAKEOVER_NS)
+
+
+def primary_unwatched(world: ServiceWorld, *, after_s: int = 0, resumes: bool = False) -> None:
+    """The primary's runner hangs `after_s` after the replica has begun to fall behind."""
+    primary, replica = _roles(world)
+    replica.is_link_slow = True
+    world.advance(after_s * SECOND)
+    primary.machine.keeper.loop.is_frozen = True
+    world.advance(2 * NOTICE_NS - after_s * SECOND)
+    if resumes:
+        primary.machine.keeper.thaw()
+        world.advance(3 * SECOND)
+    primary.machine.lose_power()
+    if world.mix.two_node:
+        world.advance(world.slowest.promise_ns + SECOND)
+        replica.machine.continue_without(primary.name)
+    _allow_takeover(world)
+
+
+def runner_hangs_briefly(world: ServiceWorld) -> None:
+    primary, _ = _roles(world)
+    world.take_backups()
+    primary.machine.keeper.loop.is_frozen = True
+    world.advance(3 * SECOND)
+    primary.machine.lose_power()
+    if not _allow_takeover(world):
+        raise Violation(FAILS_OVER, world.describe())
+
+
 def node_of_replica_frozen(world: ServiceWorld) -> None:
     """Its runner keeps a view with the primary in it, and the witness keeps no record."""
     primary, replica = _roles(world)
     (runner,) = (x.keeper for x in world.machines if not x.has_services)
-    world.checker.is_gap_known = True
     runner.stop()
     world.advance(3 * NOTICE_NS)
     replica.is_link_broken = True
@@ -236,6 +292,7 @@ class Scenario(NamedTuple):
 SCENARIOS: Final = {
     "primary lost": Scenario(primary_lost),
     "one replica lags": Scenario(primary_lost, "3"),
+    "switchover while promoting": Scenario(switchover_while_promoting, "3"),
     "replica cut off": Scenario(replica_cut_off),
     "link broken": Scenario(link_broken),
     "link slow": Scenario(link_slow),
@@ -246,6 +303,12 @@ SCENARIOS: Final = {
         f"witness runner {cause}": Scenario(partial(removal_not_stored, cause))
         for cause in ("hung", "down", "long down")
     },
+    "witness reboots without the removal": Scenario(removal_forgotten),
+    "primary unwatched": Scenario(primary_unwatched),
+    "primary unwatched before a removal": Scenario(partial(primary_unwatched, after_s=7)),
+    "primary unwatched for a while": Scenario(partial(primary_unwatched, resumes=True)),
+    "primary unwatched in a pair": Scenario(primary_unwatched, "2"),
+    "primary unwatched briefly": Scenario(runner_hangs_briefly),
     "node of the replica frozen": Scenario(node_of_replica_frozen),
     "switchover after apply error": Scenario(switchover_after_apply_error),
     "older files after a promotion": Scenario(older_files_after_promotion),

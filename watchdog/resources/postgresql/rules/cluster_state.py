@@ -1,16 +1,19 @@
 """What the PostgreSQL manager's background tasks know about the cluster, and share with peers.
 
-Only `disk` and `announced_lists` affect the choice of a primary. Published values travel in every
-heartbeat, so they must be small and change rarely. A node of version 0.2.0 publishes nothing.
+Only `disk`, `announced_lists` and `is_unlocked` affect the choice of a primary. Published values
+travel in every heartbeat, so they must be small and change rarely. Version 0.2.0 publishes nothing.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from watchdog.plan.model import MemberPlan
 from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import DiskState
 from watchdog.resources.postgresql.rules.synchronous import KnownLists
+from watchdog.status import postgresql
+
+WARNINGS_SIZE_MAX: Final = 3000
 
 
 class PairState(NamedTuple):
@@ -35,6 +38,10 @@ class ClusterState:
         """The current coordinator term (epoch) while a cluster pause lets an operator restart the
         local primary as a primary; otherwise 0."""
         self.on_restart_allowed: Callable[[], None] = lambda: None
+        self.announce_unlock: Callable[[], None] = lambda: None
+        self.may_unlock = False
+        """A quorum knows that the start lock is about to be lifted for such a restart."""
+        self.is_unlocked = False
         self.is_held = False
         """Tasks must leave the data alone, because an operator has restored it. Also true before
         the first poll, when that is still unknown."""
@@ -71,6 +78,7 @@ class ClusterState:
         self.published: dict[str, object] = {}
         self.on_publish: Callable[[], None] = lambda: None
         self._problems: dict[str, tuple[ReadinessProblem, ...]] = {}
+        self._warnings: dict[str, list[postgresql.NodeProblem]] = {}
         self._advice: dict[str, tuple[str, ...]] = {}
 
     def publish(self, key: str, value: object) -> None:
@@ -86,6 +94,13 @@ class ClusterState:
     @property
     def problems(self) -> list[ReadinessProblem]:
         return [problem for found in self._problems.values() for problem in found]
+
+    def set_warnings(self, source: str, node: str, found: Iterable[ReadinessProblem]) -> None:
+        """Replace one task's warnings that `status` shows on every node."""
+        self._warnings[source] = [postgresql.NodeProblem(node, *one) for one in found]
+        # Short lists come first, so that a long one does not crowd them out.
+        rows = (one for rows in sorted(self._warnings.values(), key=len) for one in rows)
+        self.publish(postgresql.WARNINGS_KEY, postgresql.encode(rows, WARNINGS_SIZE_MAX) or None)
 
     def set_advice(self, source: str, advice: Iterable[str]) -> None:
         """Replace one task's warnings. `status` prints them on this node and still exits with 0."""
