@@ -22,6 +22,7 @@ from watchdog.resources.postgresql import (
     controller,
     files,
     keeper,
+    linked_data,
     markers,
     monitor,
     postmaster,
@@ -75,6 +76,11 @@ class SimulatedSession:
         row = self._execute(sql)
         await self.round_trip()
         return row
+
+    async def rows(self, sql: str) -> list[Row]:
+        """Databases are not modelled."""
+        assert sql == linked_data.DATABASES
+        return []
 
     async def begin(self, sql: str) -> None:
         """Execute a statement without waiting."""
@@ -361,6 +367,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (files, "control_of", _control_of),
     (files, "entries", SimulatedPath.glob),
     (volumes, "fault_of", _volume_fault),
+    (linked_data, "problem", lambda *_, **__: None),
     (wal_files, "written_end", _written_end),
     (config_files, "standby_names", lambda _: local_machine().database.standby_names),
     (markers, "origin_of", _origin_of),
