@@ -41,7 +41,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     text = f"too few external monitors watch {', '.join(names)} to report a failure by quorum"
     remedy = f"start or restart the monitor on {lacking}"
     if names == unwatchable:
-        remedy = "add a witness with a monitor, or a [check.NAME] with which each node tests itself"
+        remedy = "add a witness with a monitor, or use a [check.NAME] and remove lifecheck.method"
     is_intended = unwatched(restored=drained) == unwatchable
     severity = Severity.WARNING if is_intended else Severity.PROBLEM
     yield Problem(None, FailoverCode.MONITORS_MISSING, Impact.NONE, text, remedy, severity)

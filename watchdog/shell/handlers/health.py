@@ -289,7 +289,8 @@ class HealthRegistry:
                 self.pgpool.monitor_seen()
             unwatched = [name for name in self._names if name not in watched] if watched else None
             fact = monitors.MonitorsFact(unwatched=unwatched, had_monitor=self.pgpool.had_monitor)
-            data = facts.encode(fact) or facts.encode({**fact, "unwatched": None})
+            if watched or not self.pgpool.has_foreign_client:  # otherwise, it cannot tell
+                data = facts.encode(fact) or facts.encode({**fact, "unwatched": None})
         if data != self._monitors_fact:
             self._monitors_fact = data
             self._inbox.put_local(FactReported(monitors.TOPIC, data))

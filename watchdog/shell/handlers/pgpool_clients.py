@@ -16,7 +16,7 @@ import json
 import threading
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NamedTuple, TypedDict
 
 from ipc.messages import Client, Inform
 from watchdog.core.events import INFORM, LifecheckReported, Verdict
@@ -29,6 +29,8 @@ FILE_NAME: Final = "monitors"
 FILE_SIZE_MAX: Final = 1 << 20
 PROCESSES_MAX: Final = 64
 POLL_S: Final = 0.5
+FOREIGN_PID: Final = 0
+"""The kernel reports this for every client outside the daemon's PID namespace."""
 MONITOR_POLLS: Final = 5
 """A process that survives so many polls is a monitor, rather than a command such as `wd_cli`."""
 
@@ -36,6 +38,7 @@ MONITOR_POLLS: Final = 5
 class ClientProcess(TypedDict):
     pid: int
     start: int
+    """0 if /proc hides the process."""
     uid: int
     polls: int
     listed: list[str]
@@ -125,6 +128,10 @@ class PgpoolClients:
     def had_monitor(self) -> bool:
         return self._record["had_monitor"]
 
+    @property
+    def has_foreign_client(self) -> bool:
+        return any(one["pid"] == FOREIGN_PID for one in self._record["processes"])
+
     def monitor_seen(self) -> None:
         if not self.had_monitor:
             self._record["had_monitor"] = True
@@ -161,12 +168,12 @@ class PgpoolClients:
         self._save()
 
     def _process(self, client: Client) -> ClientProcess | None:
-        """Return the entry of the client; None if its process has exited or is not visible."""
+        """Return the entry of the client; None if its process has exited."""
         processes = self._record["processes"]
-        if (stat := procfs.stat(client.pid)) is None:
+        if (stat := _inspect(client.pid)) is None:
             return None
         for process in processes:
-            if (process["pid"], process["start"]) == (client.pid, stat.start):
+            if process["pid"] == client.pid and _is_same(process, stat):
                 return process
         if len(processes) >= PROCESSES_MAX:
             return None
@@ -191,15 +198,12 @@ class PgpoolClients:
             self._timer.cancel()
         self._timer, self._running = None, set()
         for process in tuple(self._record["processes"]):
-            try:
-                stat = procfs.checked_stat(process["pid"])
-            except OSError:
-                continue
-            if stat is None or stat.start != process["start"] or stat.state == "Z":
+            stat = _inspect(process["pid"])
+            if stat is None or not _is_same(process, stat):
                 self._record["processes"].remove(process)
                 continue
             process["polls"] = min(process["polls"] + 1, MONITOR_POLLS)
-            if stat.state != "T":
+            if not stat.is_stopped:
                 self._running.add(process["pid"])
         monitors = filter(_is_monitor, self._record["processes"])
         dead = {node: reason for one in monitors for node, reason in one["dead"].items()}
@@ -231,9 +235,29 @@ class PgpoolClients:
             self._stored = data
 
 
+class _LiveProcess(NamedTuple):
+    start: int = 0
+    is_stopped: bool = False
+
+
+def _inspect(pid: int) -> _LiveProcess | None:
+    """Return None only if the process has certainly exited."""
+    if pid == FOREIGN_PID:
+        return _LiveProcess()
+    try:
+        stat = procfs.checked_stat(pid)
+    except OSError:
+        return _LiveProcess()
+    return _LiveProcess(stat.start, stat.state == "T") if stat and stat.state != "Z" else None
+
+
+def _is_same(process: ClientProcess, found: _LiveProcess) -> bool:
+    return process["start"] == found.start or 0 in (process["start"], found.start)
+
+
 def _is_monitor(process: ClientProcess) -> bool:
     is_observer = process["has_refetched"] and not process["has_reported"]
-    return process["polls"] >= MONITOR_POLLS and not is_observer
+    return process["polls"] >= MONITOR_POLLS and not is_observer and process["pid"] != FOREIGN_PID
 
 
 def _empty_record() -> ClientRecord:

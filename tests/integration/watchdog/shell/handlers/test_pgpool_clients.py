@@ -119,6 +119,18 @@ def test_a_killed_monitor_is_missing_also_after_a_restart(run, client, process):
     assert published(run()) == missing
 
 
+def test_a_monitor_that_proc_hides_counts_until_it_exits(run, client, process, monkeypatch):
+    monkeypatch.setattr(pgpool_clients.procfs, "checked_read", lambda _: b"")
+    assert published(run(fetch(client)))["unwatched"] == ["alpha"]
+    process.kill()
+    process.wait()
+    assert published(run())["unwatched"] is None
+
+
+def test_a_client_in_another_pid_namespace_is_not_declared_missing(run):
+    assert run(fetch(Client(0, 0, 0)))[-1] == FactReported("monitors", b"")
+
+
 def test_a_monitor_is_missing_after_a_change_of_the_key(run, client):
     run(fetch(client))
     assert published(run(key=b"new"))["unwatched"] is None

@@ -43,7 +43,7 @@ def test_a_quorum_of_monitors_or_the_nodes_own_is_enough(shape, unwatched):
         (FIVE, {"a": "ae", "b": "be"}, "", "problem", "e", "on a, b"),
         (FIVE, {"d": None}, "crash e; tick 5s", "problem", "a, b, c", "on d, e"),
         (THREE, {"c": None}, "drain c 100s; tick 1s", "warning", "a, b", "on c"),
-        (PAIR, {}, "", "warning", "a, b", "tests itself"),
+        (PAIR, {}, "", "warning", "a, b", "remove lifecheck.method"),
     ],
 )
 def test_unwatched_nodes_are_named(*, shape, unwatched, commands, severity, subjects, remedy):
