@@ -178,10 +178,12 @@ class CheckState:
     def tolerate_scripts(self, now_ms: int, index: int, active_until_ms: int) -> None:
         """Prepare for a failure of probe `index`, which a hook or notify script may have caused.
 
-        Probes that tell where the VIPs belong or whether a fence is safe are never delayed.
+        Probes that tell where the VIPs belong or whether a fence is safe are never delayed. Nor is
+        the first verdict of a starting node, which could be elected meanwhile.
         """
         detector, kind = self.detectors[index], self.probes[index].kind
-        if kind != "ping" and self.plan.on_fail.kind != "elsewhere":
+        is_first = self.plan.when == "always" and detector.verdict is CheckVerdict.UNKNOWN
+        if not is_first and kind != "ping" and self.plan.on_fail.kind != "elsewhere":
             detector.tolerate_scripts(now_ms, active_until_ms, is_polled=kind != "process")
 
     def restart_is_due(self, now_ms: int) -> bool:

@@ -120,6 +120,8 @@ class RestartClient:
             self._gone.set_result(why)
 
 
+MASTER_START_MS: Final = 1000
+"""The coordinator's checks begin just before the MASTER script, which may start their service."""
 REPEATS: Final = 3
 """The health report is sent this many times within its period of validity, so that a single lost or
 late report does not let it expire."""
@@ -146,6 +148,8 @@ class CheckRunner:
         self._log = log
         self._node = plan.node
         self._script_activity = inherited.script_activity
+        self._has_notify = bool(plan.notify)
+        self._armed_ms = 0
         lifecheck = plan.node.lifecheck
         self._checks = [CheckState(check, now_ms) for check in lifecheck.checks]
         self._schedules: dict[tuple[str, int], ProbeSchedule] = {}
@@ -220,7 +224,10 @@ class CheckRunner:
         """Apply an outcome of probe `index`, and return the milliseconds until its next run."""
         now_ms = clock.now_ms()
         if not outcome.ok:
-            check.tolerate_scripts(now_ms, index, active_until_ms(self._script_activity))
+            until_ms = active_until_ms(self._script_activity)
+            if check.epoch and self._has_notify:
+                until_ms = max(until_ms, self._armed_ms + MASTER_START_MS)
+            check.tolerate_scripts(now_ms, index, until_ms)
         is_change = check.record(now_ms, index, ok=outcome.ok, detail=outcome.detail)
         needs_restart = check.restart_is_due(now_ms)
         self._report()
@@ -358,7 +365,7 @@ class CheckRunner:
     def _arm(self, epoch: int) -> None:
         """Enable the checks that apply only to the holder of the VIPs; epoch 0 disables them."""
         self._epoch = epoch
-        now_ms = clock.now_ms()
+        now_ms = self._armed_ms = clock.now_ms()
         for check in self._checks:
             if not check.arm(now_ms, epoch):
                 continue
@@ -394,6 +401,7 @@ class CheckRunner:
         """Switch to a reloaded configuration, without interrupting unchanged probes."""
         node, opened = delivery.plan.node, delivery.opened
         self._log.use_json(is_json=node.log_json)
+        self._has_notify = bool(delivery.plan.notify)
         self._valid_ms = _valid_ms(node.lifecheck)
         self._node_link.change(node.ipc.authkey_file, self._valid_ms / 1000 / REPEATS)
         self._ping_sockets.add(opened.get("icmp-fd", ()), opened.get("icmp6-fd", ()))

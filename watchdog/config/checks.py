@@ -35,7 +35,6 @@ from watchdog.config.errors import OptionPath, OptionProblem, dotted
 from watchdog.config.schema import (
     ClusterConfig,
     Config,
-    HooksConfig,
     HttpConfig,
     LifecheckConfig,
     NodeConfig,
@@ -248,18 +247,21 @@ def http_warnings(http: HttpConfig | None) -> Iterator[OptionProblem]:
 
 
 def check_warnings(
-    checks: Mapping[str, CheckConfig], hooks: HooksConfig, nodes: Mapping[str, NodeConfig]
+    checks: Mapping[str, CheckConfig], nodes: Mapping[str, NodeConfig], *, has_script: bool
 ) -> Iterator[OptionProblem]:
+    """`has_script` means that a hook or notify script can start a service at a takeover."""
     for name, check in checks.items():
-        yield from _escalated(("check", name), check, hooks)
+        yield from _escalated(("check", name), check, has_script=has_script)
         yield from _priority_penalty(("check", name), check, nodes)
         for probe in check.probes:
             yield from _host_name(probe)
             yield from _link_without_interface(probe)
 
 
-def _escalated(path: OptionPath, check: CheckConfig, hooks: HooksConfig) -> Iterator[OptionProblem]:
-    if check.options.when == "escalated" and hooks.escalation is None:
+def _escalated(
+    path: OptionPath, check: CheckConfig, *, has_script: bool
+) -> Iterator[OptionProblem]:
+    if check.options.when == "escalated" and not has_script:
         yield OptionProblem(
             (*path, "when"),
             f'[{dotted(path)}] has when = "escalated", but there is no escalation hook',

@@ -101,7 +101,8 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
     assert partial.hooks is not None
     yield from _quorum(partial.cluster, partial.nodes)
     yield from two_node.warnings(partial.cluster, partial.check)
-    yield from check_warnings(partial.check, partial.hooks, partial.nodes)
+    has_script = bool(partial.hooks.escalation or partial.notify)
+    yield from check_warnings(partial.check, partial.nodes, has_script=has_script)
     yield from vips.external_warnings(partial)
     yield from http_warnings(partial.http)
     if partial.lifecheck is not None:

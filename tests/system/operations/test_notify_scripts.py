@@ -302,3 +302,13 @@ def test_scripts_that_restart_the_service_move_nothing_but_its_failure_still_doe
         (cluster.home(name) / "well").unlink()
         cluster.wait("the failure", lambda: lines(cluster, name, "generic")[-1] != "MASTER", 30)
         cluster.wait_coordinator(other_than=name)
+
+
+def test_the_coordinators_check_waits_for_the_service_that_notify_master_starts():
+    tables = f'{CHECK}when = "escalated"\n{TABLE}notify_master = "{{shared}}/record {{home}}"\n'
+    with run_cluster(start=False, tables=tables) as cluster:
+        install(cluster, "#!/bin/sh\nsleep 0.5; touch $1/well")
+        cluster.cluster.start_all()
+        name = cluster.wait_healthy(90)
+        cluster.wait("the verdict", lambda: "event=check_up" in cluster.log(name), 30)
+        assert "check_down" not in cluster.log(name)

@@ -371,7 +371,15 @@ def test_an_override_leaves_the_long_timeout_of_a_command_with_a_user() -> None:
     assert subject.probes[0].timeout_ms == 10_000
 
 
+def test_the_scripts_of_a_starting_node_do_not_delay_its_first_verdict():
+    subject = quick("web")
+    subject.tolerate_scripts(100, 0, 30_000)
+    assert fail(subject, 100)
+
+
 def goes_down(subject, now_ms, *, scripts_until_ms):
+    if subject.verdict is CheckVerdict.UNKNOWN:
+        succeed(subject, 0)
     subject.tolerate_scripts(now_ms, 0, scripts_until_ms)
     return fail(subject, now_ms)
 
@@ -393,6 +401,7 @@ def test_a_service_that_is_back_after_a_script_fails_without_delay():
 
 def test_absent_for_does_not_shorten_the_time_after_a_script():
     subject = quick("web")
+    succeed(subject, 0)
     subject.detectors[0].record_missing(100, 1100, "no process")
     assert not goes_down(subject, 1100, scripts_until_ms=500)
 

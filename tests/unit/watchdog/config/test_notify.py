@@ -68,3 +68,10 @@ def test_a_reload_adds_a_table_without_changing_a_digest_unless_the_guardian_is_
     result = after(tmp_path, text, running)
     assert result.restart == ["notify.VI_1: added"]
     assert "notify" not in result.plan
+
+
+def test_a_notify_script_may_start_what_only_the_coordinator_checks(tmp_path):
+    text = GOOD.partition("[hooks]")[0] + '[check.web]\ntcp = "127.0.0.1:80"\nwhen = "escalated"\n'
+    assert "no escalation hook" in str(loaded(tmp_path, text).warnings)
+    text += '[notify.VI_1]\nnotify_master = "/bin/true"\n'
+    assert "no escalation hook" not in str(loaded(tmp_path, text).warnings)
