@@ -24,6 +24,7 @@ which a node became leader. The *resource managers* run PostgreSQL and the servi
 """
 
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -667,9 +668,12 @@ class Handover:
 
     # --- failback
 
-    def choose_failback(self, leadership: Leadership, now: Instant) -> str | None:
+    def choose_failback(
+        self, leadership: Leadership, unfit: Mapping[str, str], now: Instant
+    ) -> str | None:
         """Return a preferred node that has been eligible for the whole failback delay, if any.
 
+        `unfit` has the nodes that are predicted to fail as coordinator, with the cause.
         Every non-None result doubles that delay, up to an hour.
         """
         if not self._ctx.settings.failback or self.offer is not None:
@@ -682,7 +686,7 @@ class Handover:
         if self._eligibility.is_called_dead:
             better = []  # that handover has its own rules, and its own back-off
         fit = [name for name in better if not self.objection_to(name, leadership, now)]
-        fit = self._without_risky_targets(fit)
+        fit = self._without_risky_targets(fit, unfit)
         self._eligible_since_ns = {n: self._eligible_since_ns.get(n, now.boot_ns) for n in fit}
         for name in fit:
             if now.boot_ns - self._eligible_since_ns[name] >= self._failback_delay_ns:
@@ -717,13 +721,16 @@ class Handover:
             self._ctx.out.log("failback_postponed", to=name, reason=reason)
         self._eligible_since_ns.clear()
 
-    def _without_risky_targets(self, names: list[str]) -> list[str]:
-        """Return `names` without the nodes to which moving an external (cloud) address may fail.
+    def _without_risky_targets(self, names: list[str], unfit: Mapping[str, str]) -> list[str]:
+        """Return `names` without the `unfit` nodes, and those that may not get a cloud address.
 
         The reason for omitting a node is logged when it changes.
         """
         roster = self._ctx.roster
-        risks = {n: external.risk_of_move(roster.own_facts, roster.facts_of(n)) for n in names}
+        risks = {
+            n: external.risk_of_move(roster.own_facts, roster.facts_of(n)) or unfit.get(n, "")
+            for n in names
+        }
         for name, risk in risks.items():
             if risk and risk != self._failback_risks.get(name):
                 self._ctx.out.log("failback_postponed", to=name, reason=risk)

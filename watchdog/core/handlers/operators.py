@@ -98,7 +98,7 @@ class OperatorHandler:
         self.unfit_successors: dict[str, str] = {}
         """Maps each standby that is predicted to fail as coordinator to the cause.
 
-        A scheduled switchover never goes to these nodes, and a drain only as a last resort.
+        No failback or scheduled switchover goes to these nodes, and a drain only as a last resort.
         """
 
     def receive(self, command: CommandReceived, now: Instant) -> None:
@@ -512,7 +512,7 @@ class OperatorHandler:
             parts.leave_for_stop(Reason.of(ReasonCode.STOP), now)
             return
         if leadership.phase is LeadershipPhase.ESCALATED and parts.preparation.plan is None:
-            target = parts.handover.choose_failback(leadership, now)
+            target = parts.handover.choose_failback(leadership, self.unfit_successors, now)
             if target is not None:
                 parts.handover.ask_ready(
                     TransferOffer(target, FAILBACK, is_pausable=True), leadership, now

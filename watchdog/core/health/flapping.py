@@ -28,7 +28,9 @@ HOLD_MAX_NS: Final = 30 * SECOND
 PROMPT_NS: Final = 5 * SECOND
 """The minimum time doubles if the VIPs move again this soon after it has expired."""
 STABLE_NS: Final = 15 * SECOND
-"""A series ends when the VIPs have stayed for this long, although they were free to move."""
+"""The delay and the alarm end when the VIPs have stayed this long, although free to move."""
+MEMORY_NS: Final = 120 * SECOND
+"""A slower series, as with a check that is slow to fail, is only reported, at twice the length."""
 REASONS_MAX: Final = 16
 BY_HEALTH: Final = (
     ReasonCode.UNHEALTHY,
@@ -50,7 +52,7 @@ class MoveBackoff:
         self._seen: deque[Tenure] = deque(maxlen=REASONS_MAX)
         """The latest resignations, because each is announced several times."""
         self._reasons: deque[Reason] = deque(maxlen=REASONS_MAX)
-        self._moves = 0
+        self._moves = self._quick_moves = 0
         self._hold_ns = 0
         self._held_until_ns = 0
 
@@ -61,15 +63,22 @@ class MoveBackoff:
         self._seen.append(release.tenure)
         reason = legacy.reason(release.reason_code, release.reason)
         if reason.code in BY_OPERATOR or self._is_stable(now):
-            self._moves = self._hold_ns = self._held_until_ns = 0
-            self._reasons.clear()
+            self._quick_moves = self._hold_ns = 0
+            if reason.code not in BY_HEALTH or now.boot_ns >= self._held_until_ns + MEMORY_NS:
+                self._moves = self._held_until_ns = 0
+                self._reasons.clear()
         if reason.code in BY_HEALTH:
             self._moves += 1
+            self._quick_moves += 1
             self._reasons.append(reason)
-            if self._moves >= max(FREE_MOVES_MIN, len(self._ctx.roster.peers) + 1):
+            if self._quick_moves >= self._free_moves:
                 factor = 2 if now.boot_ns < self._held_until_ns + PROMPT_NS else 1
                 self._hold_ns = min(factor * self._hold_ns or HOLD_MIN_NS, HOLD_MAX_NS)
             self._held_until_ns = now.boot_ns + self._hold_ns
+
+    @property
+    def _free_moves(self) -> int:
+        return max(FREE_MOVES_MIN, len(self._ctx.roster.peers) + 1)
 
     def is_holding(self, now: Instant) -> bool:
         """Return True while health reports must not move the VIPs."""
@@ -80,13 +89,14 @@ class MoveBackoff:
 
     def update_alarm(self, now: Instant, *, is_leading: bool) -> None:
         text, by_verdicts = "", False
-        if self._hold_ns and is_leading and not self._is_stable(now):
+        is_repeated = self._hold_ns or self._moves >= 2 * self._free_moves
+        if is_repeated and is_leading and not self._is_stable(now):
             cause = self._common_cause()
             by_verdicts = cause.code is ReasonCode.CALLED_DEAD
-            text = (
-                f"the coordinator has changed {self._moves} times in quick succession, and now "
-                f"stays for at least {self._hold_ns // SECOND} s (usual cause: {cause.text})"
-            )
+            text = f"the coordinator has changed {self._moves} times in quick succession"
+            if self._hold_ns:
+                text += f", and now stays for at least {self._hold_ns // SECOND} s"
+            text += f" (usual cause: {cause.text})"
         self._ctx.out.set_alarm(FLAPPING, "" if by_verdicts else text)
         self._ctx.out.set_alarm(WANDERING, text if by_verdicts else "")
 

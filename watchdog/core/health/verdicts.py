@@ -236,6 +236,9 @@ class PeerHealthPolicy:
             self._deposing = None
             return False
         if self._deposing is None or self._deposing[0] != leader:
+            hello = self._ctx.roster.peers[leader].hello
+            if hello and hello.stop_ms and hello.hook_runs:
+                return False  # its workloads are starting, which has timeouts of its own
             self._deposing = (leader, now.boot_ns)
         return 0 <= self._overdue_ns(now) <= 2 * self._ctx.timing.promise_ns
 

@@ -98,7 +98,7 @@ class _Address:
     def due_ns(self) -> int:
         if self.call:
             return self.call.limit_ns
-        return 0 if self.is_awaited else self.reconciler.due_ns
+        return self.reconciler.suspended_until_ns if self.is_awaited else self.reconciler.due_ns
 
     def cancel(self) -> None:
         if self.call:

@@ -101,6 +101,10 @@ class Reconciler:
         """Call the provider right after a reload, which may have corrected its settings."""
         self._budget, self._report_ns, self._claim_ns = budget, now_ns, now_ns
 
+    @property
+    def suspended_until_ns(self) -> int:
+        return self._suspended_ns
+
     def suspend(self, until_ns: int) -> None:
         """Make no call before `until_ns`, because of the provider's rate limit.
 

@@ -32,8 +32,15 @@ def test_failures_ten_seconds_apart_are_reported_but_never_delayed():
     assert not parts.out.alarms
 
 
+def test_a_check_that_is_slow_to_fail_is_reported_after_eight_moves():
+    for moves in (7, 8):
+        parts = fit_parts()
+        assert not any(delays(parts, fails_after_s=30, reasons=["unhealthy: web"] * moves))
+        assert ("VIP_FLAPPING" in parts.out.alarms) is (moves == 8)
+
+
 def test_rare_failures_and_lost_leases_are_not_counted():
-    for after_s, reason in [(15, "unhealthy: web"), (0, "lease_lost")]:
+    for after_s, reason in [(120, "unhealthy: web"), (0, "lease_lost")]:
         parts = fit_parts()
         assert not any(delays(parts, fails_after_s=after_s, reasons=[reason] * 10))
         assert not parts.out.alarms

@@ -293,6 +293,15 @@ def test_the_lease_is_renewed_while_the_leader_may_be_stopping_its_workloads() -
         assert parts.verdicts.awaits_handover(ready(ms)) is not is_overdue
 
 
+def test_the_time_for_a_handover_begins_when_the_workloads_have_started() -> None:
+    parts = parts_with(own=True)
+    for ms in (0, 40_000, 50_000, 79_999, 80_000):
+        leader = hello("b", stop_ms=30_000, hook_runs=ms < 50_000)
+        parts.roster.hello_received("b", leader, ready(ms))
+        parts.roster.hello_received("c", hello("c", verdicts=("b",)), ready(ms))
+        assert withholds(parts, "b", ready(ms)) is (ms == 80_000)
+
+
 def test_the_leaders_own_verdict_on_itself_counts() -> None:
     """Its lifecheck may agree with one voter."""
     verdicts = fit_parts().verdicts
