@@ -77,7 +77,7 @@ class Mariadb(Server):
         elif statements == "START SLAVE SQL_THREAD":
             self.is_applying = True
         elif not statements.startswith(
-            ("SHOW GLOBAL", "CHANGE MASTER", "SELECT 0 /*M!", client.AT_START)
+            ("SHOW GLOBAL", "BEGIN NOT ATOMIC", "CHANGE MASTER", "SELECT 0 /*M!", client.AT_START)
         ):
             raise NotImplementedError(statements)
         return {}

@@ -303,6 +303,36 @@ def test_the_checksum_of_mariadb_finds_a_row_that_the_binary_log_lacks(pair):
         one.sql(f"{unlogged} DROP TABLE {table}")
 
 
+def test_only_the_connection_of_a_running_replica_survives_the_start_of_another(pair):
+    primary = pair[0]
+    dumps = partial(primary.sql, WAITING.format("Master has sent all%"))
+    until("the connection", dumps, WAIT_S)
+    before = dumps()
+    primary.run(primary.server.admit_replica(["localhost", "127.0.0.1"]))
+    assert dumps() == before
+    primary.run(primary.server.admit_replica([]))
+    until("its end", lambda: dumps() != before, WAIT_S)
+
+
+def test_a_commit_that_waits_for_a_replica_is_found_and_gets_no_answer(pair):
+    (primary, replica), run, server = pair, pair[0].run, pair[0].server
+    replica.sql("STOP SLAVE")
+    semi_sync = "SET GLOBAL rpl_semi_sync_master"
+    primary.sql(
+        f"{semi_sync}_timeout = 600000; {semi_sync}_wait_point = AFTER_SYNC;{semi_sync}_enabled = 1"
+    )
+    limit = partial(primary.sql, "SELECT @@max_connections")
+    usual = limit()
+    with primary.session("INSERT INTO test.t VALUES (1)", "%semi-sync ACK%") as client:
+        run(server.admit_replica([]))
+        assert int(limit()) > int(usual)
+        assert (run(server.is_held_by_commits()), client.poll()) == (True, None)
+        primary.sql(f"{semi_sync}_enabled = OFF")
+    assert not run(server.is_held_by_commits())
+    primary.sample()
+    assert limit() == usual
+
+
 def test_a_commit_advances_the_extent_of_mariadb(pair):
     primary = pair[0]
     old = primary.run(primary.server.extent())

@@ -83,6 +83,13 @@ def bench(tmp_path: Path) -> Iterator[Bench]:
     service_groups.remove(made.groups.root)
 
 
+@pytest.mark.parametrize("limit_ms", [0, 100])
+def test_a_stuck_server_is_killed_long_before_its_stop_timeout(bench: Bench, limit_ms: int) -> None:
+    bench.agent(DAEMON, "while [ -e /proc/$(cat pid)/exe ]; do sleep 0.1; done")
+    stop = AgentJob("stop", 1, kill_after_ms=limit_ms)
+    assert bench.run(START, stop, stop_timeout_ms=3_600_000) == ["running", "stopped"]
+
+
 def test_a_stop_without_a_lease_leaves_no_process(bench: Bench) -> None:
     """It could be an umount that still writes, while the monitor finds no mount."""
     bench.agent(stop=f"{DAEMON}; exit 1")

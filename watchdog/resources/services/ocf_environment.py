@@ -264,6 +264,8 @@ class OcfEnvironment:
         if event[:2] == ("post", "demote") and (source := self.view.binlog_source(service)):
             # The agent erases its binlog position on this notification.
             self.view.store.write(source.key, "", 0, clock.wall_ms())
+        if event[:2] == ("pre", "start") and name in self._watches:
+            await self._watches[name][0].admit_replica(event.node)
         watch = self._watches.get(name) if notifier.ends_replication(event) else None
         # The agent could discard a backlog. The watch ends the replication once that is applied.
         is_safe, why = watch is None or await watch[0].apply_relay_log(), ""

@@ -16,8 +16,9 @@ import hashlib
 import os
 import re
 from asyncio.subprocess import PIPE, Process
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -51,6 +52,7 @@ from watchdog.timing import clock
 
 DETACHED: Final = "it is not connected to the primary"
 LOCK_WAIT_S: Final = 4
+COMMIT_WAIT_S: Final = 2
 RETRY_MS: Final = 5_000
 """The interval at which an SQL thread that stops with an error is started again."""
 MARIADB_REPLY_SIZE_MAX: Final = 1 << 20
@@ -78,6 +80,8 @@ AT_START: Final = """SELECT 1 AS one /*M! , (
   WHERE variable_name = 'RPL_SEMI_SYNC_SLAVE_ENABLED' AND global_value_origin <> 'SQL'
 ) AS Value */"""
 FLUSHED: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_lsn_flushed'"
+WAITING: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'"
+CONNECTED: Final = "SELECT @@max_connections AS most; SHOW GLOBAL STATUS LIKE 'Threads_connected'"
 TABLES_PERIOD_MS: Final = 10_000
 FEW_TABLES: Final = 100
 """From this number on, the tables are counted only every `TABLES_PERIOD_MS`."""
@@ -100,13 +104,50 @@ class MariadbServer:
         self._client: Process | None = None
         self._has_lock = False
         self._retry_ms = self._count_ms = self._tables = 0
+        self._usual_connections = 0
+        """The value of `max_connections` to restore; 0 unless `admit_replica` has raised it."""
 
     async def sample(self) -> ReplicationSample:
         sample = sample_of(await self._read(STATUS))
+        if self._usual_connections and not await self.has_waiting_commits():
+            await self._query(f"SET GLOBAL max_connections = {self._usual_connections}")
+            self._usual_connections = 0
         if self._tables < FEW_TABLES or clock.now_ms() >= self._count_ms:
             self._tables = int((await self._query(TABLES))["count"])
             self._count_ms = clock.now_ms() + TABLES_PERIOD_MS
         return sample._replace(tables=self._tables, is_empty=not self._tables)
+
+    async def has_waiting_commits(self) -> bool:
+        return (await self._read(WAITING)).get("Value", "0") != "0"
+
+    async def admit_replica(self, others: Collection[str]) -> None:
+        """Prepare this primary for a replica that starts. `others` are the running ones' hosts.
+
+        A replica that lost its power has left a connection behind. If the server itself ends that
+        when the replica returns, it waits for its ACK thread, which sleeps on the silent socket,
+        and no client can connect any more (10.11.19). KILL closes the socket first.
+
+        Commits that wait for a replica can occupy all connections. They must not be killed: the
+        others of their group could then return without a replica.
+        """
+        hosts = "|".join(map(re.escape, others)) or "-"
+        pattern = f"^({hosts})[.:]".encode().hex()
+        stale = f"command = 'Binlog Dump' AND host NOT RLIKE _utf8 x'{pattern}'"
+        await self._read(KILL.format(stale))
+        if await self.has_waiting_commits():
+            row = await self._query(CONNECTED)
+            usual = self._usual_connections = self._usual_connections or int(row["most"])
+            await self._query(f"SET GLOBAL max_connections = {usual + int(row['Value'])}")
+
+    async def is_held_by_commits(self) -> bool:
+        """Return True if commits that wait for a replica keep the server from turning read-only."""
+        if self._has_lock:
+            return False
+        try:
+            await self._read(f"SET lock_wait_timeout = {COMMIT_WAIT_S}; SET GLOBAL read_only = ON")
+        except OSError:
+            return await self.has_waiting_commits()
+        return False
 
     async def checksum(self) -> str:
         """Return a digest of the names and rows of all tables. This reads all data."""
@@ -502,6 +543,7 @@ URGENT_MS: Final = 10_000
 TIMEOUT_S: Final = 10
 WHY_SIZE_MAX: Final = 100
 SETTINGS_PERIOD_MS: Final = 10_000
+HUNG_STOP_MS: Final = 5_000
 CHECKSUM_RETRY_S: Final = 30
 
 
@@ -531,6 +573,7 @@ class ReplicationWatch:
         self._index_path: Path | None = None
         self._stamps = StampKeeper(service, planner, log, wake, owner, self)
         self._checksum = ""
+        self._is_volatile = plan.is_redis
         self._lock = asyncio.Lock()
         self._due = asyncio.Event()
         self._meter = LagMeter()
@@ -645,19 +688,15 @@ class ReplicationWatch:
             await self.apply_relay_log()
             if service.replication.has_relay_log:
                 return "running", ""
-        if job.verb == "demote" and self._may_be_blocked:
-            await self._sample(self._server.reject_writes)
-        loss = await self._prepare_promotion() if job.verb == "promote" else ""
-        if job.verb == "start" or not service.is_up:
-            self._checksum, self._settings_ms = "", 0
-            self._server.close()
-        if job.verb == "follow" and (why := await self._compare_rows(job.leader)):
+        if why := await self._prepare(job):
             return "failed", why
-        self._stamps.before(job)
+        loss = await self._prepare_promotion() if job.verb == "promote" else ""
         state, why = await run()
         await self._stamps.after(state)
         if state in ("running", "promoted") or (job.verb, state) == ("monitor", "failed"):
             await self._sample()
+        if state == "failed" and self._is_hung_primary:
+            service.kill_after_ms = HUNG_STOP_MS
         if state == "promoted" and loss:
             service.why = loss
             self._log.error("service_writes_lost", service=service.plan.name, why=loss)
@@ -669,6 +708,49 @@ class ReplicationWatch:
             self._log.warning("service_not_following", service=service.plan.name, why=why)
             return "running", ""
         return state, why
+
+    async def _prepare(self, job: AgentJob) -> str:
+        """Take the steps that precede the agent. Return why the job has failed, or ""."""
+        service = self._service
+        service.kill_after_ms = None
+        if job.verb == "demote" and await self._is_held_by_commits():
+            service.kill_after_ms = 0  # crash recovery discards them; a shutdown would keep them
+            return "demote: its commits wait for a replica"
+        if job.verb == "demote" and self._may_be_blocked:
+            await self._sample(self._server.reject_writes)
+        if job.verb == "start" or not service.is_up:
+            self._checksum, self._settings_ms = "", 0
+            self._server.close()
+        self._stamps.before(job)
+        return await self._compare_rows(job.leader) if job.verb == "follow" else ""
+
+    async def _is_held_by_commits(self) -> bool:
+        if isinstance(self._server, MariadbServer) and self._service.is_measured:
+            with suppress(OSError):  # the agent then tries
+                return await self._ask(self._server.is_held_by_commits)
+        return False
+
+    @property
+    def _is_hung_primary(self) -> bool:
+        """True if the primary does not answer, and its memory is not the only copy of its data."""
+        service, instances = self._service, self._choice.instances if self._choice else {}
+        has_copy = any(x.rank.is_live and x.row.state == "running" for x in instances.values())
+        is_silent = service.is_measured and not service.replication.is_known
+        return service.state == "promoted" and is_silent and (has_copy or not self._is_volatile)
+
+    async def admit_replica(self, node: str) -> None:
+        """Make sure that the replica which starts on `node` can connect to a local MariaDB."""
+        service, choice = self._service, self._choice
+        is_primary = service.state == "promoted" and service.is_measured
+        if not (choice and is_primary and isinstance(self._server, MariadbServer)):
+            return
+        running = [n for n, x in choice.instances.items() if x.row.state == "running" and n != node]
+        hosts = [*running, *(self._planner.election.servers.get(x, x) for x in running)]
+        try:
+            await self._ask(partial(self._server.admit_replica, hosts))
+        except OSError as error:
+            why = f"pre-start of {node}: {outcomes.clean(str(error)) or 'no answer'}"
+            self._log.warning("service_notify_failed", service=service.plan.name, why=why)
 
     async def apply_relay_log(self) -> bool:
         """Stop receiving from a former primary. Return True if nothing is left to apply."""
@@ -746,6 +828,7 @@ class ReplicationWatch:
                     sample = self._meter.measure(await server.sample(), source, now)
             except OSError as error:  # includes TimeoutError
                 sample = ReplicationSample(why=str(error) or f"no answer within {TIMEOUT_S} s")
+            self._is_volatile = sample.is_volatile if sample.is_known else self._is_volatile
             is_redis = isinstance(server, RedisServer)
             if sample.is_known and has_diverged(source, sample.applied, is_redis=is_redis):
                 sample = sample._replace(is_diverged=True, why=sample.why or DIVERGED)

@@ -254,7 +254,7 @@ class ServiceWorker:
             pid = self.pid
             self.tracker.unwatch()
             if job.verb == "stop":
-                return await self._stop(job.epoch, pid, is_up=is_up)
+                return await self._stop(job.epoch, pid, is_up=is_up, limit_ms=job.kill_after_ms)
             if job.verb == "demote" and pid:
                 return await self._demote(job, pid)
             return await self._change_role(job)
@@ -499,7 +499,9 @@ class ServiceWorker:
         self._confirm()
         return result.state, ""
 
-    async def _stop(self, epoch: int, pid: int, *, is_up: bool) -> Outcome:
+    async def _stop(
+        self, epoch: int, pid: int, *, is_up: bool, limit_ms: int | None = None
+    ) -> Outcome:
         """Stop the service through its agent, kill what is left, and confirm the result."""
         plan, groups = self._plan, self._groups
         groups.forbid_start(plan.name)  # or a socket could start its unit again
@@ -509,6 +511,8 @@ class ServiceWorker:
         else:
             self._call_cgroup = groups.stopping(plan.name)
             service_groups.make(self._call_cgroup)
+        if limit_ms is not None:
+            await self._end_within(limit_ms, cgroups)
         until_ms = clock.now_ms() + plan.stop_timeout_ms
         stop = await self.agent.stop()
         until_ms = self._settled_ms(until_ms)
@@ -541,6 +545,15 @@ class ServiceWorker:
         reported = found.text if found.is_hard else found.state
         left = f"monitor reports {reported}" if is_empty else "processes remain"
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
+
+    async def _end_within(self, limit_ms: int, cgroups: list[str]) -> None:
+        """Kill a stuck server unless it stops in time. The regular stop then only cleans up."""
+        if limit_ms:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self.agent.stop(), limit_ms / 1000)
+        if self.tracker.has_processes():
+            self._log.warning("service_killed", service=self._plan.name, why="stop: it is stuck")
+            await _wait_until(lambda: not self.tracker.kill(cgroups))
 
     async def _poll(self, is_reached: Callable[[AgentResult], bool], until_ms: int) -> AgentResult:
         """Monitor until `is_reached` is true, `until_ms` passes, or the service has no process."""

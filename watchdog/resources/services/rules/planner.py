@@ -450,7 +450,12 @@ class ServicePlanner:
         return (self.election.coordinator or "") if is_promoted else ""
 
     def _begin(self, service: ServiceState, verb: Verb) -> None:
-        service.job = AgentJob(verb, service.epoch, probe_request=service.probe_request)
+        service.job = AgentJob(
+            verb,
+            service.epoch,
+            probe_request=service.probe_request,
+            kill_after_ms=service.kill_after_ms,
+        )
 
     def _update_probe_request(self, service: ServiceState) -> None:
         """Before a start or promotion, ask all nodes to confirm that the service is inactive.

@@ -227,6 +227,8 @@ class AgentJob:
     verdict to the agent's monitor."""
     is_stray_probe: bool = False
     """For `monitor`: a routine check that a stopped service has not been started by someone."""
+    kill_after_ms: int | None = None
+    """For `stop`: how long the agent may try before the server is killed; None: its timeout."""
 
 
 class ServiceState:
@@ -271,6 +273,8 @@ class ServiceState:
         self.must_block = self.is_blocked = False
         """`must_block`: a handover needs the server's writes blocked. `is_blocked`: they were
         blocked when `replication` was read."""
+        self.kill_after_ms: int | None = None
+        """Limits the next stop, because the last job has found that the primary is stuck."""
         self.must_restart = False
         self.outside = ""
         """The status message while quorumdog waits for someone else's restart of the service; "" at
