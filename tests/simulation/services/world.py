@@ -158,8 +158,8 @@ class ServiceWorld(World):
 
     @property
     def _is_incomparable(self) -> bool:
-        """Redis has no position after a restart, and no voter saw the end of the primary."""
-        return self.engine.plan.is_redis and "cannot be compared" in self.describe()
+        """No voter saw the end of the primary, which has since lost its position or its files."""
+        return "cannot be compared" in self.describe()
 
     def describe(self) -> str:
         states = [f"{server.name}: {server.describe()}" for server in self.servers]

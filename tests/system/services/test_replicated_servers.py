@@ -303,14 +303,14 @@ def test_the_checksum_of_mariadb_finds_a_row_that_the_binary_log_lacks(pair):
         one.sql(f"{unlogged} DROP TABLE {table}")
 
 
-def test_only_the_connection_of_a_running_replica_survives_the_start_of_another(pair):
+def test_only_the_connection_of_the_starting_replica_is_ended(pair):
     primary = pair[0]
     dumps = partial(primary.sql, WAITING.format("Master has sent all%"))
     until("the connection", dumps, WAIT_S)
     before = dumps()
-    primary.run(primary.server.admit_replica(["localhost", "127.0.0.1"]))
+    primary.run(primary.server.admit_replica(["other"]))
     assert dumps() == before
-    primary.run(primary.server.admit_replica([]))
+    primary.run(primary.server.admit_replica(["localhost", "127.0.0.1"]))
     until("its end", lambda: dumps() != before, WAIT_S)
 
 
@@ -324,7 +324,7 @@ def test_a_commit_that_waits_for_a_replica_is_found_and_gets_no_answer(pair):
     limit = partial(primary.sql, "SELECT @@max_connections")
     usual = limit()
     with primary.session("INSERT INTO test.t VALUES (1)", "%semi-sync ACK%") as client:
-        run(server.admit_replica([]))
+        run(server.admit_replica(["other"]))
         assert int(limit()) > int(usual)
         assert (run(server.is_held_by_commits()), client.poll()) == (True, None)
         primary.sql(f"{semi_sync}_enabled = OFF")

@@ -81,6 +81,7 @@ AT_START: Final = """SELECT 1 AS one /*M! , (
 ) AS Value */"""
 FLUSHED: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_lsn_flushed'"
 WAITING: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'"
+CONFIRMED: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_yes_tx'"
 CONNECTED: Final = "SELECT @@max_connections AS most; SHOW GLOBAL STATUS LIKE 'Threads_connected'"
 TABLES_PERIOD_MS: Final = 10_000
 FEW_TABLES: Final = 100
@@ -120,8 +121,8 @@ class MariadbServer:
     async def has_waiting_commits(self) -> bool:
         return (await self._read(WAITING)).get("Value", "0") != "0"
 
-    async def admit_replica(self, others: Collection[str]) -> None:
-        """Prepare this primary for a replica that starts. `others` are the running ones' hosts.
+    async def admit_replica(self, hosts: Collection[str]) -> None:
+        """Prepare this primary for a replica that starts, whose name and address are `hosts`.
 
         A replica that lost its power has left a connection behind. If the server itself ends that
         when the replica returns, it waits for its ACK thread, which sleeps on the silent socket,
@@ -130,9 +131,9 @@ class MariadbServer:
         Commits that wait for a replica can occupy all connections. They must not be killed: the
         others of their group could then return without a replica.
         """
-        hosts = "|".join(map(re.escape, others)) or "-"
-        pattern = f"^({hosts})[.:]".encode().hex()
-        stale = f"command = 'Binlog Dump' AND host NOT RLIKE _utf8 x'{pattern}'"
+        names = "|".join(map(re.escape, hosts))
+        pattern = f"^({names})[.:]".encode().hex()
+        stale = f"command = 'Binlog Dump' AND host RLIKE _utf8 x'{pattern}'"
         await self._read(KILL.format(stale))
         if await self.has_waiting_commits():
             row = await self._query(CONNECTED)
@@ -143,10 +144,11 @@ class MariadbServer:
         """Return True if commits that wait for a replica keep the server from turning read-only."""
         if self._has_lock:
             return False
+        confirmed = await self._read(CONFIRMED)
         try:
-            await self._read(f"SET lock_wait_timeout = {COMMIT_WAIT_S}; SET GLOBAL read_only = ON")
+            await self._query(f"SET lock_wait_timeout = {COMMIT_WAIT_S}; SET GLOBAL read_only = ON")
         except OSError:
-            return await self.has_waiting_commits()
+            return await self.has_waiting_commits() and await self._query(CONFIRMED) == confirmed
         return False
 
     async def checksum(self) -> str:
@@ -591,14 +593,17 @@ class ReplicationWatch:
     async def _keep_checksum(self) -> None:
         """Read the rows of MariaDB before the first promotion, if several servers have tables."""
         service = self._service
-        while not self._rank.newest:
+        while True:
             await asyncio.sleep(PERIOD_MS / 1000)
+            if self._rank.newest:
+                return
             instances = self._choice.instances.values() if self._choice else ()
             filled = sum(bool(x.sample and x.sample.tables) for x in instances)
             starts, position = service.starts, _digest_of(service.replication)
-            if filled < 2 or not service.replication.tables or self._checksum.startswith(position):
+            is_read = self._checksum.startswith(f"{position} ")
+            if filled < 2 or not service.replication.tables or is_read:
                 continue
-            self._checksum = ""
+            self._checksum = position
             try:
                 with contextlib.closing(MariadbServer(service.plan)) as client:
                     rows = await client.checksum()
@@ -740,12 +745,11 @@ class ReplicationWatch:
 
     async def admit_replica(self, node: str) -> None:
         """Make sure that the replica which starts on `node` can connect to a local MariaDB."""
-        service, choice = self._service, self._choice
+        service = self._service
         is_primary = service.state == "promoted" and service.is_measured
-        if not (choice and is_primary and isinstance(self._server, MariadbServer)):
+        if not (is_primary and isinstance(self._server, MariadbServer)):
             return
-        running = [n for n, x in choice.instances.items() if x.row.state == "running" and n != node]
-        hosts = [*running, *(self._planner.election.servers.get(x, x) for x in running)]
+        hosts = node, self._planner.election.servers.get(node, node)
         try:
             await self._ask(partial(self._server.admit_replica, hosts))
         except OSError as error:
@@ -786,9 +790,11 @@ class ReplicationWatch:
 
     async def _compare_rows(self, leader: str) -> str:
         """Remember if an operator has chosen other rows than these. Return an error, or ""."""
-        primary = self._choice.instances.get(leader) if self._choice else None
-        source = primary.sample if primary else None
-        if source and self._service.replication.contradicts(source) and not self._rank.generation:
+        choice = self._choice
+        if not (choice and self._checksum) or choice.record.is_inferred or self._rank.generation:
+            return ""
+        source = choice.instances[leader].sample if leader in choice.instances else None
+        if source and not source.has_rows_of(self._service.replication):
             try:
                 await self._stamps.mark_as_foreign()
             except OSError as error:
@@ -850,7 +856,7 @@ class ReplicationWatch:
     def _missing_data(self, own: ReplicationSample) -> str:
         """Explain why a new MariaDB replica stays incomplete although it has no lag."""
         if self._service.has_foreign_data:
-            return "its rows differ from the primary's; rebuild it in an empty data directory"
+            return "its rows may differ from the primary's; rebuild it in an empty data directory"
         choice = self._choice
         if not (choice and choice.promoted) or choice.tracker.rank.generation or own.lag:
             return ""

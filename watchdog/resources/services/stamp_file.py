@@ -7,6 +7,7 @@ written to. The name does not start with a dot, so that `rm *` and `cp *` treat 
 import json
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -48,6 +49,9 @@ def write(path: Path, owner: str, stamp: DataStamp) -> None:
     new.unlink(missing_ok=True)
     with new.open("x") as file:
         os.fchmod(file.fileno(), 0o644)  # for backups by the server's account
+        directory = path.parent.stat()
+        with suppress(OSError):  # an agent may overwrite all files when it copies the data
+            os.fchown(file.fileno(), directory.st_uid, directory.st_gid)
         print(json.dumps({"owner": owner, **stamp._asdict()}), file=file, flush=True)
         os.fsync(file.fileno())
     new.replace(path)

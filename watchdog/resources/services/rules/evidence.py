@@ -149,6 +149,7 @@ class ReceiptTimes:
     def __init__(self) -> None:
         self.reached_ms: dict[str, int] = {}
         self._marks: list[tuple[int, Position]] = []
+        self._known: dict[str, ReplicationSample] = {}
 
     def observe(
         self, own: ReplicationSample, replicas: Mapping[str, ReplicationSample], now: int
@@ -159,7 +160,10 @@ class ReceiptTimes:
         position = own.received if own.is_known else self._marks[-1][1]
         earlier = (x for x in self._marks if now - x[0] < LAG_MAX_MS and x[1] != position)
         self._marks = [*earlier, (now, position)]
-        for node, one in replicas.items():
-            reached = (ms for ms, x in reversed(self._marks) if one.is_known and not one.lacks(x))
+        self._known |= {node: one for node, one in replicas.items() if one.is_known}
+        for node, one in self._known.items():
+            if one.is_detached and not own.is_known:
+                continue  # the primary may still serve its clients
+            reached = (ms for ms, x in reversed(self._marks) if not one.lacks(x))
             if reached_ms := next(reached, 0):
                 self.reached_ms[node] = reached_ms

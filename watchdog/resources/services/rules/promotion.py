@@ -169,6 +169,7 @@ class PromotionChoice:
         primary, service = self.record.primary, self.service
         self._is_uncovered = (
             primary in instances
+            and bool(self.admitted)
             and not self.record.is_inferred
             and not records.is_covered(self._name, own, newest, election)
         )
@@ -260,7 +261,7 @@ class PromotionChoice:
         if rivals and not self.tracker.rank.newest:
             why = f"{name} has existing data on {', '.join(rivals)} that {node} may lack"
             samples = (x.sample for x in self.instances.values() if x.sample)
-            is_pending = any(x.tables and not x.checksum for x in samples)
+            is_pending = any(not x.has_rows_of(x) for x in samples)
             return f"{why} (the rows are not compared yet)" if is_pending else why
         if self.admitted:
             how = "may have" if self._is_uncovered else "has"
@@ -268,10 +269,10 @@ class PromotionChoice:
         if holders := self._absent_holders:
             how = "has" if len(holders) == 1 else "may have"
             return f"waiting for {', '.join(holders)}, which {how} newer data of {name}"
-        if self._is_uncovered and any(x.rank.is_live for x in self.instances.values()):
+        if self._is_uncovered:
             return (
                 f"{name} cannot be compared: {self.record.primary} may have gone on without its "
-                f"replicas, but has lost what it had not saved"
+                f"replicas, but has since lost its memory or its files"
             )
         return f"the newest data of {name} was lost or replaced; waiting until it is back"
 
@@ -542,7 +543,7 @@ class PromotionPolicy:
     def __init__(self, me: str, stored: ServicesPayload) -> None:
         self.witnessed: Collection[str] = ()
         """The services of which this node, a witness, keeps only the record."""
-        self.recorders = {n: Recorder(n, x.record, x.record) for n, x in stored.records.items()}
+        self.recorders = {n: recorder.restored(n, x) for n, x in stored.records.items()}
         self.choices: dict[str, PromotionChoice] = {}
         self.objection = ""
         """Why this node could not promote all services now; "" if it could."""

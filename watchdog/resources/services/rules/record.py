@@ -21,7 +21,7 @@ from watchdog.resources.services.rules.payload import (
     ServiceRecord,
 )
 from watchdog.resources.services.rules.rank import GENERATIONS_PER_PROMOTION, Instance
-from watchdog.resources.services.rules.state import ReplicationSample, has_all_of
+from watchdog.resources.services.rules.state import has_all_of
 
 
 class Certainty(Enum):
@@ -72,7 +72,9 @@ def is_covered(name: str, own: RecordCopy, record: ServiceRecord, election: Elec
         return True
     gapless = {node for node, x in copies.items() if x.record.generation and not x.has_gap}
     is_quorum = not election.pair_peer and election.voters.has_quorum(gapless - {*record.exempt})
-    return is_quorum or record.primary in gapless
+    return is_quorum or (
+        record.primary in gapless and copies[record.primary].record.key == record.key
+    )
 
 
 def certainty(
@@ -146,7 +148,7 @@ def without_cover(
     """
     row, rank, _ = instances[primary]
     if primary not in found and row.state == "running":
-        return found  # it has lost its data
+        return set()  # its disk may only be unmounted
     if not (keeps_position or rank.is_live) and any(instances[x].rank.is_live for x in found):
         return set()
     return {primary} | _with_all_of([primary], instances)
@@ -168,10 +170,5 @@ def first_rivals(node: str, instances: Mapping[str, Instance]) -> list[str]:
         other
         for other, (_, _, sample) in instances.items()
         if own and own.is_known and sample and sample.is_known and not sample.is_empty
-        if other != node and not (has_all_of(own, sample) and _has_rows_of(own, sample))
+        if other != node and not (has_all_of(own, sample) and own.has_rows_of(sample))
     ]
-
-
-def _has_rows_of(one: ReplicationSample, other: ReplicationSample) -> bool:
-    """Unlike the replication ID of Redis, a GTID proves no common origin of the data."""
-    return not other.tables or (bool(one.checksum) and one.checksum == other.checksum)

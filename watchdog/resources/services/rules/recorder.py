@@ -69,6 +69,8 @@ class Recorder:
     """What the state file must contain."""
     phase: Following | Relaying | Claiming | Serving = field(default_factory=Following)
     contact: PrimaryContact = field(default_factory=PrimaryContact)
+    closed_key: object = None
+    """The record that covered the local primary to its end. No restart can leave a gap in that."""
     pulsed_key: object = None
     """The record to which the last pulse applied."""
 
@@ -85,6 +87,10 @@ class Recorder:
                 record, is_announced = self.stored, is_stored or isinstance(self.phase, Serving)
         return RecordCopy(record, record == self.stored, is_announced, *self.contact[:4])
 
+    @property
+    def is_closed(self) -> bool:
+        return self.closed_key == self.wanted.key
+
     def newest(self, election: ElectionState) -> ServiceRecord:
         copies = records.copies_of(self.name, election).values()
         return max([self.wanted, *(copy.record for copy in copies)])
@@ -97,6 +103,12 @@ class Recorder:
         if election.vote_source and election.pair_peer in silent:
             agreed.add(election.pair_peer)  # a standby without a runner counts as an absent one
         return self.stored == self.wanted and election.is_quorum(agreed)
+
+
+def restored(name: str, stored: RecordCopy) -> Recorder:
+    """In the state file, `is_current` marks a closed record."""
+    record = stored.record
+    return Recorder(name, record, record, closed_key=record.key if stored.is_current else None)
 
 
 def saved(state: Recorder, record: ServiceRecord) -> Recorder:
@@ -120,7 +132,7 @@ def listen(state: Recorder, election: ElectionState, now: int) -> Recorder:
         )
     leader = copies.get(election.coordinator or "")
     contact = state.contact.after(election, now, leader, is_informed=is_informed)
-    return replace(state, contact=contact)
+    return replace(state, contact=contact._replace(has_gap=contact.has_gap and not state.is_closed))
 
 
 def pulse(
@@ -138,6 +150,8 @@ def pulse(
     cover_ms = LAG_MAX_MS + GRACE_MS  # a replica that lacks a write for so long leaves the record
     contact, record, since_ms = state.contact, state.copy.record, -cover_ms
     if not (is_active or isinstance(state.phase, Claiming)):
+        if state.wanted.primary == election.me and not contact.has_gap:
+            state = replace(state, closed_key=state.wanted.key)
         return replace(state, contact=contact._replace(pulse=0, cover_ms=0))
     if isinstance(state.phase, Serving):
         since_ms = min((reached_ms.get(x, -cover_ms) for x in record.replicas), default=now)

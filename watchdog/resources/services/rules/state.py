@@ -68,12 +68,12 @@ class ReplicationSample(NamedTuple):
     own_logged: int = 0
     """How far its binary log has those transactions; see `written_by`."""
     checksum: str = ""
-    """Digests of MariaDB's position and rows before the first promotion, separated by a space."""
+    """Before the first promotion: a digest of MariaDB's position, then a space and one of its rows
+    once they have been read."""
 
-    def contradicts(self, other: "ReplicationSample") -> bool:
-        """Return True if the servers had different rows at the same position."""
-        ours, theirs = self.checksum.split(), other.checksum.split()
-        return ours[:1] == theirs[:1] and ours != theirs
+    def has_rows_of(self, other: "ReplicationSample") -> bool:
+        """Unlike the replication ID of Redis, a GTID proves no common origin of the data."""
+        return not other.tables or (" " in self.checksum and self.checksum == other.checksum)
 
     @property
     def backlog(self) -> int:
@@ -111,7 +111,7 @@ class DataStamp(NamedTuple):
     is_source: bool = False
     extent: FileExtent = FileExtent()
     is_foreign: bool = False
-    """The data differs from that of the first primary, and replication cannot correct that."""
+    """The data may differ from that of the first primary, and replication cannot correct that."""
 
 
 def written_by(server_id: int, position: Position) -> int:

@@ -79,7 +79,10 @@ def stored_of(planner: ServicePlanner) -> ServicesPayload:
         holders=dict(planner.fencing.holders),
         failed=planner.failed,
         ranks=ranks_after_reboot(planner.promotion.ranks),
-        records={name: RecordCopy(x.wanted) for name, x in planner.promotion.recorders.items()},
+        records={
+            name: RecordCopy(x.wanted, is_current=x.is_closed)
+            for name, x in planner.promotion.recorders.items()
+        },
     )
 
 

@@ -70,6 +70,8 @@ class Cluster:
         """The promotion score that the agents set on each node while their instance runs."""
         self.unranked: set[str] = set()
         """The nodes that send neither data ranks nor scores, like version 0.2.0."""
+        self.closed: dict[str, list[str]] = {}
+        """The records that each state file marks as closed."""
         self.drained: set[str] = set()
         self.nodes: dict[str, ServicePlanner] = {}
         self.reloading: dict[str, tuple[ServicePlan, ...]] = {}
@@ -83,6 +85,9 @@ class Cluster:
             ServiceState(one, old.services[one.name].epoch if old else 0) for one in self.services
         ]
         stored = self.payloads[name] or ServicesPayload()
+        closed = self.closed.get(name, ())
+        records = {n: x._replace(is_current=n in closed) for n, x in stored.records.items()}
+        stored = stored._replace(records=records)
         self.nodes[name] = ServicePlanner(
             name,
             self.election.servers[name],
@@ -227,6 +232,7 @@ class Cluster:
         planner.decide()
         if f"{name} save" not in self.hanging:
             planner.saved(summary.stored_of(planner))
+            self.closed[name] = [n for n, x in planner.promotion.recorders.items() if x.is_closed]
         self.payloads[name] = read_payload(
             planner.fencing.payload_prefix() + summary.payload_of(planner, 0).text
         )

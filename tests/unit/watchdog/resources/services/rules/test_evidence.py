@@ -13,6 +13,7 @@ from watchdog.resources.services.rules.evidence import (
     LAG_MAX_MS,
     LagLimit,
     Mark,
+    ReceiptTimes,
     ReplicaProgress,
 )
 from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
@@ -31,7 +32,7 @@ class StampedCluster(Cluster):
     def __init__(self, agent, **options):
         super().__init__(service("db", kind="ocf", target=f"/{agent}", where="promoted", **options))
         self.witnesses, self.silent = {"c"}, {"c"}
-        self.samples = dict.fromkeys(NAMES, at(10, tables=2, checksum="same"))
+        self.samples = dict.fromkeys(NAMES, at(10, tables=2, checksum="same rows"))
         self.stamps: dict[str, DataStamp | Unknown] = dict.fromkeys(NAMES, DataStamp(1))
         self.settle()
         self.stamp("ab")
@@ -91,6 +92,19 @@ def test_a_primary_that_returns_without_its_data_is_not_promoted(cluster, loss, 
     cluster.away = {order[1]}
     assert cluster.promoted() == ""
     cluster.away = set()
+    assert cluster.promoted() == ""
+    assert "a may have gone on without its replicas" in cluster.nodes["b"].waiting
+    assert cluster.order("b", "promote", "db")[0]
+    assert cluster.promoted() == "b"
+
+
+def test_a_replica_replaces_a_primary_that_lost_its_data_after_a_clean_stop(cluster):
+    cluster.order("a", "stop", "db")
+    cluster.settle()
+    cluster.blackout()
+    cluster.wipe("a")
+    cluster.settle()
+    cluster.order("a", "start", "db")
     assert cluster.promoted() == "b"
 
 
@@ -189,7 +203,7 @@ def test_a_replica_that_was_emptied_before_its_first_stamp_needs_all_tables():
 
 
 @pytest.mark.parametrize("options", [{"data_dir": "/srv"}, {"params": {"datadir": "/srv"}}])
-@pytest.mark.parametrize(("lost", "promoted"), [("", "a"), ("a", "b"), ("ab", "")])
+@pytest.mark.parametrize(("lost", "promoted"), [("", "a"), ("a", ""), ("b", "a")])
 def test_the_stamp_protects_any_agent_with_a_known_data_directory(options, lost, promoted):
     cluster = StampedCluster("other", **options)
     cluster.blackout()
@@ -256,3 +270,18 @@ def test_a_relay_log_of_unknown_extent_does_not_excuse_a_lagging_replica():
     limit.observe(at(9), replicas, 0)
     limit.observe(at(12), replicas, LAG_MAX_MS)
     assert limit.lagging == {"b"}
+
+
+@pytest.mark.parametrize(
+    ("own", "replica", "reached_ms"),
+    [
+        (at(9), ReplicationSample(), 2),
+        (ReplicationSample(), at(9), 2),
+        (ReplicationSample(), at(9, is_detached=True), 1),
+    ],
+)
+def test_a_silent_server_keeps_its_position_while_the_link_is_up(own, replica, reached_ms):
+    receipts = ReceiptTimes()
+    receipts.observe(at(9), {"b": at(9)}, 1)
+    receipts.observe(own, {"b": replica}, 2)
+    assert receipts.reached_ms == {"b": reached_ms}

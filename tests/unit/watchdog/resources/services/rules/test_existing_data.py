@@ -86,7 +86,7 @@ def test_the_server_that_has_the_history_of_all_others_is_promoted_first():
 @pytest.mark.parametrize("position", [{}, {"0-1": 5}])
 @pytest.mark.parametrize(
     ("ours", "theirs", "promoted"),
-    [("p x", "p x", "b"), ("p x", "p y", ""), ("p x", "q x", ""), ("p x", "", ""), ("", "", "")],
+    [("p x", "p x", "b"), ("p x", "p y", ""), ("p x", "q x", ""), ("p", "p", ""), ("", "", "")],
 )
 def test_servers_with_tables_must_have_the_same_rows(position, ours, theirs, promoted):
     cluster = AdoptedCluster("bc", "/mysql")

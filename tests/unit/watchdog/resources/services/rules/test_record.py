@@ -121,7 +121,7 @@ def test_one_complete_server_is_enough_if_the_witness_stays_in_contact(cluster, 
 @pytest.mark.parametrize(("absent", "promoted"), [("b", "a"), ("a", "")])
 def test_after_a_reboot_of_all_voters_only_the_primary_returns_alone(cluster, absent, promoted):
     cluster.blackout()
-    cluster.install_witness(cluster.payloads["c"])
+    cluster.install_witness(summary.stored_of(cluster.nodes["c"]))
     cluster.away = {absent}
     assert cluster.promoted() == promoted
 
@@ -144,7 +144,7 @@ def test_the_witness_exposes_a_snapshot_of_a_whole_machine(cluster, restored, ab
     cluster.away = {absent}
     assert cluster.promoted() == ""
     cluster.away = set()
-    assert cluster.promoted() == absent
+    assert cluster.promoted() == ("a" if restored == "b" else "")  # no voter saw the end of a
 
 
 @pytest.mark.parametrize("node", "bc")
