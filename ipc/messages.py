@@ -209,6 +209,10 @@ class ManagerDetails:
     """
     sync_ms: int = 0
     """How long a flush to PostgreSQL's disks takes, in ms; 0 if the disks are not slow."""
+    measured_ms: int = 0
+    """The CLOCK_BOOTTIME at which an asynchronous primary was last examined; 0 if none runs."""
+    promised_until_ms: int = 0
+    """The CLOCK_BOOTTIME until which the sender must limit that primary's commits, or 0."""
 
 
 @dataclass(frozen=True, slots=True)

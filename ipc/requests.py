@@ -280,6 +280,8 @@ def _manager(details: Mapping[str, object]) -> ManagerDetails:
         completed=_int(details, "completed", 0, EPOCH_MAX, default=0),
         record=None if find(details, "record") is None else _text(details, "record") or "",
         sync_ms=_int(details, "sync_ms", 0, VALID_MAX_MS, default=0),
+        measured_ms=_int(details, "measured_ms", 0, EPOCH_MAX, default=0),
+        promised_until_ms=_int(details, "promised_until_ms", 0, EPOCH_MAX, default=0),
     )
 
 

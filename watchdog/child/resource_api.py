@@ -208,6 +208,12 @@ class ResourceReport(NamedTuple):
     sync_ms: int = 0
     """How long an fsync takes on the workload's disks, or 0 if they are not slow. Time limits are
     extended accordingly."""
+    measured_ms: int = 0
+    """The CLOCK_BOOTTIME at which the keeper last examined its asynchronous primary; 0 if it has
+    none. `watchdog.core.health.silent_keeper` acts if this stops advancing."""
+    promised_until_ms: int = 0
+    """The CLOCK_BOOTTIME until which the standby of a pair relies on the keeper to hold back
+    commits beyond `lag_max_mib`; 0 if it does not."""
 
     @property
     def ineligible_text(self) -> str:
@@ -229,6 +235,8 @@ class ResourceReport(NamedTuple):
                 "completed": self.completed_epoch,
                 "record": self.record,
                 "sync_ms": self.sync_ms,
+                "measured_ms": self.measured_ms,
+                "promised_until_ms": self.promised_until_ms,
             },
         }
 

@@ -14,6 +14,7 @@ from watchdog.core.context import NodeContext
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.events import ResourceReported, ServicesReported
 from watchdog.core.messages import Beacon, Hello, Tenure, in_pieces
+from watchdog.status.postgresql import with_outdated_position
 from watchdog.timing.instant import MS, Instant
 
 ALARMS: Final = (
@@ -49,6 +50,8 @@ class ResourceManagers:
         self._fenced = self._promoted = 0
         """The last epochs in which fencing and promotion finished; used only with two managers."""
         self._fenced_ns = 0
+        self._outdated_ms: int | None = None
+        """The `measured_ms` of the keeper's report whose WAL position no longer counts."""
 
     def expect(self, manager: str) -> None:
         """Wait for the reports of a resource manager that a reload has added."""
@@ -56,13 +59,28 @@ class ResourceManagers:
 
     def reported(self, event: ResourceReported, now: Instant) -> None:
         self._reports[event.manager] = event
-        runner = self._reports.get(RUNNER)
-        self.payloads = self._reports[KEEPER].payload, runner.payload if runner else ""
+        self._publish()
         if event.manager == KEEPER:
             self._promoted = max(self._promoted, event.completed)
             self._ctx.store.workload_sync_ns = event.sync_ms * MS
         elif event.completed > self._fenced:
             self._fenced, self._fenced_ns = event.completed, now.boot_ns
+
+    @property
+    def keeper_report(self) -> ResourceReported:
+        return self._reports[KEEPER]
+
+    def mark_position_outdated(self) -> None:
+        """Have the peers distrust the primary's WAL position until the keeper measures it again."""
+        if self._outdated_ms != self.keeper_report.measured_ms:
+            self._outdated_ms = self.keeper_report.measured_ms
+            self._publish()
+
+    def _publish(self) -> None:
+        payload, runner = self.keeper_report.payload, self._reports.get(RUNNER)
+        if self._outdated_ms == self.keeper_report.measured_ms:
+            payload = with_outdated_position(payload)
+        self.payloads = payload, runner.payload if runner else ""
 
     def services_reported(self, event: ServicesReported) -> None:
         self._services, texts = event, dict(event.alarms)

@@ -182,6 +182,12 @@ def replace_in_payload(payload: str, problems: Iterable[NodeProblem]) -> str:
     return f"{head.rstrip() or NO_RECORD} {json.dumps(values)}"
 
 
+def with_outdated_position(payload: str) -> str:
+    """Mark the primary's WAL position in a manager's published state as outdated."""
+    head, values = _split(payload)
+    return f"{head.rstrip()} {json.dumps(values | {'outdated': True}, separators=(',', ':'))}"
+
+
 def in_status(body: StatusReply) -> list[NodeProblem]:
     return decode(body["postgresql_problems"])
 

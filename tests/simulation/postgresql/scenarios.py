@@ -846,6 +846,75 @@ def isolated_primary_that_cannot_hold_its_commits_is_killed(world, alpha, beta):
 
 
 @scenario("fence", standby_count=0, lag_max=1 << 20)
+def isolated_primary_is_killed_if_its_keeper_hangs(world, alpha, beta):
+    world.checker.unnoticed_s, beta.machine.fence_ns = 9, 9 * SECOND
+    alpha.machine.keeper.loop.is_frozen = True
+    world.network.isolate(alpha.machine.index)
+    world.wait_until(EXPECTATION, lambda: not alpha.accepts_writes, 9 * SECOND)
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, FAILOVER_NS)
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
+def primary_of_a_pair_recovers_when_its_dead_keeper_returns(world, alpha, beta):
+    alpha.machine.keeper.stop()
+    beta.machine.lose_power()
+    world.wait_until(EXPECTATION, lambda: not alpha.accepts_writes, 9 * SECOND)
+    world.advance(5 * SECOND)
+    alpha.machine.keeper.start()
+    world.expect_commits(2 * FAILOVER_NS)
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
+def a_pause_spares_no_primary_that_its_keeper_cannot_hold_back(world, alpha, beta):
+    _pause(world, alpha)
+    alpha.instance.is_hung, beta.machine.fence_ns = True, 9 * SECOND
+    world.network.isolate(alpha.machine.index)
+    world.wait_until(EXPECTATION, lambda: not alpha.accepts_writes, 8 * SECOND)
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, FAILOVER_NS)
+
+
+def _expect_to_outlast_keeper(world: PostgresWorld, server: PostgresServer, seconds: int) -> None:
+    instance = server.instance
+    server.machine.keeper.stop()
+    world.advance(seconds * SECOND)
+    server.machine.keeper.start()
+    world.advance(5 * SECOND)
+    if server.instance is not instance:
+        raise Violation(EXPECTATION, f"{server.name} was killed: {server.describe()}")
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 30)
+def primary_of_a_pair_outlasts_a_keeper_that_no_promise_needs(world, alpha, beta):
+    _expect_to_outlast_keeper(world, alpha, 12)
+    beta.machine.lose_power()
+    _expect_to_outlast_keeper(world, alpha, 6)
+    world.wait_until(EXPECTATION, lambda: alpha.machine.keeper.stored.is_alone)
+    _expect_to_outlast_keeper(world, alpha, 12)
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
+def primary_without_a_keeper_outlasts_the_exit_of_its_peer(world, alpha, beta):
+    world.later(SECOND, beta.machine.stop_service)
+    _expect_to_outlast_keeper(world, alpha, 20)
+
+
+@scenario(standby_count=0, lag_max=1 << 20)
+def primary_is_lost_while_its_keeper_hangs(world, alpha, beta, gamma):
+    alpha.machine.keeper.loop.is_frozen = beta.is_cut_off = gamma.is_cut_off = True
+    world.advance(6 * SECOND)
+    alpha.machine.lose_power()
+    _expect_no_promotion(world, beta, FAILOVER_NS)
+    _expect_no_promotion(world, gamma, SECOND)
+
+
+@scenario("2w", standby_count=0)
+def primary_is_replaced_after_its_keeper_has_returned(world, alpha, beta):
+    _expect_to_outlast_keeper(world, alpha, 12)
+    alpha.machine.lose_power()
+    _expect_primary(world, beta)
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
 def hung_primary_of_a_pair_recovers_without_its_standby(world, alpha, beta):
     hung, alpha.instance.is_hung = alpha.instance, True
     beta.machine.lose_power()

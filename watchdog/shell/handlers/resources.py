@@ -33,7 +33,14 @@ def events_of(manager: str, own: NodeHealth) -> list[Event]:
     details, step = own.manager, own.preparation
     return [
         ResourceReported(
-            own.note, own.consent, details.record, details.completed, manager, details.sync_ms
+            own.note,
+            own.consent,
+            details.record,
+            details.completed,
+            manager,
+            details.sync_ms,
+            details.measured_ms,
+            details.promised_until_ms,
         ),
         PreparationReported(
             step.needed, step.heir, step.done, step.successor, step.failure, manager

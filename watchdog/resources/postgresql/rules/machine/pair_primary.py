@@ -158,7 +158,7 @@ class PairPrimary(NamedTuple):
         if is_polled:
             mark = _Mark(view.poll.position, view.now_ms, self._is_configured_list_in_effect(view))
             if expires_ms is None:
-                expires_ms = view.now_ms + int(stored_ms * CLOCK_MARGIN)
+                expires_ms = _expiry_ms(view)
         pair = self._replace(standby=self.standby.after(view, mark), expires_ms=expires_ms)
         is_shorter = pair._wanted_ms(view) < stored_ms
         return pair._replace(shorter_since_ms=view.since(self.shorter_since_ms, holds=is_shorter))
@@ -238,6 +238,12 @@ class PairPrimary(NamedTuple):
         is_over = view.has_lasted(self.shorter_since_ms, 2 * stored_ms + 1)
         return wanted_ms if is_over else max(wanted_ms, stored_ms)
 
+    def promised_until_ms(self, view: KeeperView) -> int:
+        """Return until when this keeper must be able to hold commits back; 0 if it need not."""
+        if not view.cluster.two_node or view.config.lag_max is None or view.server.names_override:
+            return 0
+        return _expiry_ms(view) if self.expires_ms is None else self.expires_ms
+
     def due_action(self, view: KeeperView) -> OverrideStandbys | None:
         if not view.server.is_known:
             return None
@@ -276,6 +282,10 @@ def falls_back(view: KeeperView) -> bool:
 def is_promise_short(view: KeeperView) -> bool:
     """Return True if the loss is limited, but some commits cannot be held back (UNHELD_MS)."""
     return view.config.lag_max is not None and not view.policy.waits
+
+
+def _expiry_ms(view: KeeperView) -> int:
+    return view.now_ms + int(view.stored.promise_ms * CLOCK_MARGIN)
 
 
 def _own_record(view: KeeperView) -> PrimaryRecord | None:

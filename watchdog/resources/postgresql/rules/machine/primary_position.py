@@ -38,7 +38,9 @@ def with_reading(state: KeeperState, server: ServerState, now_ms: int) -> Keeper
         is_unknown = not (disk.is_wal_stalled and is_covered)
     if (record := view.stored.record) is not None:
         view = view._replace(reached=max(view.reached, _written(view, record, server.written)))
-    polls = state.polls._replace(unread_ms=unread_ms, is_position_unknown=is_unknown)
+    polls = state.polls._replace(
+        unread_ms=unread_ms, is_position_unknown=is_unknown, read_ms=now_ms
+    )
     return state._replace(view=view, polls=polls)
 
 
@@ -55,6 +57,12 @@ def updated(state: KeeperState) -> KeeperState:
         reached = view.reached
     view = view._replace(reached=reached, is_reached_outdated=_is_outdated(state, record))
     return state._replace(view=view, polls=polls)
+
+
+def measured_ms(state: KeeperState) -> int:
+    """Return when the local primary was last examined, if only that limits a failover's loss."""
+    is_primary = state.pair.record is not None and state.may_commit
+    return state.polls.read_ms if is_primary and not state.view.policy.is_synchronous else 0
 
 
 def _written(view: KeeperView, record: PrimaryRecord, wal: WalExtent | None) -> int:

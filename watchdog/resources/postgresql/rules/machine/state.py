@@ -46,6 +46,8 @@ class PollHistory(NamedTuple):
     """When the local primary's WAL position was last taken for the peers."""
     predates_resume: bool = False
     """A cluster pause has ended since the last poll, so the server may have been started."""
+    read_ms: int = 0
+    """When a poll, finished or not, last tried to find the end of the local WAL."""
 
 
 class Rejoined(NamedTuple):
