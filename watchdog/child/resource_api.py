@@ -138,6 +138,8 @@ class ClusterView(NamedTuple):
     called_dead: tuple[str, ...] = ()
     """The members that a quorum reports dead. They should take over only if their data is needed,
     or no other node can."""
+    served_epoch: int = 0
+    """The last epoch in which this node has served since `vote_since_ms`, or 0."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

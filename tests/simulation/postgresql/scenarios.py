@@ -155,6 +155,15 @@ def primary_is_replaced_when_even_reads_of_its_wal_volume_hang(world, alpha, bet
 
 
 @scenario("2w", standby_count=0)
+def crashed_primary_is_replaced_once_its_keeper_can_read_the_wal_again(world, alpha, beta):
+    alpha.wal_errno, alpha.instance.is_hung = errno.ETIMEDOUT, True
+    world.wait_until(EXPECTATION, lambda: not beta.machine.keeper.state.reached, 15 * SECOND)
+    alpha.wal_errno = 0
+    alpha.kill()
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 5 * SECOND)
+
+
+@scenario("2w", standby_count=0)
 def primary_is_replaced_when_its_wal_volume_dies(world, alpha, beta):
     alpha.wal_errno = errno.EIO
     alpha.shut_down()

@@ -53,6 +53,8 @@ class DecidingVote:
         """BOOTTIME at which this node got the vote; 0 if it does not have it."""
         self.inherited = 0
         """The term in which the peer was elected, if it handed over after a clean stop; else 0."""
+        self.served_epoch = 0
+        """The last epoch in which this node had the VIPs and the vote, if it has kept the vote."""
         self.returned_ns: int | None = None
         """When this node last returned from a freeze or network outage of ABSENCE_MAX_NS."""
         self.was_away = False
@@ -72,6 +74,10 @@ class DecidingVote:
     def is_mode(self, mode: str) -> bool:
         """Return True if both nodes agreed on `mode`, and it is still configured here."""
         return self.mode == mode == self._ctx.settings.two_node
+
+    def note_serving(self, epoch: int) -> None:
+        if self.is_held:
+            self.served_epoch = epoch
 
     # --- agreement on the mode (T1)
 
@@ -109,6 +115,7 @@ class DecidingVote:
     def give_up(self, why: str) -> None:
         if self.source is not None:
             self.source, self.since_ns, self.inherited = None, 0, 0
+            self.served_epoch = 0
             self._ctx.roster.set_tie_breaker(is_me=False)
             self._ctx.out.log("deciding_vote", held=False, why=why)
 

@@ -21,7 +21,6 @@ from watchdog.resources.postgresql.rules.cluster_state import ClusterState, Serv
 from watchdog.resources.postgresql.rules.machine import (
     commands,
     events,
-    primary_position,
     report,
     schedule,
     storage,
@@ -216,10 +215,7 @@ class Keeper:
     def report(self) -> ResourceReport | None:
         if not self._has_polled:
             return None  # the previous keeper process's report stays valid until then
-        current = report.report_of(self.machine, self._state.published)._replace(
-            measured_ms=primary_position.measured_ms(self.machine),
-            promised_until_ms=self.machine.pair.promised_until_ms(self.machine.view),
-        )
+        current = report.report_of(self.machine, self._state.published)
         if current.ineligible_text != self._logged_reason:
             self._logged_reason = current.ineligible_text
             self._log.info("place", elsewhere=current.ineligible_text)

@@ -171,6 +171,8 @@ class KeeperPayload(NamedTuple):
     """The recorded primary may have written any amount of WAL beyond `reached`."""
     unlock_notice: int | None = None
     """Not 0 while the recorded primary may lack its start lock; None up to version 0.4.0."""
+    is_reached_final: bool = False
+    """The sender has the recorded primary, which is down, and `reached` is the end of its WAL."""
 
     @property
     def is_keeper_down(self) -> bool:
@@ -230,6 +232,7 @@ def write(payload: KeeperPayload) -> str:
         "declared_in": payload.declared_in,
         "asks_in": payload.asks_in,
         "outdated": payload.is_reached_outdated,
+        "final": payload.is_reached_final,
         "stopped": payload.is_stopped,
         "extent": payload.extent and [*payload.extent[:3], payload.extent.branches[-BRANCHES_MAX:]],
     }
@@ -316,6 +319,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         is_declared=extension.get("declared") is True,
         declared_in=epoch if isinstance(epoch := extension.get("declared_in"), int) else 0,
         is_reached_outdated=extension.get("outdated") is True,
+        is_reached_final=extension.get("final") is True,
         unlock_notice=notice if isinstance(notice := extension.get("unlock"), int) else None,
         is_stopped=extension.get("stopped") is True,
         extent=_extent(extension.get("extent")),

@@ -136,7 +136,9 @@ class PairPrimary(NamedTuple):
         if not (applies and self._override(view)) or view.server.names_override:
             return self._replace(unheld_ms=None, must_stop=False)
         since_ms = self.unheld_ms or now_ms
-        is_late = now_ms - since_ms >= HOLD_MS + HOLD_SYNCS * sync_ms
+        # A lag that is merely unknown may be a stalled disk, which the probe has yet to notice.
+        hold_ms = 2 * HOLD_MS if self._is_known_lag_allowed(view) else HOLD_MS
+        is_late = now_ms - since_ms >= hold_ms + HOLD_SYNCS * sync_ms
         return self._replace(unheld_ms=since_ms, must_stop=is_late)
 
     def _with_event(self, event: Event) -> Self:
@@ -256,6 +258,10 @@ class PairPrimary(NamedTuple):
         is_due = self.wants_alone and self.may_be_overridden and self.standby.keeps_up(view)
         return OverrideStandbys(None, is_awaited=True) if is_due else None
 
+    def _is_known_lag_allowed(self, view: KeeperView) -> bool:
+        lag = max(view.server.position, view.reached) - self.standby.streamed
+        return view.config.lag_max is None or lag <= view.config.lag_max
+
     def _override(self, view: KeeperView) -> str | None:
         """Return the `synchronous_standby_names` to use instead of the configured value, if any."""
         lag_max = view.config.lag_max
@@ -265,8 +271,7 @@ class PairPrimary(NamedTuple):
         if lag_max is None or synchronous.read(policy.names).need:
             return None
         # Asynchronous commits wait as soon as the standby could underestimate its lag.
-        lag = max(view.server.position, view.reached) - self.standby.streamed
-        is_close = lag <= lag_max and not view.is_reached_outdated
+        is_close = self._is_known_lag_allowed(view) and not view.is_reached_outdated
         is_too_late = self._is_expired(view) and view.server.names_override is None
         if is_close or is_too_late or self.standby.is_heard(view, SILENT_MS):
             return None

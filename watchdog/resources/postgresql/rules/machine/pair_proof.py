@@ -68,7 +68,9 @@ class PairProof(NamedTuple):
                 and report.echo.at_ms >= cluster.vote_since_ms
                 and view.stored.record == view.last_record
             )
-        is_verified = cluster.vote_source and (is_compared or _is_claimed(view))
+        record = view.stored.record  # the claim may be that of an earlier keeper process
+        has_served = record and (record.node, record.epoch) == (view.node, cluster.served_epoch)
+        is_verified = cluster.vote_source and (is_compared or has_served or _is_claimed(view))
         return PairProof(promise, cluster.vote_since_ms if is_verified else self.verified_vote_ms)
 
     def blocker(self, view: KeeperView, record: PrimaryRecord) -> Blocker | None:

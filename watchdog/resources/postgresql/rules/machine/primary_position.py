@@ -65,6 +65,12 @@ def measured_ms(state: KeeperState) -> int:
     return state.polls.read_ms if is_primary and not state.view.policy.is_synchronous else 0
 
 
+def is_final(view: KeeperView, record: PrimaryRecord) -> bool:
+    """Return True if the primary of `record` is local and down, and its files show all its WAL."""
+    written = _written(view, record, view.poll.written)
+    return view.poll.role is ServerRole.ABSENT and written > 0 and written >= view.reached
+
+
 def _written(view: KeeperView, record: PrimaryRecord, wal: WalExtent | None) -> int:
     """Return the position that the local files prove for the primary of `record`; else 0.
 
@@ -78,15 +84,18 @@ def _written(view: KeeperView, record: PrimaryRecord, wal: WalExtent | None) -> 
 
 def _is_outdated(state: KeeperState, record: PrimaryRecord) -> bool:
     """Only a new measurement ends this, because a failover needs to know it afterwards."""
-    view = state.view
+    view, payload = state.view, state.view.payloads.get(record.node)
     if record.node == view.node:
+        if is_final(view, record):
+            return False
         may_serve = view.poll.role in (ServerRole.REFUSING, ServerRole.UNKNOWN)
         if may_serve and view.has_lasted(state.polls.unmeasured_ms, HUNG_MS):
             return True
         if state.may_commit and view.poll is not NOT_POLLED:
             return state.polls.is_position_unknown
-    elif view.has_primary(record):
-        payload = view.payloads[record.node]
-        return payload.is_reached_outdated or payload.is_keeper_down
+    elif payload is not None:
+        is_end = payload.is_reached_final and is_same(payload.record, record)
+        if payload.has_primary(record) or (is_end and payload.reached >= view.reached):
+            return payload.is_reached_outdated or payload.is_keeper_down
     peers = (one for one in view.payloads.values() if is_same(one.record, record))
     return view.is_reached_outdated or any(one.is_reached_outdated for one in peers)

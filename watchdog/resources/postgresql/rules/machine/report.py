@@ -12,6 +12,7 @@ from watchdog.resources.postgresql.rules.machine import (
     handover,
     pair_primary,
     pair_proof,
+    primary_position,
     selection,
 )
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
@@ -50,6 +51,8 @@ def report_of(state: KeeperState, published: Mapping[str, object] | None = None)
         record="" if record is None else payload.header(record),
         warning=_warning(state),
         sync_ms=state.disks.sync_ms,
+        measured_ms=primary_position.measured_ms(state),
+        promised_until_ms=state.pair.promised_until_ms(view),
     )
 
 
@@ -81,12 +84,14 @@ def _timeline(view: KeeperView) -> int | None:
 
 def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
     view, stored = state.view, state.view.stored
-    is_exact = view.is_primary or state.standby.detached is not None
+    is_final = primary_position.is_final(view, record)
+    is_exact = is_final or view.is_primary or state.standby.detached is not None
     is_compared = any(peer.is_restored for peer in view.payloads.values())
     common = KeeperPayload(
         record,
         reached=view.reached if is_exact else view.reached - view.reached % COARSE,
         is_reached_outdated=view.is_reached_outdated,
+        is_reached_final=is_final,
         policy=stored.policy and view.policy,
         unlock_notice=state.unlock_notice or 0,
         is_confirmed=state.is_confirmed,

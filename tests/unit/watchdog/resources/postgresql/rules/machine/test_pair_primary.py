@@ -412,3 +412,11 @@ def test_commits_do_not_wait_for_the_promise_to_a_standby_that_has_exited():
 
 def test_a_restarted_keeper_keeps_the_length_of_its_promises_until_the_standby_reports():
     assert PairPrimary.recovered(PAIRED.view).promise_ms(PAIRED.view) == PROMISE_MS
+
+
+@cases(("lag", "limit_ms"), too_large=(1001, 3000), merely_unknown=(0, 6000))
+def test_a_primary_that_does_not_hold_its_commits_is_killed_in_time(lag, limit_ms):
+    state = vary(PAIRED, b=None, server={"policy": {"names": ""}}, pair={"unheld_ms": NOW})
+    view = state.view._replace(reached=POSITION + lag, is_reached_outdated=True)
+    pairs = (state.pair.enforcing(view, NOW + limit_ms - ms, 0, may_commit=True) for ms in (1, 0))
+    assert [pair.must_stop for pair in pairs] == [False, True]

@@ -24,6 +24,7 @@ SAMPLED = {"sampled_ms": NOW - primary_position.SAMPLE_MS}
 UNMEASURED = {"unmeasured_ms": NOW - HUNG_MS}
 REFUSING = ServerState(ServerRole.REFUSING)
 OUTDATED = {"is_reached_outdated": True}
+FINAL = {"answered": None, "reached": MORE, "is_reached_final": True}
 FORMER = OLDER._replace(timeline=1)
 KEEPER_DOWN = {"problems": [{"node": "a", "code": "keeper_down", "cause": "", "remedy": ""}]}
 
@@ -62,6 +63,9 @@ def test_every_node_knows_the_highest_position_of_the_recorded_primary(state, re
     primary_cannot_be_inspected=leader(poll=ServerState(ServerRole.UNKNOWN), polls=UNMEASURED),
     primary_says_so=standby(a=OUTDATED),
     primary_has_no_keeper=standby(a={"published": KEEPER_DOWN}),
+    files_are_older=leader(server=on_disk(CRASHED, position=1), **OUTDATED),
+    reported_end_is_older=standby(a=FINAL | {"reached": 1}, **OUTDATED),
+    end_is_not_reported=standby(a=FINAL | {"is_reached_final": False}, **OUTDATED),
     remembered_after_its_loss=orphan(**OUTDATED),
     one_peer_remembers=orphan(c=OUTDATED, w={}),
 )
@@ -73,6 +77,8 @@ def test_an_unmeasured_primary_may_have_written_any_amount(state):
     "state",
     measured_again=leader(**OUTDATED),
     primary_overrules_the_peers=standby(c=OUTDATED, **OUTDATED),
+    read_after_a_crash=leader(server=on_disk(CRASHED), c=OUTDATED, **OUTDATED),
+    end_is_reported=standby(a=FINAL, c=OUTDATED, **OUTDATED),
     brief_refusal=leader(poll=REFUSING, polls=UNMEASURED, now_ms=NOW - 1),
     hung_primary=leader(poll=SILENT, polls=UNMEASURED),
     doubt_is_about_a_former_primary=orphan(c=OUTDATED | {"record": FORMER}),
