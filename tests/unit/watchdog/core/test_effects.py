@@ -6,7 +6,7 @@ The order of effects, and the alarms.
 import pytest
 
 from tests.unit.watchdog.core.support import hello, record
-from watchdog.child.packets import CheckReady, Deescalate, OpenRound, ProbeVip
+from watchdog.child.packets import CheckReady, Deescalate, Escalate, Extend, OpenRound, ProbeVip
 from watchdog.core.effects import (
     ALARMS_MAX,
     GROUP,
@@ -27,7 +27,7 @@ from watchdog.core.effects import (
     SealExitRelease,
     Send,
 )
-from watchdog.timing.instant import SECOND
+from watchdog.timing.instant import SECOND, Instant
 
 
 def stands_ns(alarms: Alarms, name: str) -> int:
@@ -209,3 +209,11 @@ def test_the_number_of_active_alarms_is_bounded() -> None:
     assert len(out.drain()) == ALARMS_MAX + 1
     out.alarm("A0", "changed")
     assert out.alarms["A0"] == "changed"
+
+
+@pytest.mark.parametrize("command", [Extend, Escalate])
+def test_a_resignation_cancels_the_commands_that_it_would_overtake(command) -> None:
+    out = EffectBuffer()
+    out.put(command(1, 1, 1, 1, Instant(0, 0)))
+    out.put(Deescalate(2, "why"))
+    assert out.drain() == (Deescalate(2, "why"),)
