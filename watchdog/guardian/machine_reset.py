@@ -113,6 +113,11 @@ def watchdog_problem(path: str, timeout_s: int, classes: str = CLASSES) -> str:
     return problem or left
 
 
+def has_own_clock(path: str, classes: str = CLASSES) -> bool:
+    """Return True if the watchdog is known not to be `softdog`, which a time daemon can slow."""
+    return _attribute(path, "identity", classes) not in ("", SOFTDOG.decode())
+
+
 def _file_problem(path: str) -> str:
     try:
         mode = os.stat(path).st_mode

@@ -239,6 +239,8 @@ def _run(
     policy = replace(
         policy_of(plan), has_gate=kernel_gate is not None, has_sentinel=sentinel_process is not None
     )
+    if machine_reset.has_own_clock(plan.node.watchdog_device):
+        policy = replace(policy, watchdog_slew_ns=0)
     prepared = StartupState(
         command=commands.node,
         handles=children.InheritedDescriptors(

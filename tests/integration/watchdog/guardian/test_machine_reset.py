@@ -144,6 +144,13 @@ def test_the_error_of_a_failed_pet_warns_of_the_reset() -> None:
         assert not dog.is_armed
 
 
+@pytest.mark.parametrize("identity", ["iTCO_wdt", "Software Watchdog", ""])
+def test_only_known_hardware_needs_no_margin_for_clock_slew(identity, tmp_path: Path) -> None:
+    with device() as made:
+        sysfs = made.class_folder(tmp_path, identity=identity)
+        assert hw.has_own_clock(made.path, sysfs) == (identity == "iTCO_wdt")
+
+
 def test_a_device_that_stays_armed_after_its_close_is_reported(tmp_path: Path) -> None:
     """Its driver may have been loaded again with nowayout."""
     with device() as made:
