@@ -254,6 +254,47 @@ def the_synchronous_standby_boots_from_a_snapshot_of_all_volumes(world, alpha, b
     _boot_from_a_snapshot(world, beta, alpha, gamma)
 
 
+def _restore_during_an_outage(world, restored, absent, lagging) -> None:
+    """`lagging` is far ahead of the snapshot, but only `absent` has the last commits."""
+    snapshot = _snapshot(restored)
+    world.advance(10 * SECOND)
+    _fall_behind(world, lagging)
+    for machine in world.machines:
+        machine.lose_power()
+    restored.data, lagging.is_cut_off = snapshot, False
+    for machine in world.machines:
+        if machine is not absent.machine:
+            machine.power_on()
+    _expect_no_promotion(world, restored, 2 * FAILOVER_NS)
+
+
+@scenario()
+def a_standby_is_restored_during_an_outage(world, alpha, beta, gamma):
+    _restore_during_an_outage(world, beta, alpha, gamma)
+
+
+@scenario("2w")
+def the_only_standby_is_restored_during_an_outage(world, alpha, beta):
+    _restore_during_an_outage(world, beta, alpha, beta)
+
+
+@scenario("2w")
+def the_primary_is_restored_during_an_outage(world, alpha, beta):
+    _restore_during_an_outage(world, alpha, beta, beta)
+
+
+@scenario("2w")
+def unconfirmed_wal_is_not_awaited_after_an_outage(world, alpha, beta):
+    world.advance(10 * SECOND)
+    beta.is_cut_off = True
+    world.advance(10 * SECOND)
+    for machine in world.machines:
+        machine.lose_power()
+    for machine in world.machines[1:]:
+        machine.power_on()
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 2 * FAILOVER_NS)
+
+
 @scenario()
 def restart_with_replay_backlog(world, alpha, beta, gamma):
     """Only gamma has the last commits, and after a reboot it does not know that yet."""

@@ -344,6 +344,7 @@ class Keeper:
                 retry_s = min(2 * retry_s, SAVE_RETRY_MAX_S) if retry_s else RETRY_S
 
     async def _save(self, wanted: KeeperRecord) -> bool:
+        is_routine = self.machine.view.stored._replace(flushed=wanted.flushed) == wanted
         self._step(events.SaveBegun(wanted))
         try:
             await asyncio.to_thread(self._file.save, wanted)
@@ -353,7 +354,8 @@ class Keeper:
         self._step(events.Saved(wanted))
         record, pair = describe_record(wanted.record), self.machine.view.cluster.two_node
         more = {"alone": wanted.is_alone} if pair else {}
-        self._log.info("line_stored", line=record, fork=wanted.fork, **more)
+        if not is_routine:
+            self._log.info("line_stored", line=record, fork=wanted.fork, **more)
         self._on_change()  # the state may have changed during the write
         return True
 

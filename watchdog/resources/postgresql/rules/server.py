@@ -292,6 +292,8 @@ class KeeperRecord(NamedTuple):
     """The last epoch in which an operator declared a server the primary; 0 if unknown."""
     is_stopped: bool = False
     """The recorded primary was last seen while it was stopped on purpose, or during a pause."""
+    flushed: int = 0
+    """A position in the recorded primary's WAL that the local server has flushed; 0 if unknown."""
 
 
 def describe_record(record: PrimaryRecord | None) -> str:

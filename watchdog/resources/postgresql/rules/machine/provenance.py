@@ -14,6 +14,8 @@ from watchdog.resources.postgresql.rules.server import (
     Provenance,
     ServerRole,
     ServerState,
+    is_same,
+    record_of,
 )
 
 NOT_A_PRIMARY: Final = 0
@@ -70,6 +72,8 @@ def _is_restored(known: Provenance, server: ServerState, stored: KeeperRecord, n
     if server.role is not ServerRole.PRIMARY and not server.origin.starts_as_primary:
         return server.is_shut_down and server.position < known.stopped_at
     if _is_new_backup(known, server) or wal.position < known.stopped_at:
+        return True
+    if is_same(record, record_of(server, node, record.epoch)) and wal.position < stored.flushed:
         return True
     if wal.system != record.system:
         return stored.member_in >= stored.declared_in or wal.timeline != known.timeline

@@ -18,7 +18,12 @@ from watchdog.resources.postgresql.rules.choice import (
     LastPrimary,
     choose,
 )
-from watchdog.resources.postgresql.rules.machine import pair_proof, phases, unlock_notice
+from watchdog.resources.postgresql.rules.machine import (
+    flush_mark,
+    pair_proof,
+    phases,
+    unlock_notice,
+)
 from watchdog.resources.postgresql.rules.machine.standby import Detached
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
@@ -136,7 +141,13 @@ def own_answer(state: KeeperState) -> DetachedState | None:
         return None
     end = detached.end
     answer = _candidate(state, record, (end.system, end.timeline, end.position))
-    return DetachedState(detached.epoch, answer if end.is_end_known else None)
+    can_vouch = end.is_end_known and not _has_lost_wal(view, detached)
+    return DetachedState(detached.epoch, answer if can_vouch else None)
+
+
+def _has_lost_wal(view: KeeperView, detached: Detached) -> bool:
+    end = detached.end
+    return end.is_end_known and flush_mark.has_lost_wal(view, end.timeline, end.position)
 
 
 def _candidate(
@@ -180,6 +191,9 @@ def _choice_among(
     answers: list[Candidate], state: KeeperState, record: PrimaryRecord, detached: Detached
 ) -> CandidateChoice | None:
     view, end = state.view, detached.end
+    if _has_lost_wal(view, detached):
+        why = "lacks WAL that it once had, as after a restore from a snapshot"
+        return CandidateChoice(None, f"{why}. To accept that, run {pair_proof.ACCEPT_LOSS} here")
     records: list[KeeperRecord | KeeperPayload] = [view.stored, *view.payloads.values()]
     policies = {one.policy for one in records if one.policy and is_same(record, one.record)}
     last = LastPrimary(

@@ -8,6 +8,7 @@ from typing import NamedTuple, Self
 from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import NO_DELAY, DetachResult, Follow
 from watchdog.resources.postgresql.rules.machine import events
+from watchdog.resources.postgresql.rules.machine.flush_mark import FlushSample
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
 from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole
 
@@ -63,6 +64,7 @@ class StandbyHistory(NamedTuple):
     is_delay_restored: bool = False
     """`recovery_min_apply_delay` is restored on the server, but is still in the state file."""
     catch_up: CatchUp = CatchUp()
+    flush_sample: FlushSample = FlushSample()
 
     @property
     def detached(self) -> Detached | None:
@@ -78,6 +80,7 @@ class StandbyHistory(NamedTuple):
         return history._replace(
             receiver=_receiver(history.receiver, view),
             catch_up=history.catch_up.after(view),
+            flush_sample=history.flush_sample.after(view),
             has_all_of=_has_all_of(history.has_all_of, view),
             lacking_ms=view.since(history.lacking_ms, holds=is_lacking),
             is_delay_restored=history.is_delay_restored and bool(view.stored.suspended_delay),

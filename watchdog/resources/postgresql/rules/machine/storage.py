@@ -5,6 +5,7 @@ from typing import Final
 from watchdog.resources.postgresql.rules.machine import (
     commit_policy,
     eligibility,
+    flush_mark,
     pair_primary,
     phases,
     replay,
@@ -39,6 +40,7 @@ def wanted_record(state: KeeperState) -> KeeperRecord:
     fork = _fork(state) or _unshared_timeline(view, record)
     promoted_in = (_promotion_epoch(state) or view.stored.promoted_in) if fork else 0
     is_alone = view.config.is_automatic and state.pair.is_alone_under(view, record)
+    declared_in = _declared_in(state, record)
     return KeeperRecord(
         record,
         fork,
@@ -50,8 +52,9 @@ def wanted_record(state: KeeperState) -> KeeperRecord:
         is_alone=is_alone,
         promise_ms=state.pair.longest_promise_ms(view),
         provenance=state.hold.provenance,
-        declared_in=_declared_in(state, record),
+        declared_in=declared_in,
         is_stopped=_is_stopped(state, record),
+        flushed=flush_mark.to_store(state.standby.flush_sample, view, record, declared_in),
     )
 
 

@@ -1,0 +1,83 @@
+"""When the flushed position is stored, and what follows if the server falls short of it."""
+
+from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    CRASHED,
+    EPOCH,
+    HELD,
+    NEXT,
+    NOW,
+    POSITION,
+    PRIMARY,
+    RECORD,
+    REQUEST,
+    TIMELINE,
+    cases,
+    detached,
+    leader,
+    orphan,
+    standby,
+    vary,
+)
+from watchdog.resources.postgresql.rules.machine import selection
+from watchdog.resources.postgresql.rules.machine.flush_mark import (
+    INTERVAL_MS,
+    WAL_PAGE,
+    FlushSample,
+    to_store,
+)
+from watchdog.resources.postgresql.rules.machine.provenance import observed_provenance
+from watchdog.resources.postgresql.rules.payload import WalPosition
+from watchdog.resources.postgresql.rules.server import Provenance
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
+
+MARKED = {"policy": CommitPolicy(names="*"), "flushed": POSITION}
+DUE = FlushSample(RECORD, NOW - INTERVAL_MS)
+
+
+@cases("state", primary=leader(**MARKED), standby=standby(**MARKED))
+def test_the_position_is_sampled_once_per_interval(state):
+    sample = DUE.after(state.view)
+    assert sample.position == POSITION
+    later = vary(state, position=POSITION + 8, now_ms=NOW + INTERVAL_MS - 1)
+    assert sample.after(later.view) == sample
+
+
+@cases(
+    "state",
+    asynchronous=standby(),
+    failover=orphan(**MARKED),
+    handing_over=leader(**MARKED, preparation=REQUEST),
+    switchover=standby(**MARKED, a={"wal_position": WalPosition(TIMELINE, POSITION)}),
+    just_elected=leader(**MARKED, epoch=NEXT, record={"epoch": NEXT}),
+    perhaps_within_a_record=standby(**MARKED, position=WAL_PAGE),
+    crashed=standby(**MARKED, server=CRASHED),
+)
+def test_no_position_is_sampled(state):
+    assert DUE.after(state.view).position == 0
+
+
+@cases(
+    ("changes", "record", "declared_in", "mark"),
+    reelected=({}, RECORD._replace(epoch=NEXT), 0, POSITION),
+    promoted=({}, RECORD._replace(timeline=TIMELINE + 1), 0, 0),
+    declared=({}, RECORD, NEXT, 0),
+    held=({"provenance": HELD.provenance}, RECORD, 0, 0),
+)
+def test_the_mark_lasts_as_long_as_the_primarys_history(changes, record, declared_in, mark):
+    assert to_store(FlushSample(), standby(**MARKED, **changes).view, record, declared_in) == mark
+
+
+@cases(
+    ("receiver", "counts"),
+    intact=(detached(), True),
+    shorter=(detached(position=POSITION - 1), False),
+    older_timeline=(detached(timeline=TIMELINE - 1), False),
+)
+def test_a_standby_counts_in_a_failover_only_if_it_reaches_its_mark(receiver, counts):
+    assert bool(selection.own_answer(orphan(**MARKED, receiver=receiver)).answer) == counts
+
+
+@cases(("mark", "restored_in"), intact=(POSITION, 0), shorter=(POSITION + 1, EPOCH))
+def test_a_primary_that_runs_below_its_mark_is_restored(mark, restored_in):
+    found = observed_provenance(Provenance(TIMELINE), PRIMARY, leader(flushed=mark).view)
+    assert found.restored_in == restored_in
