@@ -261,6 +261,7 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
     near = [e for e in _near(context) if e.entry.event in events and finding(e.entry)]
     if end is not None and context.move.at_ms - context.move.lost_ms > AFTER_MS:
         near = [event for event in near if event.at_ms <= context.move.lost_ms + AFTER_MS]
+    near = [event for event in near if event.entry.text("subject") in ("", former)]
     near.sort(key=lambda event: (why.events.index(event.entry.event), -event.entry.no))
     own = [event for event in near if event.history.name == former]
     best = next(iter(own or (near if reason.code is ReasonCode.CALLED_DEAD else [])), None)

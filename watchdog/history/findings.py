@@ -145,7 +145,13 @@ def _inform(entry: HistoryEntry) -> str:
     if entry.text("verdict") != "dead":
         return ""
     reason = f": {entry.text('reason')}" if entry.text("reason") else ""
-    return f"user {entry.integer('uid')} called {entry.text('subject')} dead{reason}"
+    who = entry.text("source") if entry.event == "verdict" else f"user {entry.integer('uid')}"
+    return f"{who} called {entry.text('subject')} dead{reason}"
+
+
+def _verdict(entry: HistoryEntry) -> str:
+    """Describe only a monitor's verdict. Checks and `inform` have events of their own."""
+    return "" if entry.text("source") in ("lifecheck", "inform") else _inform(entry)
 
 
 def _planned(entry: HistoryEntry) -> str:
@@ -201,6 +207,7 @@ _DESCRIBERS: Final[Mapping[str, Callable[[HistoryEntry], str]]] = {
     "node_stalled": _stalled,
     "command_received": _command,
     "inform_received": _inform,
+    "verdict": _verdict,
     "planned_work": _planned,
     "takeover_ordered": _takeover,
 }

@@ -48,7 +48,7 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
         _SERVICE,
     ),
     ReasonCode.CALLED_DEAD: ResignationReason(
-        ("inform_received",),
+        ("inform_received", "verdict"),
         "a quorum of nodes called {former} dead",
         "`event=verdict` in the logs of the other nodes",
     ),

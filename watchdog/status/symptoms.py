@@ -271,4 +271,6 @@ def _of_node(body: StatusReply, row: NodeStatus) -> Iterator[Problem]:
         why = next(filter(None, reasons), "")
         text = _with_detail(f"{name} is called dead by {accusers}", why)
         remedy = f"{withdraw} on {accusers}"
+        if why and name not in body["called_dead"].get("inform", {}):
+            remedy = f"repair {name}, or check the monitors on {accusers}"
         yield Problem(name, FailoverCode.CALLED_DEAD, Impact.NONE, text, remedy, is_detailed=True)

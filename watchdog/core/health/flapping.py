@@ -14,6 +14,7 @@ from collections import Counter, deque
 from typing import Final
 
 from watchdog.core.context import NodeContext
+from watchdog.core.election.handover import FAILBACK_DELAY_MAX_NS, FAILBACK_HOLDS_NS
 from watchdog.core.messages import Release, Tenure
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
@@ -46,9 +47,40 @@ BY_OPERATOR: Final = (
 )
 
 
+class FailedFailbacks:
+    """Counts the consecutive failbacks whose target soon resigned again.
+
+    The failback delay doubles each time, so these moves can be up to an hour apart.
+    """
+
+    def __init__(self, ctx: NodeContext) -> None:
+        self._ctx = ctx
+        self._target: str | None = None
+        self._count = self._until_ns = 0
+        self._last = ""
+
+    def released(self, release: Release, reason: Reason, now: Instant) -> None:
+        target, self._target = self._target, None
+        if reason.code in BY_OPERATOR or now.boot_ns >= self._until_ns:
+            target, self._count = None, 0
+        if reason.code is ReasonCode.FAILBACK:
+            self._target, self._until_ns = release.successor, now.boot_ns + FAILBACK_HOLDS_NS
+        elif release.tenure.node == target:
+            self._count += 1
+            self._last = f"the last one to {target} ({reason.text})"
+            delay_ns = min(self._ctx.timing.failback_delay_ns << self._count, FAILBACK_DELAY_MAX_NS)
+            self._until_ns = now.boot_ns + delay_ns + MEMORY_NS
+
+    def alarm_text(self, now: Instant) -> str:
+        if self._count <= 1 or now.boot_ns >= self._until_ns or not self._ctx.settings.failback:
+            return ""
+        return f"{self._count} failbacks in a row failed, {self._last}; each doubles the delay"
+
+
 class MoveBackoff:
     def __init__(self, ctx: NodeContext) -> None:
         self._ctx = ctx
+        self._failbacks = FailedFailbacks(ctx)
         self._seen: deque[Tenure] = deque(maxlen=REASONS_MAX)
         """The latest resignations, because each is announced several times."""
         self._reasons: deque[Reason] = deque(maxlen=REASONS_MAX)
@@ -62,6 +94,7 @@ class MoveBackoff:
             return
         self._seen.append(release.tenure)
         reason = legacy.reason(release.reason_code, release.reason)
+        self._failbacks.released(release, reason, now)
         if reason.code in BY_OPERATOR or self._is_stable(now):
             self._quick_moves = self._hold_ns = 0
             if reason.code not in BY_HEALTH or now.boot_ns >= self._held_until_ns + MEMORY_NS:
@@ -97,6 +130,8 @@ class MoveBackoff:
             if self._hold_ns:
                 text += f", and now stays for at least {self._hold_ns // SECOND} s"
             text += f" (usual cause: {cause.text})"
+        elif is_leading:
+            text = self._failbacks.alarm_text(now)
         self._ctx.out.set_alarm(FLAPPING, "" if by_verdicts else text)
         self._ctx.out.set_alarm(WANDERING, text if by_verdicts else "")
 

@@ -208,8 +208,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
         if row is cluster.coordinator:
             continue
         if row["reachable"] and row["rank"][0] == CALLED_DEAD_RANK and row["role"] != "witness":
-            text, remedy = f"{name} is called dead by a quorum", f"repair {name}"
-            yield Problem(name, FailoverCode.CALLED_DEAD, Impact.LEAD, text, remedy)
+            yield _called_dead(name)
         if row["drained"]:
             remedy = f"when the work is done, run `quorumdog drain {name} --off`"
             text = f"{name} is drained"
@@ -228,6 +227,11 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
         yield from _of_coordinator(cluster, leader, present)
 
 
+def _called_dead(name: str) -> Problem:
+    text = f"{name} is called dead by a quorum"
+    return Problem(name, FailoverCode.CALLED_DEAD, Impact.LEAD, text, f"repair {name}")
+
+
 def _of_coordinator(
     cluster: Evidence, leader: CoreNodeStatus, present: Sequence[CoreNodeStatus]
 ) -> Iterator[Problem]:
@@ -236,6 +240,8 @@ def _of_coordinator(
         if False in (hears(leader, row["name"]), hears(row, name)):
             text = f"{name} and {row['name']} cannot reach each other"
             yield Problem(row["name"], FailoverCode.LINK_DOWN, Impact.NONE, text, _ROUTES)
+    if leader["rank"][0] == CALLED_DEAD_RANK and not cluster.is_paused:
+        yield _called_dead(name)._replace(severity=Severity.OUTAGE)
     if cluster.is_paused and leader["reason_code"] is ReasonCode.POSTGRESQL:
         text = f"PostgreSQL on {name} is not running as the primary, and the cluster is paused"
         remedy = "start or promote that server, or allow a failover with `quorumdog resume`"

@@ -370,3 +370,9 @@ def test_an_arp_cache_that_a_standby_has_seen_blocks_nothing() -> None:
     (problem,) = cluster.verdict()["problems"]
     assert (problem["code"], problem["blocking"]) == ("arp_cache", False)
     assert cluster.line() == "ready (b, c)"
+
+
+def test_a_coordinator_that_stays_although_a_quorum_calls_it_dead_is_an_outage() -> None:
+    cluster = SelfTestedCluster(THREE)
+    cluster.do("others-call b dead; others-call c dead; others-call a dead; tick 1s")
+    assert [x["node"] for x in cluster.verdict()["problems"] if x["severity"] == "outage"] == ["a"]
