@@ -414,10 +414,12 @@ def test_a_clone_imports_nothing_as_the_database_user(servers):
     assert "late:" not in output
 
 
-def test_a_copy_without_a_spare_slot_reports_no_flush_position(make_servers):
-    servers = make_servers("max_replication_slots = 2")
+@pytest.mark.parametrize("slots", [0, 1])
+def test_a_copy_with_few_slots_uses_one_and_reports_no_flush_position(make_servers, slots):
+    servers = make_servers(f"max_replication_slots = {slots}\nmax_wal_senders = 3")
     with cloning(servers, "--yes", "--max-rate=256k"):
         servers.wait("a", STREAMING, "quorumdog")
+        servers.wait("a", "select count(*) from pg_replication_slots", str(slots))
         servers.ask("a", TABLE + "; select pg_switch_wal()")
         replied = "select flush_lsn is null from pg_stat_replication where write_lsn > '0/0'"
         wait("a reply", lambda: servers.ask("a", replied))

@@ -84,8 +84,8 @@ PING_S: Final = 10
 CHECKPOINT_TIMELINE: Final = "SELECT timeline_id FROM pg_control_checkpoint()"
 TABLESPACES: Final = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace"
 HAS_SPARE_SLOT: Final = """
-SELECT current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication) > 3
-   AND current_setting('max_replication_slots')::int - count(*) > 2 FROM pg_replication_slots
+SELECT current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication) > 2
+   AND current_setting('max_replication_slots')::int - count(*) > 0 FROM pg_replication_slots
 """
 SIZES: Final = """
 WITH RECURSIVE entry (space, path, isdir, size) AS (
@@ -221,7 +221,7 @@ class SourceServer:
         return False
 
     def has_spare_slot(self) -> bool:
-        """Return True if the primary has a slot and a WAL sender besides those for the backup."""
+        """Return True if the primary has a free slot, and a WAL sender besides the backup's two."""
         with suppress(ExitStatusError):
             return self.query(HAS_SPARE_SLOT).strip() == "t"
         return False
