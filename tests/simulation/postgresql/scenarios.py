@@ -296,6 +296,18 @@ def unconfirmed_wal_is_not_awaited_after_an_outage(world, alpha, beta):
 
 
 @scenario()
+def the_primary_is_lost_while_its_only_current_standby_reboots(world, alpha, beta, gamma):
+    """The WAL that no standby has is unacknowledged, and no sign of a restored snapshot."""
+    _fall_behind(world, beta)
+    gamma.machine.lose_power()
+    world.advance(3 * SECOND)
+    alpha.machine.lose_power()
+    gamma.machine.power_on()
+    beta.is_cut_off = False
+    _expect_primary(world, gamma)
+
+
+@scenario()
 def restart_with_replay_backlog(world, alpha, beta, gamma):
     """Only gamma has the last commits, and after a reboot it does not know that yet."""
     gamma.replay_speed = WRITE_MAX // 64

@@ -92,6 +92,8 @@ class LastPrimary(NamedTuple):
     """The primary was stopped on purpose, so an operator may have restored it since."""
     is_position_outdated: bool = False
     """The primary may have written any amount of WAL beyond `position`."""
+    replicated: int = 0
+    """The highest position that a standby is known to have confirmed."""
 
     @property
     def is_synchronous(self) -> bool:
@@ -185,15 +187,15 @@ def _awaited_after_restart(
 ) -> list[str]:
     """Return the absent servers that may have synchronous commits which a restarted one has lost.
 
-    A server vouches for its earlier commits unless it has restarted and lacks known WAL. `own` is
-    the last primary, and `end` the highest position on its timeline.
+    A server vouches for its earlier commits unless it has restarted and lacks confirmed WAL. `own`
+    is the last primary, and `end` the highest position on its timeline.
     """
     if not last.is_synchronous:
         return []
     if own is not None:
-        is_short = 0 < own.position < max(end, last.position)
+        is_short = 0 < own.position < max(end, last.replicated)
         return _missing(answers, last, members) if is_short else []
-    if not 0 < end < last.position or any(one.node == last.record.node for one in answers):
+    if not 0 < end < last.replicated or any(one.node == last.record.node for one in answers):
         return []
     current = [answer for answer in answers if answer.is_fork or not _profile(answer).may_be_stale]
     is_decisive = _missing(current, last, members) and not _missing(answers, last, members)

@@ -173,6 +173,8 @@ class KeeperPayload(NamedTuple):
     """Not 0 while the recorded primary may lack its start lock; None up to version 0.4.0."""
     is_reached_final: bool = False
     """The sender has the recorded primary, which is down, and `reached` is the end of its WAL."""
+    replicated: int = 0
+    """The highest position that a member has confirmed to the recorded primary; 0 if unknown."""
 
     @property
     def is_keeper_down(self) -> bool:
@@ -233,6 +235,7 @@ def write(payload: KeeperPayload) -> str:
         "asks_in": payload.asks_in,
         "outdated": payload.is_reached_outdated,
         "final": payload.is_reached_final,
+        "replicated": payload.replicated,
         "stopped": payload.is_stopped,
         "extent": payload.extent and [*payload.extent[:3], payload.extent.branches[-BRANCHES_MAX:]],
     }
@@ -320,6 +323,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         declared_in=epoch if isinstance(epoch := extension.get("declared_in"), int) else 0,
         is_reached_outdated=extension.get("outdated") is True,
         is_reached_final=extension.get("final") is True,
+        replicated=end if isinstance(end := extension.get("replicated"), int) else 0,
         unlock_notice=notice if isinstance(notice := extension.get("unlock"), int) else None,
         is_stopped=extension.get("stopped") is True,
         extent=_extent(extension.get("extent")),

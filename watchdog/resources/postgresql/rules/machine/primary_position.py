@@ -12,6 +12,7 @@ files cannot be read either, unless their volume has completed no write since th
 from typing import Final
 
 from watchdog.resources.postgresql.rules.choice import TORN_RECORD_MAX
+from watchdog.resources.postgresql.rules.machine.flush_mark import WAL_PAGE
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.view import NOT_POLLED, KeeperView
 from watchdog.resources.postgresql.rules.server import (
@@ -49,14 +50,27 @@ def updated(state: KeeperState) -> KeeperState:
     if record is None:
         return state
     if record.node != view.node or view.poll.role is not ServerRole.PRIMARY:
-        known = (one.reached for one in view.payloads.values() if is_same(one.record, record))
+        peers = [one for one in view.payloads.values() if is_same(one.record, record)]
+        view = view._replace(replicated=max([view.replicated, *(x.replicated for x in peers)]))
+        known = (one.reached for one in peers)
         reached = max([view.reached, _written(view, record, view.poll.written), *known])
     elif polls.sampled_ms is None or view.has_lasted(polls.sampled_ms, SAMPLE_MS):
         reached, polls = view.server.position, polls._replace(sampled_ms=view.now_ms)
+        view = view._replace(replicated=_replicated(view))
     else:
         reached = view.reached
     view = view._replace(reached=reached, is_reached_outdated=_is_outdated(state, record))
     return state._replace(view=view, polls=polls)
+
+
+def _replicated(view: KeeperView) -> int:
+    """Return the end of the last record that a member has confirmed to the local primary."""
+    if not view.policy.is_synchronous:
+        return 0
+    aliases = dict(view.policy.aliases)
+    names = {aliases.get(node, node).lower() for node in view.config.members}
+    ends = (end for name, end in view.server.flushed_by if name.lower() in names and end % WAL_PAGE)
+    return max([view.replicated, *ends])
 
 
 def measured_ms(state: KeeperState) -> int:

@@ -90,6 +90,7 @@ def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
     common = KeeperPayload(
         record,
         reached=view.reached if is_exact else view.reached - view.reached % COARSE,
+        replicated=view.replicated if is_exact or not view.is_led else 0,
         is_reached_outdated=view.is_reached_outdated,
         is_reached_final=is_final,
         policy=stored.policy and view.policy,

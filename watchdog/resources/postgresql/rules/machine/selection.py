@@ -197,7 +197,13 @@ def _choice_among(
     records: list[KeeperRecord | KeeperPayload] = [view.stored, *view.payloads.values()]
     policies = {one.policy for one in records if one.policy and is_same(record, one.record)}
     last = LastPrimary(
-        record, end.synchronous, view.reached, policies, view.is_stopped, view.is_reached_outdated
+        record,
+        end.synchronous,
+        view.reached,
+        policies,
+        view.is_stopped,
+        view.is_reached_outdated,
+        view.replicated,
     )
     chosen = choose(answers, last, view.config.members, view.config.lag_max)
     if chosen.node not in (None, record.node) and (unlocked := _unlock_blocker(state, record)):
@@ -291,6 +297,7 @@ def blocker_without_peer(state: KeeperState, record: PrimaryRecord) -> Blocker |
         position=view.reached,
         policies=[view.policy],
         is_position_outdated=view.is_reached_outdated,
+        replicated=view.replicated,
     )
     chosen = choose([own], last, view.config.members, view.config.lag_max)
     return Blocker(chosen.why) if chosen.node is None else None

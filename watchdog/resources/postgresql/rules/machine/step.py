@@ -130,7 +130,9 @@ def _with_cluster(state: KeeperState, cluster: ClusterView) -> KeeperState:
 def _with_stored(state: KeeperState, stored: KeeperRecord) -> KeeperState:
     view, polls, rejoined = state.view._replace(stored=stored), state.polls, state.rejoined
     if stored.record is None or not is_same(stored.record, state.view.stored.record):
-        view = view._replace(reached=0, is_reached_outdated=False, unpolled_lists=frozenset())
+        view = view._replace(
+            reached=0, replicated=0, is_reached_outdated=False, unpolled_lists=frozenset()
+        )
         state = state._replace(unlock_notice=None)
         polls = polls._replace(sampled_ms=None)
     if not stored.fork:

@@ -76,6 +76,8 @@ class KeeperView(NamedTuple):
     """The time of the latest poll."""
     reached: int = 0
     """The highest known WAL position of the recorded primary."""
+    replicated: int = 0
+    """The highest position that a member has confirmed to that primary, if it is synchronous."""
     is_reached_outdated: bool = False
     """The primary kept running while its keeper could not measure it, so any lag is possible."""
     unpolled_lists: frozenset[str] = frozenset()

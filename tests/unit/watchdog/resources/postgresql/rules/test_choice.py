@@ -282,7 +282,7 @@ def test_an_unmeasured_primary_is_awaited_if_the_loss_could_exceed_the_limit(las
     ("answers", "last", "lost"),
     primary_still_runs=([ranked("a", 0)], LAST_SYNCHRONOUS._replace(position=10), 0),
     primary_has_all_its_wal=([ranked("a")], LAST_SYNCHRONOUS._replace(position=10), 0),
-    primary_has_lost_wal=([*map(ranked, "abc")], LAST_SYNCHRONOUS._replace(position=11), None),
+    primary_has_lost_wal=([ranked("a")], LAST_SYNCHRONOUS._replace(position=11), None),
     peer_may_have_been_promoted=(
         [ranked("a"), ranked("b"), ranked("c", promoted_in=10)],
         LAST,
@@ -305,14 +305,15 @@ STALE = ranked("b", may_be_stale=True)
     primary_lacks_a_standbys_wal=([ranked("a"), ranked("b", 11)], 0, "c"),
     primary_lacks_nothing=([ranked("a")], 10, ""),
     standby_lacks_reported_wal=([STALE, ranked("c")], 11, "a"),
+    standby_lacks_only_unconfirmed_wal=([STALE, ranked("c")], 10, ""),
     another_standby_has_it=([STALE, ranked("c", 11)], 11, ""),
     no_standby_has_restarted=([ranked("b"), ranked("c")], 11, ""),
 )
 def test_a_server_that_may_run_on_a_snapshot_vouches_for_no_commit(answers, reported, awaited):
-    found = choose(answers, LAST_SYNCHRONOUS._replace(position=reported), [*"abc"])
+    found = choose(answers, LAST_SYNCHRONOUS._replace(position=12, replicated=reported), [*"abc"])
     assert (found.node is None) == bool(awaited) == (f"waits for {awaited}:" in found.why)
 
 
 def test_a_restarted_primary_awaits_no_standby_if_its_commits_did_not():
-    last = LastPrimary(A_WROTE, position=11, policies=[WAITS._replace(waits=False)])
+    last = LastPrimary(A_WROTE, position=11, replicated=11, policies=[WAITS._replace(waits=False)])
     assert choose([ranked("a")], last, [*"abc"]).node == "a"
