@@ -44,6 +44,10 @@ ENGINES = {
     "primary unwatched for a while": REDIS,
     "primary unwatched in a pair": REDIS,
     "primary unwatched briefly": REDIS,
+    "primary refuses queries, link up": REDIS,
+    "primary refuses queries, link broken": REDIS,
+    "primary ignores queries, link silent": MYSQL,
+    "primary frozen": MYSQL,
     "node of the replica frozen": REDIS,
 }
 

@@ -6,6 +6,7 @@ every copy of the data that is in memory, because Redis with snapshots cannot su
 
 import fnmatch
 import random
+import signal
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
@@ -18,6 +19,8 @@ from tests.nemesis.services.scene import Fault, FaultScene
 from tests.system.manager import UNIT
 
 LAGGING_S: Final = 2.5
+HUNG_S: Final = 150.0
+"""Covers the interval and the timeout of a monitor, and the stop."""
 SECOND_SERVICE: Final = '[service.second]\nagent = "ocf:heartbeat:Dummy"\n'
 
 
@@ -50,6 +53,11 @@ def _restart_daemon(role: str) -> Fault:
 def _isolate_leader(scene: FaultScene) -> None:
     with scene.separated(scene.leader, scene.replica, scene.other):
         scene.until_failover()
+
+
+def _freeze_server(scene: FaultScene) -> None:
+    scene.leader.kill(scene.leader.pids(scene.cluster.database.server), signal.SIGSTOP)
+    scene.until_failover(HUNG_S)
 
 
 def _stop_all(scene: FaultScene) -> None:
@@ -143,6 +151,7 @@ FAULTS: Final[dict[str, Fault]] = {
     "short-freeze@leader": _during("frozen", "leader", FaultScene.briefly),
     "long-freeze@leader": _during("frozen", "leader", FaultScene.until_failover),
     "freeze@replica": _during("frozen", "replica", FaultScene.long),
+    "freeze-server@leader": _freeze_server,
     "kill-server@leader": _kill("server", "leader"),
     "kill-server@replica": _kill("server", "replica"),
     "kill-runner@leader": _kill("runner", "leader"),

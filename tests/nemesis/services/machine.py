@@ -104,12 +104,12 @@ class ServiceMachine:
                         found += [int(pid)] if wanted in b"\0" + line + b"\0" else []
         return found
 
-    def kill(self, pids: list[int]) -> None:
+    def kill(self, pids: list[int], number: int = signal.SIGKILL) -> None:
         if not pids:
             raise NotInjectedError(f"the process to kill does not run on {self.name}")
         for pid in pids:
             with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+                os.kill(pid, number)
 
     def quorumdog(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Run a command of the product, whose output and exit code the caller judges."""

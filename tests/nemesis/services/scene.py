@@ -41,11 +41,11 @@ class FaultScene:
     def long(self) -> None:
         time.sleep(self.dice.uniform(2.5, 4.0))
 
-    def until_failover(self) -> None:
+    def until_failover(self, limit_s: float = FAILOVER_S) -> None:
         """Wait until another node accepts writes. Raises TooLateError."""
         since, old = time.monotonic(), [self.leader.name]
         self.record_received()
-        until("a failover", lambda: self.cluster.writer_since(since, old), FAILOVER_S)
+        until("a failover", lambda: self.cluster.writer_since(since, old), limit_s)
         time.sleep(self.dice.uniform(0.0, 0.5))
 
     def record_received(self) -> None:

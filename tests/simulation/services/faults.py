@@ -78,6 +78,7 @@ DAMAGES: Final = (
 def damage(world: World, server: Server, how: Damage) -> None:
     server.kill()
     how(world, server)
+    world.damaged.add(server)
     world.checker.heirs.discard(server)
     server.trace(how.__name__)
 

@@ -68,7 +68,9 @@ def _extent_of(_: object) -> FileExtent:
 async def _ask_server(_: object, request: str) -> Any:
     await asyncio.sleep(0.002)
     server = local_machine().server
-    if server.process is None:
+    while server.process and (server.process.is_frozen or server.ignores_queries):  # noqa: ASYNC110
+        await asyncio.sleep(0.25)
+    if server.process is None or server.refuses_queries:
         raise ConnectionRefusedError("connection refused")
     return server.respond_to(request)
 

@@ -16,6 +16,7 @@ from watchdog.core.events import Command
 from watchdog.timing.instant import SECOND
 
 FAILS_OVER: Final = "a complete replica replaces a lost primary"
+KEEPS_SERVING: Final = "a primary that passes its monitor is not stopped"
 TAKEOVER_NS: Final = 15 * SECOND
 """Enough for an election and a promotion."""
 
@@ -168,6 +169,37 @@ def runner_hangs_briefly(world: ServiceWorld) -> None:
         raise Violation(FAILS_OVER, world.describe())
 
 
+def primary_unread(cause: str, link_fault: str, world: ServiceWorld) -> None:
+    """The primary serves its clients and passes its monitor, but reports no position."""
+    primary, replica = _roles(world)
+    setattr(primary, cause, True)
+    if link_fault:
+        setattr(replica, link_fault, True)
+    world.advance(NOTICE_NS * 3 // 2)
+    if world.primary is not primary:
+        raise Violation(KEEPS_SERVING, world.describe())
+    primary.machine.lose_power()
+    if not (_allow_takeover(world) or link_fault):
+        raise Violation(FAILS_OVER, world.describe())
+
+
+def primary_frozen(world: ServiceWorld) -> None:
+    """It survives a short freeze. In a long one, the replica gives up on the link."""
+    primary, replica = _roles(world)
+    run = primary.process
+    for run.is_frozen in (True, False):
+        world.advance(NOTICE_NS)
+    if primary.process is not run:
+        raise Violation(KEEPS_SERVING, world.describe())
+    primary.has_clients = False  # the checker would count the freeze as time to replicate
+    world.advance(SECOND // 2)
+    run.is_frozen = True
+    world.advance(NOTICE_NS)
+    replica.is_link_broken = True
+    if not world.wait_until(lambda: replica.is_primary, 10 * TAKEOVER_NS):
+        raise Violation(FAILS_OVER, world.describe())
+
+
 def node_of_replica_frozen(world: ServiceWorld) -> None:
     """Its runner keeps a view with the primary in it, and the witness keeps no record."""
     primary, replica = _roles(world)
@@ -247,6 +279,7 @@ def machine_snapshot(world: ServiceWorld) -> None:
     for server in (replica, primary):
         server.machine.lose_power()
     primary.data, primary.machine.keeper.stored = snapshot
+    world.damaged.add(primary)
     world.checker.heirs.discard(primary)
     primary.machine.power_on()
     world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
@@ -309,6 +342,14 @@ SCENARIOS: Final = {
     "primary unwatched for a while": Scenario(partial(primary_unwatched, resumes=True)),
     "primary unwatched in a pair": Scenario(primary_unwatched, "2"),
     "primary unwatched briefly": Scenario(runner_hangs_briefly),
+    **{
+        f"primary {verb} queries, link {link}": Scenario(
+            partial(primary_unread, f"{verb}_queries", fault)
+        )
+        for verb in ("refuses", "ignores")
+        for link, fault in (("up", ""), ("broken", "is_link_broken"), ("silent", "is_link_silent"))
+    },
+    "primary frozen": Scenario(primary_frozen),
     "node of the replica frozen": Scenario(node_of_replica_frozen),
     "switchover after apply error": Scenario(switchover_after_apply_error),
     "older files after a promotion": Scenario(older_files_after_promotion),

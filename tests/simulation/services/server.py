@@ -26,6 +26,7 @@ class Process:
     heard_ns: int = 0
     connect_ns: int = 0
     blocked_until_ns: float = 0
+    is_frozen: bool = False
     on_exit: Callable[[], object] | None = None
 
 
@@ -45,6 +46,7 @@ class Server:
         self.has_clients = True
         self.is_link_broken = self.is_link_slow = False
         self.is_apply_broken = self.is_apply_slow = False
+        self.refuses_queries = self.ignores_queries = self.is_link_silent = False
         self.slowness_s = 0.0
 
     def trace(self, text: str) -> None:
@@ -107,7 +109,7 @@ class Server:
         if run is not self.process:
             return
         self.heap.after(self.rng.randrange(50 * MS, 150 * MS), self._step, run)
-        if self.machine.kernel.suspended:
+        if self.machine.kernel.suspended or run.is_frozen:
             return
         if run.is_primary:
             is_open = self.machine.is_serving and self.heap.now >= run.blocked_until_ns
@@ -119,6 +121,7 @@ class Server:
 
     def _replicate(self, run: Process, source: "Server") -> None:
         now, is_reachable = self.heap.now, self.machine.reaches(source.machine)
+        is_reachable &= not (self.is_link_silent or (source.process and source.process.is_frozen))
         is_closed = is_reachable and not (self.replicates_from(source) and source._may_send())
         if run.link and (is_closed or self.is_link_broken or now - run.heard_ns > SILENCE_NS):
             run.link = None

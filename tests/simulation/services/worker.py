@@ -21,7 +21,9 @@ class SimulatedWorker:
         self._plan, self._server, self._kernel = plan, machine.server, machine.kernel
         self._on_exit = partial(machine.keeper.loop.call_soon, others[-1], "its process has exited")
         self.agent = machine.engine.agent(machine)
-        self.tracker = SimpleNamespace(has_emptied=bool, uncontained="")
+        self.tracker = SimpleNamespace(
+            has_emptied=bool, uncontained="", bytes_written=lambda: len(self._server.data.written)
+        )
         self.outside = SimpleNamespace(waiting="", wants_start=False)
 
     def redefine(self, _: ServicePlan) -> None:
@@ -34,6 +36,10 @@ class SimulatedWorker:
         if job.verb != "monitor" and (why := await self._change_role(job)):
             return "failed", f"{job.verb}: {why}"
         await self._delay()
+        if (run := self._server.process) and run.is_frozen:
+            await asyncio.sleep(self._plan.monitors[0].timeout_ms / 1000)
+            if run.is_frozen:
+                return "failed", "monitor: timed out"
         state = self.agent.monitor() if self._server.process else "stopped"
         goals = {"monitor": state, "promote": "promoted", "stop": "stopped"}
         if state != goals.get(job.verb, "running"):
@@ -59,6 +65,9 @@ class SimulatedWorker:
         server = self._server
         if server.process:
             server.process.on_exit = None
+            if server.process.is_frozen and job.verb == "stop":
+                await self._delay((job.kill_after_ms or self._plan.stop_timeout_ms) / 1000)
+                server.kill()
         if job.verb == "promote":
             if not self._kernel.is_permitted(job.epoch):
                 return "there is no lease"

@@ -42,6 +42,8 @@ class ServiceWorld(World):
         super().__init__(mix)
         self.servers: list[Server] = [x.server for x in self.machines if x.has_services]
         self.amnesiac: ServiceMachine | None = None
+        self.damaged: set[Server] = set()
+        """The servers whose files were lost or replaced since the service was last complete."""
         self.backups: dict[Server, DataDirectory] = {}
         for server, count in zip(self.servers, existing, strict=False):
             server.data.synced = server.data.written = extended((), server.id, count)
@@ -135,6 +137,7 @@ class ServiceWorld(World):
             if self.heap.now - start > RECOVERY_NS:
                 raise Violation(SERVICE_RETURNS, self.describe())
             self._operate()
+        self.damaged.clear()
         return self.heap.now - start
 
     def wait_until(self, is_met: Callable[[], object], limit_ns: int) -> bool:
@@ -159,7 +162,9 @@ class ServiceWorld(World):
     @property
     def _is_incomparable(self) -> bool:
         """No voter saw the end of the primary, which has since lost its position or its files."""
-        return "cannot be compared" in self.describe()
+        waits = self.describe()
+        suspects = self.servers if self.engine.plan.is_redis else self.damaged
+        return any(f"cannot be compared: {server.name} " in waits for server in suspects)
 
     def describe(self) -> str:
         states = [f"{server.name}: {server.describe()}" for server in self.servers]

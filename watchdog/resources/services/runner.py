@@ -431,8 +431,11 @@ class ServiceRunner:
                 self._reload()
                 self._assign_units()
         for name, worker in self._workers.items():
+            service = planner.services[name]
             if worker.tracker.has_emptied():
-                planner.services[name].monitor_now()
+                service.monitor_now()
+            if service.is_measured:
+                service.count_output(worker.tracker.bytes_written(), planner.now)
         self._ocf.step()
         self._administration.step()
         planner.decide()

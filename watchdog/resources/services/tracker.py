@@ -13,6 +13,7 @@ reported and never killed.
 import asyncio
 import contextlib
 import os
+import re
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Final
@@ -281,6 +282,14 @@ class ProcessTracker:
         if self._plan.where == "promoted":
             with contextlib.suppress(OSError):
                 self._pid_record.unlink()
+
+    def bytes_written(self) -> int | None:
+        """Return how much the threads of the main process have passed to write(2); None if unknown.
+
+        That includes the replies of Redis, and the binary log of MariaDB.
+        """
+        found = re.search(rb"wchar: (\d+)", procfs.read(f"/proc/{self.pid}/io", 256))
+        return int(found[1]) if found else None
 
     def has_emptied(self) -> bool:
         """Return True if processes have exited that the watch on the main pid does not cover.

@@ -23,9 +23,11 @@ from watchdog.resources.services.rules.state import (
     DataStamp,
     Position,
     ReplicationSample,
+    ServiceState,
     has_diverged,
     merged,
     missing,
+    total,
 )
 
 FIRST_SERIAL: Final = 1
@@ -35,6 +37,8 @@ before its node learns that the primary has failed."""
 LAG_MAX_MS: Final = CATCH_UP_MS + 1_000
 """A complete replica has received what the primary had this long ago. The servers take a minute to
 notice a link that has gone silent, and never object to a slow one."""
+FRESH_MS: Final = 1_000
+"""How long a position counts as current: until the next reading is due."""
 
 
 def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
@@ -143,27 +147,41 @@ class LagLimit:
 class ReceiptTimes:
     """Tracks up to which time each replica has received the writes of the local primary.
 
+    A position counts only for the time of its reading, because a primary that does not answer may
+    still serve its clients. A replica that has the last one stays current while it receives more,
+    or while the primary's process writes nothing, as in a freeze.
+
     Unlike `LagLimit`, this also counts the time in which this process did not run.
     """
 
     def __init__(self) -> None:
         self.reached_ms: dict[str, int] = {}
+        self.is_quiet = False
+        """The primary's process has written nothing since its position was last current."""
         self._marks: list[tuple[int, Position]] = []
-        self._known: dict[str, ReplicationSample] = {}
+        self._received: dict[str, tuple[int, Position]] = {}
+        """Each replica's last position, and when it was first reported."""
 
     def observe(
-        self, own: ReplicationSample, replicas: Mapping[str, ReplicationSample], now: int
+        self, primary: ServiceState, replicas: Mapping[str, ReplicationSample], now: int
     ) -> None:
-        """A primary that does not answer keeps its last position: it must be replaceable."""
-        if not (own.is_known or self._marks):
+        if (own := primary.replication).is_known:
+            earlier = (x for x in self._marks if now - x[0] < LAG_MAX_MS and x[1] != own.received)
+            self._marks = [*earlier, (min(now, primary.sampled_ms + FRESH_MS), own.received)]
+        if not self._marks:
             return
-        position = own.received if own.is_known else self._marks[-1][1]
-        earlier = (x for x in self._marks if now - x[0] < LAG_MAX_MS and x[1] != position)
-        self._marks = [*earlier, (now, position)]
-        self._known |= {node: one for node, one in replicas.items() if one.is_known}
-        for node, one in self._known.items():
-            if one.is_detached and not own.is_known:
-                continue  # the primary may still serve its clients
-            reached = (ms for ms, x in reversed(self._marks) if not one.lacks(x))
-            if reached_ms := next(reached, 0):
-                self.reached_ms[node] = reached_ms
+        read_ms, last = self._marks[-1]
+        for node, one in replicas.items():
+            since_ms, before = self._received.get(node, (0, None))
+            if one.is_known and (position := merged(one.applied, one.received)) != before:
+                self._received[node] = now, position
+                if before and total(position) > total(before) and not missing(last, position):
+                    self._credit(node, since_ms)  # the new report may have been delayed
+        self.is_quiet = primary.wrote_ms is not None and primary.wrote_ms <= read_ms + FRESH_MS
+        marks = [(now, last), *self._marks] if self.is_quiet else self._marks
+        for node, (_, received) in self._received.items():
+            if reached := [ms for ms, x in marks if not missing(x, received)]:
+                self._credit(node, max(reached))
+
+    def _credit(self, node: str, until_ms: int) -> None:
+        self.reached_ms[node] = max(until_ms, self.reached_ms.get(node, 0))

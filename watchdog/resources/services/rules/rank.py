@@ -99,12 +99,12 @@ class RankTracker:
         self.rank = rank
         self.limit = LagLimit()
         self.receipts = ReceiptTimes()
-        self._resumed_ms = 0
-        """The end of the last stall. An earlier sample says nothing about the present."""
         self._me = me
         self._progress = ReplicaProgress(is_redis=is_redis)
         self._status, self._now = "unknown", 0
         self._recorded = 0
+        self._has_aof = False
+        """Redis had an append-only file when it last answered."""
         self._stops_cleanly = False
         self._source: tuple[str, int] | None = None
         """The primary that this instance replicates from, or is about to, as (node, serial number
@@ -226,10 +226,7 @@ class RankTracker:
         running = {name for name, peer in peers.items() if peer.row.state == "running"}
         within_reach = running - self.limit.lagging
         replicas = {name for name in within_reach if peers[name].follows(own)}
-        if now - self._now >= STALL_MS:
-            self._resumed_ms = now
-        if service.sampled_ms >= self._resumed_ms:
-            self.receipts.observe(service.replication, samples, now)
+        self.receipts.observe(service, samples, now)
         self.receipts.reached_ms |= dict.fromkeys(replicas - samples.keys(), now)
         has_lost = self._replicas is None or self._replicas - replicas
         if (has_lost or self._within_reach - within_reach) and not is_disabled:
@@ -291,7 +288,9 @@ class RankTracker:
 
     def _track_saving(self, service: ServiceState, now: int) -> None:
         rank, sample = self.rank, service.replication
-        is_logged = not service.plan.is_redis or (sample.is_known and not sample.is_volatile)
+        self._has_aof = not sample.is_volatile if sample.is_known else self._has_aof
+        may_serve = service.status == "promoted" and not self.receipts.is_quiet
+        is_logged = not service.plan.is_redis or (self._has_aof and (sample.is_known or may_serve))
         after_ms = LOGGED_AFTER_MS if service.plan.lag_unit and is_logged else SAVED_AFTER_MS
         if not rank.is_live or rank.generation <= rank.saved:
             self._unsaved = None

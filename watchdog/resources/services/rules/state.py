@@ -265,6 +265,9 @@ class ServiceState:
         self.unsafe_settings: list[UnsafeSetting] = []
         self.sampled_ms = 0
         """The time at which the server's replication position was last read."""
+        self.wrote_ms: int | None = None
+        """When the server's process was last found to have written anything; None if unknown."""
+        self._bytes_written: int | None = None
         self.broken_ms: int | None = None
         """The time since which replication has been broken: the server does not answer, has stopped
         applying writes, or has diverged. It is None while replication works."""
@@ -372,6 +375,14 @@ class ServiceState:
         self.plan = plan
         self._restarts.limit, self._restarts.window = plan.restarts, plan.restart_within_ms
         self._due = {monitor: self._due.get(monitor, 0) for monitor in plan.monitors}
+
+    def count_output(self, bytes_written: int | None, now: int) -> None:
+        """Update `wrote_ms`. A counter that never moves proves nothing: it may be a wrapper's."""
+        if bytes_written is None or self._bytes_written is None:
+            self.wrote_ms = None
+        elif bytes_written != self._bytes_written:
+            self.wrote_ms = now
+        self._bytes_written = bytes_written
 
     def monitor_now(self) -> None:
         self._due[self.plan.monitors[0]] = 0

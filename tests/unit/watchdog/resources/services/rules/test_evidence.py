@@ -17,7 +17,7 @@ from watchdog.resources.services.rules.evidence import (
     ReplicaProgress,
 )
 from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
-from watchdog.resources.services.rules.state import DataStamp, ReplicationSample
+from watchdog.resources.services.rules.state import DataStamp, ReplicationSample, ServiceState
 
 HOUR_MS = 3_600_000
 
@@ -203,7 +203,7 @@ def test_a_replica_that_was_emptied_before_its_first_stamp_needs_all_tables():
 
 
 @pytest.mark.parametrize("options", [{"data_dir": "/srv"}, {"params": {"datadir": "/srv"}}])
-@pytest.mark.parametrize(("lost", "promoted"), [("", "a"), ("a", ""), ("b", "a")])
+@pytest.mark.parametrize(("lost", "promoted"), [("", "a"), ("a", ""), ("b", "a"), ("ab", "")])
 def test_the_stamp_protects_any_agent_with_a_known_data_directory(options, lost, promoted):
     cluster = StampedCluster("other", **options)
     cluster.blackout()
@@ -273,15 +273,43 @@ def test_a_relay_log_of_unknown_extent_does_not_excuse_a_lagging_replica():
 
 
 @pytest.mark.parametrize(
-    ("own", "replica", "reached_ms"),
+    ("output", "received", "reached_ms"),
     [
-        (at(9), ReplicationSample(), 2),
-        (ReplicationSample(), at(9), 2),
-        (ReplicationSample(), at(9, is_detached=True), 1),
+        pytest.param((1, 2, 3, 4), (9, 9, 9, 9), 11_000, id="it serves, and the link is dead"),
+        pytest.param((1, 2, 3, 4), (9, 9, 10, 11), 20_000, id="the replica receives more"),
+        pytest.param((1, 2, 3, 4), (5, 6, 7, 8), 0, id="the replica receives old writes"),
+        pytest.param((1, 2, 2, 2), (9, 9, 9, 9), 30_000, id="it is frozen"),
+        pytest.param((1, 2, 2, 2), (8, 8, 8, 8), 0, id="it is frozen ahead of the replica"),
+        pytest.param((1, 2, 3, 3), (9, 9, 9, 9), 11_000, id="it serves, then freezes"),
+        pytest.param((1, 1, 1, 1), (9, 9, 9, 9), 11_000, id="the counter never moves"),
+        pytest.param((1, 2, None, None), (9, 9, 9, 9), 11_000, id="the counter is unreadable"),
     ],
 )
-def test_a_silent_server_keeps_its_position_while_the_link_is_up(own, replica, reached_ms):
-    receipts = ReceiptTimes()
-    receipts.observe(at(9), {"b": at(9)}, 1)
-    receipts.observe(own, {"b": replica}, 2)
-    assert receipts.reached_ms == {"b": reached_ms}
+def test_an_old_position_of_the_primary_counts_only_with_evidence(output, received, reached_ms):
+    receipts, primary = ReceiptTimes(), ServiceState(service("db"))
+    primary.replication, primary.sampled_ms = at(9), 10_000
+    for now, size, count in zip((10_000, 11_000, 20_000, 30_000), output, received, strict=True):
+        primary.count_output(size, now)
+        receipts.observe(primary, {"b": at(count)}, now)
+    assert receipts.reached_ms.get("b", 0) == reached_ms
+
+
+def test_a_replica_that_does_not_answer_keeps_its_position():
+    receipts, primary = ReceiptTimes(), ServiceState(service("db"))
+    for now, replica in ((10_000, at(9)), (30_000, ReplicationSample())):
+        primary.replication, primary.sampled_ms = at(9), now
+        receipts.observe(primary, {"b": replica}, now)
+    assert receipts.reached_ms == {"b": 30_000}
+
+
+@pytest.mark.parametrize(("is_frozen", "promoted"), [(True, "b"), (False, "")])
+def test_a_detached_replica_replaces_a_silent_primary_only_if_that_was_frozen(is_frozen, promoted):
+    cluster = StampedCluster("mysql")
+    primary = cluster.nodes["a"].services["db"]
+    cluster.samples |= {"a": ReplicationSample(), "b": at(10, is_detached=True)}
+    primary.count_output(0, cluster.now)
+    for _ in range(25):
+        primary.count_output(1 if is_frozen else cluster.now, cluster.now)
+        cluster.settle(900)
+    cluster.lose("a")
+    assert cluster.promoted() == promoted
