@@ -16,6 +16,7 @@ from watchdog.core.events import Command
 from watchdog.timing.instant import SECOND
 
 FAILS_OVER: Final = "a complete replica replaces a lost primary"
+AWAITS_UNREAD: Final = "a replica of unknown lag is not promoted"
 KEEPS_SERVING: Final = "a primary that passes its monitor is not stopped"
 TAKEOVER_NS: Final = 15 * SECOND
 """Enough for an election and a promotion."""
@@ -179,8 +180,8 @@ def primary_unread(cause: str, link_fault: str, world: ServiceWorld) -> None:
     if world.primary is not primary:
         raise Violation(KEEPS_SERVING, world.describe())
     primary.machine.lose_power()
-    if not (_allow_takeover(world) or link_fault):
-        raise Violation(FAILS_OVER, world.describe())
+    if _allow_takeover(world):
+        raise Violation(AWAITS_UNREAD, world.describe())
 
 
 def primary_frozen(world: ServiceWorld) -> None:

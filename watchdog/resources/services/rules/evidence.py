@@ -27,7 +27,6 @@ from watchdog.resources.services.rules.state import (
     has_diverged,
     merged,
     missing,
-    total,
 )
 
 FIRST_SERIAL: Final = 1
@@ -148,8 +147,8 @@ class ReceiptTimes:
     """Tracks up to which time each replica has received the writes of the local primary.
 
     A position counts only for the time of its reading, because a primary that does not answer may
-    still serve its clients. A replica that has the last one stays current while it receives more,
-    or while the primary's process writes nothing, as in a freeze.
+    still serve its clients. A replica that has the last one stays current only while the primary's
+    process writes nothing, as in a freeze.
 
     Unlike `LagLimit`, this also counts the time in which this process did not run.
     """
@@ -159,8 +158,7 @@ class ReceiptTimes:
         self.is_quiet = False
         """The primary's process has written nothing since its position was last current."""
         self._marks: list[tuple[int, Position]] = []
-        self._received: dict[str, tuple[int, Position]] = {}
-        """Each replica's last position, and when it was first reported."""
+        self._received: dict[str, Position] = {}
 
     def observe(
         self, primary: ServiceState, replicas: Mapping[str, ReplicationSample], now: int
@@ -172,16 +170,10 @@ class ReceiptTimes:
             return
         read_ms, last = self._marks[-1]
         for node, one in replicas.items():
-            since_ms, before = self._received.get(node, (0, None))
-            if one.is_known and (position := merged(one.applied, one.received)) != before:
-                self._received[node] = now, position
-                if before and total(position) > total(before) and not missing(last, position):
-                    self._credit(node, since_ms)  # the new report may have been delayed
+            if one.is_known:
+                self._received[node] = merged(one.applied, one.received)
         self.is_quiet = primary.wrote_ms is not None and primary.wrote_ms <= read_ms + FRESH_MS
         marks = [(now, last), *self._marks] if self.is_quiet else self._marks
-        for node, (_, received) in self._received.items():
+        for node, received in self._received.items():
             if reached := [ms for ms, x in marks if not missing(x, received)]:
-                self._credit(node, max(reached))
-
-    def _credit(self, node: str, until_ms: int) -> None:
-        self.reached_ms[node] = max(until_ms, self.reached_ms.get(node, 0))
+                self.reached_ms[node] = max(*reached, self.reached_ms.get(node, 0))

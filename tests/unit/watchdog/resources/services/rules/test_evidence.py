@@ -276,7 +276,7 @@ def test_a_relay_log_of_unknown_extent_does_not_excuse_a_lagging_replica():
     ("output", "received", "reached_ms"),
     [
         pytest.param((1, 2, 3, 4), (9, 9, 9, 9), 11_000, id="it serves, and the link is dead"),
-        pytest.param((1, 2, 3, 4), (9, 9, 10, 11), 20_000, id="the replica receives more"),
+        pytest.param((1, 2, 3, 4), (9, 9, 10, 11), 11_000, id="the link may be slow"),
         pytest.param((1, 2, 3, 4), (5, 6, 7, 8), 0, id="the replica receives old writes"),
         pytest.param((1, 2, 2, 2), (9, 9, 9, 9), 30_000, id="it is frozen"),
         pytest.param((1, 2, 2, 2), (8, 8, 8, 8), 0, id="it is frozen ahead of the replica"),
