@@ -23,6 +23,9 @@ from watchdog.timing.instant import RestartBudget
 # --- replication positions of Redis and MariaDB
 
 Position = Mapping[str, int]
+UNREAD_MS: Final = 3_000
+"""A primary that writes for this long without answering is monitored at once. If it only sends
+errors, like a Redis that is stuck in a script, it then fails while its replicas still count."""
 DIVERGED: Final = "its data has another history than that of the primary"
 MARKS_MAX: Final = 256
 
@@ -268,6 +271,7 @@ class ServiceState:
         self.wrote_ms: int | None = None
         """When the server's process was last found to have written anything; None if unknown."""
         self._bytes_written: int | None = None
+        self._unread_ms: int | None = None
         self.broken_ms: int | None = None
         """The time since which replication has been broken: the server does not answer, has stopped
         applying writes, or has diverged. It is None while replication works."""
@@ -383,6 +387,13 @@ class ServiceState:
         elif bytes_written != self._bytes_written:
             self.wrote_ms = now
         self._bytes_written = bytes_written
+        if self.status != "promoted" or self.replication.is_known:
+            self._unread_ms = None
+        elif self._unread_ms is None and self.wrote_ms == now:
+            self._unread_ms = now
+        elif self._unread_ms and now - self._unread_ms >= UNREAD_MS:
+            self._unread_ms = None
+            self.monitor_now()
 
     def monitor_now(self) -> None:
         self._due[self.plan.monitors[0]] = 0
