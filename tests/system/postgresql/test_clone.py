@@ -416,7 +416,7 @@ def test_a_clone_imports_nothing_as_the_database_user(servers):
 
 @pytest.mark.parametrize("slots", [0, 1])
 def test_a_copy_with_few_slots_uses_one_and_reports_no_flush_position(make_servers, slots):
-    servers = make_servers(f"max_replication_slots = {slots}\nmax_wal_senders = 3")
+    servers = make_servers(f"max_replication_slots = {slots}\nmax_wal_senders = 4")
     with cloning(servers, "--yes", "--max-rate=256k"):
         servers.wait("a", STREAMING, "quorumdog")
         servers.wait("a", "select count(*) from pg_replication_slots", str(slots))

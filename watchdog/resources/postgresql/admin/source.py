@@ -84,7 +84,7 @@ PING_S: Final = 10
 CHECKPOINT_TIMELINE: Final = "SELECT timeline_id FROM pg_control_checkpoint()"
 TABLESPACES: Final = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace"
 HAS_SPARE_SLOT: Final = """
-SELECT current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication) > 2
+SELECT current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication) > 3
    AND current_setting('max_replication_slots')::int - count(*) > 0 FROM pg_replication_slots
 """
 SIZES: Final = """
@@ -221,7 +221,7 @@ class SourceServer:
         return False
 
     def has_spare_slot(self) -> bool:
-        """Return True if the primary has a free slot, and a WAL sender besides the backup's two."""
+        """Return True if a slot is free, and using it leaves a WAL sender for a standby."""
         with suppress(ExitStatusError):
             return self.query(HAS_SPARE_SLOT).strip() == "t"
         return False

@@ -51,7 +51,8 @@ def updated(state: KeeperState) -> KeeperState:
         return state
     if record.node != view.node or view.poll.role is not ServerRole.PRIMARY:
         peers = [one for one in view.payloads.values() if is_same(one.record, record)]
-        view = view._replace(replicated=max([view.replicated, *(x.replicated for x in peers)]))
+        confirmed = (x.replicated for x in peers if x.declared_in >= view.stored.declared_in)
+        view = view._replace(replicated=max([view.replicated, *confirmed]))
         known = (one.reached for one in peers)
         reached = max([view.reached, _written(view, record, view.poll.written), *known])
     elif polls.sampled_ms is None or view.has_lasted(polls.sampled_ms, SAMPLE_MS):
