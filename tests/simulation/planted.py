@@ -47,6 +47,8 @@ class Plant:
     scenario: str | None = None
     first_seed: int = 0
     """A seed known to find the bug. The search starts there, and continues if it is outdated."""
+    guards: tuple[tuple[ModuleType, str], ...] = ()
+    """Functions of a second defence, which would hide the bug. They are made to return False."""
 
     @contextlib.contextmanager
     def planted(self) -> Iterator[None]:
@@ -54,7 +56,11 @@ class Plant:
         right = self.owner.__dict__[self.attribute]
         setattr(self.owner, self.attribute, self.patch(right))
         try:
-            yield
+            with contextlib.ExitStack() as stack:
+                for module, name in self.guards:
+                    stack.callback(setattr, module, name, getattr(module, name))
+                    setattr(module, name, lambda *_: False)
+                yield
         finally:
             setattr(self.owner, self.attribute, right)
 

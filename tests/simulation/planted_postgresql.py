@@ -9,7 +9,8 @@ from tests.simulation.postgresql.world import COMMITS_RESUME
 from watchdog.guardian.rules.claim import CLAIMED, ClaimPhase, ClaimState
 from watchdog.resources.postgresql import keeper, monitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
-from watchdog.resources.postgresql.rules.machine import replay, selection
+from watchdog.resources.postgresql.rules import choice
+from watchdog.resources.postgresql.rules.machine import flush_mark, replay, selection
 from watchdog.resources.postgresql.rules.machine.pair_primary import PairPrimary
 from watchdog.resources.postgresql.rules.machine.pair_proof import PairProof
 
@@ -72,6 +73,7 @@ REPLAY_POSITION: Final = Plant(
     "_server",
     _end_always_known,
     "restart_with_replay_backlog",
+    guards=((choice, "_awaited_after_restart"), (flush_mark, "has_lost_wal")),
 )
 ABANDONED_PROMOTION: Final = Plant(
     "an abandoned promotion is left to complete",
