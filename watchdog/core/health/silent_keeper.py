@@ -4,7 +4,7 @@ Reachable peers learn that the last WAL position is outdated, so they promote no
 unreachable standby of a pair cannot learn that, and no lease expires there. So while that standby
 relies on a promise, this node resigns, and the guardian kills the primary.
 
-This needs no timer, because a leader does a complete step at least with each heartbeat or second.
+That resignation needs no timer, because the leader of a pair is never idle.
 """
 
 from typing import Final
@@ -36,6 +36,13 @@ def enforce_lag_limit(parts: NodeComponents, now: Instant) -> None:
     is_bound = leadership.was_on and now_ms < report.promised_until_ms
     if is_bound and (silent_ms >= RESIGN_MS or has_given_up) and _may_peer_take_over(parts, now):
         parts.resign(UNKEPT_PROMISE, now)
+
+
+def outdated_ns(parts: NodeComponents, now: Instant) -> int | None:
+    """Return the BOOTTIME at which the position becomes outdated, if that is still to come."""
+    measured_ms = parts.resources.keeper_report.measured_ms
+    end_ns = (measured_ms + OUTDATED_MS) * MS
+    return end_ns if measured_ms and parts.active and end_ns > now.boot_ns else None
 
 
 def _may_peer_take_over(parts: NodeComponents, now: Instant) -> bool:
