@@ -51,7 +51,8 @@ def choose(body: StatusReply, wanted: str | None, able: Collection[str], *, forc
         return best
     if not found:
         raise SwitchoverError(f"{best} is not eligible", "see `quorumdog status`")
-    remedies = (found[0]["remedy"], "--force switches over anyway" if best in able else "")
+    can_force = best in able and all(one["code"] != FailoverCode.CALLED_DEAD for one in found)
+    remedies = (found[0]["remedy"], "--force switches over anyway" if can_force else "")
     raise SwitchoverError(found[0]["text"], "; ".join(filter(None, remedies)))
 
 

@@ -54,3 +54,9 @@ def test_a_current_replica_is_preferred_to_one_that_lags() -> None:
     paused["failover"]["problems"][0]["blocks_switchover"] = False
     for body in (database, service, delayed, paused):
         assert choose(normalize(body), None, ["b", "c"], force=False) == "b"
+
+
+def test_force_is_not_offered_against_the_verdict_of_a_quorum() -> None:
+    with pytest.raises(SwitchoverError) as refused:
+        choose(normalize(led_by_a(c="called_dead")), "c", ["b", "c"], force=False)
+    assert refused.value.args[1] == "fix it"
