@@ -319,7 +319,7 @@ def test_a_detached_replica_replaces_a_silent_primary_only_if_that_was_frozen(is
 def test_a_primary_that_writes_without_answering_is_monitored_early(monkeypatch, sample, monitors):
     primary, calls = ServiceState(service("db")), []
     monkeypatch.setattr(primary, "monitor_now", lambda: calls.append(None))
-    primary.status, primary.replication = "promoted", sample
+    primary.state, primary.replication = "promoted", sample
     for now in range(1000, 6000, 1000):
         primary.count_output(now, now)
     assert len(calls) == monitors
