@@ -4,6 +4,8 @@ import json
 import os
 from pathlib import Path
 
+import pytest
+
 from ipc.messages import Reply, bad, ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.integration.watchdog.cli.daemon.test_reload_reader import VIPS, started
@@ -60,6 +62,7 @@ def test_a_file_with_outdated_members_is_not_recommended_to_other_nodes() -> Non
     assert unknown.startswith("  do: compare the files")
 
 
+@pytest.mark.needs("network_namespaces", "raw_sockets")
 def test_systemctl_reload_does_not_apply_a_file_that_has_lost_its_end_and_all_vips(tmp_path):
     running = started(tmp_path, VIPS)
     file, socket = configured(tmp_path), tmp_path / SOCKET

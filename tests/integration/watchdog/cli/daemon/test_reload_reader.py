@@ -112,6 +112,7 @@ def test_an_edit_of_the_nodes_or_a_new_key_file_is_reported_once(tmp_path: Path)
 VIPS = "".join(f'[vip.v{n}]\naddress = "192.0.2.{n}/32"\ninterface = "lo"\n' for n in (1, 2))
 
 
+@pytest.mark.needs("network_namespaces", "raw_sockets")
 def test_sighup_removes_no_vip_wherever_the_file_is_cut_off(tmp_path):
     running = started(tmp_path, VIPS)
     file = Path(running["source"]["file"])
@@ -122,6 +123,7 @@ def test_sighup_removes_no_vip_wherever_the_file_is_cut_off(tmp_path):
         assert plan is None or plan["vips"] == running["vips"], count
 
 
+@pytest.mark.needs("network_namespaces", "raw_sockets")
 def test_a_vip_can_be_removed_from_the_end_by_the_command_and_elsewhere_by_sighup(tmp_path):
     running = started(tmp_path, VIPS)
     configured(tmp_path, VIPS[: len(VIPS) // 2])
@@ -131,6 +133,7 @@ def test_a_vip_can_be_removed_from_the_end_by_the_command_and_elsewhere_by_sighu
     assert reread(running, is_signal=True)[1]["changes"] == ["vip.v1: removed"]
 
 
+@pytest.mark.needs("network_namespaces", "raw_sockets")
 def test_the_command_too_refuses_a_file_that_ends_within_its_nodes(tmp_path):
     running = started(tmp_path, VIPS)
     file = Path(configured(tmp_path, ""))
