@@ -62,7 +62,7 @@ def reread(
         return None, _refusal(error)
     key = socket_key(checked.config, os.environ)
     is_bare = not (result.plan["vips"] or result.plan.get("externals"))
-    suspicions = _cut_off(running, result.plan, checked, is_signal=is_bare)
+    suspicions = _cut_off(running, result.plan, checked, is_strict=is_bare)
     return result.plan, {
         "code": 0,
         "changes": _lines([*result.changes, *_file_changes(running, result.plan)]),
@@ -131,7 +131,7 @@ def _next(
     wanted["source"] = source_of(checked.loaded, ())
     wanted["node_process"]["hook_marks"] = hook_marks(checked.config)
     checked.refuse(reloading.obstacles(running, wanted))
-    checked.refuse(_cut_off(running, wanted, checked, is_signal=is_signal))
+    checked.refuse(_cut_off(running, wanted, checked, is_strict=is_signal))
     checked.refuse(_dead_links(running, wanted))
     checked.refuse(_broken_checks(running, wanted, checked.config))
     changed = {row["name"] for row in wanted["notify"] if row not in running.get("notify", ())}
@@ -151,12 +151,12 @@ def _next(
 
 
 def _cut_off(
-    running: Mapping[str, Any], wanted: Mapping[str, Any], checked: ConfigReport, *, is_signal: bool
+    running: Mapping[str, Any], wanted: Mapping[str, Any], checked: ConfigReport, *, is_strict: bool
 ) -> Iterator[OptionProblem]:
     """Refuse to remove addresses or services because of a file that has lost its end.
 
-    An operator may have deleted the last table on purpose, so the command `reload` accepts that,
-    unless the file now ends within [nodes].
+    An operator may have deleted the last table on purpose, so that is refused only if `is_strict`,
+    or if the file now ends within [nodes].
     """
     sections, end = checked.loaded.source.sections(), running["source"].get("ends_with")
     kinds = ("vips", "externals", "services")
@@ -168,7 +168,7 @@ def _cut_off(
     has_lost_nodes = len(_file_members(wanted)) < len(_file_members(running))
     if has_lost_nodes and "".join(sections[-1:]).startswith("nodes"):
         yield OptionProblem(("nodes",), what, "it ends within [nodes]", "restore the file")
-    elif is_signal and end:
+    elif is_strict and end:
         hint = "restore the file; if the change is intended, apply it with `quorumdog reload`"
         yield OptionProblem((), what, f"it used to end with {end}", hint)
 
