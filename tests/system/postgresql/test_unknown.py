@@ -89,6 +89,18 @@ def test_a_server_that_has_lost_its_pid_file_is_left_alone(content, make_servers
     assert servers.ask("a", STARTED) == before
 
 
+def test_a_start_waits_for_a_postmaster_that_has_just_removed_its_pid_file(make_servers):
+    servers = make_servers()
+    assert servers.work("adopt", "a") == ""
+    servers.stop("a")
+    program = shutil.copy("/bin/sleep", servers.folder / "postgres")
+    with subprocess.Popen(
+        ["sleep", "2"], executable=program, user="postgres", group="postgres", cwd=servers.data("a")
+    ) as old:
+        assert servers.work("start", "a", "b") == ""
+    assert old.returncode == 0
+
+
 def test_a_manual_initdb_is_not_disturbed(make_servers):
     servers = make_servers()
     data = servers.data("a")

@@ -434,6 +434,9 @@ def _has_manual_options(instance: Installation) -> bool:
 
 def _wait_for_last_server(instance: Installation, unit: str) -> None:
     """Wait until the old postmaster has exited and its unit is down, so that a start can work."""
+    end = time.monotonic() + EXIT_S
+    while time.monotonic() < end and _is_about_to_exit(instance.data):
+        time.sleep(START_POLL_S)
     _kill_orphaned_backends(instance.data)
     pid = durable.read(instance.data / postmaster.FILE).partition("\n")[0].lstrip("-")
     end = time.monotonic() + EXIT_S
@@ -446,6 +449,14 @@ def _wait_for_last_server(instance: Installation, unit: str) -> None:
         cancel_unit(unit)
     if unit == own_unit(instance):
         unload_unit(unit)
+
+
+def _is_about_to_exit(data: Path) -> bool:
+    """A postmaster removes its pid file shortly before it exits."""
+    if (data / postmaster.FILE).exists():
+        return False
+    found = commands.processes(lambda entry: _is_server_process(entry, data))
+    return not all(map(postmaster.is_child, found))
 
 
 def _is_exiting(pid: str) -> bool:
