@@ -288,7 +288,7 @@ class ServerMonitor:
         running = await in_thread(postmaster.find, self._data)
         if self._registration is None or (running is not None and not running.is_stopping):
             return running
-        await self._registration.on_stopping()
+        await self._registration.on_stopping(is_down=running is None)
         return await in_thread(postmaster.find, self._data)
 
     async def _connect(self, running: Postmaster) -> PgSession:

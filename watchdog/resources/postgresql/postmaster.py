@@ -17,6 +17,7 @@ import shutil
 import stat
 import struct
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -80,43 +81,56 @@ def observe(data: Path) -> Postmaster | Unknown | None:
     and its children may still be running. Raises FileNotFoundError if there is no such directory.
     """
     try:
-        found = _observe_in_place(data)
+        return _observe(data)
     except FileNotFoundError:
-        if (found := _renamed_server(data)) is None:
+        if (found := _renamed_server(data, _working_directories())) is None:
             raise
-    return _renamed_server(data) if found is None else found
+        return found
+    except OSError as error:
+        return access.explain(data / FILE, error)
 
 
-def _renamed_server(data: Path) -> Unknown | None:
+def _observe(data: Path) -> Postmaster | Unknown | None:
+    if _names_server(file := _read_pid_file(data), data):
+        return _described(file, data)
+    places = _working_directories()
+    if not file.pid.startswith("-") and (pid := _unlisted_server(data, places)) is not None:
+        if _names_server(file := _read_pid_file(data), data):  # it has just started
+            return _described(file, data)
+        if not file.pid.startswith("-") and is_alive(pid):
+            cause = f"it is missing or wrong, but the server runs (process {pid})"
+            return Unknown(str(data / FILE), cause)
+    return _renamed_server(data, places)
+
+
+def _working_directories() -> dict[str, list[int]]:
+    """Group the processes by their working directory. A failover waits for this."""
+    places: dict[str, list[int]] = {}
+    for pid in procfs.pids():
+        try:
+            place = os.readlink(f"/proc/{pid}/cwd")  # noqa: PTH115 thousands of pids
+        except (PermissionError, *GONE):  # a process of another user
+            continue
+        places.setdefault(place, []).append(pid)
+    return places
+
+
+def _renamed_server(data: Path, places: Mapping[str, list[int]]) -> Unknown | None:
     """Describe a server that was started in `data`, and whose directory has another name now."""
-    for pid in _segment_creators().values():
-        with contextlib.suppress(OSError):  # the segment of another program
-            link = Path(f"/proc/{pid}/cwd")
-            place = link.readlink()
-            if place == data.resolve():
-                continue
-            file = _read_pid_file(link)
-            if file.pid == pid and _is_own_file(file, data) and is_alive(int(pid)):
-                return Unknown(str(data), f"its server still runs, in {place}; rename that back")
+    for place in places.keys() - {"/", str(data.resolve())}:
+        # The directory of another program may be on a volume that hangs.
+        if pid := next(filter(_is_named, places[place]), None):
+            with contextlib.suppress(OSError):
+                file = _read_pid_file(Path(f"/proc/{pid}/cwd"))
+                is_listed = file.pid in map(str, places[place])
+                if is_listed and _is_own_file(file, data) and is_alive(int(file.pid)):
+                    cause = f"its server still runs, in {place}; rename that back"
+                    return Unknown(str(data), cause)
     return None
 
 
-def _observe_in_place(data: Path) -> Postmaster | Unknown | None:
-    try:
-        file = _read_pid_file(data)
-        if _names_server(file, data):
-            return _described(file, data)
-        if file.pid.startswith("-") or (pid := _unlisted_server(data)) is None:
-            return None
-        if _names_server(file := _read_pid_file(data), data):  # it has just started
-            return _described(file, data)
-    except FileNotFoundError:
-        raise
-    except OSError as error:
-        return access.explain(data / FILE, error)
-    if file.pid.startswith("-") or not is_alive(pid):
-        return None
-    return Unknown(str(data / FILE), f"it is missing or wrong, but the server runs (process {pid})")
+def _is_named(pid: int) -> bool:
+    return procfs.read_all(f"/proc/{pid}/comm").endswith(PROCESS_NAMES)
 
 
 def find(data: Path) -> Postmaster | None:
@@ -236,16 +250,14 @@ def _attached_segments() -> list[list[str]]:
     return [row for row in rows if row[6] != "0"]
 
 
-def _unlisted_server(data: Path) -> int | None:
+def _unlisted_server(data: Path, places: Mapping[str, list[int]]) -> int | None:
     """Return the pid of a server whose pid file was lost. It runs on for up to a minute.
 
     If its database was deleted as well, there is nothing to protect, and a failover must not wait.
     """
-    directory = str(data.resolve())
-    for pid in procfs.pids():
-        with contextlib.suppress(PermissionError, *GONE):  # a process of another user
-            is_here = os.readlink(f"/proc/{pid}/cwd") == directory  # noqa: PTH115 thousands of pids
-            if is_here and is_alive(pid) and _has_created_segment(pid):
+    for pid in places.get(str(data.resolve()), ()):
+        with contextlib.suppress(PermissionError, *GONE):
+            if is_alive(pid) and _has_created_segment(pid):
                 return pid if (data / "global").exists() else None
     return None
 

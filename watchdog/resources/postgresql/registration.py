@@ -161,7 +161,7 @@ class PostmasterRegistration:
         if self._known.is_primary and not self._is_left:
             await self._lock_starts()
 
-    async def on_stopping(self) -> None:
+    async def on_stopping(self, *, is_down: bool = False) -> None:
         """Decide whether a server that is stopping or down may restart as a primary.
 
         It may only while the cluster is paused and this node has the lease. If the pause has ended
@@ -178,7 +178,7 @@ class PostmasterRegistration:
             if was_echoed and self._state.may_unlock:
                 self._state.is_unlocked = True
                 self._start_lock.remove(as_standby=False)
-        elif postmaster.find(self._data) is not None:
+        elif not is_down and postmaster.find(self._data) is not None:
             if self._state.is_unlocked and self._known.is_primary:
                 await self._lock_starts()
         elif self._state.is_unlocked:
