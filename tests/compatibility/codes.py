@@ -10,9 +10,11 @@ from functools import cache
 
 from tests.compatibility.surface import literals
 from tests.conventions.sources import dotted, product
+from watchdog.conditions.catalog import CONDITIONS
+from watchdog.conditions.codes import Severity
+from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.core import resources
 from watchdog.status.failover import FailoverCode
-from watchdog.status.postgresql import DRIFT_FAULTS
 from watchdog.status.reasons import ReasonCode
 
 
@@ -76,20 +78,13 @@ def logged_alarm():
 
 
 def postgresql():
-    """The problems of a server, without the differences that are never more than a warning."""
-    keeper = _modules("watchdog/resources/postgresql/")
-    return {
-        *_arguments(keeper, "ReadinessProblem"),
-        *_arguments(_modules("watchdog/resources/postgresql/tasks/logins.py"), "found"),
-        *_arguments(_modules("watchdog/shell/"), "NodeProblem", position=1),
-        *postgresql_drift(),
-    } - (postgresql_drift() - set(DRIFT_FAULTS))
+    """The problems of a server, without those that are never more than a warning."""
+    return {x.value for x in PostgresqlCode if CONDITIONS[x.prefixed].severity is Severity.PROBLEM}
 
 
 def postgresql_drift():
-    """The differences between servers, which the keeper may publish as warnings."""
-    drift = _modules("watchdog/resources/postgresql/rules/drift.py")
-    return set(_arguments(drift, "ReadinessProblem", "groups.setdefault"))
+    """The codes that the keeper may publish as warnings, such as differences between servers."""
+    return {code.value for code in PostgresqlCode}
 
 
 @cache

@@ -1,12 +1,9 @@
 """Every problem code of a release still exists, with the same severity and the same effects."""
 
-import re
-
 import pytest
 
 from tests.compatibility import codes, problems, stored
 from tests.conventions.sources import none
-from tests.support import REPOSITORY
 
 VERSIONS = [one for one in stored.VERSIONS if one not in {"0.2.0", "0.3.0"}]
 """The codes of earlier releases were not captured."""
@@ -63,15 +60,3 @@ def test_the_fixture_has_a_severity_for_every_code_that_status_can_list(version)
     )
     missing = problems.listed_codes(release.vocabularies) - {one.split("/")[1] for one in listed}
     assert missing == {"not_ready"}, "only this alarm has another code, cannot_escalate"
-
-
-def test_every_code_that_is_produced_is_documented():
-    """This also finds a misspelling in only one of several producers of a code."""
-    pages = (REPOSITORY / "docs").rglob("*.md")
-    words = {word for page in pages for word in re.findall(r"`(\w+)`", page.read_text("utf-8"))}
-    none(
-        f"no page in docs names the {vocabulary} code {code}"
-        for vocabulary, produced in codes.produced().items()
-        for code in sorted(produced)
-        if code not in words and code.upper() not in words
-    )

@@ -33,6 +33,7 @@ from tests.conventions.sources import (
 SHARED = (
     "watchdog.authkey",
     "watchdog.child",
+    "watchdog.conditions",
     "watchdog.log",
     "watchdog.masking",
     "watchdog.observation",
@@ -55,7 +56,11 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "watchdog.quorum": ((), ()),
     "watchdog.masking": ((), ()),
     "watchdog.observation": ((), ()),
-    "watchdog.status": (("watchdog.masking", "watchdog.providers.protocol"), ()),
+    "watchdog.conditions": ((), ()),
+    "watchdog.status": (
+        ("watchdog.conditions", "watchdog.masking", "watchdog.providers.protocol"),
+        (),
+    ),
     "watchdog.system": (("watchdog.observation", "watchdog.timing"), ()),
     "watchdog.log": (("watchdog.plan", "watchdog.timing"), ()),
     "watchdog.plan": (("watchdog.timing",), ()),
@@ -69,6 +74,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.providers.protocol",
             "watchdog.quorum",
             "watchdog.child.resource_api",
+            "watchdog.conditions",
             "watchdog.status",
             "watchdog.timing",
         ),
@@ -188,6 +194,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
 }
 
 PURE = (
+    "watchdog.conditions",
     "watchdog.masking",
     "watchdog.observation",
     "watchdog.resources.agents.calls",

@@ -11,11 +11,12 @@ In a two-node mode, the standby counts as having the deciding vote, which a take
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
+from watchdog.conditions.catalog import has_trait
+from watchdog.conditions.model import Trait
 from watchdog.core.readiness import coordinator_network, drill, members, monitors, network, probes
 from watchdog.core.readiness import external as external_rules
 from watchdog.core.readiness import workloads as workload_rules
 from watchdog.core.readiness.evidence import Evidence, Rule, Workloads, hears
-from watchdog.core.readiness.workloads import NO_STREAMING, NO_WAL_POSITION
 from watchdog.core.states import State
 from watchdog.core.status import CoreNodeStatus, CoreStatus
 from watchdog.quorum import Weights
@@ -26,6 +27,7 @@ from watchdog.status.failover import (
     Impact,
     Problem,
     Severity,
+    encoded,
 )
 from watchdog.status.health import with_symptoms, without_consequences
 from watchdog.status.postgresql import ConfirmingMembers
@@ -44,6 +46,7 @@ RULES: Final[tuple[Rule, ...]] = (
 )
 """The functions that find problems. Their order decides between equally severe main causes."""
 PROBLEMS_MAX: Final = 64
+ABSENT: Final = (FailoverCode.UNREACHABLE, FailoverCode.NOT_FOLLOWING, FailoverCode.KEEPER_DOWN)
 
 
 PAUSE_WORK: Final = (
@@ -86,7 +89,7 @@ def assess(
             for row in survivors
             if row["role"] != "witness" and all(one.node != row["name"] for one in external)
         ],
-        "problems": [_with_best_remedy(one, targets).encoded() for one in listed[:PROBLEMS_MAX]],
+        "problems": [encoded(_with_best_remedy(one, targets)) for one in listed[:PROBLEMS_MAX]],
     }
 
 
@@ -238,7 +241,11 @@ def _candidates(
         can_commit = len(confirming) >= workloads.confirming.awaited
         return has_commits and can_commit and weights.has_quorum(reached & voters)
 
-    broken = {one.node for one in obstacles if one.code in NO_STREAMING}
+    broken = {
+        one.node
+        for one in obstacles
+        if one.code in ABSENT or has_trait(one.code, Trait.NO_WAL_POSITION | Trait.NO_STREAMING)
+    }
     streaming = {name for name in workloads.confirming.nodes if name not in broken}
     voters = {row["name"] for row in survivors if impact(row) < Impact.VOTE}
     return [
@@ -259,7 +266,11 @@ def _awaited(
     These are the unavailable standbys, if they are so many that they alone may have confirmed a
     commit. Otherwise the list is empty.
     """
-    silent = {one.node for one in obstacles if one.code in NO_WAL_POSITION}
+    silent = {
+        one.node
+        for one in obstacles
+        if one.code in ABSENT or has_trait(one.code, Trait.NO_WAL_POSITION)
+    }
     absent = [name for name in confirming.nodes if name in silent or name not in reached]
     return absent if 0 < confirming.number <= len(absent) else []
 

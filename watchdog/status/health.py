@@ -18,6 +18,7 @@ from watchdog.status.failover import (
     Impact,
     Problem,
     Severity,
+    encoded,
 )
 from watchdog.status.failover import FailoverCode as Code
 from watchdog.status.reasons import ReasonCode
@@ -150,7 +151,7 @@ def problems(body: StatusReply) -> list[FailoverProblem]:
     else:
         warnings = (one for one in coded_warnings(body) if one[0] != "alarm")
         merged = with_symptoms([*_of_older_daemon(body)], symptoms.of_reply(body, warnings))
-        found = [one.encoded() for one in without_consequences(merged)]
+        found = [encoded(one) for one in without_consequences(merged)]
     return sorted(found, key=lambda one: _ORDER.get(one["severity"], len(_ORDER)))
 
 
@@ -193,7 +194,7 @@ def switchover(body: StatusReply, target: str | None = None) -> Switchover:
     if chosen in ranked:
         return Switchover(chosen, against(chosen))
     refusal = Problem(target, Code.INELIGIBLE, Impact.LEAD, _why_not(body, target), "")
-    return Switchover(None, [refusal.encoded()])
+    return Switchover(None, [encoded(refusal)])
 
 
 def _is_held_back(body: StatusReply, name: str) -> bool:

@@ -29,7 +29,7 @@ from watchdog.shell.monitors.hook_digests import HOOK, hooks_of
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.transport.connection import CLOSED_BY_PEER, RESET_BY_PEER
 from watchdog.status import external, facts, legacy, postgresql, role, services, symptoms
-from watchdog.status.failover import FailoverCode, FailoverState, Impact, Problem
+from watchdog.status.failover import FailoverCode, FailoverState, Impact, Problem, encoded
 from watchdog.status.parse import converted
 from watchdog.status.postgresql import NodeProblem, ServerFact
 from watchdog.status.reasons import ReasonCode
@@ -286,7 +286,7 @@ def view_after_error(
         "candidates": [],
         "successors": None,  # clients then judge the reply like that of an older daemon
         "problems": [
-            Problem(name, FailoverCode.INTERNAL_ERROR, Impact.NONE, text, remedy).encoded()
+            encoded(Problem(name, FailoverCode.INTERNAL_ERROR, Impact.NONE, text, remedy))
         ],
     }
     return body

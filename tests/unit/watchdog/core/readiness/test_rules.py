@@ -8,7 +8,7 @@ from watchdog.core.readiness import external, network, probes, workloads
 from watchdog.core.readiness.evidence import Evidence, Workloads
 from watchdog.status import facts
 from watchdog.status.external import TOPIC, AddressRow, Holder, encode
-from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
+from watchdog.status.failover import FailoverCode, Impact, Problem, Severity, encoded
 from watchdog.status.postgresql import RESTORED, NodeProblem
 
 
@@ -81,7 +81,7 @@ def test_an_outage_survives_the_truncation_of_a_long_list_of_problems() -> None:
     outage = Problem(None, "last", Impact.NONE, "down", "", Severity.OUTAGE)
     listed = failover.assess(core_status(), Workloads(), [*notes, outage])["problems"]
     assert len(listed) == failover.PROBLEMS_MAX
-    assert outage.encoded() in listed
+    assert encoded(outage) in listed
 
 
 def test_a_removed_node_does_not_judge_the_members() -> None:
@@ -89,7 +89,7 @@ def test_a_removed_node_does_not_judge_the_members() -> None:
     core["nodes"][1]["reachable"] = False
     removed = Problem("alpha", FailoverCode.NOT_A_MEMBER, Impact.FAILOVER, "removed", "")
     verdict = failover.assess(core, Workloads(), [removed])
-    assert (verdict["state"], verdict["problems"]) == ("unknown", [removed.encoded()])
+    assert (verdict["state"], verdict["problems"]) == ("unknown", [encoded(removed)])
 
 
 def test_three_nodes_with_an_indispensable_coordinator_are_not_sent_to_two_node() -> None:

@@ -1,0 +1,147 @@
+"""The declaration of a condition, and the two forms in which an occurrence of it is reported."""
+
+from enum import Flag, IntEnum, auto
+from typing import NamedTuple, TypedDict, Unpack
+
+from watchdog.conditions.codes import Code, Severity
+from watchdog.conditions.postgresql_codes import PostgresqlCode
+from watchdog.conditions.text import Text, Value, render
+
+
+class Impact(IntEnum):
+    """What a problem prevents, in order of increasing impact.
+
+    With LEAD, the affected node cannot become coordinator. With VOTE, it cannot vote either. With
+    FAILOVER, no node at all can take over. A failover assumes that the coordinator is gone, so
+    LEAD and VOTE do not matter for that node.
+    """
+
+    NONE = 0
+    LEAD = 1
+    VOTE = 2
+    FAILOVER = 3
+
+
+class Trait(Flag):
+    """The effects that only some conditions have."""
+
+    NONE = 0
+    WINS_ANYWAY = auto()
+    """The election ignores it, so the node may still become and stay the coordinator."""
+    DETAILED = auto()
+    """It replaces a less specific problem with the same node and code."""
+    SETTLING = auto()
+    """It is normal after a start or a move and clears by itself, so a switchover waits for that."""
+    EXPECTED_IN_PAUSE = auto()
+    """It counts as maintenance while the cluster is paused."""
+
+    NO_WAL_POSITION = auto()
+    """A PostgreSQL standby can neither report which commits it has, nor confirm new ones."""
+    NO_STREAMING = auto()
+    """A PostgreSQL standby could not confirm the commits of the next primary."""
+    BEHIND = auto()
+    """A PostgreSQL standby lacks WAL, which is not its own fault if the primary is CLOSED."""
+    CLOSED = auto()
+    """No standby can connect to the PostgreSQL server."""
+    OUTAGE_ON_PRIMARY = auto()
+    """Clients are affected if the coordinator's PostgreSQL server has it."""
+    FAILS_CLIENTS = auto()
+    """The PostgreSQL server runs but cannot serve. That is reported even without failover."""
+    RESTORE = auto()
+    """The server was restored from a backup. On the coordinator, that prevents a failover."""
+
+
+class Problem(NamedTuple):
+    """An occurrence of a condition on `node`, or in the whole cluster. See `Condition.at`."""
+
+    node: str | None
+    code: str
+    """The code that `status` shows. That of a newer peer may be unknown to this version."""
+    impact: Impact
+    text: Text | str
+    """A `str` if another process has rendered it."""
+    remedy: Text | str
+    severity: Severity = Severity.PROBLEM
+    explains: tuple[str, ...] = ()
+    allows_switchover: bool = False
+    wins_anyway: bool = False
+    is_detailed: bool = False
+    switchover_remedies: tuple[tuple[str, Text | str], ...] = ()
+    """For a problem of the coordinator: each standby that lacks it, with the advice to move there.
+
+    That advice replaces `remedy` if nothing prevents the switchover.
+    """
+
+    @property
+    def blocks_switchover(self) -> bool:
+        also = (Code.LINK_DOWN, Code.SERVICE_REPLICATION)
+        is_unfit = self.impact in (Impact.LEAD, Impact.VOTE) or self.code in also
+        return is_unfit and self.node is not None and not self.allows_switchover
+
+
+class Report(NamedTuple):
+    """An occurrence of a condition, rendered for another process. See `Condition.report`."""
+
+    code: Code | PostgresqlCode
+    cause: str
+    remedy: str
+
+
+class _Changes(TypedDict, total=False):
+    severity: Severity
+    impact: Impact
+    blocks_switchover: bool
+    cause: str
+    remedy: str
+    explains: tuple[Code | PostgresqlCode, ...]
+    traits: Trait
+
+
+class Condition(NamedTuple):
+    code: Code | PostgresqlCode
+    severity: Severity
+    impact: Impact
+    blocks_switchover: bool
+    """Whether a planned switchover to the affected node is refused."""
+    meaning: str
+    """One or two sentences for the manual, without fields."""
+    confirm: str
+    """How an operator verifies the condition, in full sentences without fields."""
+    cause: str
+    """The template of the one sentence that `status` shows."""
+    remedy: str
+    """The template of the next step; "" if there is nothing to do."""
+    explains: tuple[Code | PostgresqlCode, ...] = ()
+    """The consequences, which are not listed if the same node or the whole cluster has them."""
+    traits: Trait = Trait.NONE
+    is_variant: bool = False
+
+    def variant(self, **changes: Unpack[_Changes]) -> "Condition":
+        """Declare a special case with the same code, but with other texts or effects."""
+        return self._replace(is_variant=True, **changes)
+
+    def at(self, node: str | None, /, **fields: Value) -> Problem:
+        """Return an occurrence on `node`, which is also the field `node`; None for the cluster."""
+        if node is not None:
+            fields["node"] = node
+        return Problem(
+            node,
+            status_code(self.code),
+            self.impact,
+            Text(self.cause, fields),
+            Text(self.remedy, fields),
+            self.severity,
+            tuple(map(status_code, self.explains)),
+            not self.blocks_switchover,
+            Trait.WINS_ANYWAY in self.traits,
+            Trait.DETAILED in self.traits,
+        )
+
+    def report(self, **fields: Value) -> Report:
+        """Render an occurrence. Its receiver looks up the effects by code, so not a variant's."""
+        return Report(self.code, render(self.cause, fields), render(self.remedy, fields))
+
+
+def status_code(code: Code | PostgresqlCode) -> str:
+    """Return the spelling of `code` in `status` and in the metrics."""
+    return code.prefixed if isinstance(code, PostgresqlCode) else code

@@ -1,0 +1,706 @@
+"""The conditions of a PostgreSQL server. `status` prefixes each cause with the server's node."""
+
+from typing import Final
+
+from watchdog.conditions.codes import Code, Severity
+from watchdog.conditions.model import Condition, Impact, Trait
+from watchdog.conditions.postgresql_codes import PostgresqlCode as Pg
+
+TITLE: Final = "PostgreSQL"
+SAMPLES: Final = {"detail": "Permission denied"}
+
+_BEHIND: Final = (Pg.NOT_STREAMING, Pg.STANDBY_INCOMPLETE, Pg.LAG_EXCEEDED, Pg.REPLAY_BLOCKED)
+_DOWN: Final = (
+    Pg.SERVER_DOWN,
+    Pg.SERVER_STARTING,
+    Pg.SERVER_UNRESPONSIVE,
+    Pg.SERVER_UNREACHABLE,
+    *_BEHIND,
+)
+
+ARCHIVE_UNRESPONSIVE: Final = Condition(
+    Pg.ARCHIVE_UNRESPONSIVE,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+CLIENTS_REJECTED: Final = Condition(
+    Pg.CLIENTS_REJECTED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.WINS_ANYWAY,
+)
+COLLATION_DIFFERS: Final = Condition(
+    Pg.COLLATION_DIFFERS,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.WINS_ANYWAY,
+)
+COMMITS_STALLED: Final = Condition(
+    Pg.COMMITS_STALLED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.OUTAGE_ON_PRIMARY | Trait.FAILS_CLIENTS,
+)
+COMMITS_WAIT: Final = Condition(
+    Pg.COMMITS_WAIT,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(Pg.SYNCHRONOUS_BLOCKS_COMMITS, Pg.SYNCHRONOUS_BLOCKS_FAILOVER),
+    traits=Trait.OUTAGE_ON_PRIMARY | Trait.FAILS_CLIENTS,
+)
+CONFIGURATION_INVALID: Final = Condition(
+    Pg.CONFIGURATION_INVALID,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+CONNECTIONS_EXHAUSTED: Final = Condition(
+    Pg.CONNECTIONS_EXHAUSTED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(Pg.LOGIN_REFUSED,),
+    traits=Trait.OUTAGE_ON_PRIMARY | Trait.FAILS_CLIENTS,
+)
+DATA_INCOMPLETE: Final = Condition(
+    Pg.DATA_INCOMPLETE,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(*_DOWN, Pg.ORDER_FAILED, Pg.SETTINGS_NOT_STORED),
+    traits=Trait.NO_WAL_POSITION,
+)
+DATA_UNREADABLE: Final = Condition(
+    Pg.DATA_UNREADABLE,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(*_DOWN, Pg.ORDER_FAILED, Pg.SETTINGS_NOT_STORED),
+    traits=Trait.NO_WAL_POSITION,
+)
+DISK_FAILING: Final = Condition(
+    Pg.DISK_FAILING,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=_DOWN,
+)
+DISK_FULL: Final = Condition(
+    Pg.DISK_FULL,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=_DOWN,
+    traits=Trait.NO_STREAMING,
+)
+DISK_HUNG: Final = Condition(
+    Pg.DISK_HUNG,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(*_DOWN, Pg.COMMITS_STALLED, Pg.ORDER_FAILED, Pg.SETTINGS_NOT_STORED),
+    traits=Trait.NO_WAL_POSITION | Trait.OUTAGE_ON_PRIMARY,
+)
+EXTENSION_MISSING: Final = Condition(
+    Pg.EXTENSION_MISSING,
+    Severity.WARNING,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+FAILOVER_SLOT_NOT_SYNCED: Final = Condition(
+    Pg.FAILOVER_SLOT_NOT_SYNCED,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+HBA_DIFFERS: Final = Condition(
+    Pg.HBA_DIFFERS,
+    Severity.WARNING,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+HOT_STANDBY_OFF: Final = Condition(
+    Pg.HOT_STANDBY_OFF,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=_DOWN,
+)
+KEEPER_DOWN: Final = Condition(
+    Pg.KEEPER_DOWN,
+    Severity.PROBLEM,
+    Impact.VOTE,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(Code.KEEPER_DOWN,),
+    traits=Trait.NO_WAL_POSITION,
+)
+LAG_EXCEEDED: Final = Condition(
+    Pg.LAG_EXCEEDED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.BEHIND,
+)
+LIBRARY_MISSING: Final = Condition(
+    Pg.LIBRARY_MISSING,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.WINS_ANYWAY,
+)
+LOCALE_MISSING: Final = Condition(
+    Pg.LOCALE_MISSING,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.WINS_ANYWAY,
+)
+LOGICAL_DECODING_WAITS: Final = Condition(
+    Pg.LOGICAL_DECODING_WAITS,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+LOGICAL_SLOTS: Final = Condition(
+    Pg.LOGICAL_SLOTS,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+LOGIN_REFUSED: Final = Condition(
+    Pg.LOGIN_REFUSED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(Code.POSTGRESQL_WARNING,),
+    traits=Trait.NO_WAL_POSITION,
+)
+LOSS_UNBOUNDED: Final = Condition(
+    Pg.LOSS_UNBOUNDED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+MISSING_PRIVILEGES: Final = Condition(
+    Pg.MISSING_PRIVILEGES,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+NO_SPACE: Final = Condition(
+    Pg.NO_SPACE,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(*_DOWN, Pg.ORDER_FAILED, Pg.SETTINGS_NOT_STORED),
+    traits=Trait.OUTAGE_ON_PRIMARY | Trait.FAILS_CLIENTS,
+)
+NOT_A_STANDBY: Final = Condition(
+    Pg.NOT_A_STANDBY,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+NOT_COMPARED: Final = Condition(
+    Pg.NOT_COMPARED,
+    Severity.NOTE,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+NOT_LISTENING: Final = Condition(
+    Pg.NOT_LISTENING,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(Pg.SERVER_UNREACHABLE,),
+    traits=Trait.WINS_ANYWAY | Trait.CLOSED,
+)
+NOT_PREPARED: Final = Condition(
+    Pg.NOT_PREPARED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(
+        *_DOWN,
+        Pg.NOT_LISTENING,
+        Pg.REPLICATION_REFUSED,
+        Pg.PORT_DIFFERS,
+        Pg.READ_ONLY,
+        Pg.CLIENTS_REJECTED,
+        Pg.SSL_OFF,
+        Pg.LOCALE_MISSING,
+        Pg.COLLATION_DIFFERS,
+        Pg.LIBRARY_MISSING,
+        Pg.REPLICATION_LOGIN_FAILED,
+    ),
+    traits=Trait.NO_WAL_POSITION,
+)
+NOT_STREAMING: Final = Condition(
+    Pg.NOT_STREAMING,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(Pg.STANDBY_INCOMPLETE, Pg.LAG_EXCEEDED),
+    traits=Trait.NO_STREAMING | Trait.BEHIND,
+)
+ORDER_FAILED: Final = Condition(
+    Pg.ORDER_FAILED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=_DOWN,
+)
+PORT_DIFFERS: Final = Condition(
+    Pg.PORT_DIFFERS,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(Pg.SERVER_UNREACHABLE,),
+    traits=Trait.WINS_ANYWAY,
+)
+PROGRAMS_MISSING: Final = Condition(
+    Pg.PROGRAMS_MISSING,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+READ_ONLY: Final = Condition(
+    Pg.READ_ONLY,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.WINS_ANYWAY | Trait.OUTAGE_ON_PRIMARY | Trait.FAILS_CLIENTS,
+)
+RECOVERY_TARGET_SET: Final = Condition(
+    Pg.RECOVERY_TARGET_SET,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+REJOIN_IMPOSSIBLE: Final = Condition(
+    Pg.REJOIN_IMPOSSIBLE,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+REPLAY_BLOCKED: Final = Condition(
+    Pg.REPLAY_BLOCKED,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.BEHIND,
+)
+REPLAY_PAUSED: Final = Condition(
+    Pg.REPLAY_PAUSED,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+REPLICATION_LOGIN_FAILED: Final = Condition(
+    Pg.REPLICATION_LOGIN_FAILED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=_BEHIND,
+    traits=Trait.NO_STREAMING,
+)
+REPLICATION_REFUSED: Final = Condition(
+    Pg.REPLICATION_REFUSED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.WINS_ANYWAY | Trait.CLOSED,
+)
+RESTART_PENDING: Final = Condition(
+    Pg.RESTART_PENDING,
+    Severity.WARNING,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+RESTORE_UNFINISHED: Final = Condition(
+    Pg.RESTORE_UNFINISHED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=_DOWN,
+    traits=Trait.NO_WAL_POSITION | Trait.OUTAGE_ON_PRIMARY | Trait.RESTORE,
+)
+RESTORED: Final = Condition(
+    Pg.RESTORED,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=_DOWN,
+    traits=Trait.NO_WAL_POSITION | Trait.RESTORE,
+)
+REWIND_LOGIN_FAILED: Final = Condition(
+    Pg.REWIND_LOGIN_FAILED,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+SERVER_DOWN: Final = Condition(
+    Pg.SERVER_DOWN,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(*_BEHIND, Pg.SERVER_UNREACHABLE, Code.NOT_FOLLOWING, Code.SERVICE_UNREACHABLE),
+    traits=Trait.NO_WAL_POSITION | Trait.OUTAGE_ON_PRIMARY,
+)
+SERVER_STARTING: Final = Condition(
+    Pg.SERVER_STARTING,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(*_BEHIND, Pg.SERVER_UNREACHABLE),
+    traits=Trait.SETTLING | Trait.NO_WAL_POSITION | Trait.OUTAGE_ON_PRIMARY,
+)
+SERVER_UNREACHABLE: Final = Condition(
+    Pg.SERVER_UNREACHABLE,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.WINS_ANYWAY | Trait.CLOSED,
+)
+SERVER_UNRESPONSIVE: Final = Condition(
+    Pg.SERVER_UNRESPONSIVE,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(*_BEHIND, Pg.SERVER_UNREACHABLE),
+    traits=Trait.NO_WAL_POSITION | Trait.OUTAGE_ON_PRIMARY,
+)
+SETTING_DIFFERS: Final = Condition(
+    Pg.SETTING_DIFFERS,
+    Severity.WARNING,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+SETTINGS_BELOW_PRIMARY: Final = Condition(
+    Pg.SETTINGS_BELOW_PRIMARY,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    explains=(*_DOWN, Pg.REPLAY_PAUSED),
+)
+SETTINGS_NOT_STORED: Final = Condition(
+    Pg.SETTINGS_NOT_STORED,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+SLOT_ABANDONED: Final = Condition(
+    Pg.SLOT_ABANDONED,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+SLOT_MISSING: Final = Condition(
+    Pg.SLOT_MISSING,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+SSL_OFF: Final = Condition(
+    Pg.SSL_OFF,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.WINS_ANYWAY,
+)
+STANDBY_INCOMPLETE: Final = Condition(
+    Pg.STANDBY_INCOMPLETE,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+    traits=Trait.BEHIND,
+)
+START_LOCK_FAILED: Final = Condition(
+    Pg.START_LOCK_FAILED,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+SYNCHRONOUS_BLOCKS_COMMITS: Final = Condition(
+    Pg.SYNCHRONOUS_BLOCKS_COMMITS,
+    Severity.PROBLEM,
+    Impact.FAILOVER,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+SYNCHRONOUS_BLOCKS_FAILOVER: Final = Condition(
+    Pg.SYNCHRONOUS_BLOCKS_FAILOVER,
+    Severity.PROBLEM,
+    Impact.FAILOVER,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+SYNCHRONOUS_BYPASSED: Final = Condition(
+    Pg.SYNCHRONOUS_BYPASSED,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+TOO_FEW_WAL_SENDERS: Final = Condition(
+    Pg.TOO_FEW_WAL_SENDERS,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
+UNSUPPORTED_VERSION: Final = Condition(
+    Pg.UNSUPPORTED_VERSION,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="",
+    confirm="",
+    cause="",
+    remedy="",
+)
