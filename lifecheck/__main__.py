@@ -19,6 +19,7 @@ from lifecheck.probes import PingSockets
 from lifecheck.processes.accelerators import Accelerators
 from lifecheck.runner import CheckRunner, GuardianGoneError
 from watchdog.child.startup import die_with_the_guardian, make_undumpable, read, read_options
+from watchdog.log.events import ErrorEvent
 from watchdog.log.history_sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
@@ -70,6 +71,7 @@ def main(arguments: Sequence[str]) -> int:
 
 def serve(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> int:
     """Run the checks until they stop; log any exception and return the exit code."""
+    event: ErrorEvent
     try:
         asyncio.run(_run(plan, options, log))
         return 0

@@ -21,6 +21,7 @@ from lifecheck.processes.counter import (
 )
 from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.new_pids import YOUNG_MAX
+from watchdog.log.events import InfoEvent, WarningEvent
 from watchdog.system import procfs
 from watchdog.timing import clock
 
@@ -46,10 +47,10 @@ T = TypeVar("T")
 
 
 class WatchLog(Protocol):
-    def info(self, event: str, /, **fields: str | float | bool | None) -> None:
+    def info(self, event: InfoEvent, /, **fields: str | float | bool | None) -> None:
         """Log an event."""
 
-    def warning(self, event: str, /, **fields: str | float | bool | None) -> None:
+    def warning(self, event: WarningEvent, /, **fields: str | float | bool | None) -> None:
         """Log an event that needs attention."""
 
 

@@ -20,6 +20,7 @@ from tempfile import TemporaryDirectory
 import click
 
 import ipc
+from tests.conventions.log_reference import CATALOGUE as LOG_CATALOGUE
 from tests.conventions.sources import product
 from tests.support import REPOSITORY
 from watchdog.cli.group import main
@@ -173,7 +174,7 @@ def may_be_logged_indirectly(name):
 @cache
 def _log_calls():
     direct, indirect_events, indirect_fields = defaultdict(set), set(), set()
-    for module in product():
+    for module in (one for one in product() if one.path != LOG_CATALOGUE):
         nodes, named = module.nodes, set()
         for call in (node for node in nodes if isinstance(node, ast.Call) and node.args):
             if getattr(call.func, "attr", getattr(call.func, "id", "")) not in LOG_METHODS:

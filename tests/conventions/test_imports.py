@@ -71,6 +71,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "watchdog.core": (
         (
             "watchdog.child.packets",
+            "watchdog.log.events",
             "watchdog.providers.protocol",
             "watchdog.quorum",
             "watchdog.child.resource_api",
@@ -210,6 +211,7 @@ PURE = (
     "watchdog.timing.instant",
     "watchdog.timing.intervals",
     "watchdog.authkey",
+    "watchdog.log.events",
     "watchdog.log.line",
     "watchdog.history.causes",
     "watchdog.history.resignations",

@@ -12,6 +12,7 @@ from collections import deque
 from typing import Final
 
 from watchdog.log import line as lines
+from watchdog.log.events import AlarmEvent, InfoEvent, WarningEvent
 from watchdog.log.line import Also, Level, LogStyle
 from watchdog.timing import clock
 
@@ -38,13 +39,13 @@ class GuardianLog:
     def use_json(self, *, is_json: bool) -> None:
         self._style = self._style._replace(as_json=is_json)
 
-    def info(self, event: str, **fields: str | int) -> None:
+    def info(self, event: InfoEvent, **fields: str | int) -> None:
         self._put("info", event, fields)
 
-    def warning(self, event: str, **fields: str | int) -> None:
+    def warning(self, event: WarningEvent, **fields: str | int) -> None:
         self._put("warning", event, fields)
 
-    def alarm(self, event: str, **fields: str | int) -> None:
+    def alarm(self, event: AlarmEvent, **fields: str | int) -> None:
         self._put("alarm", event, fields)
 
     def _put(self, level: Level, event: str, fields: dict[str, str | int]) -> None:

@@ -76,6 +76,7 @@ from watchdog.guardian.rules.policy import needs_restart, policy_of
 from watchdog.guardian.rules.supervisors import START_FAILED
 from watchdog.guardian.sentinel import ExitReleaseSender, Sentinel
 from watchdog.guardian.systemd_notify import SystemdNotifier
+from watchdog.log.events import WarningEvent
 from watchdog.plan.model import Plan, VipPlan
 from watchdog.system import libc
 
@@ -614,6 +615,6 @@ class Machine:
         self._gateways.on_claim(claim)
         self._feed(act.VipClaimed(detail))
 
-    def _warn_if(self, event: str, why: str) -> None:
+    def _warn_if(self, event: WarningEvent, why: str) -> None:
         if why:
             self._log.warning(event, why=why)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from watchdog.log import line as lines
+from watchdog.log.events import ErrorEvent, InfoEvent, WarningEvent
 from watchdog.log.line import Also, EventRateLimiter, Level, LogStyle, Value
 from watchdog.timing import clock
 
@@ -58,18 +59,18 @@ class LogWriter:
     def use_json(self, *, is_json: bool) -> None:
         self._style = self._style._replace(as_json=is_json)
 
-    def info(self, event: str, /, **fields: Value) -> None:
-        self.put("info", event, fields)
+    def info(self, event: InfoEvent, /, **fields: Value) -> None:
+        self._put("info", event, fields)
 
-    def warning(self, event: str, /, **fields: Value) -> None:
+    def warning(self, event: WarningEvent, /, **fields: Value) -> None:
         """Log a problem that an operator should investigate during working hours."""
-        self.put("warning", event, fields)
+        self._put("warning", event, fields)
 
-    def error(self, event: str, /, **fields: Value) -> None:
+    def error(self, event: ErrorEvent, /, **fields: Value) -> None:
         """Log a problem that an operator should investigate immediately."""
-        self.put("error", event, fields)
+        self._put("error", event, fields)
 
-    def put(self, level: Level, event: str, fields: Mapping[str, Value]) -> None:
+    def _put(self, level: Level, event: str, fields: Mapping[str, Value]) -> None:
         if not self._is_open or (held_back := self._limiter.admit(event, self._now_s())) is None:
             return
         if self._also is not None:

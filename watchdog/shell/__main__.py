@@ -22,6 +22,7 @@ from watchdog.child.startup import (
     read_options,
     refuse,
 )
+from watchdog.log.events import ErrorEvent
 from watchdog.log.history_sink import HistorySink
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
@@ -86,6 +87,7 @@ def _socket(descriptor: int | None) -> socket.socket | None:
 
 def serve(inputs: NodeInputs, log: LogWriter) -> int:
     """Run the node process and return its exit code, logging any exception that ends it."""
+    event: ErrorEvent
     try:
         return asyncio.run(NodeDaemon(inputs, log).run())
     except START_ERRORS as error:

@@ -12,6 +12,7 @@ import traceback
 from typing import Final
 
 from watchdog.child.startup import die_with_the_guardian, make_undumpable, read
+from watchdog.log.events import ErrorEvent
 from watchdog.plan.feed import PlanFeed, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
 from watchdog.system import libc
@@ -42,6 +43,7 @@ def main() -> int:
 
 def serve(node: NodePlan, log: WebLog, feed: PlanFeed | None) -> int:
     """Run the HTTP server and return the process's exit code, logging any fatal exception."""
+    event: ErrorEvent
     try:
         asyncio.run(run(node, log, feed))
         return 0

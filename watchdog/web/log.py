@@ -8,6 +8,7 @@ from typing import Final
 from aiohttp.http_exceptions import HttpProcessingError
 
 from watchdog.log import line as lines
+from watchdog.log.events import ErrorEvent, InfoEvent, WarningEvent
 from watchdog.log.line import Level, LogStyle, Value
 from watchdog.timing import clock
 
@@ -26,13 +27,13 @@ class WebLog:
     def use_json(self, *, is_json: bool) -> None:
         self._style = self._style._replace(as_json=is_json)
 
-    def info(self, event: str, /, **fields: Value) -> None:
+    def info(self, event: InfoEvent, /, **fields: Value) -> None:
         self._put("info", event, fields)
 
-    def warning(self, event: str, /, **fields: Value) -> None:
+    def warning(self, event: WarningEvent, /, **fields: Value) -> None:
         self._put("warning", event, fields)
 
-    def error(self, event: str, /, **fields: Value) -> None:
+    def error(self, event: ErrorEvent, /, **fields: Value) -> None:
         self._put("error", event, fields)
 
     def _put(self, level: Level, event: str, fields: dict[str, Value]) -> None:

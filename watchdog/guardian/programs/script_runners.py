@@ -235,7 +235,7 @@ class ScriptRunners:
             return
         except OSError:
             pass  # it has left reports unread
-        self._log.warning("helper_exited", helper=name, again=f"in {self._on_closed(name)} ms")
+        self._log.info("helper_exited", helper=name, again=f"in {self._on_closed(name)} ms")
 
     def _on_closed(self, name: str) -> int:
         """Forget the runner, and return the milliseconds until the next one starts."""

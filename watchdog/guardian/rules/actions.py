@@ -24,6 +24,7 @@ from watchdog.child.packets import (
     ToNode,
 )
 from watchdog.guardian.rules.policy import Policy
+from watchdog.log.events import AlarmEvent, InfoEvent
 from watchdog.timing.instant import Instant
 
 
@@ -543,14 +544,14 @@ class TerminateNode(NamedTuple):
 
 
 class WriteLog(NamedTuple):
-    name: str
+    name: InfoEvent
     text: str
 
 
 class RaiseAlarm(NamedTuple):
     """Log a problem that needs an operator. `Deadline` also has it shown in `status`."""
 
-    name: str
+    name: AlarmEvent
     text: str
 
 

@@ -206,7 +206,7 @@ class ServiceRunner:
         file = self._file = SlotFile(context.state_fd, node.cluster_id, node.name)
         data, problem = file.read()
         if problem:
-            log.warning("services_not_stored", why=problem)
+            log.error("services_not_stored", why=problem)
         stored = payload.read(zlib.decompress(data).decode()) if data else None
         self._stored = stored or ServicesPayload()
         self._ranks = RankFile(f"/run/{groups.name}")
@@ -386,7 +386,7 @@ class ServiceRunner:
         try:
             self._definitions.write(service.plan for service in services)
         except OSError as error:
-            self._log.warning("services_not_stored", why=str(error))
+            self._log.error("services_not_stored", why=str(error))
 
     def _inactive_services(self) -> list[ServicePlan]:
         """Return the services that this node would have to start if it took over."""

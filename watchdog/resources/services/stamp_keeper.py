@@ -132,4 +132,4 @@ class StampKeeper:
     def _log_failure(self, why: str) -> None:
         if why != self._failure:
             self._failure = why
-            self._log.warning("services_not_stored", why=why)
+            self._log.error("services_not_stored", why=why)

@@ -24,7 +24,8 @@ def test_a_blocked_reader_drops_lines_and_never_blocks_the_caller() -> None:
     os.write(writer, b"\n" * size)
     log = writing(writer)
     for number in range(LINES_MAX + 10):
-        log.put("info", f"e{number // BURST}", {})
+        event = f"e{number // BURST}"
+        log.info(event)
     lost = log.dropped
     fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 1 << 20)
     assert 9 <= lost <= 10, "one line may be in the hands of the writer"
@@ -42,7 +43,7 @@ def test_lost_lines_are_reported_with_the_next_line() -> None:
     reader, writer = os.pipe()
     log = writing(writer)
     log.dropped = 3
-    log.put("info", "next", {})
+    log.info("next")
     log.close()
     os.close(writer)
     with os.fdopen(reader, "rb") as lines:
@@ -55,7 +56,7 @@ def test_nothing_is_written_after_close() -> None:
     reader, writer = os.pipe()
     log = writing(writer)
     log.close()
-    log.put("info", "late", {})
+    log.info("late")
     log.close()
     os.close(writer)
     with os.fdopen(reader, "rb") as lines:
@@ -66,7 +67,7 @@ def test_a_broken_pipe_only_drops_lines() -> None:
     reader, writer = os.pipe()
     os.close(reader)
     log = writing(writer)
-    log.put("info", "x", {})
+    log.info("x")
     log.close()
     os.close(writer)
     assert log.dropped >= 1
@@ -76,8 +77,8 @@ def test_a_flood_of_one_event_is_limited_and_hides_no_other_event() -> None:
     reader, writer = os.pipe()
     log = writing(writer)
     for _ in range(10 * BURST):
-        log.put("info", "inform_received", {})
-    log.put("info", "escalated", {})
+        log.info("inform_received")
+    log.info("escalated")
     log.close()
     os.close(writer)
     with os.fdopen(reader, "rb") as lines:
