@@ -84,6 +84,7 @@ class Code(StrEnum):
     PROVIDER_FAILED = "provider_failed"
     PROVIDER_WARNING = "provider_warning"
     ROUTE_DIFFERS = "route_differs"
+    ROUTE_DIVERTED = "route_diverted"
     ROUTE_FAILED = "route_failed"
     ROUTE_MISSING = "route_missing"
     ROUTER_SILENT = "router_silent"

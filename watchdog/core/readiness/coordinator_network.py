@@ -10,19 +10,22 @@ from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from watchdog.conditions import network as conditions
+from watchdog.conditions.codes import Code
+from watchdog.conditions.model import Impact, Problem
+from watchdog.conditions.text import Text
 from watchdog.core.readiness import network
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.readiness.network import ELSEWHERE, LinkFact, NodeLink
-from watchdog.status.failover import FailoverCode, Impact, Problem
 
 REMEMBERED_ROUTES_MAX: Final = 64
 CODES: Final = (
-    FailoverCode.ARP_UNANSWERED,
-    FailoverCode.ROUTER_SILENT,
-    FailoverCode.ROUTE_MISSING,
-    FailoverCode.ROUTE_DIFFERS,
-    FailoverCode.FORWARDING_OFF,
-    FailoverCode.MTU_SMALLER,
+    Code.ARP_UNANSWERED,
+    Code.ROUTER_SILENT,
+    Code.ROUTE_MISSING,
+    Code.ROUTE_DIFFERS,
+    Code.FORWARDING_OFF,
+    Code.MTU_SMALLER,
 )
 
 
@@ -115,7 +118,10 @@ def _losses(leader: NodeLink, standbys: list[NodeLink]) -> Iterator[Problem]:
     most = max(found.values(), key=lambda listed: (_serious(listed), len(listed)), default=[])
     better = [name for name, listed in found.items() if _serious(listed) == _serious(most)]
     for one in most:
-        moves = ((name, f"run `quorumdog switchover {name}`, then {one.remedy}") for name in better)
+        moves = (
+            (name, Text(conditions.MOVE_TO, {"standby": name, "repair": one.remedy}))
+            for name in better
+        )
         remedies = tuple(moves) if one.impact else ()
         yield one._replace(impact=Impact.NONE, switchover_remedies=remedies)
 

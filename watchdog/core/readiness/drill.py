@@ -8,6 +8,9 @@ worked there must work on every standby. `shell/handlers/drill` runs the drill.
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from watchdog.conditions import network as conditions
+from watchdog.conditions.codes import Code, Severity
+from watchdog.conditions.model import Problem
 from watchdog.core.messages import truncated
 from watchdog.core.readiness import coordinator_network
 from watchdog.core.readiness.evidence import Evidence
@@ -29,10 +32,9 @@ from watchdog.status.drill import (
     ServedFact,
     failure,
 )
-from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
 from watchdog.status.reply import FailoverProblem, StatusReply
 
-RETESTED: Final = (FailoverCode.DRILL_FAILED, FailoverCode.HOOK_FAILED)
+RETESTED: Final = (Code.DRILL_FAILED, Code.HOOK_FAILED)
 """The problems that do not prevent a drill, because only a new attempt can clear them."""
 SCHEDULE_MARGIN_S: Final = 600
 TEXT_BYTES_MAX: Final = 300
@@ -68,26 +70,20 @@ Answers = Mapping[Endpoint, Sequence[Answer]]
 
 def problems(cluster: Evidence) -> Iterator[Problem]:
     drills = running(cluster.rows)
-    quoted = () if drills else (FailoverCode.HOOK_FAILED,)  # a new drill needs its latest text
     for row in cluster.rows:
         name, fact = row["name"], facts.read(row["facts"], SERVED, ServedFact)
         if row["reachable"] and fact and fact["failure"]:
             cause = fact["failure"]["cause"].removeprefix(f"on {name}, ")
-            text = f"{name} failed its last drill: {cause.replace(f' on {name}:', ':', 1)}"
-            command = "quorumdog drill" if row is cluster.coordinator else f"quorumdog drill {name}"
-            remedy = f"{fact['failure']['remedy'] or 'repair that'}; then run `{command}`"
-            yield Problem(
-                name,
-                FailoverCode.DRILL_FAILED,
-                Impact.LEAD,
-                text,
-                remedy,
-                explains=quoted,
-                wins_anyway=True,
+            is_leader = row is cluster.coordinator
+            failed = (
+                conditions.DRILL_FAILED_ON_COORDINATOR if is_leader else conditions.DRILL_FAILED
             )
+            repair = fact["failure"]["remedy"] or "repair that"
+            problem = failed.at(name, detail=cause.replace(f" on {name}:", ":", 1), repair=repair)
+            # A new drill must see the latest failure of the hook.
+            yield problem._replace(explains=()) if drills else problem
     for name in drills:
-        text = f"`quorumdog drill` is running on {name}, and moves the VIPs"
-        yield Problem(None, FailoverCode.DRILL_RUNNING, Impact.NONE, text, "", Severity.NOTE)
+        yield conditions.DRILL_RUNNING.at(None, runner=name)
 
 
 def running(rows: Iterable[CoreNodeStatus]) -> dict[str, DrillFact]:
@@ -205,7 +201,7 @@ def new_problem(before: StatusReply, body: StatusReply, name: str) -> DrillFailu
 def stepped_down(before: StatusReply, body: StatusReply, name: str) -> DrillFailure:
     """Return the most specific reason why `name` is not the coordinator."""
     for one in health.problems(body):
-        if (one["node"], one["code"]) == (name, FailoverCode.HOOK_FAILED):
+        if (one["node"], one["code"]) == (name, Code.HOOK_FAILED):
             return failure(name, one["text"], f"repair the hook; the log on {name} has its output")
     move = body["last_move"]
     why = f": {move['reason']}" if move and move["from"] == name else ""

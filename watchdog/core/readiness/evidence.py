@@ -3,11 +3,9 @@
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from watchdog.conditions.model import Problem
 from watchdog.core.maintenance import PAUSE
 from watchdog.core.status import CoreNodeStatus, CoreStatus
-from watchdog.status.failover import (
-    Problem,
-)
 from watchdog.status.postgresql import ConfirmingMembers, NodeProblem
 
 

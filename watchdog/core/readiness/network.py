@@ -10,9 +10,10 @@ rules to the coordinator.
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TypedDict
 
+from watchdog.conditions import network as conditions
+from watchdog.conditions.model import Problem
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.status import facts
-from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
 
 TOPICS: Final = ("network", "network.2", "network.3")
 ETHERNET_MTU: Final = 1500
@@ -39,6 +40,11 @@ class LinkFact(TypedDict):
     """The setting that keeps the kernel from answering for a VIP."""
     rp_filter: bool
     """Whether reverse path filtering is strict."""
+    has_asymmetric_clients: bool
+    """Whether this node has answered a client of a VIP by a default route on another interface.
+
+    Listing connections is expensive, so it looks for one only while a standby `filters_more`.
+    """
     forwards: bool
     is_router: bool
     routes: dict[str, str]
@@ -53,6 +59,10 @@ class LinkFact(TypedDict):
     """Maps a network to the interface that this node would use for it instead of the VIP's."""
     uncovered: list[str]
     """The coordinator's networks for which this node has only a wider route via another router."""
+    diverted: list[str]
+    """On a standby: the parts of the coordinator's networks that it routes by another interface."""
+    undiverted: list[str]
+    """On the coordinator: those of all standbys that it routes by the VIP's interface."""
     routers: list[str]
     answering: list[str]
     silent: list[str]
@@ -101,19 +111,22 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
         return
     required = links_of(leader["facts"])
     for row in cluster.standbys:
-        name, causes = row["name"], dict[str, Problem]()
+        name, causes = row["name"], list[Problem]()
         for vip, link in links_of(row["facts"]).items():
             if vip in required:
-                found = compare(NodeLink(name, link), NodeLink(leader["name"], required[vip]))
-                causes |= {one.text: one for one in found}  # both families have the same MTU
-        yield from causes.values()
+                causes += compare(NodeLink(name, link), NodeLink(leader["name"], required[vip]))
+        yield from dict.fromkeys(causes)  # both families have the same MTU
         if any(part["is_partial"] for part in _parts(row["facts"])):
-            text = f"{name} has too many routes or interfaces to compare them all"
-            yield _unverified(name, text)
+            yield conditions.NETWORK_TOO_LARGE.at(name)
 
 
 def hears_routers(link: LinkFact) -> bool:
     return bool(link["routers"]) and {*link["routers"]} <= {*link["answering"]}
+
+
+def filters_more(link: LinkFact, model: LinkFact) -> bool:
+    """Return whether only `link` drops the requests of clients behind its default route."""
+    return link["rp_filter"] and not model["rp_filter"] and ELSEWHERE in link["routes"].values()
 
 
 def compare(examined: NodeLink, model: NodeLink) -> Iterator[Problem]:
@@ -122,18 +135,11 @@ def compare(examined: NodeLink, model: NodeLink) -> Iterator[Problem]:
     yield from _routes(examined, model)
     name, own, reference = examined.node, examined.fact, model.fact
     if reference["is_router"] and not own["forwards"]:
-        setting = "ipv6.conf.all" if ":" in own["vip"] else "ipv4.conf.all"
-        text = f"{name} does not forward {_family(own)} packets, but {model.node} is a router"
-        remedy = f"set the sysctl net.{setting}.forwarding = 1 on {name}"
-        yield _problem(name, FailoverCode.FORWARDING_OFF, text, remedy)
-    if own["mtu"] < reference["mtu"]:
-        text = (
-            f"{own['interface']} on {name} has an MTU of {own['mtu']}, and would drop packets "
-            f"that {model.node} receives with {reference['mtu']}"
-        )
-        remedy = f"run `ip link set {own['interface']} mtu {reference['mtu']}` on {name}"
-        yield _problem(
-            name, FailoverCode.MTU_SMALLER, text, remedy, blocks=own["mtu"] < ETHERNET_MTU
+        yield conditions.FORWARDING_OFF.at(name, other=model.node, version=_version(own))
+    if (mtu := own["mtu"]) < reference["mtu"]:
+        smaller = conditions.MTU_SMALLER if mtu < ETHERNET_MTU else conditions.JUMBO_MTU_SMALLER
+        yield smaller.at(
+            name, other=model.node, interface=own["interface"], mtu=mtu, other_mtu=reference["mtu"]
         )
 
 
@@ -150,73 +156,67 @@ def _neighbours(examined: NodeLink, model: NodeLink) -> Iterator[Problem]:
     is_deaf = bool(reference["routers"]) and not reference["answering"] and hears_routers(own)
     hears_members = bool({*reference["answering"]} - {*reference["routers"]})
     if own["arp_off"] and not reference["arp_off"]:
-        text = f"{name} would not answer {requests} for {own['vip']} because of {own['arp_off']}"
-        remedy = f"configure {interface} on {name} like {reference['interface']} on {model.node}"
-        yield _problem(name, FailoverCode.ARP_UNANSWERED, text, remedy)
+        yield conditions.ARP_OFF.at(
+            name,
+            requests=requests,
+            vip=own["vip"],
+            setting=own["arp_off"],
+            interface=interface,
+            other=model.node,
+            other_interface=reference["interface"],
+        )
     elif is_silent and (
         (reference["address"] in own["answering"] and not is_deaf)
         or hears_members
         or (dead and is_routed)
     ):
         if not (own["rp_filter"] and own["detours"]):  # that is reported as the cause
-            text = f"{name} does not answer {requests} on {interface}, so clients would not find it"
-            remedy = f"check the firewall of {name}, and the VLAN and filters of its switch port"
-            yield _problem(name, FailoverCode.ARP_UNANSWERED, text, remedy)
+            yield conditions.ARP_UNANSWERED.at(name, requests=requests, interface=interface)
+    elif dead and is_routed and dead[0] in reference["routers"]:
+        yield conditions.SHARED_ROUTER_SILENT.at(name, router=dead[0], interface=interface)
     elif dead and is_routed:
-        text = f"{name} routes through {dead[0]}, which does not answer it on {interface}"
-        remedy = f"compare `{_ip(own)} route` on {name} and {model.node}"
-        if dead[0] in reference["routers"]:
-            remedy = f"check the switches between {name} and that router"
-        yield _problem(name, FailoverCode.ROUTER_SILENT, text, remedy)
+        yield conditions.ROUTER_SILENT.at(
+            name, router=dead[0], interface=interface, ip=_ip(own), other=model.node
+        )
     elif is_silent:
-        text = f"{name} and {model.node} do not see each other's {requests} on {interface}"
-        yield _unverified(name, text)
+        yield conditions.NETWORK_UNVERIFIED.at(
+            name, other=model.node, requests=requests, interface=interface
+        )
 
 
 def _routes(examined: NodeLink, model: NodeLink) -> Iterator[Problem]:
-    name, own, needed = examined.node, examined.fact, model.fact["routes"]
-    remedy = f"compare `{_ip(own)} route` and `{_ip(own)} rule` on {name} and {model.node}"
-    for destination, hop in needed.items():
+    (name, own), (other, reference) = examined, model
+    interface, ip = own["interface"], _ip(own)
+    for destination, hop in reference["routes"].items():
         is_default = destination.endswith("/0")
-        route = f"{_family(own)} default route" if is_default else f"route to {destination}"
+        route = f"IPv{_version(own)} default route" if is_default else f"route to {destination}"
         via = "" if hop in (DIRECT, ELSEWHERE) else f" via {hop}"
         if destination in own["unrouted"] or destination in own["uncovered"]:
-            text = f"{name} has no {route} for its answers, but {model.node} has one{via}"
-            is_used = hop != ELSEWHERE or model.fact["is_router"]
+            is_used = hop != ELSEWHERE or reference["is_router"]
             blocks = is_used and destination in own["unrouted"]
-            yield _problem(name, FailoverCode.ROUTE_MISSING, text, remedy, blocks=blocks)
-        elif hop != ELSEWHERE and (other := own["detours"].get(destination)):
-            text = f"the {route} of {name} uses {other} instead of {own['interface']}, so "
-            text += "rp_filter would drop requests" if own["rp_filter"] else "answers may be lost"
-            yield _problem(name, FailoverCode.ROUTE_DIFFERS, text, remedy, blocks=own["rp_filter"])
-    if own["rp_filter"] and not model.fact["rp_filter"] and ELSEWHERE in own["routes"].values():
-        text = (
-            f"rp_filter on {name} would drop requests from other networks to {own['vip']}, because "
-            f"its default route does not use {own['interface']}"
-        )
-        loosen = f"set the sysctl net.ipv4.conf.all.rp_filter = 2 on {name}"
-        if not own["detours"]:
-            yield _problem(name, FailoverCode.ROUTE_DIFFERS, text, loosen, blocks=False)
+            missing = conditions.ROUTE_MISSING if blocks else conditions.SPARE_ROUTE_MISSING
+            yield missing.at(name, route=route, via=via, ip=ip, other=other)
+        elif hop != ELSEWHERE and (detour := own["detours"].get(destination)):
+            differs = conditions.ROUTE_DIFFERS if own["rp_filter"] else conditions.ROUTE_ASYMMETRIC
+            yield differs.at(
+                name, route=route, interface=interface, other_interface=detour, ip=ip, other=other
+            )
+    if filters_more(own, reference) and not own["detours"]:
+        is_proven = reference["has_asymmetric_clients"]
+        stricter = conditions.RP_FILTER_STRICTER if is_proven else conditions.RP_FILTER_MAY_DROP
+        yield stricter.at(name, vip=own["vip"], interface=interface)
     for destination in own["discards"]:
-        if destination not in (*model.fact["discards"], *own["unrouted"]):
-            text = f"{name} has a route that discards its answers to {destination}"
-            yield _problem(name, FailoverCode.ROUTE_DIFFERS, text, remedy, blocks=False)
+        if destination not in (*reference["discards"], *own["unrouted"]):
+            yield conditions.ROUTE_DISCARDS.at(name, network=destination, ip=ip, other=other)
+    if diverted := [one for one in own["diverted"] if one in reference["undiverted"]]:
+        yield conditions.ROUTE_DIVERTED.at(
+            name, networks=diverted, interface=interface, other=other
+        )
 
 
-def _family(link: LinkFact) -> str:
-    return "IPv6" if ":" in link["vip"] else "IPv4"
+def _version(link: LinkFact) -> int:
+    return 6 if ":" in link["vip"] else 4
 
 
 def _ip(link: LinkFact) -> str:
     return "ip -6" if ":" in link["vip"] else "ip"
-
-
-def _problem(node: str, code: str, text: str, remedy: str, *, blocks: bool = True) -> Problem:
-    if blocks:
-        return Problem(node, code, Impact.LEAD, text, remedy, wins_anyway=True)
-    return Problem(node, code, Impact.NONE, text, remedy, Severity.WARNING)
-
-
-def _unverified(node: str, text: str) -> Problem:
-    remedy = "`quorumdog drill` tests whether it can serve"
-    return Problem(node, FailoverCode.NETWORK_UNVERIFIED, Impact.NONE, text, remedy, Severity.NOTE)

@@ -15,11 +15,13 @@ from enum import Enum, StrEnum, auto
 from functools import lru_cache
 from typing import Final, NamedTuple, TypedDict
 
+from watchdog.conditions import network as conditions
+from watchdog.conditions.codes import Code
+from watchdog.conditions.model import Problem
 from watchdog.core.readiness import coordinator_network, network
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.status import CoreStatus
 from watchdog.status import facts
-from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
 from watchdog.status.reply import VipProbeStatus
 
 TOPIC: Final = "probes"
@@ -240,15 +242,6 @@ def _rows(observers: tuple[tuple[str, bytes], ...], count: int) -> list[list[Vip
 
 
 LISTED_MAX: Final = 3
-MOVE_FIRST: Final = "run `quorumdog switchover`, then "
-CONSEQUENCES: Final = (
-    FailoverCode.VIP_UNSEEN,
-    FailoverCode.GATEWAY_SILENT,
-    FailoverCode.ARP_UNANSWERED,
-    FailoverCode.ROUTER_SILENT,
-    FailoverCode.NETWORK_UNVERIFIED,
-)
-"""The problems that are hidden as mere symptoms if a node is cut off from a VIP's network."""
 REPORTED: Final = (ProbeOutcome.NEVER_OPEN, ProbeOutcome.NO_PATH)
 """The inconclusive outcomes of a service probe that `status` mentions."""
 Outcomes = Mapping[str, str]
@@ -270,8 +263,8 @@ class Finding(NamedTuple):
     observers: tuple[str, ...]
     outcome: str
     evidence: str = ""
-    repair: str = ""
-    """How to remove the cause, if that is known."""
+    cause: Problem | None = None
+    """The fault of the coordinator's network that explains it, if one is known."""
 
 
 def problems(cluster: Evidence) -> Iterator[Problem]:
@@ -286,7 +279,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             seen.setdefault(key, {})[node] = outcome
     standbys = [row["name"] for row in cluster.standbys]
     faults = coordinator_network.by_interface(cluster)
-    mute = {interface: one for interface, one in faults if one.code == FailoverCode.ARP_UNANSWERED}
+    mute = {interface: one for interface, one in faults if one.code == Code.ARP_UNANSWERED}
     findings: dict[Finding, list[int]] = {}
     for (vip, target), outcomes in sorted(seen.items()):
         if ProbeOutcome.CHANGING in outcomes.values():
@@ -310,11 +303,11 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
         if finding.fault is Fault.UNVERIFIED:
             yield _note(finding, _services(names, listed))
         elif finding.target == ADDRESS:
-            ports = {
-                node: f"{_interface(fact, vips[0]) or 'the VIP interface'} on {node}"
+            interfaces = {
+                node: _interface(fact, vips[0]) or "the VIP interface"
                 for node, fact in published.items()
             }
-            yield _network_problem(finding, listed, leader, ports)
+            yield _network_problem(finding, listed, leader, interfaces)
         else:
             yield _service_outage(finding, _services(names, listed), leader)
 
@@ -359,8 +352,7 @@ def _of_address(
         evidence = f", and the router there answers {connected[0]} but not {leader}"
         yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT, evidence)
     elif affected and not reaching and cause:
-        why = f": {cause.text}"
-        yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT, why, cause.remedy)
+        yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT, cause=cause)
     elif affected and not reaching and len(failing) - len(cut_off) > 1:
         yield Finding(Fault.COORDINATOR, ADDRESS, failing, ProbeOutcome.SILENT)
     else:
@@ -386,69 +378,53 @@ def _of_service(
         yield Finding(Fault.UNVERIFIED, target, distant, usable[distant[0]])
 
 
-def _network_problem(finding: Finding, vips: str, leader: str, ports: Mapping[str, str]) -> Problem:
-    check, node = "check the VLAN, switch port and cable of", finding.observers[0]
-    if finding.fault is Fault.COORDINATOR:
-        text = f"{_listed(finding.observers)} cannot reach {vips} on {leader}{finding.evidence}"
-        remedy = MOVE_FIRST + (finding.repair or f"{check} {ports[leader]}")
-        code = FailoverCode.VIP_UNREACHABLE
-        return Problem(leader, code, Impact.NONE, text, remedy, Severity.OUTAGE, CONSEQUENCES)
-    text, remedy = f"{ports[node]} cannot reach {vips}{finding.evidence}", f"{check} {ports[node]}"
-    if finding.fault is Fault.EITHER:
-        text = (
-            f"{ports[node]} cannot reach {vips} on {leader}: one of the two nodes is cut off "
-            "from the clients' network, and no third node or router shows which"
+def _network_problem(
+    finding: Finding, vips: str, leader: str, interfaces: Mapping[str, str]
+) -> Problem:
+    node, observers, evidence = finding.observers[0], _listed(finding.observers), finding.evidence
+    own, leaders = interfaces[node], interfaces[leader]
+    if cause := finding.cause:
+        return conditions.VIP_UNANSWERED.at(
+            leader, observers=observers, vips=vips, detail=cause.text, repair=cause.remedy
         )
-        remedy = f"try the VIP from a client; if it answers, {remedy}, otherwise of {ports[leader]}"
-    elif finding.outcome == ProbeOutcome.OTHER_INTERFACE:
-        text = f"{ports[node]} is connected to another network than {vips}"
-        remedy += ", and `interface` in [vip]"
-    return Problem(
-        node,
-        FailoverCode.VIP_NETWORK,
-        Impact.LEAD,
-        text,
-        remedy,
-        explains=CONSEQUENCES,
-        wins_anyway=True,
-    )
+    if finding.fault is Fault.COORDINATOR:
+        return conditions.VIP_UNREACHABLE.at(
+            leader, observers=observers, vips=vips, evidence=evidence, interface=leaders
+        )
+    if finding.fault is Fault.EITHER:
+        return conditions.VIP_NETWORK_UNDECIDED.at(
+            node, interface=own, vips=vips, other=leader, other_interface=leaders
+        )
+    if finding.outcome == ProbeOutcome.OTHER_INTERFACE:
+        return conditions.VIP_NETWORK_WRONG.at(node, interface=own, vips=vips)
+    return conditions.VIP_NETWORK.at(node, interface=own, vips=vips, evidence=evidence)
 
 
 def _service_outage(finding: Finding, service: str, leader: str) -> Problem:
-    observers, outcome = _listed(finding.observers), finding.outcome
-    text = f"{service} on {leader} {describe_outcome(outcome)}"
-    remedy = f"check the service and its log on {leader}"
-    if outcome == ProbeOutcome.SILENT:
-        remedy = f"check the firewall and the routes of {leader}"
-        if len(finding.observers) == 1:
-            remedy += f"; if clients do get through, those of {observers}"
-    elif outcome == ProbeOutcome.UNDELIVERED:
-        remedy = (
-            f"check that {leader} announces the VIP, that the routers accept it and have no other "
-            "route to it, and the firewalls"
-        )
-    elif outcome == ProbeOutcome.REFUSED and finding.target == POSTGRESQL:
-        remedy = f"check listen_addresses and the firewall on {leader}"
-    elif outcome == ProbeOutcome.REFUSED:
-        remedy = f"check that the service on {leader} listens at the VIP, and the firewall there"
-    code = FailoverCode.SERVICE_UNREACHABLE
-    text += f", as seen from {observers}"
-    return Problem(leader, code, Impact.NONE, text, remedy, Severity.OUTAGE)
+    match finding.outcome:
+        case ProbeOutcome.SILENT if len(finding.observers) == 1:
+            condition = conditions.SERVICE_SILENT_FOR_ONE
+        case ProbeOutcome.SILENT:
+            condition = conditions.SERVICE_SILENT
+        case ProbeOutcome.UNDELIVERED:
+            condition = conditions.SERVICE_UNDELIVERED
+        case ProbeOutcome.REFUSED if finding.target == POSTGRESQL:
+            condition = conditions.POSTGRESQL_REFUSES
+        case ProbeOutcome.REFUSED:
+            condition = conditions.SERVICE_REFUSES
+        case _:
+            condition = conditions.SERVICE_UNREACHABLE
+    observers, outcome = _listed(finding.observers), describe_outcome(finding.outcome)
+    return condition.at(leader, service=service, outcome=outcome, observers=observers)
 
 
 def _note(finding: Finding, service: str) -> Problem:
-    code = FailoverCode.SERVICE_UNVERIFIED
+    node, observers = finding.observers[0], _listed(finding.observers)
     if finding.outcome == ProbeOutcome.NEVER_OPEN:
-        text = f"{service} has never accepted a connection from {_listed(finding.observers)}"
-        remedy = (
-            "check the coordinator's firewall; if that is intended, set `probe` in [vip] to the "
-            "port that clients use, or to false"
-        )
-        return Problem(None, code, Impact.NONE, text, remedy, Severity.WARNING)
-    why = "may have no route to" if finding.outcome == ProbeOutcome.NO_PATH else "cannot use"
-    text = f"{_listed(finding.observers)} {why} {service}"
-    text += ", which works for another node" if is_failure(finding.outcome) else " to verify it"
-    return Problem(finding.observers[0], code, Impact.NONE, text, "", Severity.NOTE)
+        return conditions.SERVICE_NEVER_OPEN.at(None, service=service, observers=observers)
+    if finding.outcome == ProbeOutcome.NO_PATH:
+        return conditions.SERVICE_UNVERIFIED.at(node, service=service, observers=observers)
+    return conditions.SERVICE_EXCLUDES_NODE.at(node, service=service, observers=observers)
 
 
 def service_name(target: str, vips: str) -> str:

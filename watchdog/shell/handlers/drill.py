@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 
 from ipc.messages import Drill, Reply, bad, ok
 from ipc.words import OK
+from watchdog.conditions.network import MOVE_FIRST
 from watchdog.core.events import FactReported
 from watchdog.core.readiness import drill as rules
 from watchdog.core.readiness.drill import Answers
-from watchdog.core.readiness.probes import MOVE_FIRST
 from watchdog.core.status import CoreStatus
 from watchdog.log.writer import LogWriter
 from watchdog.shell.inbox import Inbox

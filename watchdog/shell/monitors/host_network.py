@@ -22,7 +22,7 @@ import struct
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
-from functools import lru_cache
+from functools import lru_cache, partial
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from itertools import islice
 from typing import Final, NamedTuple
@@ -38,7 +38,7 @@ from watchdog.plan.model import Plan, VipPlan
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors.interfaces import Interfaces
 from watchdog.shell.monitors.uplink import index_of
-from watchdog.system import netlink, procfs
+from watchdog.system import netlink, procfs, tcp_sockets
 
 Network = IPv4Network | IPv6Network
 MAIN: Final = 254
@@ -208,6 +208,7 @@ RETRIES_MAX: Final = 60
 LINKS_MAX: Final = 16
 ROUTES_MAX: Final = 6
 ROUTERS_MAX: Final = 2
+CLIENTS_MAX: Final = 200
 MEMBERS_MAX: Final = 8
 REQUEST_GAP_S: Final = 0.5
 """The pause after every GROUP requests, because switches that inspect ARP limit its rate."""
@@ -252,6 +253,9 @@ class HostNetworkMonitor:
         self._before_leading: dict[str, LinkFact] = {}
         self._baselines: dict[str, Baseline] = {}
         self._dumps: dict[int, Dumps | None] = {}
+        self._client_searches: dict[str, Callable[[], bool]] = {}
+        """The pending searches for an asymmetric client, by the first VIP of their interface."""
+        self._asymmetric: set[str] = set()
         self._inputs: object = None
         self._is_faulty = False
         self._published: dict[str, bytes] = {}
@@ -314,10 +318,12 @@ class HostNetworkMonitor:
         loop, is_done = asyncio.get_running_loop(), asyncio.Event()
         families = {vip.family for vip in _first_vips(self._plan().held_vips)}
         dumps: dict[int, Dumps | None] = dict.fromkeys(families)
+        searches, asymmetric = dict(self._client_searches), set(self._asymmetric)
 
         def work() -> None:
             try:
                 dumps.update({family: _dump(family) for family in families})
+                asymmetric.update(vip for vip, finds in searches.items() if finds())
             finally:
                 with contextlib.suppress(RuntimeError):  # the loop has been closed
                     loop.call_soon_threadsafe(is_done.set)
@@ -326,7 +332,7 @@ class HostNetworkMonitor:
             with contextlib.suppress(RuntimeError):  # no thread can be started
                 threading.Thread(target=work, name="routes", daemon=True).start()
                 await is_done.wait()
-        self._dumps = dumps
+        self._dumps, self._asymmetric = dumps, asymmetric
 
     def sample(self) -> None:
         """Read the interface settings, choose the neighbours to probe, and publish any change."""
@@ -345,10 +351,10 @@ class HostNetworkMonitor:
         links = {vip: _inspect(vip, index, interfaces, plan) for vip, index in usable.items()}
         dumps = {vip.family: self._dumps.get(vip.family) for vip in usable}
         states = [(min(n, SILENT_MISSES), one in self._answered) for one, n in self._misses.items()]
-        inputs = links, usable, dumps, summary, states, dict(self._heard), plan
+        inputs = links, usable, dumps, summary, states, dict(self._heard), plan, self._asymmetric
         if inputs == self._inputs:
             return
-        self._inputs, self._is_faulty = inputs, False
+        self._inputs, self._is_faulty, self._client_searches = inputs, False, {}
         described, asked = [], []
         for vip, index in usable.items():
             if not links[vip]["mtu"]:
@@ -382,6 +388,7 @@ class HostNetworkMonitor:
             _add_routes(link, routing, index, members)
             if reference:
                 _add_differences(link, routing, index, reference["routes"], interfaces.names)
+                link["diverted"] = _diverted(routing, index, reference["routes"])
             asked = (peers[name] for name in peers if leader in (name, plan.node.name))
             addresses = [
                 one["address"] for one in asked if _is_adjacent(routing, one["address"], index)
@@ -407,10 +414,21 @@ class HostNetworkMonitor:
             if routing:
                 needed = baseline.needed_routes(peers.values())
                 _add_differences(link, routing, index, needed, interfaces.names)
+                link["undiverted"] = _undiverted(routing, index, peers.values())
+                if any(network.filters_more(one, link) for one in peers.values()):
+                    self._search_clients(link, routing, index)
             if _runs_programs(plan):
                 link["detours"], link["uncovered"] = {}, []
         self._omit_takeover_effects(link)
         return probes
+
+    def _search_clients(self, link: LinkFact, routing: VipRouting, index: int) -> None:
+        link["has_asymmetric_clients"] = link["vip"] in self._asymmetric
+        if not link["has_asymmetric_clients"]:
+            search = partial(
+                _has_asymmetric_client, self._plan(), link["interface"], routing, index
+            )
+            self._client_searches[link["vip"]] = search
 
     def _omit_takeover_effects(self, link: LinkFact) -> None:
         plan = self._plan()
@@ -465,6 +483,7 @@ def _inspect(vip: VipPlan, index: int, interfaces: Interfaces, plan: Plan) -> Li
         "mtu": 0 if is_off else interfaces.mtus.get(index, 0),
         "arp_off": arp_off,
         "rp_filter": is_strict,
+        "has_asymmetric_clients": False,
         "forwards": forwards,
         "is_router": forwards and _is_router(vip.family, interfaces, plan),
         "routes": {},
@@ -472,6 +491,8 @@ def _inspect(vip: VipPlan, index: int, interfaces: Interfaces, plan: Plan) -> Li
         "unrouted": [],
         "detours": {},
         "uncovered": [],
+        "diverted": [],
+        "undiverted": [],
         "routers": [],
         "answering": [],
         "silent": [],
@@ -593,3 +614,51 @@ def _add_differences(
             and hop not in (DIRECT, route.gateway)
         ):
             link["uncovered"].append(text)
+
+
+def _has_asymmetric_client(plan: Plan, interface: str, routing: VipRouting, index: int) -> bool:
+    vips = {
+        ip_address(x.address).packed
+        for x in plan.vips
+        if x.interface == interface and x.family == 4
+    }
+    own = vips | {ip_address(one.address).packed for one in plan.node.members}
+    with contextlib.suppress(OSError):
+        clients = {one.remote for one in islice(tcp_sockets.open_connections(vips), CLIENTS_MAX)}
+        routes = (routing.lookup(ip_network(client)) for client in clients - own)
+        return any(
+            x and not x.destination.prefixlen and x.interface not in (0, index) for x in routes
+        )
+    return False
+
+
+def _diverted(routing: VipRouting, index: int, needed: dict[str, str]) -> list[str]:
+    """Return the widest parts of the coordinator's client networks that use another interface."""
+    served = [*_networks(routing, (to for to, hop in needed.items() if hop != ELSEWHERE))]
+    parts = {
+        to
+        for to in (one.destination for one in routing.routes if one.interface not in (0, index))
+        if to.num_addresses > 1 and not to.is_link_local and to not in served
+        if any(to.network_address in one and to.prefixlen > one.prefixlen for one in served)
+    }
+    widest = sorted(parts, key=lambda one: (one.prefixlen, one))[:ROUTES_MAX]
+    return [str(to) for to in widest if (route := routing.lookup(to)) and route.interface != index]
+
+
+def _undiverted(routing: VipRouting, index: int, standbys: Iterable[LinkFact]) -> list[str]:
+    found = {
+        str(to)
+        for link in standbys
+        for to in _networks(routing, link["diverted"])
+        if (route := routing.lookup(to)) and route.interface == index
+        if route.gateway != link["address"]  # otherwise that network is really behind the standby
+    }
+    return sorted(found)[:ROUTES_MAX]
+
+
+def _networks(routing: VipRouting, texts: Iterable[str]) -> Iterator[Network]:
+    """Parse the networks that a peer has sent, skipping any that are not of the VIP's family."""
+    for text in islice(texts, ROUTES_MAX):
+        with contextlib.suppress(ValueError):
+            if (parsed := ip_network(text)).version == routing.vip.version:
+                yield parsed

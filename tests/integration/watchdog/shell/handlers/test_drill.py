@@ -9,10 +9,10 @@ import pytest
 
 from ipc.messages import Drill, bad, ok
 from tests.unit.watchdog.shell import samples
+from watchdog.conditions.network import MOVE_FIRST
 from watchdog.core.events import FactReported
 from watchdog.core.readiness import drill as rules
 from watchdog.core.readiness.evidence import Evidence, Workloads
-from watchdog.core.readiness.probes import MOVE_FIRST
 from watchdog.shell.handlers.drill import ClusterAccess, DrillHandler
 from watchdog.shell.monitors.serving import ServingMonitor
 from watchdog.status import facts
@@ -221,7 +221,7 @@ def test_status_keeps_the_remedy_of_a_failed_drill_without_advising_another_move
     assert cluster.report["failure"]["remedy"] == "check the cable"
     core = cluster.core()
     (problem,) = rules.problems(Evidence(core, core["nodes"], Workloads()))
-    assert problem.remedy == "check the cable; then run `quorumdog drill b`"
+    assert str(problem.remedy) == "check the cable; then run `quorumdog drill b`"
 
 
 def test_a_failover_to_the_original_node_replaces_the_switch_back(cluster) -> None:

@@ -29,6 +29,7 @@ DEFAULT6 = "route add default via fd00::1"
 OTHER_WAY = "route add default via 10.1.0.1"
 BRANCH = "route add 192.0.2.0/24 via 10.0.0.2"
 POLICY = f"{OTHER_WAY}; {DEFAULT} table 7; rule add from 10.0.0.100 table 7"
+CONTAINERS = "addr add 172.18.0.1/16 dev v1"
 STRICT = "ipv4/conf/all/rp_filter=1"
 FORWARD = "ipv4/ip_forward=1"
 A, B, ROUTER = "10.0.0.11", "10.0.0.12", "10.0.0.1"
@@ -54,7 +55,7 @@ def interfaces() -> Interfaces:
 
 
 def published(
-    name, commands, heard=(), *, takeover="", answers=None, elected="", **options
+    name, commands, heard=(), *, takeover="", answers=None, elected="", client="", **options
 ) -> dict:
     """Return the facts of a or b under coordinator a. With `answers`, it asks for a while."""
     plan = replace(plan_for(name, ["a", "b"], 9000), **{"vips": VIPS} | options)
@@ -87,6 +88,16 @@ def published(
         monitor.observe(peer, hello(peer, facts=tuple(dict(heard).items())))
         asyncio.run(monitor.read_routes())
         monitor.sample()
+        if client:
+            configure(
+                f"link set lo up; addr add {VIPS[0].address} dev v0; addr add {client} dev lo"
+            )
+            with (
+                socket.create_server((VIPS[0].address, 80)) as server,
+                socket.create_connection(server.getsockname(), source_address=(client, 0)),
+            ):
+                asyncio.run(monitor.read_routes())
+            monitor.sample()
         if elected:
             summary = summary._replace(coordinator=elected)
             monitor.sample()
@@ -153,6 +164,33 @@ def test_only_differences_that_affect_the_vip_are_reported(on_a, on_b, expected)
 def test_forwarding_is_required_unless_containers_explain_it(more, expected) -> None:
     a = published("a", f"{FORWARD}; {more}", vips=TWO_SIDES)
     assert verdict(a, published("b", "", a, vips=TWO_SIDES)) == expected
+
+
+@pytest.mark.parametrize(
+    ("on_a", "on_b", "expected"),
+    [
+        (DEFAULT, f"{DEFAULT}; {CONTAINERS}", "(route_diverted)"),
+        (DEFAULT6, f"{DEFAULT6}; route add fd01::/64 dev v1", "(route_diverted)"),
+        ("", "route add 10.0.0.128/25 dev v1", "(route_diverted)"),
+        (f"{DEFAULT}; {DEFAULT6}; {CONTAINERS}", f"{DEFAULT}; {DEFAULT6}; {CONTAINERS}", ""),
+        (f"{DEFAULT}; route add 172.18.0.0/16 via {B}", f"{DEFAULT}; {CONTAINERS}", ""),
+        (DEFAULT, f"{POLICY}; {CONTAINERS}", ""),
+        ("", CONTAINERS, ""),
+    ],
+)
+def test_a_network_that_only_the_standby_routes_elsewhere_is_noted(on_a, on_b, expected) -> None:
+    b = published("b", on_b, published("a", on_a))
+    assert verdict(published("a", on_a, b), b) == expected
+
+
+@pytest.mark.parametrize(
+    ("client", "expected"), [("192.0.2.7", "route_differs"), ("10.0.0.7", "(route_differs)")]
+)
+def test_a_standby_whose_rp_filter_would_drop_a_present_client_is_not_ready(
+    client, expected
+) -> None:
+    b = published("b", f"{OTHER_WAY}; {STRICT}")
+    assert verdict(published("a", OTHER_WAY, b, client=client), b) == expected
 
 
 def test_what_a_hook_may_have_set_up_is_not_required_of_a_standby() -> None:

@@ -48,7 +48,7 @@ def test_a_silent_router_is_blamed_on_the_routes_if_they_differ(router, remedy) 
     )
     (found,) = network.problems(evidence(*(network.encode([x], is_partial=False) for x in links)))
     assert found[:2] == ("beta", FailoverCode.ROUTER_SILENT)
-    assert remedy in found.remedy
+    assert remedy in str(found.remedy)
 
 
 @pytest.mark.parametrize("cut_off", [0, 1])
@@ -58,7 +58,7 @@ def test_in_gateway_mode_the_node_without_a_gateway_is_blamed_for_a_silent_vip(c
     cluster.rows[cut_off]["alarms"] = ["GATEWAY_SILENT"]
     (found,) = probes.problems(cluster)
     assert found.node == cluster.rows[cut_off]["name"]
-    assert "the router there" in found.text
+    assert "the router there" in str(found.text)
 
 
 def test_each_of_many_vips_gets_only_its_share_of_the_probe_rows() -> None:
