@@ -3,10 +3,16 @@
 from types import ModuleType
 from typing import Final
 
-from watchdog.conditions import network, postgresql
+from watchdog.conditions import (
+    network,
+    postgresql,
+    postgresql_drift,
+    postgresql_latent,
+    postgresql_replication,
+)
 from watchdog.conditions.model import Condition, Trait, status_code
 
-SUBJECTS: Final = (network, postgresql)
+SUBJECTS: Final = (network, postgresql, postgresql_replication, postgresql_drift, postgresql_latent)
 """The modules that declare conditions. Each has a TITLE, and SAMPLES of its templates' fields."""
 
 

@@ -29,35 +29,7 @@ FACT_KEY: Final = "summary"
 The local daemon forwards that state to the other nodes under the name TOPIC.
 """
 STANDBY: Final = "standby"
-RESTORED: Final = "restored"
 NOT_PREPARED: Final = "it has been neither prepared nor cloned"
-RESTORE_UNFINISHED: Final = "restore_unfinished"
-"""The problem code of a server whose restore is unfinished, and that waits for an operator.
-
-Unlike the code RESTORED, it raises no alarm.
-"""
-OUTAGES: Final = (
-    "commits_wait",
-    "commits_stalled",
-    "connections_exhausted",
-    "read_only",
-    "no_space",
-)
-"""The problem codes which mean that a server is running, but cannot serve its clients.
-
-They apply whether or not automatic failover is enabled.
-"""
-DRIFT_FAULTS: Final = (
-    "clients_rejected",
-    "ssl_off",
-    "locale_missing",
-    "collation_differs",
-    "library_missing",
-)
-"""The problem codes of a standby whose setup differs, so clients would fail after a failover."""
-LOGICAL_SLOTS: Final = "logical_slots"
-"""The code of the warning about logical replication slots that a move would lose."""
-NOT_COMPARED: Final = "not_compared"
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
 ROWS_MAX: Final = 256

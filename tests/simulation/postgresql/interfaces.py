@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from tests.simulation.postgresql.event_loop import local_machine
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import SEGMENT
+from watchdog.conditions import postgresql as conditions
 from watchdog.resources import process
 from watchdog.resources.postgresql import (
     config_files,
@@ -338,7 +339,8 @@ def _written_end(_: object) -> WalExtent:
 
 def _volume_fault(*_: object) -> volumes.VolumeFault | None:
     is_lost = local_machine().postgres.lacks_volume
-    return volumes.VolumeFault("a tablespace is missing", affects_tables=True) if is_lost else None
+    problem = conditions.DATA_INCOMPLETE.report(path="/tablespace")
+    return volumes.VolumeFault(problem, affects_tables=True) if is_lost else None
 
 
 def _kill(pid: int, number: int) -> None:

@@ -39,9 +39,9 @@ from watchdog.cli.common.local import (
     find,
     printable,
 )
+from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.status import health, switchover
-from watchdog.status.failover import POSTGRESQL_PREFIX, FailoverCode
-from watchdog.status.postgresql import LOGICAL_SLOTS
+from watchdog.status.failover import FailoverCode
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import MaintenanceStatus, StatusReply
 from watchdog.status.switchover import SETTLED_S, handover_failure
@@ -230,7 +230,7 @@ def switchover_command(
 def warn_of_lost_slots(status: StatusReply) -> bool:
     """Print the logical replication slots that a move would lose. Return True if there are any."""
     problems = status["failover"]["problems"] if status["failover"] else []
-    found = [one for one in problems if one["code"] == POSTGRESQL_PREFIX + LOGICAL_SLOTS]
+    found = [one for one in problems if one["code"] == PostgresqlCode.LOGICAL_SLOTS.prefixed]
     for one in found:
         click.echo(printable(f"warning: {one['text']}; {one['remedy']}"), err=True)
     return bool(found)

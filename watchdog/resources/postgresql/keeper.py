@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from watchdog.child.resource_api import ClusterView, NodeChannel, ResourceReport
+from watchdog.conditions import postgresql as conditions
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.resources.postgresql.rules import actions, summary
@@ -29,8 +30,6 @@ from watchdog.resources.postgresql.rules.machine import (
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.step import step
 from watchdog.resources.postgresql.rules.machine.view import TakeoverTimes
-from watchdog.resources.postgresql.rules.readiness import UNPREPARED
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import (
     RECORD_KEY,
     KeeperRecord,
@@ -90,7 +89,7 @@ RETRY_MAX_S: Final = 30.0
 SAVE_RETRY_MAX_S: Final = 2.0
 """The longest delay before a failed write of the state file is repeated. It is short, because the
 VIPs may be waiting for that write."""
-LOG_REMEDY: Final = "it is retried; see the logs of quorumdog and PostgreSQL"
+UNPREPARED: Final = conditions.NOT_PREPARED.report()
 ANSWER_S: Final = 2.0
 """How long a failover waits for a reachable node to report its WAL position."""
 ANSWER_SYNCS: Final = 25
@@ -416,7 +415,7 @@ class Keeper:
     def _log_outcome(self, outcome: events.ActionDone | events.ActionFailed) -> None:
         action, order = outcome.action, describe_action(outcome.action)
         if isinstance(outcome, events.ActionFailed):
-            problem = ReadinessProblem("order_failed", f"cannot {order}: {outcome.why}", LOG_REMEDY)
+            problem = conditions.ORDER_FAILED.report(action=order, error=outcome.why)
             self._state.set_problems("orders", [problem])
             self._log.warning("order_failed", order=order, why=outcome.why)
             return

@@ -14,9 +14,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from watchdog.conditions import postgresql as conditions
+from watchdog.conditions.model import Report
 from watchdog.resources.postgresql import files, postmaster, volumes
 from watchdog.resources.postgresql.admin import durable
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 
 KEY: Final = "linked_table"
 MARK: Final = f"global/{volumes.PREFIX}linked"
@@ -24,7 +25,6 @@ DATABASES: Final = "SELECT datname, dattablespace, oid FROM pg_database WHERE da
 """SQL: the databases that must have files. CREATE DATABASE commits after it has written them, and
 DROP DATABASE sets this limit before it removes them."""
 DEFAULT_TABLESPACE: Final = "1663"
-REMEDY: Final = f"replace any link on the primary with a bind mount, then {volumes.CLONE}"
 
 
 def _homes(data: Path, pid: int, tablespace: str) -> list[Path]:
@@ -35,18 +35,15 @@ def _homes(data: Path, pid: int, tablespace: str) -> list[Path]:
     return volumes.version_directories(directory, postmaster.major_version(data))
 
 
-def problem(data: Path, pid: int, databases: Iterable[Sequence[str]]) -> ReadinessProblem | None:
+def problem(data: Path, pid: int, databases: Iterable[Sequence[str]]) -> Report | None:
     """Return what a running standby lacks. `databases` are rows of DATABASES."""
     if table := durable.read(data / MARK):
-        cause = f"its copy may lack {table}, which was a link on the primary"
-        remedy = f"if it is older than the link, empty {data / MARK}; otherwise {REMEDY}"
-        return ReadinessProblem("data_incomplete", cause, remedy)
+        return conditions.TABLE_NOT_COPIED.report(path=table, file=str(data / MARK))
     for name, tablespace, oid in databases:
         # `volumes` reports a tablespace that is missing altogether.
         found = [home / oid for home in _homes(data, pid, tablespace)]
         if found and not any(x.is_symlink() or (x / "PG_VERSION").exists() for x in found):
-            cause = f"it lacks the files of database {name}"
-            return ReadinessProblem("data_incomplete", cause, REMEDY)
+            return conditions.DATABASE_NOT_COPIED.report(database=name)
     return None
 
 

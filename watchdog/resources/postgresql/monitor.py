@@ -14,6 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from watchdog.conditions import postgresql as conditions
+from watchdog.conditions.model import Report
 from watchdog.observation import Unknown, UnknownError
 from watchdog.resources.postgresql import (
     config_files,
@@ -28,7 +30,6 @@ from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules import conninfo, control_data
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.protocol import PgProtocolError
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import (
     INHERITED,
     ReplayState,
@@ -273,7 +274,7 @@ class ServerMonitor:
             return ServerState(ServerRole.STARTING, skipped.cause)
         return found._replace(why=self._refusal)
 
-    async def _skipped_data(self, session: PgSession, pid: int) -> ReadinessProblem | None:
+    async def _skipped_data(self, session: PgSession, pid: int) -> Report | None:
         rows = [] if pid == self._complete_pid else await session.rows(linked_data.DATABASES)
         found = await in_thread(partial(linked_data.problem, pid=pid, databases=rows), self._data)
         self._complete_pid = 0 if found else pid
@@ -329,9 +330,8 @@ def _is_inconclusive(error: OSError) -> bool:
     return isinstance(error, UnknownError) or bool(error.filename) or error.errno in OWN_ERRORS
 
 
-def unreadable_problem(unknown: Unknown) -> ReadinessProblem:
-    remedy = "make it readable for the server's user, or check its disk"
-    return ReadinessProblem("data_unreadable", str(unknown), remedy)
+def unreadable_problem(unknown: Unknown) -> Report:
+    return conditions.DATA_UNREADABLE.report(path=unknown.subject, error=unknown.cause)
 
 
 async def query_state(session: PgSession, data: Path) -> ServerState:

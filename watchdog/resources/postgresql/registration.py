@@ -23,10 +23,10 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.child.packets import PromotionWanted, ServerFound, ServerWanted, VipsWanted
+from watchdog.conditions import postgresql as conditions
 from watchdog.resources.postgresql import markers, postmaster
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.machine.restore import UNFINISHED
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.process import GuardianClient
 from watchdog.system import procfs
 
@@ -91,14 +91,6 @@ PAUSED_POLL_S: Final = 0.05
 """How often the server is checked during a pause. `pg_ctl restart` sleeps twice as long before it
 starts the server, so the start lock is lifted in time."""
 SOURCE: Final = "start_lock"
-NOT_LOCKED: Final = (
-    "a manual start after a failover would cause two primaries: cannot make "
-    "/proc/{pid}/cwd/postmaster.opts read-only: {why}"
-)
-REMEDY: Final = (
-    "check the file's owner and the SELinux or AppArmor log; restart quorumdog if the server's "
-    "group has changed"
-)
 
 
 class PostmasterRegistration:
@@ -276,8 +268,7 @@ class StartLock:
             last.result()
         except OSError as error:
             if procfs.stat(pid) and not procfs.is_exiting(pid):
-                cause = NOT_LOCKED.format(pid=pid, why=error.strerror)
-                problem = ReadinessProblem("start_lock_failed", cause, REMEDY)
+                problem = conditions.START_LOCK_FAILED.report(pid=pid, error=error.strerror or "")
                 self._state.set_problems(SOURCE, [problem])
         else:
             self._state.set_problems(SOURCE, ())

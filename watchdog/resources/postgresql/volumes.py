@@ -27,6 +27,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from watchdog.conditions import postgresql as conditions
+from watchdog.conditions.model import Report
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql import files, postmaster, wal_files
 from watchdog.resources.postgresql.admin import durable
@@ -43,20 +45,17 @@ PAGE_HEADER: Final = struct.Struct("=II8xH6x")
 BLANK: Final = bytes(PAGE_HEADER.size)
 PAGE_SIZE: Final = 8192
 SAMPLE_MAX: Final = 500
-CLONE: Final = "run `quorumdog postgresql clone` there"
-MOUNT: Final = f"mount its volume; if that is lost, {CLONE}"
 
 
 class VolumeFault(NamedTuple):
-    cause: str
-    remedy: str = MOUNT
+    problem: Report
     affects_tables: bool = False
     """Tables are known to be missing, so even a running primary must be replaced."""
     is_repairable: bool = False
     """The right volume is mounted, so an automatic re-clone may write to it."""
 
     def __str__(self) -> str:
-        return f"{self.cause}; {self.remedy}"
+        return f"{self.problem.cause}; {self.problem.remedy}"
 
 
 class _Record(NamedTuple):
@@ -114,18 +113,18 @@ class Tablespace:
     def fault(self) -> VolumeFault | None:
         if self.is_damaged or self._has_holes():
             is_back = self.is_mounted and self.record is not None
+            found = conditions.TABLESPACE_AWAITS_CLONE if is_back else conditions.TABLESPACE_DAMAGED
             return VolumeFault(
-                f"the server has run without the volume of tablespace {self.directory}, so its "
-                "data is incomplete",
-                f"wait for the re-clone, or {CLONE}" if is_back else f"mount it, then {CLONE}",
+                found.report(path=str(self.directory)),
                 affects_tables=True,
                 is_repairable=is_back,
             )
         if self.is_mounted:
             return None
-        state = "not the volume that was last used" if self._contents else "missing or empty"
-        cause = f"the tablespace directory {self.directory} is {state}"
-        return VolumeFault(cause, affects_tables=self.record is not None)
+        found = conditions.TABLESPACE_REPLACED if self._contents else conditions.DATA_INCOMPLETE
+        return VolumeFault(
+            found.report(path=str(self.directory)), affects_tables=self.record is not None
+        )
 
     def _has_holes(self) -> bool:
         """Return True if replay has recreated a standby's file before there was a stamp."""
@@ -266,21 +265,20 @@ def wal_fault(data: Path, pid: int | None = None) -> VolumeFault | None:
     """Return a fault if the WAL volume is missing or stale. A restored backup needs no segment."""
     is_backup = (data / files.BACKUP_LABEL).exists()
     wal = as_seen_by(pid, data / "pg_wal")
-    subject = f"the WAL directory {os.path.realpath(data / 'pg_wal')}"
+    path = os.path.realpath(data / "pg_wal")
     if not files.entries(wal, "archive_status" if pid or is_backup else "[0-9A-F]" * 24):
-        return VolumeFault(f"{subject} is missing or empty")
+        return VolumeFault(conditions.WAL_MISSING.report(path=path))
     mark = None if is_backup or files.is_blocked(data) else _wal_mark(data)
     if mark is None or wal_files.has_reached(wal, *mark):
         return None
-    remedy = f"{MOUNT}; if you have restored a backup in place, delete {data / PROBE}"
-    return VolumeFault(f"{subject} is older than the data", remedy)
+    return VolumeFault(conditions.WAL_OUTDATED.report(path=path, file=str(data / PROBE)))
 
 
 def fault_of(data: Path, pid: int | None = None) -> VolumeFault | Unknown | None:
     """Return what `data` lacks; None if it is complete. `pid` is its running postmaster."""
     try:
         if not files.entries(data, "PG_VERSION"):
-            return VolumeFault(f"the data directory {data} has no database")
+            return VolumeFault(conditions.DATA_EMPTY.report(path=str(data)))
         faults = [*(one.fault() for one in tablespaces(data, pid)), wal_fault(data, pid)]
     except OSError as error:
         texts = access.explain(data, error)

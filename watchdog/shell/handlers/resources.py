@@ -6,6 +6,7 @@ from typing import Final, cast, get_args
 
 from ipc.messages import NodeHealth
 from watchdog.child.resource_api import KEEPER, RUNNER, PeerFenceOutcome
+from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.core.events import (
     AlarmReported,
     Event,
@@ -131,7 +132,7 @@ class ResourceRegistry:
             self._inbox.put_local(FactReported(postgresql.TOPIC, encoded))
 
     def _update_restore_alarm(self) -> None:
-        is_raised = any(one.code == postgresql.RESTORED for one in self.problems)
+        is_raised = any(one.code == PostgresqlCode.RESTORED for one in self.problems)
         text = "choose with `quorumdog takeover` or `quorumdog rejoin` which data to keep"
         if is_raised != self._has_restore_alarm:
             self._has_restore_alarm = is_raised

@@ -8,7 +8,7 @@ from watchdog.core.readiness.evidence import Workloads
 from watchdog.resources.postgresql.rules.server import DiskState, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.summary import summarize
 from watchdog.status import facts, legacy
-from watchdog.status.postgresql import DRIFT_FAULTS, TOPIC, NodeProblem
+from watchdog.status.postgresql import TOPIC, NodeProblem
 
 
 @pytest.fixture
@@ -44,7 +44,10 @@ def test_only_the_cause_is_listed(cluster, found, candidates, severity):
     assert problem["severity"] == severity
 
 
-@pytest.mark.parametrize("code", DRIFT_FAULTS)
+@pytest.mark.parametrize(
+    "code",
+    ["clients_rejected", "ssl_off", "locale_missing", "collation_differs", "library_missing"],
+)
 def test_no_failover_is_ready_if_it_would_promote_a_server_that_fails_clients(cluster, code):
     assert verdict(cluster, f"b {code}")[0] == []
     assert verdict(cluster, f"c {code}")[0] == ["b"]

@@ -92,7 +92,7 @@ def local_damage(instance: Installation) -> str:
         lifecycle.stop(data)
     if not fault.is_repairable or postmaster.find(data):
         raise AdminError(str(fault))
-    return fault.cause
+    return fault.problem.cause
 
 
 def note_damage(instance: Installation) -> None:

@@ -13,7 +13,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
+from watchdog.conditions import postgresql_replication as of_replication
 from watchdog.resources.postgresql.rules.settings import split_lines
 
 ARCHIVE_SLOW_S: Final = 3.0
@@ -25,12 +25,7 @@ ABSENT_FILE: Final = "FFFFFFFF.history"
 """A file that no archive contains. Probes request it to time `restore_command`."""
 SUSPENDED_RESTORE: Final = "exit 1 # suspended by quorumdog until the archive responds"
 _SUSPENSION: Final = f"restore_command = '{SUSPENDED_RESTORE}'"
-ARCHIVE_UNRESPONSIVE: Final = ReadinessProblem(
-    "archive_unresponsive",
-    f"restore_command takes more than {ARCHIVE_SLOW_S:g} s, exits with a status above 125 or "
-    "is refused, which can delay a failover by a minute",
-    "check the command and the WAL archive, or give the command a timeout",
-)
+ARCHIVE_UNRESPONSIVE: Final = of_replication.ARCHIVE_UNRESPONSIVE.report(seconds=ARCHIVE_SLOW_S)
 
 
 def response_timeout_s(usual_s: float | None, *, may_lack_wal: bool) -> float:

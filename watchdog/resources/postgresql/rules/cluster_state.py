@@ -7,8 +7,8 @@ travel in every heartbeat, so they must be small and change rarely. Version 0.2.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from watchdog.conditions.model import Report
 from watchdog.plan.model import MemberPlan
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import DiskState
 from watchdog.resources.postgresql.rules.synchronous import KnownLists
 from watchdog.status import postgresql
@@ -48,8 +48,8 @@ class ClusterState:
         self.is_unprepared = False
         """Tasks must leave the database alone, because it was not set up for this cluster. Also
         true before the first poll, when that is still unknown."""
-        self.restore_problem: ReadinessProblem | None = None
-        self.peer_problems: Mapping[str, ReadinessProblem] = {}
+        self.restore_problem: Report | None = None
+        self.peer_problems: Mapping[str, Report] = {}
         """The faults of other servers that only a login from here reveals, by node."""
         self.vips: Sequence[str] = ()
         self.configured: Sequence[MemberPlan] = ()
@@ -77,7 +77,7 @@ class ClusterState:
         """The values that each reachable peer has published. They are not validated."""
         self.published: dict[str, object] = {}
         self.on_publish: Callable[[], None] = lambda: None
-        self._problems: dict[str, tuple[ReadinessProblem, ...]] = {}
+        self._problems: dict[str, tuple[Report, ...]] = {}
         self._warnings: dict[str, list[postgresql.NodeProblem]] = {}
         self._advice: dict[str, tuple[str, ...]] = {}
 
@@ -87,15 +87,15 @@ class ClusterState:
             self.published[key] = value
             self.on_publish()
 
-    def set_problems(self, source: str, problems: Iterable[ReadinessProblem]) -> None:
+    def set_problems(self, source: str, problems: Iterable[Report]) -> None:
         """Replace the problems that one task has found on this node."""
         self._problems[source] = tuple(problems)
 
     @property
-    def problems(self) -> list[ReadinessProblem]:
+    def problems(self) -> list[Report]:
         return [problem for found in self._problems.values() for problem in found]
 
-    def set_warnings(self, source: str, node: str, found: Iterable[ReadinessProblem]) -> None:
+    def set_warnings(self, source: str, node: str, found: Iterable[Report]) -> None:
         """Replace one task's warnings that `status` shows on every node."""
         self._warnings[source] = [postgresql.NodeProblem(node, *one) for one in found]
         # Short lists come first, so that a long one does not crowd them out.

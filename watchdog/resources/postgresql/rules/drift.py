@@ -6,7 +6,7 @@ standby compares its own server with that (`findings`).
 Values are included by allow-list, so that no secret leaves a node, even as a digest. Of commands
 and of custom settings, which may contain one, only the presence is included.
 
-A finding has a code of `DRIFT_FAULTS` only if something that works on the primary would fail on the
+A finding is a problem (`is_fault`) only if something that works on the primary would fail on the
 standby. All other findings are warnings.
 
 Two pg_hba.conf files are compared by their effect, so order, spelling and additional access do not
@@ -26,13 +26,15 @@ from functools import reduce
 from operator import or_, xor
 from typing import Final, NamedTuple
 
+from watchdog.conditions import catalog
+from watchdog.conditions import postgresql_drift as differences
+from watchdog.conditions.codes import Severity
+from watchdog.conditions.model import Report, status_code
 from watchdog.resources.postgresql.rules.requirements import (
     FALSE,
     RECOVERY_SETTINGS,
-    ReadinessProblem,
     number,
 )
-from watchdog.status.postgresql import NOT_COMPARED
 
 # --- comparing the effect of two pg_hba.conf files
 
@@ -414,7 +416,7 @@ class Survey(NamedTuple):
     needs: Mapping[str, DatabaseNeeds] = {}
 
 
-def findings(own: Survey, wanted: Inventory, primary: str) -> list[ReadinessProblem]:
+def findings(own: Survey, wanted: Inventory, primary: str) -> list[Report]:
     """Return how a standby differs from `wanted`, the inventory of the node `primary`."""
     return [
         *pending_restart(own.pending, is_primary=False),
@@ -423,6 +425,10 @@ def findings(own: Survey, wanted: Inventory, primary: str) -> list[ReadinessProb
         *_extensions(own, wanted, primary),
         *_settings(own, wanted, primary),
     ]
+
+
+def is_fault(finding: Report) -> bool:
+    return catalog.CONDITIONS[status_code(finding.code)].severity is Severity.PROBLEM
 
 
 def surplus(own: Survey, primary: Inventory) -> list[str]:
@@ -445,21 +451,16 @@ def suspects(own: Inventory, wanted: Inventory) -> set[str]:
     return _lacking(own.libraries, wanted.libraries) | _other_providers(own, wanted)
 
 
-def pending_restart(names: Iterable[str], *, is_primary: bool) -> Iterator[ReadinessProblem]:
+def pending_restart(names: Iterable[str], *, is_primary: bool) -> Iterator[Report]:
     # quorumdog itself removes recovery targets, and suspends restore_command for a promotion.
     exempt = {*RECOVERY_SETTINGS, *(["restore_command"] if is_primary else [])}
     if pending := {*names} - exempt:
-        remedy = "restart that server"
-        if is_primary:
-            remedy += " between `quorumdog pause --for 10m` and `quorumdog resume`"
-        cause = f"it needs a restart to apply {_listed(pending)}"
-        yield ReadinessProblem("restart_pending", cause, remedy)
+        found = differences.PRIMARY_RESTART_PENDING if is_primary else differences.RESTART_PENDING
+        yield found.report(settings=_listed(pending))
 
 
-def not_compared(part: str) -> ReadinessProblem:
-    what = "pg_hba.conf rules" if part == "rules" else part
-    cause = f"it has too many {what} for a comparison with the other servers"
-    return ReadinessProblem(NOT_COMPARED, cause, "compare them yourself")
+def not_compared(part: str) -> Report:
+    return differences.NOT_COMPARED.report(items="pg_hba.conf rules" if part == "rules" else part)
 
 
 def _listed(names: Collection[str]) -> str:
@@ -472,6 +473,18 @@ def _lacking(own: Iterable[str] | None, wanted: Iterable[str] | None) -> set[str
 
 
 # --- pg_hba.conf
+
+HBA_CONDITIONS: Final = {
+    (True, False, False): differences.CLIENTS_REJECTED,
+    (True, False, True): differences.REJECTED_WITHOUT_RULES,
+    (True, True, False): differences.REJECTED_BY_RULE,
+    (True, True, True): differences.REJECTED_BY_RULES,
+    (False, False, False): differences.HBA_DIFFERS,
+    (False, False, True): differences.RULES_MISSING,
+    (False, True, False): differences.RULE_DIFFERS,
+    (False, True, True): differences.RULES_DIFFER,
+}
+"""By whether clients are rejected, another rule applies to them, and there are more differences."""
 
 
 def _mismatches(wanted: Inventory, own: Inventory, clients: Clients) -> list[Mismatch]:
@@ -487,28 +500,21 @@ def _mismatches(wanted: Inventory, own: Inventory, clients: Clients) -> list[Mis
     return [one for one in found if str(one.wanted) not in (wanted.exempt or ())]
 
 
-def _access(own: Survey, wanted: Inventory, primary: str) -> Iterator[ReadinessProblem]:
+def _access(own: Survey, wanted: Inventory, primary: str) -> Iterator[Report]:
     try:
         found = _mismatches(wanted, own.inventory, own.clients)
     except TooComplexError:
         yield not_compared("rules")
         return
-    groups: dict[str, list[Mismatch]] = {}
+    groups: dict[bool, list[Mismatch]] = {}
     for one in found:
-        is_fault = one.is_lockout and str(one.wanted) not in (wanted.surplus or ())
-        if is_fault or str(one.applied) not in (own.inventory.exempt or ()):
-            groups.setdefault("clients_rejected" if is_fault else "hba_differs", []).append(one)
-    for code, ((rule, applied, _), *others) in groups.items():
-        cause = f"lacks {primary}'s pg_hba.conf rule `{rule}`"
-        remedy = "add that rule there"
-        if applied:
-            cause = f"applies the pg_hba.conf rule `{applied}` where {primary} applies `{rule}`"
-            remedy = "correct that rule there"
-        if others:
-            cause += f" (1 of {len(others) + 1} differences)"
-            remedy = f"add {primary}'s rules there in the same order"
-        effect = "would reject clients, because it " if code == "clients_rejected" else ""
-        yield ReadinessProblem(code, f"it {effect}{cause}", f"{remedy}, and reload that server")
+        rejects = one.is_lockout and str(one.wanted) not in (wanted.surplus or ())
+        if rejects or str(one.applied) not in (own.inventory.exempt or ()):
+            groups.setdefault(rejects, []).append(one)
+    for rejects, ((rule, applied, _), *others) in groups.items():
+        yield HBA_CONDITIONS[rejects, bool(applied), bool(others)].report(
+            primary=primary, rule=str(rule), applied=str(applied), count=len(others) + 1
+        )
 
 
 # --- locales and extensions
@@ -519,38 +525,36 @@ def _other_providers(own: Inventory, wanted: Inventory) -> set[str]:
     return {name for name, one in (own.providers or {}).items() if theirs.get(name, one) != one}
 
 
-def _locales(own: Survey, wanted: Inventory, primary: str) -> Iterator[ReadinessProblem]:
+def _locales(own: Survey, wanted: Inventory, primary: str) -> Iterator[Report]:
     ours, theirs = own.inventory.locales or {}, wanted.locales or {}
     shared = [one for one in own.locales if one.name in theirs]
     missing = {one.name: one.database for one in shared if one.name not in ours}
     for name, database in [*missing.items()][:DETAILED_MAX]:
-        yield ReadinessProblem(
-            "locale_missing",
-            f"it cannot open the database {database}, because the locale {name} is missing",
-            "install that locale there, and restart that server",
-        )
+        yield differences.LOCALE_MISSING.report(database=database, locale=name)
     changed = [
-        (database, f"{name} has version {ours[name]}, but {theirs[name]} on {primary}")
+        differences.COLLATION_DIFFERS.report(
+            database=database,
+            locale=name,
+            version=ours[name],
+            primary_version=theirs[name],
+            primary=primary,
+        )
         for name, database, recorded in shared
         if theirs[name] and ours.get(name, "") not in ("", theirs[name], recorded)
     ]
     if _other_providers(own.inventory, wanted):
         changed += [
-            (database, f"{name} has another version than on {primary}")
+            differences.INDEX_COLLATION_DIFFERS.report(
+                database=database, locale=name, primary=primary
+            )
             for database, needs in sorted(own.needs.items())
             for name in needs.outdated_collations
         ]
-    for database, how in changed[:1]:
-        yield ReadinessProblem(
-            "collation_differs",
-            f"it may misread the indexes of the database {database}: the collation {how}",
-            f"install {primary}'s versions of the C library and ICU there, and restart that server",
-        )
+    yield from changed[:1]
 
 
-def _extensions(own: Survey, wanted: Inventory, primary: str) -> Iterator[ReadinessProblem]:
+def _extensions(own: Survey, wanted: Inventory, primary: str) -> Iterator[Report]:
     libraries = _lacking(own.inventory.libraries, wanted.libraries)
-    remedy = f"install the same PostgreSQL packages there as on {primary}"
     used = {
         library: (database, extension)
         for database, needs in sorted(own.needs.items())
@@ -558,23 +562,24 @@ def _extensions(own: Survey, wanted: Inventory, primary: str) -> Iterator[Readin
         if library in libraries
     }
     for library, (database, extension) in sorted(used.items())[:DETAILED_MAX]:
-        user = f"the extension {extension}" if extension else "a function"
-        cause = f"it lacks the library {library}.so, which {user} in the database {database} needs"
-        yield ReadinessProblem("library_missing", cause, remedy)
+        found = differences.LIBRARY_MISSING if extension else differences.FUNCTION_LIBRARY_MISSING
+        yield found.report(library=library, extension=extension, database=database, primary=primary)
     extensions = _lacking(own.inventory.extensions, wanted.extensions)
     extensions -= {extension for _, extension in used.values()}
     plugins = libraries & {*(wanted.plugins or ())}
     for kind, names in (("extension", extensions), ("output plugin", plugins)):
         if names:
-            what = f"{kind}{'s' if len(names) > 1 else ''} {_listed(names)}"
-            cause = f"it lacks the {what}, which {primary} has"
-            yield ReadinessProblem("extension_missing", cause, remedy)
+            yield differences.EXTENSION_MISSING.report(
+                kind=f"{kind}s" if len(names) > 1 else kind,
+                extensions=_listed(names),
+                primary=primary,
+            )
 
 
 # --- settings
 
 
-def _settings(own: Survey, wanted: Inventory, primary: str) -> Iterator[ReadinessProblem]:
+def _settings(own: Survey, wanted: Inventory, primary: str) -> Iterator[Report]:
     ours, theirs = own.inventory.settings, wanted.settings
     if ours is None or theirs is None:
         return
@@ -583,21 +588,15 @@ def _settings(own: Survey, wanted: Inventory, primary: str) -> Iterator[Readines
     names = [name for name in shared if not _suffices(name, ours[name], theirs[name])]
     if SSL in names and SSL not in (wanted.surplus or ()):
         names = [name for name in names if not name.startswith(SSL)]
-        yield ReadinessProblem(
-            "ssl_off",
-            f"it would reject clients that require TLS, because ssl is off, unlike on {primary}",
-            "enable ssl there, with a certificate, and reload that server",
-        )
+        yield differences.SSL_OFF.report(primary=primary)
     for name in names[:DETAILED_MAX]:
-        cause = f"{name} is '{ours[name]}', but '{theirs[name]}' on {primary}"
-        change = f"set it to '{theirs[name]}' there"
-        if theirs[name] == SET:
-            cause, change = f"{name} is not set, unlike on {primary}", "set it there"
+        found = differences.SETTING_MISSING if theirs[name] == SET else differences.SETTING_DIFFERS
         apply = "restart" if name in own.static else "reload"
-        yield ReadinessProblem("setting_differs", cause, f"{change}, and {apply} that server")
+        yield found.report(
+            setting=name, value=ours[name], primary_value=theirs[name], primary=primary, apply=apply
+        )
     if rest := names[DETAILED_MAX:]:
-        cause = f"it also differs from {primary} in {_listed(rest)}"
-        yield ReadinessProblem("setting_differs", cause, f"set {primary}'s values there")
+        yield differences.MORE_SETTINGS_DIFFER.report(primary=primary, settings=_listed(rest))
 
 
 def _suffices(name: str, own: str, wanted: str) -> bool:

@@ -21,6 +21,8 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from watchdog.conditions import postgresql as conditions
+from watchdog.conditions.model import Report
 from watchdog.plan.model import MemberPlan
 from watchdog.resources.postgresql.rules import conninfo, hba, retention, settings, synchronous
 from watchdog.resources.postgresql.rules.cloning import EXPORT_FUNCTION
@@ -171,7 +173,7 @@ class HbaFile(NamedTuple):
 
 class Block(NamedTuple):
     lines: Sequence[str] = ()
-    withheld: tuple[str, str] | None = None
+    withheld: Report | None = None
     """Why the block lacks a change, and the remedy."""
     overridden: tuple[str, str] | None = None
     """Which stricter rule the block already hides, and the remedy."""
@@ -198,7 +200,9 @@ def block_for(
             rule = hba.weakened(above, below, address, policy.method, has_tls=has_tls)
             who = f"{node} ({address}) by password"
             if rule and address not in present:
-                withheld = f"cannot admit {who}: that would weaken {rule}", remedy
+                withheld = conditions.MEMBER_NOT_ADMITTED.report(
+                    peer=node, address=address, rule=str(rule), advice=remedy
+                )
                 continue
             allowed[node].append(address)
             if rule:
@@ -215,13 +219,9 @@ def unattended_block(
         return block_for(user, policy, members, file, has_tls=has_tls)
     current = {one for addresses in members.values() for one in addresses}
     lines = settings.split_lines(_block.findall(file.text)[0])[1:-1]
-    remedy = (
-        "undo the change of ssl, the role's password hash or the block, or accept the weaker rules "
-        "with `quorumdog postgresql prepare` (on a standby, add --standby)"
-    )
     return Block(
         [line for line in lines if not (found := _rule.match(line)) or found[1] in current],
-        withheld=(f"cannot update the members' rules: that would weaken {rule}", remedy),
+        withheld=conditions.MEMBER_RULES_KEPT.report(rule=str(rule)),
     )
 
 
@@ -318,7 +318,7 @@ def plan(request: Request, facts: ServerFacts) -> Preparation:
     _check_role(request, facts.role)
     policy, block = _planned_policy(request, facts), _planned_block(request, facts)
     if block.withheld and BLOCK_BEGIN not in facts.hba:
-        cause, remedy = block.withheld
+        _, cause, remedy = block.withheld
         remedy += "" if facts.role else "; (create that role first, and add --reset-password)"
         raise ValueError("\n".join([cause, *remedy.split("; ")]))
     rules = list(block.lines)
@@ -489,7 +489,10 @@ def standing_warnings(request: Request, facts: ServerFacts) -> Iterator[str]:
     kept = retention.fitted(wanted, int(facts.configured[retention.SETTING]), facts.volume)
     yield from retention.warnings(wanted, kept, facts.volume)
     block = _planned_block(request, facts)
-    yield from map("; ".join, filter(None, (block.withheld, block.overridden)))
+    if block.withheld:
+        yield f"{block.withheld.cause}; {block.withheld.remedy}"
+    if block.overridden:
+        yield "; ".join(block.overridden)
 
 
 def warnings(steps: Preparation, request: Request, facts: ServerFacts) -> Iterator[str]:

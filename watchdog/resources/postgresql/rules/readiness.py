@@ -12,12 +12,15 @@ import ipaddress
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
+from watchdog.conditions import catalog
+from watchdog.conditions import postgresql as conditions
+from watchdog.conditions import postgresql_replication as of_replication
+from watchdog.conditions.model import Report, Trait, status_code
 from watchdog.resources.postgresql.rules import conninfo, control_data, requirements, synchronous
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import STALLED_MS
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME, waits_for_standbys
-from watchdog.status.postgresql import NOT_PREPARED, OUTAGES, ConfirmingMembers
+from watchdog.status.postgresql import ConfirmingMembers
 
 # --- what keeps clients from using a server
 
@@ -48,23 +51,16 @@ READ_ONLY: Final = """(
 """SQL: where `default_transaction_read_only` is turned on for all clients; '' if it is not. If some
 role or database turns it off again, the setup is taken as intended, and the result is ''. The
 database postgres is considered only if there is no other database."""
-READ_ONLY_REMEDIES: Final = {
-    "configuration file": "set it to off there with ALTER SYSTEM, and reload the server",
-    "command line": "remove that option from the server's command line, and restart it",
-    "global": "reset it with ALTER ROLE ALL, in a READ WRITE transaction",
-    "databases": "reset it with ALTER DATABASE, in a READ WRITE transaction",
+READ_ONLY_PRIMARY: Final = {
+    "configuration file": conditions.READ_ONLY,
+    "command line": conditions.READ_ONLY_BY_OPTION,
+    "global": conditions.READ_ONLY_FOR_ROLES,
+    "databases": conditions.READ_ONLY_FOR_DATABASES,
 }
-REPLICATED_SOURCES: Final = ("global", "databases")
-NO_CONNECTIONS: Final = ReadinessProblem(
-    "connections_exhausted",
-    "it refuses new clients, because all of max_connections are in use",
-    "end idle sessions (see pg_stat_activity), or raise max_connections; no failover follows",
-)
-COMMITS_STALLED: Final = ReadinessProblem(
-    "commits_stalled",
-    "it completes no commit, because writes to the WAL hang",
-    "check the storage of pg_wal, and the server's processes",
-)
+READ_ONLY_STANDBY: Final = {
+    "configuration file": conditions.STANDBY_READ_ONLY,
+    "command line": conditions.STANDBY_READ_ONLY_BY_OPTION,
+}
 
 
 class Listener(NamedTuple):
@@ -90,39 +86,27 @@ def listener_of(published: Mapping[str, object]) -> Listener | None:
     return None
 
 
-def listener_problems(
-    own: Listener, primary: Listener, vips: Collection[str]
-) -> Iterator[ReadinessProblem]:
+def listener_problems(own: Listener, primary: Listener, vips: Collection[str]) -> Iterator[Report]:
     """Yield why a standby would not answer where the primary does.
 
     A VIP at which the primary does not listen belongs to a pooler or to another service.
     """
     served = [vip for vip in vips if primary.accepts_at(vip)]
-    remedy = "set listen_addresses = '*' there, and restart that server"
     if own.is_local and not primary.is_local:
-        yield ReadinessProblem(
-            "not_listening", "it accepts connections only from localhost", remedy
-        )
+        yield conditions.LISTENS_LOCALLY.report()
     elif missing := [vip for vip in served if not own.accepts_at(vip)]:
-        cause = f"it would not accept connections at the VIP {missing[0]}"
-        yield ReadinessProblem("not_listening", cause, remedy)
+        yield conditions.NOT_LISTENING.report(vip=missing[0])
     if served and own.port != primary.port:
-        yield ReadinessProblem(
-            "port_differs",
-            f"it listens on port {own.port}, but clients use the primary's port {primary.port}",
-            f"set port = {primary.port} there, and restart that server",
-        )
+        yield conditions.PORT_DIFFERS.report(port=own.port, primary_port=primary.port)
 
 
-def read_only_problems(source: str, *, is_primary: bool) -> Iterator[ReadinessProblem]:
+def read_only_problems(source: str, *, is_primary: bool) -> Iterator[Report]:
     """Yield a problem if sessions are read-only by default. `source` is where that is set.
 
     A default of a role or database is replicated, so only the primary reports it.
     """
-    if source in READ_ONLY_REMEDIES and (is_primary or source not in REPLICATED_SOURCES):
-        effect = "it rejects writes" if is_primary else "it would reject writes after a promotion"
-        cause = f"{effect}, because default_transaction_read_only is on"
-        yield ReadinessProblem("read_only", cause, READ_ONLY_REMEDIES[source])
+    if found := (READ_ONLY_PRIMARY if is_primary else READ_ONLY_STANDBY).get(source):
+        yield found.report()
 
 
 def lacks_standbys(facts: Mapping[str, Any]) -> bool:
@@ -133,13 +117,14 @@ def lacks_standbys(facts: Mapping[str, Any]) -> bool:
     return waits and present < synchronous.read(facts["synchronous"]).need
 
 
-def commits_wait(names: str, *, ends_by_itself: bool) -> ReadinessProblem:
-    cause = "it completes no commit, because it waits for a synchronous standby"
-    remedy = "wait: the primary continues alone as soon as its standby can no longer take over"
-    if not ends_by_itself:
-        cause += f" (synchronous_standby_names = '{names}')"
-        remedy = "bring that standby back, or correct the setting there; no failover follows"
-    return ReadinessProblem("commits_wait", cause, remedy)
+def commits_wait(names: str, *, ends_by_itself: bool) -> Report:
+    if ends_by_itself:
+        return of_replication.COMMITS_WAIT_BRIEFLY.report()
+    return of_replication.COMMITS_WAIT.report(standby_names=names)
+
+
+def fails_clients(problem: Report) -> bool:
+    return catalog.has_trait(status_code(problem.code), Trait.FAILS_CLIENTS)
 
 
 # --- what would prevent a failover
@@ -181,70 +166,6 @@ SELECT json_object_agg(lower(name), setting ORDER BY seqno) FILTER (WHERE {_WANT
 FROM pg_file_settings
 """  # noqa: S608 constants only
 
-DOWN: Final = ReadinessProblem(
-    "server_down",
-    "the server is not running",
-    "see its server log; quorumdog keeps trying to start it",
-)
-UNPREPARED: Final = ReadinessProblem(
-    "not_prepared", NOT_PREPARED, "run `quorumdog postgresql clone` there"
-)
-NOT_ACCEPTING: Final = ReadinessProblem(
-    "server_starting",
-    "the server is starting, recovering or shutting down",
-    "wait, or see the server log",
-)
-UNRESPONSIVE: Final = ReadinessProblem(
-    "server_unresponsive",
-    "the server does not respond",
-    "check its processes, its socket and its storage, and for locks on system catalogs",
-)
-NOT_SUPERUSER: Final = ReadinessProblem(
-    "missing_privileges",
-    "the role named after the data directory's owner is not a superuser, which a failover requires",
-    "run ALTER ROLE ... SUPERUSER on the primary",
-)
-NOT_STREAMING: Final = ReadinessProblem(
-    "not_streaming",
-    "the standby is not streaming from the primary",
-    "see its server log, then check the network, pg_hba.conf and whether the WAL it needs exists",
-)
-SECOND_PRIMARY: Final = ReadinessProblem(
-    "not_a_standby",
-    "the server runs as a primary although another node is coordinator",
-    "save any data that only it has, then stop it so that it rejoins",
-)
-ONLY_DELAYED: Final = ReadinessProblem(
-    NOT_STREAMING.code,
-    "the delayed standby has not reconnected yet, and no other standby is streaming",
-    "wait for its recovery_min_apply_delay, or set that to 0",
-)
-REPLAY_PAUSED: Final = ReadinessProblem(
-    "replay_paused",
-    "WAL replay is paused",
-    "if the server log reports insufficient parameter settings, raise them and restart the server; "
-    "otherwise run SELECT pg_wal_replay_resume()",
-)
-REPLAY_BLOCKED: Final = ReadinessProblem(
-    "replay_blocked",
-    f"WAL replay has not advanced for more than {STALL_MS // 1000} s",
-    "cancel long queries on the standby or lower max_standby_streaming_delay; check its storage",
-)
-LAGGING: Final = ReadinessProblem(
-    "lag_exceeded",
-    "the standby lacks more WAL than lag_max_mib allows, so it would not be promoted",
-    "check its network and storage, or raise lag_max_mib",
-)
-ALONE: Final = ReadinessProblem(
-    "standby_incomplete",
-    "the primary has run without this standby, which is not promoted until it has caught up",
-    "start its node and its server, or wait",
-)
-UNBOUNDED: Final = ReadinessProblem(
-    "loss_unbounded",
-    "some commits never wait for a standby, so the loss during a fence could exceed lag_max_mib",
-    'set synchronous_commit to on for the server, all roles and databases, or lag_max_mib = "any"',
-)
 SETTLE_MS: Final = 10_000
 """How long transient problems are suppressed after a daemon start, a change of primary or a pause,
 so that the servers can restart and reconnect."""
@@ -252,7 +173,7 @@ so that the servers can restart and reconnect."""
 
 class ObservedProblem(NamedTuple):
     node: str
-    problem: ReadinessProblem
+    problem: Report
     grace_ms: int = 0
     """How long the problem must last to be reported. 0 for a configuration error, which is reported
     even during a cluster pause."""
@@ -287,7 +208,7 @@ class GraceFilter:
             self._situation, self._settled_ms = (primary, is_paused), now_ms + SETTLE_MS
         current: dict[tuple[str, str], list[ObservedProblem]] = {}
         for finding in dict.fromkeys(findings):
-            if not (is_paused and finding.grace_ms) or finding.problem.code in OUTAGES:
+            if not (is_paused and finding.grace_ms) or fails_clients(finding.problem):
                 condition = finding.condition or finding.problem.code
                 current.setdefault((finding.node, condition), []).append(finding)
         recent = self._previous | current
@@ -310,20 +231,14 @@ class ServerSettings(NamedTuple):
     in_files: Mapping[str, str] = {}
     """The values in the configuration files, which the next start would use."""
     is_superuser: bool = True
-    start_problems: tuple[ReadinessProblem, ...] = ()
+    start_problems: tuple[Report, ...] = ()
 
 
-def login_refused(sqlstate: str, reason: str) -> ReadinessProblem:
+def login_refused(sqlstate: str, reason: str) -> Report:
     """Return the problem for a refused login. `reason` is the server's error message."""
-    remedy = (
-        "let the data directory's owner connect to the database postgres without a password "
-        "(`local all postgres peer` in pg_hba.conf), and keep a connection slot free"
-    )
     if sqlstate == NO_SUCH_DATABASE:
-        remedy = "run CREATE DATABASE postgres on the primary"
-    return ReadinessProblem(
-        "login_refused", f"the server refuses quorumdog's login: {reason}", remedy
-    )
+        return conditions.LOGIN_DATABASE_MISSING.report(error=reason)
+    return conditions.LOGIN_REFUSED.report(error=reason)
 
 
 def limits_of(settings: Mapping[str, str]) -> list[int | None]:
@@ -363,7 +278,7 @@ class ReadinessRules:
         return {node: name for node, name in self._names.items() if node in self._members}
 
     def findings(
-        self, facts: Mapping[str, Any], settings: ServerSettings, failure: ReadinessProblem | None
+        self, facts: Mapping[str, Any], settings: ServerSettings, failure: Report | None
     ) -> Iterator[ObservedProblem]:
         """Yield what would prevent a failover. `facts` is empty if the server did not answer."""
         node, primary, role = self._node, self._state.primary, facts.get("role")
@@ -381,7 +296,9 @@ class ReadinessRules:
             yield from self._standby(facts)
             yield from self._listener(primary)
         elif role == "primary" and primary != node:
-            yield ObservedProblem(node, SECOND_PRIMARY, RECONNECT_MS, UNAVAILABLE)
+            yield ObservedProblem(
+                node, of_replication.NOT_A_STANDBY.report(), RECONNECT_MS, UNAVAILABLE
+            )
         elif role == "primary":
             yield from self._commits(facts)
             yield from self._senders(facts)
@@ -439,11 +356,9 @@ class ReadinessRules:
                     f"restart this server before {node} uses its values as the primary"
                 )
 
-    def _configuration(
-        self, settings: ServerSettings, *, is_primary: bool
-    ) -> Iterator[ReadinessProblem]:
+    def _configuration(self, settings: ServerSettings, *, is_primary: bool) -> Iterator[Report]:
         if not settings.is_superuser:
-            yield NOT_SUPERUSER
+            yield conditions.MISSING_PRIVILEGES.report()
         yield from settings.start_problems
         # A recovery_target_timeline that was set for one start is cleared by a restart when
         # necessary.
@@ -456,20 +371,19 @@ class ReadinessRules:
             yield from requirements.setting_problems(values, len(self._members))
         required = self._state.peers.get(self._state.primary or "", {}).get(LIMITS_KEY)
         if lower := _shortfall(settings.running, required):
-            yield ReadinessProblem(
-                "settings_below_primary",
-                f"settings are lower than on the primary, which stops WAL replay: {lower}",
-                "raise them and restart this server; always raise them on the standbys first",
-            )
+            yield of_replication.SETTINGS_BELOW_PRIMARY.report(settings=lower)
 
     def _standby(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
         is_delayed = facts["replay_delayed"]
         if not facts["streaming"] and not is_delayed:
-            yield ObservedProblem(self._node, NOT_STREAMING, RECONNECT_MS, UNAVAILABLE)
+            yield ObservedProblem(
+                self._node, of_replication.NOT_STREAMING.report(), RECONNECT_MS, UNAVAILABLE
+            )
         if facts["replay_paused"]:
-            yield ObservedProblem(self._node, REPLAY_PAUSED, BRIEF_MS)
+            yield ObservedProblem(self._node, of_replication.REPLAY_PAUSED.report(), BRIEF_MS)
         elif facts["replay_behind_bytes"] and not is_delayed:
-            yield ObservedProblem(self._node, REPLAY_BLOCKED, STALL_MS, facts["replay_lsn"])
+            blocked = of_replication.REPLAY_BLOCKED.report(seconds=STALL_MS // 1000)
+            yield ObservedProblem(self._node, blocked, STALL_MS, facts["replay_lsn"])
 
     def _listener(self, primary: str) -> Iterator[ObservedProblem]:
         state = self._state
@@ -492,9 +406,11 @@ class ReadinessRules:
         elif transaction := sessions["awaits_standby"]:
             yield ObservedProblem(node, waiting, RECONNECT_MS, transaction)
         if sessions["awaits_disk"]:
-            yield ObservedProblem(node, COMMITS_STALLED, STALLED_MS, facts["flush_lsn"])
+            yield ObservedProblem(
+                node, conditions.COMMITS_STALLED.report(), STALLED_MS, facts["flush_lsn"]
+            )
         if sessions["free"] <= 0:
-            yield ObservedProblem(node, NO_CONNECTIONS, BRIEF_MS)
+            yield ObservedProblem(node, conditions.CONNECTIONS_EXHAUSTED.report(), BRIEF_MS)
 
     def _senders(self, facts: Mapping[str, Any]) -> Iterator[ObservedProblem]:
         """Yield the standbys' problems as seen from the primary.
@@ -509,30 +425,36 @@ class ReadinessRules:
             published = self._state.peers[node]
             if row is None and published.get(DELAY_KEY):
                 if not connected:
-                    yield ObservedProblem(node, ONLY_DELAYED, RECONNECT_MS + BRIEF_MS)
+                    yield ObservedProblem(
+                        node, of_replication.ONLY_DELAYED.report(), RECONNECT_MS + BRIEF_MS
+                    )
             elif row is None:
                 may_be_unrecognized = node not in names and facts["other_receivers"]
                 if not published.get("problems") and not may_be_unrecognized:
-                    yield ObservedProblem(node, NOT_STREAMING, RECONNECT_MS + BRIEF_MS)
+                    yield ObservedProblem(
+                        node, of_replication.NOT_STREAMING.report(), RECONNECT_MS + BRIEF_MS
+                    )
             elif self._lag_max is not None and row["behind_bytes"] > self._lag_max:
-                yield ObservedProblem(node, LAGGING, BRIEF_MS)
+                yield ObservedProblem(node, of_replication.LAG_EXCEEDED.report(), BRIEF_MS)
             elif row["behind_bytes"]:
-                yield ObservedProblem(node, NOT_STREAMING, STALL_MS, row["flush_lsn"])
+                yield ObservedProblem(
+                    node, of_replication.NOT_STREAMING.report(), STALL_MS, row["flush_lsn"]
+                )
 
     def _pair(self) -> Iterator[ObservedProblem]:
         """Yield why the standby of a two-node cluster would need an operator to take over."""
         for node in self._members.keys() - {self._node}:
             if self._state.pair.is_alone:
-                yield ObservedProblem(node, ALONE)
+                yield ObservedProblem(node, of_replication.STANDBY_INCOMPLETE.report())
             if self._state.pair.is_unbounded:
-                yield ObservedProblem(node, UNBOUNDED, BRIEF_MS)
+                yield ObservedProblem(node, of_replication.LOSS_UNBOUNDED.report(), BRIEF_MS)
 
     def _known_names(self, facts: Mapping[str, Any]) -> dict[str, str]:
         """Return each member's `application_name`, preferring that of its current connection."""
         connected = {row["node"]: row["application_name"].lower() for row in facts["standbys"]}
         return self.standby_names() | connected
 
-    def _synchronous(self, facts: Mapping[str, Any]) -> Iterator[ReadinessProblem]:
+    def _synchronous(self, facts: Mapping[str, Any]) -> Iterator[Report]:
         """Yield the ways in which `synchronous_standby_names` would break a failover."""
         need, written = synchronous.read(facts["synchronous"])
         if not need:
@@ -543,28 +465,19 @@ class ReadinessRules:
             return
         standbys = [node for node in self._members if node != self._node]
         eligible = [node for node in standbys if listed & {ANY_NAME, names.get(node, node)}]
-        example = ", ".join(f'"{names.get(node, node)}"' for node in self._members)
-        remedy = f"set synchronous_standby_names = 'ANY 1 ({example})' on the primary"
-        if len(standbys) < 2:
-            remedy = "add a third server, or clear synchronous_standby_names on the primary"
-        if self._state.pair.is_pair and not strangers:
-            remedy = f"set synchronous_fallback = true in [postgresql], {remedy}"
+        members = [f'"{names.get(node, node)}"' for node in self._members]
+        has_spare, outsiders = len(standbys) > 1, facts["outsiders"]
         if len(strangers) >= need:
-            cause = (
-                f"synchronous_standby_names lets non-members ({', '.join(sorted(strangers))}) "
-                "confirm a commit alone, so a failover would wait for an operator"
-            )
-            yield ReadinessProblem("synchronous_blocks_failover", cause, remedy)
-        elif len(facts["outsiders"]) >= need:
-            cause = (
-                f"non-members ({', '.join(facts['outsiders'])}) match synchronous_standby_names "
-                "and can confirm a commit alone, so a failover can lose acknowledged commits"
-            )
-            remedy += ", or rename these clients"
-            yield ReadinessProblem("synchronous_bypassed", cause, remedy)
+            found = of_replication.SYNCHRONOUS_BLOCKS_FAILOVER
+            found = found if has_spare else of_replication.TWO_SERVERS_BLOCK_FAILOVER
+            yield found.report(clients=sorted(strangers), members=members)
+        elif len(outsiders) >= need:
+            found = of_replication.SYNCHRONOUS_BYPASSED
+            found = found if has_spare else of_replication.TWO_SERVERS_BYPASSED
+            yield found.report(clients=outsiders, members=members)
         elif len(eligible) <= need and self._always_waits(facts):
-            cause = (
-                f"synchronous_standby_names requires {need} and matches {len(eligible)} of the "
-                "standbys, so commits would hang after a failover"
-            )
-            yield ReadinessProblem("synchronous_blocks_commits", cause, remedy)
+            found = of_replication.SYNCHRONOUS_BLOCKS_COMMITS
+            found = found if has_spare else of_replication.TWO_SERVERS_BLOCK_COMMITS
+            if self._state.pair.is_pair and not strangers:
+                found = of_replication.PAIR_BLOCKS_COMMITS
+            yield found.report(needed=need, count=len(eligible), members=members)

@@ -1,7 +1,12 @@
 """What a failover requires of a server's version and settings; also used by `quorumdog check`."""
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import Final, NamedTuple
+from typing import Final
+
+from watchdog.conditions import postgresql as conditions
+from watchdog.conditions import postgresql_latent as latent
+from watchdog.conditions import postgresql_replication as of_replication
+from watchdog.conditions.model import Report
 
 OLDEST: Final = 13
 """The oldest supported version: the first whose standbys switch primaries without a restart."""
@@ -47,87 +52,48 @@ PROGRAMS: Final = (
 REJOIN_PROGRAMS: Final = {"copy": ("pg_rewind", "pg_basebackup"), "rewind": ("pg_rewind",)}
 
 
-class ReadinessProblem(NamedTuple):
-    """A condition that would prevent a failover or a rejoin."""
-
-    code: str
-    """A stable identifier, such as `replay_paused`."""
-    cause: str
-    remedy: str
-
-
-def version_problems(major: int) -> Iterator[ReadinessProblem]:
+def version_problems(major: int) -> Iterator[Report]:
     """Yield a problem if the major version is unsupported. `major` is 0 if it is unknown."""
     if major and not OLDEST <= major <= NEWEST:
-        yield ReadinessProblem(
-            "unsupported_version",
-            f"PostgreSQL {major} is not supported: {OLDEST} is the oldest supported version and "
-            f"{NEWEST} the newest",
-            "upgrade PostgreSQL" if major < OLDEST else "upgrade quorumdog",
+        product = "PostgreSQL" if major < OLDEST else "quorumdog"
+        yield conditions.UNSUPPORTED_VERSION.report(
+            major=major, oldest=OLDEST, newest=NEWEST, product=product
         )
 
 
-def program_problems(installed: Collection[str], rejoin: str) -> Iterator[ReadinessProblem]:
+def program_problems(installed: Collection[str], rejoin: str) -> Iterator[Report]:
     needed = (*PROGRAMS, *REJOIN_PROGRAMS.get(rejoin, ()))
     if missing := [name for name in needed if name not in installed]:
-        yield ReadinessProblem(
-            "programs_missing",
-            f"cannot find {', '.join(missing)} of this PostgreSQL version",
-            "install its server and client packages",
-        )
+        yield conditions.PROGRAMS_MISSING.report(programs=missing)
 
 
-def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator[ReadinessProblem]:
+def setting_problems(settings: Mapping[str, str], server_count: int) -> Iterator[Report]:
     """Yield settings that prevent running as a primary or as a standby. Missing settings pass."""
     if settings.get("hot_standby", "").lower() in FALSE:
-        yield ReadinessProblem(
-            "hot_standby_off",
-            "hot_standby is off, so as a standby the server cannot be monitored or promoted",
-            "set hot_standby = on; a standby needs a restart",
-        )
+        yield of_replication.HOT_STANDBY_OFF.report()
     targets = [name for name in RECOVERY_TARGETS if settings.get(name)]
     if settings.get("recovery_target_timeline", "latest") != "latest":
         targets.append("recovery_target_timeline")
     if targets:
-        yield ReadinessProblem(
-            "recovery_target_set",
-            f"{' and '.join(targets)} can keep the server from following a primary",
-            "remove the setting; a standby needs a restart",
-        )
+        yield of_replication.RECOVERY_TARGET_SET.report(settings=targets)
     # One for each other server, and a second one for the server that runs pg_basebackup.
     senders = number(settings.get("max_wal_senders", ""))
     if senders is not None and senders < server_count:
-        yield ReadinessProblem(
-            "too_few_wal_senders",
-            f"max_wal_senders = {senders} is too low to serve every standby and a rejoin",
-            f"set it to at least {server_count} and restart the servers, standbys first",
-        )
+        yield of_replication.TOO_FEW_WAL_SENDERS.report(count=senders, needed=server_count)
 
 
-def space_problems(free: int, segment_size: int, *, is_primary: bool) -> Iterator[ReadinessProblem]:
+def space_problems(free: int, segment_size: int, *, is_primary: bool) -> Iterator[Report]:
     """Yield a problem if `free` bytes are too few for a promotion, which creates a WAL segment."""
-    remedy = "free some space; look for inactive replication slots and a failing archive_command"
     if is_primary and free < FREE_MIN:
-        yield ReadinessProblem(
-            "no_space", "it cannot store new data, because its disk is full", remedy
-        )
+        yield conditions.NO_SPACE.report()
     elif free < 2 * segment_size:
-        yield ReadinessProblem(
-            "disk_full",
-            "it has less than two WAL segments of free disk space, "
-            + ("so writes will soon fail" if is_primary else "too little for a promotion"),
-            remedy,
-        )
+        yield (conditions.PRIMARY_DISK_FULL if is_primary else conditions.DISK_FULL).report()
 
 
-def mode_problems(data: str, mode: int) -> Iterator[ReadinessProblem]:
+def mode_problems(data: str, mode: int) -> Iterator[Report]:
     """Yield a problem if the data directory has a mode that PostgreSQL rejects when it starts."""
     if mode & 0o027:
-        yield ReadinessProblem(
-            "configuration_invalid",
-            f"the server could not restart: {data} has mode {mode & 0o777:04o}",
-            f"run `chmod g-w,o= {data}` there",
-        )
+        yield latent.DATA_MODE_INVALID.report(data=data, mode=mode & 0o777)
 
 
 def tls_files(settings: Mapping[str, str]) -> dict[str, str]:
@@ -166,22 +132,14 @@ def preloaded_libraries(settings: Mapping[str, str], libdir: str) -> dict[str, l
 
 def rejoin_problems(
     rejoin: str, unreadable: Collection[str], *, can_rewind: bool
-) -> Iterator[ReadinessProblem]:
+) -> Iterator[Report]:
     """Yield what would prevent a rewind or re-clone, such as the `unreadable` data files."""
     if rejoin == "off":
         return
     if unreadable:
-        yield ReadinessProblem(
-            "rejoin_impossible",
-            f"pg_rewind and pg_basebackup cannot read {min(unreadable)} in the data directory",
-            "move it elsewhere, or give it to the owner of the directory",
-        )
+        yield of_replication.REJOIN_IMPOSSIBLE.report(file=min(unreadable))
     if not can_rewind and rejoin == "rewind":
-        yield ReadinessProblem(
-            "rejoin_impossible",
-            'pg_rewind needs checksums or wal_log_hints, and rejoin = "rewind" forbids a re-clone',
-            "set wal_log_hints = on and restart each server",
-        )
+        yield of_replication.REWIND_IMPOSSIBLE.report()
 
 
 def number(setting: str) -> int | None:

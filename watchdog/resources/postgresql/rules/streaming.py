@@ -22,11 +22,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
+from watchdog.conditions import postgresql_replication as of_replication
+from watchdog.conditions.model import Report
+from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.resources.postgresql.rules import conninfo
 from watchdog.resources.postgresql.rules.conninfo import ServerRoute, Topology
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.status import postgresql
-from watchdog.status.postgresql import LOGICAL_SLOTS
 
 MEMBER_INFO_KEY: Final = "replication"
 """The key under which a node publishes its `MemberInfo` to its peers."""
@@ -178,19 +179,11 @@ class ReplicationSlot(NamedTuple):
     idle_s: float = 0.0
 
 
-def logical_slot_warnings(slots: Iterable[ReplicationSlot]) -> list[ReadinessProblem]:
+def logical_slot_warnings(slots: Iterable[ReplicationSlot]) -> list[Report]:
     """Return the warning about a primary's logical slots that its successor would lack."""
     names = [x.name for x in slots if not (x.is_physical or x.is_failover or x.is_invalid)]
     shown = textwrap.shorten(", ".join(names), 180, placeholder=f" ... ({len(names)} in all)")
-    cause = (
-        "a switchover or failover loses these logical replication slots, with their unread "
-        f"changes: {shown}"
-    )
-    remedy = (
-        "on PostgreSQL 17 and later, enable their option `failover`; otherwise resynchronize their "
-        "consumers after each move"
-    )
-    return [ReadinessProblem(LOGICAL_SLOTS, cause, remedy)] if names else []
+    return [of_replication.LOGICAL_SLOTS.report(slots=shown)] if names else []
 
 
 def default_slot_name(node: str) -> str:
@@ -372,53 +365,51 @@ def following(
 
 # --- explaining a failed replication login
 
-LOGIN_FAILED: Final = "replication_login_failed"
-"""The problem code for a failed replication login whose cause is on the connecting node."""
-REFUSED: Final = "replication_refused"
-UNREACHABLE: Final = "server_unreachable"
+REFUSED: Final = PostgresqlCode.REPLICATION_REFUSED
+UNREACHABLE: Final = PostgresqlCode.SERVER_UNREACHABLE
 """REFUSED and UNREACHABLE are the problem codes for a failed replication login whose cause is on
 the remote server."""
-NOT_COPIED: Final = "synchronous_standby_names is not copied"
 NETWORK_ERRORS: Final = ("Connection refused", "No route to host", "timeout expired", "timed out")
 REFUSALS: Final = {
-    "pg_hba.conf": "allow this replication login in pg_hba.conf on {node}, and reload that server",
-    "max_wal_senders": "raise max_wal_senders on {node}",
-    "server does not support SSL": "set ssl = on on {node}",
-    "certificate verify failed": "renew the certificate of {node}, or correct sslrootcert",
-    "match host name": "set hosts.{node} in [postgresql] to the name in the certificate of {node}",
+    "pg_hba.conf": of_replication.REPLICATION_REFUSED,
+    "max_wal_senders": of_replication.REFUSED_FOR_SENDERS,
+    "server does not support SSL": of_replication.REFUSED_WITHOUT_TLS,
+    "certificate verify failed": of_replication.REFUSED_FOR_CERTIFICATE,
+    "match host name": of_replication.REFUSED_FOR_NAME,
 }
-"""The remedy for each of these phrases in an error of libpq."""
+"""The condition for each of these phrases in an error of libpq."""
 
 
-def login_problem(
-    local: LocalState, node: str, error: str, *, is_primary: bool
-) -> ReadinessProblem:
+def login_problem(local: LocalState, node: str, error: str, *, is_primary: bool) -> Report:
     """Describe the failed login to `node` as a problem of the server that has the fault."""
-    option = f"set hosts.{node} in [postgresql]"
     if why := next((one for one in NETWORK_ERRORS if one in error), ""):
-        cause = f"it cannot be reached from {local.node} ({why.lower()})"
-        remedy = f"check the firewall and listen_addresses on {node}, or {option}"
-        return ReadinessProblem(UNREACHABLE, cause, remedy)
+        return of_replication.SERVER_UNREACHABLE.report(
+            observer=local.node, peer=node, error=why.lower()
+        )
     # After a wrong password, libpq tries again without TLS, for which there may be no rule.
-    for phrase, remedy in () if "password" in error else REFUSALS.items():
+    for phrase, refusal in () if "password" in error else REFUSALS.items():
         if phrase in error:
-            cause = f"it refuses replication to {local.node}: {error.rpartition('FATAL: ')[2]}"
-            return ReadinessProblem(REFUSED, cause, remedy.format(node=node))
-    remedy = f"check primary_conninfo and the routes on {local.node}, or {option}"
-    if "certificate" in error:
-        remedy = f"check the certificates in primary_conninfo on {local.node}"
-    elif "password" in error or "FATAL" in error:
-        source = conninfo.password_source(local.conninfo)
-        remedy = f"correct the user in primary_conninfo and the password in {source}, or {option}"
-    effect = NOT_COPIED if is_primary else f"it could not become a standby of {node}"
-    return ReadinessProblem(
-        LOGIN_FAILED, f"it cannot log in to {node}, so {effect}: {error}", remedy
+            reason = error.rpartition("FATAL: ")[2]
+            return refusal.report(observer=local.node, peer=node, error=reason)
+    to_standby, to_primary = (
+        of_replication.REPLICATION_LOGIN_FAILED,
+        of_replication.PRIMARY_LOGIN_FAILED,
     )
+    file = ""
+    if "certificate" in error:
+        to_standby = of_replication.LOGIN_CERTIFICATE_WRONG
+        to_primary = of_replication.PRIMARY_CERTIFICATE_WRONG
+    elif "password" in error or "FATAL" in error:
+        to_standby = of_replication.LOGIN_PASSWORD_WRONG
+        to_primary = of_replication.PRIMARY_PASSWORD_WRONG
+        file = conninfo.password_source(local.conninfo)
+    found = to_primary if is_primary else to_standby
+    return found.report(observer=local.node, peer=node, error=error, file=file)
 
 
 def attribute_login_problems(
-    found: Sequence[tuple[str, ReadinessProblem]], peers: Mapping[str, Mapping[str, object]]
-) -> tuple[list[ReadinessProblem], dict[str, ReadinessProblem]]:
+    found: Sequence[tuple[str, Report]], peers: Mapping[str, Mapping[str, object]]
+) -> tuple[list[Report], dict[str, Report]]:
     """Split the failed logins into this node's problems, and those of each other node.
 
     If only this node fails to reach several servers, the fault is in its own network.
@@ -428,12 +419,11 @@ def attribute_login_problems(
     silent = [node for node, one in theirs.items() if one.code == UNREACHABLE]
     reports = (x for one in peers.values() for x in postgresql.decode(one.get(postgresql.KEY)))
     is_confirmed = any(
-        x.node in silent and x.code in (UNREACHABLE, "not_listening") for x in reports
+        x.node in silent and x.code in (UNREACHABLE, PostgresqlCode.NOT_LISTENING) for x in reports
     )
     if len(silent) < 2 or is_confirmed:
         return own, theirs
-    cause = f"it cannot reach the servers on {', '.join(silent)}"
-    own.append(ReadinessProblem(LOGIN_FAILED, cause, "allow these connections in the firewalls"))
+    own.append(of_replication.PEERS_UNREACHABLE.report(peers=silent))
     return own, {node: one for node, one in theirs.items() if node not in silent}
 
 

@@ -7,6 +7,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
+from watchdog.conditions import postgresql as conditions
 from watchdog.log.writer import LogWriter
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.replication import Replication
@@ -18,7 +19,6 @@ from watchdog.resources.postgresql.rules import (
     synchronous,
 )
 from watchdog.resources.postgresql.rules.conninfo import literal
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.session import (
     PgRefusedError,
@@ -80,16 +80,13 @@ class MemberAdmission:
                 block = await self._update_rules(
                     session, Path(file or ""), policy, has_tls=ssl == "on"
                 )
-        except (PermissionError, FileNotFoundError, PgRefusedError, ValueError) as error:
-            cause = f"cannot update the members in {file}: {error}"
-            remedy = "correct the file, and let the server's user own it and write to its directory"
-            if isinstance(error, PgRefusedError):  # the message would quote a shell script
-                cause = f"cannot write the members to {file}"
-                remedy = "let the server's user write to that directory; see the server log"
-            problems.append(ReadinessProblem("settings_not_stored", cause, remedy))
-        withheld = (
-            [ReadinessProblem("settings_not_stored", *block.withheld)] if block.withheld else []
-        )
+        except PgRefusedError:  # the message would quote a shell script
+            problems.append(conditions.MEMBERS_NOT_WRITTEN.report(file=file or ""))
+        except (PermissionError, FileNotFoundError, ValueError) as error:
+            problems.append(
+                conditions.MEMBERS_NOT_UPDATED.report(file=file or "", error=str(error))
+            )
+        withheld = [block.withheld] if block.withheld else []
         self._state.set_problems("members", problems + withheld)
         self._state.set_advice("members", ["; ".join(block.overridden)] if block.overridden else [])
         if self._removed and not problems:

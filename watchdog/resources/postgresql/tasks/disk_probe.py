@@ -15,12 +15,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from watchdog.conditions import postgresql as conditions
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql import files, linked_data, markers, postmaster, volumes
 from watchdog.resources.postgresql.admin import durable
 from watchdog.resources.postgresql.monitor import unreadable_problem
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import HUNG_MS, DiskState
 from watchdog.resources.postgresql.volumes import VolumeFault, as_seen_by
 from watchdog.system import procfs
@@ -40,7 +40,6 @@ SLOW: Final = (
     f"a sync takes more than {SLOW_MS // 1000} s on this server's disk, which delays commits and "
     "failovers; check its storage"
 )
-REMEDY: Final = "check that disk (`dmesg`, `mount`)"
 
 
 class _Access(NamedTuple):
@@ -59,7 +58,8 @@ class DiskProbe:
         self._access: _Access | None = None
         self._took_ms: deque[int] = deque([0], maxlen=3)
         self._is_tested = False
-        self._error = ""
+        self._error = "", ""
+        """The first file that the last probe could not write, and why."""
         self._warnings: list[str] = []
         self._is_failing = False
         self._on_wal_device = {self._data / "pg_wal"}
@@ -111,18 +111,17 @@ class DiskProbe:
             is_wal_stalled=bool(is_stuck and access and access.directory in self._on_wal_device),
         )
         self._state.publish(linked_data.KEY, self._linked[1])
-        problems, advice = [], []
+        problems, advice, (path, error) = [], [], self._error
         if access and self._state.disk.is_stalled:
-            cause = f"it cannot write, because the disk of {access.directory} does not respond"
-            problems = [ReadinessProblem("disk_hung", cause, REMEDY)]
-        elif self._error and self._is_failing:
-            problems = [ReadinessProblem("disk_failing", f"it {self._error}", REMEDY)]
+            problems = [conditions.DISK_HUNG.report(path=str(access.directory))]
+        elif path and self._is_failing:
+            problems = [conditions.DISK_FAILING.report(path=path, error=error)]
         elif isinstance(fault, Unknown):
             problems = [unreadable_problem(fault)]
         elif fault is not None:
-            problems = [ReadinessProblem("data_incomplete", fault.cause, fault.remedy)]
-        elif self._error:
-            advice = [f"a hung disk would not be noticed: {self._error}"]
+            problems = [fault.problem]
+        elif path:
+            advice = [f"a hung disk would not be noticed: cannot write {path}: {error}"]
         elif min(self._took_ms.copy()) >= SLOW_MS or waited_ms >= HUNG_MS:
             advice = [SLOW]
         self._state.set_problems(SOURCE, problems)
@@ -142,12 +141,12 @@ class DiskProbe:
                 try:
                     took_ms.append(self._test(server.pid, directory, wal, tested))
                 except OSError as error:
-                    errors.append(f"cannot write {directory / FILE}: {error.strerror}")
+                    errors.append((str(directory / FILE), error.strerror or ""))
                     if len(errors) == 1:
                         self._is_failing = error.errno in (errno.EROFS, errno.EIO)
         self._took_ms.append(max(took_ms))
         self._is_tested = server is not None and not errors
-        self._error = errors[0] if errors and server and procfs.exe(server.pid) else ""
+        self._error = errors[0] if errors and server and procfs.exe(server.pid) else ("", "")
         self._access = None
         if server is not None and not self._state.is_unprepared:
             with suppress(OSError):  # the next probe tries again

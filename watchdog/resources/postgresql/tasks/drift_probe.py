@@ -18,6 +18,7 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from watchdog.conditions.model import Report
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
@@ -34,9 +35,7 @@ from watchdog.resources.postgresql.rules.drift import (
     Inventory,
     Survey,
 )
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.session import DATABASE, PG_ERRORS, PgRefusedError, PgSession
-from watchdog.status.postgresql import DRIFT_FAULTS
 
 PREPARE: Final = (
     "SET statement_timeout = 2000; SET lock_timeout = 100; SET log_min_messages = fatal"
@@ -305,7 +304,7 @@ class DriftProbe:
         self._suspects: set[str] = set()
         self._surplus: list[str] = []
         self._compared: tuple[Survey, Inventory, str] | None = None
-        self._found: list[ReadinessProblem] = []
+        self._found: list[Report] = []
 
     async def run(self) -> None:
         """Probe at intervals, and after a reload here or a change on the primary."""
@@ -363,7 +362,7 @@ class DriftProbe:
                 self._surplus = await asyncio.to_thread(drift.surplus, own, wanted)
             self._compared = own, wanted, primary
         self._report(self._found if self._state.primary == primary else [])
-        return is_complete and not any(one.code in DRIFT_FAULTS for one in self._found)
+        return is_complete and not any(drift.is_fault(one) for one in self._found)
 
     async def _visit(self, server: Postmaster, databases: Collection[str], primary: str) -> bool:
         """Read the libraries and collations that `databases` use. Return True when all are known.
@@ -399,7 +398,7 @@ class DriftProbe:
         announced = (name.lower() for info in infos for name in (*info.addresses, *info.names))
         return {*self._servers, *self._servers.values(), *state.vips, *announced}
 
-    def _report(self, found: Sequence[ReadinessProblem]) -> None:
-        faults = [one for one in found if self._promotes and one.code in DRIFT_FAULTS]
+    def _report(self, found: Sequence[Report]) -> None:
+        faults = [one for one in found if self._promotes and drift.is_fault(one)]
         self._state.set_problems(SOURCE, faults)
         self._state.set_warnings(SOURCE, self._node, (one for one in found if one not in faults))

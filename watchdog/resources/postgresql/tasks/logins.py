@@ -23,6 +23,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from watchdog.conditions import postgresql as conditions
+from watchdog.conditions import postgresql_replication as of_replication
+from watchdog.conditions.model import Report
+from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.guardian.network.addresses import AddressSocket
 from watchdog.resources.postgresql import postmaster
 from watchdog.resources.postgresql.monitor import in_thread
@@ -32,7 +36,6 @@ from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo, streaming, synchronous
 from watchdog.resources.postgresql.rules.cloning import WILDCARDS
 from watchdog.resources.postgresql.rules.conninfo import ServerRoute
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
 from watchdog.resources.postgresql.session import PG_ERRORS, PgSession, alter_system, stored_values
 from watchdog.system.child_process import ChildProcess, popen
@@ -299,9 +302,9 @@ FAILURES_MIN: Final = 3
 """A failure is reported when this many probes in a row have seen it."""
 LOCAL_S: Final = 10.0
 SOURCE: Final = "logins"
-REWIND: Final = "rewind_login_failed"
+REWIND: Final = PostgresqlCode.REWIND_LOGIN_FAILED
 
-Findings = dict[tuple[str, str], ReadinessProblem]
+Findings = dict[tuple[str, str], Report]
 """Problems, keyed by their code and the member's name."""
 
 
@@ -398,8 +401,8 @@ class LoginProbe:
         direct: ServerRoute | None,
         findings: Findings,
     ) -> None:
-        def found(code: str, cause: str, remedy: str) -> None:
-            findings[code, node] = ReadinessProblem(code, cause, remedy)
+        def found(problem: Report) -> None:
+            findings[problem.code, node] = problem
 
         replication = self._replication
         info, is_primary = replication.peers.get(node), node == replication.state.primary
@@ -411,16 +414,20 @@ class LoginProbe:
             if is_primary and await self._drop_outdated_password(server, local, node):
                 return
             if info or is_primary:  # an older keeper does not publish whether its server runs
-                found(*streaming.login_problem(local, node, str(error), is_primary=is_primary))
+                found(streaming.login_problem(local, node, str(error), is_primary=is_primary))
             return
         try:
             await self._use(server, local, node, verified, direct)
             await self._move_password(server, local)
         except PG_ERRORS as error:
-            effect = streaming.NOT_COPIED if is_primary else f"the route to {node} is not stored"
-            found("settings_not_stored", f"{effect}: {error}", "see the server log")
-        if self._rejoin != "off" and (failure := await _try_rewind(server, local, verified.route)):
-            found(REWIND, f"pg_rewind from {node} would fail: {failure[0]}", failure[1])
+            lost = (
+                conditions.STANDBY_NAMES_NOT_STORED if is_primary else conditions.ROUTE_NOT_STORED
+            )
+            found(lost.report(peer=node, error=str(error)))
+        if self._rejoin != "off" and (
+            failure := await _try_rewind(server, local, node, verified.route)
+        ):
+            found(failure)
 
     async def _use(
         self,
@@ -505,7 +512,7 @@ class LoginProbe:
         target = conninfo.route_of(local.conninfo) if route == direct else route
         return streaming.pointed_at(local, target)
 
-    def _report(self, findings: Mapping[tuple[str, str], ReadinessProblem]) -> None:
+    def _report(self, findings: Mapping[tuple[str, str], Report]) -> None:
         self._failures = Counter({key: self._failures[key] + 1 for key in findings})
         state = self._replication.state
         keys = (key for key in sorted(findings) if self._failures[key] >= FAILURES_MIN)
@@ -527,9 +534,9 @@ def _password_changed_ns(data: Path) -> int:
 
 
 async def _try_rewind(
-    server: Postmaster, local: LocalState, route: ServerRoute
-) -> tuple[str, str] | None:
-    """Return a cause and a remedy if `pg_rewind` could not read from the server at `route`."""
+    server: Postmaster, local: LocalState, node: str, route: ServerRoute
+) -> Report | None:
+    """Return a problem if `pg_rewind` could not read from the server at `route`."""
     login = RemoteLogin(conninfo.routed(local.conninfo, route), CONNECT_S)
     try:
         if await query_peer(server, login, login.database, MAY_REWIND) == "t":
@@ -537,7 +544,7 @@ async def _try_rewind(
     except OSError as error:
         if streaming.is_overloaded(str(error)):
             return None
-        remedy = f"let {login.user} log in to the database postgres (pg_hba.conf, password file)"
-        return str(error), remedy
-    remedy = f"grant EXECUTE on pg_ls_dir, pg_stat_file and pg_read_binary_file to {login.user}"
-    return f"user {login.user} may not read files", remedy
+        return of_replication.REWIND_LOGIN_FAILED.report(
+            peer=node, user=login.user, error=str(error)
+        )
+    return of_replication.REWIND_NOT_GRANTED.report(peer=node, user=login.user)

@@ -13,6 +13,9 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from watchdog.conditions import postgresql as conditions
+from watchdog.conditions import postgresql_latent as latent
+from watchdog.conditions.model import Report
 from watchdog.log.writer import LogWriter
 from watchdog.observation import UnknownError
 from watchdog.plan.model import PostgresqlPlan
@@ -30,7 +33,6 @@ from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.rules.protocol import PgProtocolError
 from watchdog.resources.postgresql.rules.readiness import ObservedProblem, ServerSettings
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 from watchdog.status import postgresql
@@ -72,7 +74,7 @@ class ServerSampler:
         self._login_due_ms = 0
         self.loaded_at: str | None = None
         self.server: Postmaster | None = None
-        self.failure: ReadinessProblem | None = None
+        self.failure: Report | None = None
         self.settings = ServerSettings()
         """The server's settings as last read. They are kept while the server is down, because they
         may explain why it does not start."""
@@ -97,32 +99,30 @@ class ServerSampler:
         except PgRefusedError as refused:
             self.failure = readiness.login_refused(refused.code, str(refused))
             if refused.code.startswith(SHUTDOWN_OR_STARTUP):
-                self.failure = readiness.NOT_ACCEPTING
+                self.failure = conditions.SERVER_STARTING.report()
         except (OSError, PgProtocolError, ValueError):
-            self.failure = readiness.UNRESPONSIVE
+            self.failure = conditions.SERVER_UNRESPONSIVE.report()
         return found
 
-    async def _find(self) -> ReadinessProblem | None:
+    async def _find(self) -> Report | None:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 self.server = await in_thread(postmaster.find, self._data)
         except TimeoutError:
-            return readiness.UNRESPONSIVE
+            return conditions.SERVER_UNRESPONSIVE.report()
         except UnknownError as error:
             self.server = None
             return unreadable_problem(error.unknown)
         except OSError as error:
             self.server = None
-            cause = f"cannot read {self._data}: {error.strerror}"
-            remedy = "mount it and restart quorumdog, or run `quorumdog postgresql clone` there"
-            return ReadinessProblem("data_unreadable", cause, remedy)
+            return conditions.DATA_MISSING.report(path=str(self._data), error=error.strerror or "")
         if self.server is None:
-            return readiness.DOWN
+            return conditions.SERVER_DOWN.report()
         if self.server.is_warm_standby:
             self.settings = ServerSettings({"hot_standby": "off"})
         # A smart shutdown waits until all clients have left.
         if self.server.is_stopping or self.server.is_warm_standby:
-            return readiness.NOT_ACCEPTING
+            return conditions.SERVER_STARTING.report()
         return None
 
     async def _query(self) -> dict[str, Any]:
@@ -161,7 +161,7 @@ class ServerSampler:
 
 async def _restart_problems(
     session: PgSession, data: Path, running: Mapping[str, str], in_files: Mapping[str, str]
-) -> tuple[ReadinessProblem, ...]:
+) -> tuple[Report, ...]:
     """Return what would prevent a restart of the server, which a former primary needs to rejoin.
 
     The files are read through a superuser session, because this process's sandbox may hide them.
@@ -169,28 +169,24 @@ async def _restart_problems(
     setting, rule, libraries = await session.ask(FILE_ERRORS)
     found = []
     if setting:
-        remedy = "fix what `SELECT * FROM pg_file_settings WHERE error IS NOT NULL` shows"
-        found.append(_invalid(f"a configuration file has an error ({setting})", remedy))
+        found.append(latent.CONFIGURATION_INVALID.report(error=setting))
     if rule:
-        found.append(_invalid(f"pg_hba.conf has an error ({rule})", "fix that line"))
+        found.append(latent.HBA_INVALID.report(error=rule))
     for name, paths in requirements.preloaded_libraries(in_files, libraries or "").items():
         if not any([await _is_readable(session, path) for path in paths]):
-            cause = f"{name} in shared_preload_libraries is not installed"
-            found.append(_invalid(cause, "install it, or remove it from the setting"))
+            found.append(latent.PRELOAD_MISSING.report(library=name))
     found += [one async for one in _tls_problems(session, data, {**running, **in_files})]
     return tuple(found)
 
 
 async def _tls_problems(
     session: PgSession, data: Path, settings: Mapping[str, str]
-) -> AsyncIterator[ReadinessProblem]:
+) -> AsyncIterator[Report]:
     for name, path in requirements.tls_files(settings).items():
         if not await _is_readable(session, path):
-            remedy = "restore the file, and let the owner of the data directory read it"
-            yield _invalid(f"{name} {path} cannot be read", remedy)
+            yield latent.TLS_FILE_UNREADABLE.report(setting=name, path=path)
         elif name == requirements.TLS_KEY and _is_exposed(data / path):
-            remedy = "set its mode to 0600, or to 0640 if it belongs to root"
-            yield _invalid(f"{name} {path} has group or world access", remedy)
+            yield latent.TLS_KEY_EXPOSED.report(path=path)
 
 
 async def _is_readable(session: PgSession, path: str) -> bool:
@@ -205,11 +201,6 @@ def _is_exposed(key: Path) -> bool:
         status = key.stat()
         return bool(status.st_mode & (0o037 if status.st_uid == 0 else 0o077))
     return False
-
-
-def _invalid(cause: str, remedy: str) -> ReadinessProblem:
-    cause = f"the server could not restart: {cause}"
-    return ReadinessProblem("configuration_invalid", cause, remedy)
 
 
 # --- statistics and problems for `status`
@@ -247,7 +238,7 @@ class ReplicationStats:
         self._progress = stats.StandbyProgress()
         self._socket_clients = None if has_watchdog else socket_clients.SocketClients()
         self._inspect_due_ms = 0
-        self._installation: list[ReadinessProblem] = []
+        self._installation: list[Report] = []
         self._inspection: asyncio.Future[None] | None = None
         self._notices: list[str] = []
         self._can_rewind = True
@@ -346,7 +337,7 @@ class ReplicationStats:
         ]
         if not self._plan.takes_over:
             is_primary = state.primary == self._node
-            findings = [x for x in findings if is_primary and x.problem.code in postgresql.OUTAGES]
+            findings = [x for x in findings if is_primary and readiness.fails_clients(x.problem)]
         elif state.restore_problem is not None:  # it explains all others
             findings = [ObservedProblem(self._node, state.restore_problem)]
         lasting = self._grace.update(findings, now_ms, state.primary, is_paused=state.is_paused)

@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from watchdog.conditions import postgresql as conditions
 from watchdog.log.writer import LogWriter
 from watchdog.resources.postgresql import postmaster, wal_volume
 from watchdog.resources.postgresql.monitor import in_thread
@@ -25,7 +26,6 @@ from watchdog.resources.postgresql.rules import (
     retention,
     settings,
 )
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.streaming import (
     SHARED_FILES,
     LocalState,
@@ -119,8 +119,7 @@ class SettingsReconciler:
             if session is None:
                 return  # the server is starting, or its refusal is reported already
             if self._failure is not None:
-                cause = f"cannot maintain replication settings and slots: {str(error) or 'timeout'}"
-                problem = ReadinessProblem("settings_not_stored", cause, "see the server log")
+                problem = conditions.SETTINGS_NOT_STORED.report(error=str(error) or "timeout")
                 self._state.set_problems("slots", [problem])
             if str(error) != self._failure:
                 self._log.warning("server_not_tended", why=str(error))

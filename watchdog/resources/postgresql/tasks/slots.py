@@ -5,12 +5,13 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from watchdog.conditions import postgresql_replication as of_replication
+from watchdog.conditions.model import Report
 from watchdog.resources.postgresql.replication import CREATE_SLOT, Replication
 from watchdog.resources.postgresql.rules import (
     streaming,
 )
 from watchdog.resources.postgresql.rules.conninfo import literal
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.streaming import (
     LocalState,
     MemberInfo,
@@ -105,7 +106,7 @@ class SlotMaintainer:
         local: LocalState,
         found: Sequence[ReplicationSlot],
         limit_mib: int | None,
-        problems: list[ReadinessProblem],
+        problems: list[Report],
     ) -> LocalState:
         active = {slot.name for slot in found if slot.is_active}
         for slot in found:
@@ -117,18 +118,12 @@ class SlotMaintainer:
                 await session.ask(CREATE_SLOT.format(literal(name), "false"))
                 free.append(name)
             except PgRefusedError as error:
-                cause = f"cannot create replication slot {name}: {error}"
-                remedy = "raise max_replication_slots"
-                problems.append(ReadinessProblem("slot_missing", cause, remedy))
+                problems.append(of_replication.SLOT_MISSING.report(slot=name, error=str(error)))
         listed = streaming.slot_names_in(local.settings[streaming.AWAITED_SLOTS])
         kept = [name for name in listed if name not in {*local.stored.retired_slots} - active]
         failover = [slot.name for slot in found if slot.is_failover and not slot.is_invalid]
         problems += [
-            ReadinessProblem(
-                "logical_decoding_waits",
-                f"logical decoding waits for the inactive replication slot {name}",
-                f"start its standby, or remove it from {streaming.AWAITED_SLOTS}",
-            )
+            of_replication.LOGICAL_DECODING_WAITS.report(slot=name)
             for name in sorted({*kept} - active)
             if failover and self._duration_s(f"awaited {name}") >= streaming.ABANDONED_S
         ]
@@ -163,7 +158,7 @@ class SlotMaintainer:
 
     def _foreign_problems(
         self, local: LocalState, found: Sequence[ReplicationSlot], limit_mib: int | None
-    ) -> Iterator[ReadinessProblem]:
+    ) -> Iterator[Report]:
         for slot in found:
             is_copy = local.is_standby and slot.is_synced
             if (
@@ -174,31 +169,22 @@ class SlotMaintainer:
                 continue
             is_large = slot.retained_mib > (limit_mib or DEFAULT_LIMIT_MIB)
             if local.is_standby and slot.holds_xmin and self._has_feedback and not slot.is_invalid:
-                harm = "holds back VACUUM on the primary"
+                yield of_replication.SLOT_BLOCKS_VACUUM.report(slot=slot.name, server=local.node)
             elif (limit_mib is not None or local.is_standby) and is_large:
-                harm = "retains more WAL than wal_keep_size"
-            else:
-                continue
-            yield ReadinessProblem(
-                "slot_abandoned",
-                f"the inactive replication slot {slot.name} {harm}",
-                f"reconnect its client, or run pg_drop_replication_slot('{slot.name}') on "
-                f"{local.node}",
-            )
+                yield of_replication.SLOT_ABANDONED.report(slot=slot.name, server=local.node)
 
     def _sync_problems(
         self, local: LocalState, found: Sequence[ReplicationSlot], primary: MemberInfo
-    ) -> Iterator[ReadinessProblem]:
+    ) -> Iterator[Report]:
         synced = {slot.name for slot in found if slot.is_synced and not slot.is_invalid}
         is_on = local.settings["sync_replication_slots"] == "on"
         is_configured = is_on and self._has_feedback and local.slot
         for name in sorted({*primary.failover_slots} - synced):
             patience_s = SYNC_S if is_configured else streaming.ABANDONED_S
             if self._duration_s(f"unsynced {name}") >= patience_s:
-                yield ReadinessProblem(
-                    "failover_slot_not_synced",
-                    f"failover slot {name} would be lost in a failover to {local.node}",
-                    "let its consumer catch up, and look for slot synchronization in the server log"
+                lost = (
+                    of_replication.FAILOVER_SLOT_NOT_SYNCED
                     if is_configured
-                    else "set sync_replication_slots, hot_standby_feedback and primary_slot_name",
+                    else of_replication.SLOT_SYNC_OFF
                 )
+                yield lost.report(slot=name, server=local.node)

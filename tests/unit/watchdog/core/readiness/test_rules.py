@@ -9,7 +9,7 @@ from watchdog.core.readiness.evidence import Evidence, Workloads
 from watchdog.status import facts
 from watchdog.status.external import TOPIC, AddressRow, Holder, encode
 from watchdog.status.failover import FailoverCode, Impact, Problem, Severity, encoded
-from watchdog.status.postgresql import RESTORED, NodeProblem
+from watchdog.status.postgresql import NodeProblem
 
 
 def evidence(*published, **fields):
@@ -69,7 +69,7 @@ def test_each_of_many_vips_gets_only_its_share_of_the_probe_rows() -> None:
 
 @pytest.mark.parametrize(("node", "impact"), [("alpha", Impact.FAILOVER), ("beta", Impact.LEAD)])
 def test_a_restored_server_blocks_every_failover_only_on_the_coordinator(node, impact) -> None:
-    (found,) = workloads.problems(evidence(postgresql=[NodeProblem(node, RESTORED, "why", "")]))
+    (found,) = workloads.problems(evidence(postgresql=[NodeProblem(node, "restored", "why", "")]))
     assert found.impact is impact
 
 

@@ -14,6 +14,8 @@ With `failover = "off"` nothing is held, but a primary can still be declared.
 
 from typing import Final, NamedTuple, Self
 
+from watchdog.conditions import postgresql as conditions
+from watchdog.conditions.model import Report
 from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartPrimary
 from watchdog.resources.postgresql.rules.machine.events import (
     ActionDone,
@@ -30,25 +32,19 @@ from watchdog.resources.postgresql.rules.machine.provenance import (
 )
 from watchdog.resources.postgresql.rules.machine.recovery import RIVAL_POLLS, STOP_RIVAL
 from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.server import (
     PrimaryRecord,
     Provenance,
     ServerRole,
     conflict,
 )
-from watchdog.status.postgresql import RESTORE_UNFINISHED, RESTORED
 
 STREAMING_POLLS: Final = 5
 """If a restored server streams from the primary for this many polls in a row, it is accepted as a
 standby without an operator's decision. One poll is not enough, because a diverged standby also
 streams for a moment."""
-UNFINISHED: Final = ReadinessProblem(
-    RESTORE_UNFINISHED,
-    "a restore has not finished, so the server is left alone",
-    "start it and let its recovery end, at a paused target with SELECT pg_wal_replay_resume()",
-)
-UNDECIDED: Final = "its data was restored or promoted outside quorumdog"
+UNFINISHED: Final = conditions.RESTORE_UNFINISHED.report()
+UNDECIDED: Final = conditions.RESTORED.cause
 
 
 class Declared(NamedTuple):
@@ -167,17 +163,14 @@ class RestoreHold(NamedTuple):
             return None
         return Blocker("waits for a quorum that remembers the last primary")
 
-    def problem(self, view: KeeperView) -> ReadinessProblem | None:
+    def problem(self, view: KeeperView) -> Report | None:
         """Return the problem that asks the operator for a decision, if one is needed."""
         if not self.is_held(view) or self.decision is not None or self._may_lead(view):
             return None
         if is_unfinished(view):
             return UNFINISHED
-        keep = f"to keep that data, run `quorumdog takeover` on {view.node}"
-        discard = (
-            "`quorumdog rejoin` there" if view.is_led else "`quorumdog takeover` on another node"
-        )
-        return ReadinessProblem(RESTORED, UNDECIDED, f"{keep}; otherwise run {discard}")
+        found = conditions.RESTORED if view.is_led else conditions.RESTORED_WITHOUT_PRIMARY
+        return found.report(server=view.node)
 
     def due_action(self, view: KeeperView) -> Action | None:
         match self.decision:

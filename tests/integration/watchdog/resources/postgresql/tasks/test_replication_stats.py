@@ -12,10 +12,10 @@ from tests.integration.scripted_postgresql import FakeServer, play
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample
 from tests.unit.watchdog.resources.postgresql.rules.test_control_data import pg_control
 from tests.unit.watchdog.resources.postgresql.server_messages import READY, row_of
+from watchdog.conditions.model import Report
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.tasks.replication_stats import ReplicationStats
 
@@ -118,7 +118,7 @@ def test_problems_are_published_only_with_automatic_failover(tmp_path: Path) -> 
         server.write_pid_file(2**22 + 1)
         (tmp_path / "PG_VERSION").write_text("19\n", encoding="ascii")
         state = ClusterState()
-        state.set_problems("slots", [ReadinessProblem("slot_missing", "cause", "remedy")])
+        state.set_problems("slots", [Report("slot_missing", "cause", "remedy")])
         state.set_advice("slots", ["a notice"])
         auto, off = survey(tmp_path, ends_it=True, state=state), survey(tmp_path, ends_it=False)
         await auto.poll(0)

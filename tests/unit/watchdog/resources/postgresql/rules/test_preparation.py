@@ -184,7 +184,7 @@ def test_a_stricter_rule_keeps_a_new_member_out_but_breaks_no_replication():
     assert daemons_block(members)[1] == members
     block, admitted = daemons_block(members, rule(6, "cert"))
     assert admitted == {"a": ["10.0.0.1"]}
-    assert "cannot admit c" in block.withheld[0]
+    assert "cannot admit c" in block.withheld.cause
     assert "line 6" in block.overridden[0]
 
 
@@ -192,7 +192,7 @@ def test_a_stricter_rule_keeps_a_new_member_out_but_breaks_no_replication():
 def test_the_daemon_never_downgrades_its_own_rules_but_still_removes_members(change):
     block, _ = daemons_block({"a": ["10.0.0.1"]}, **change)
     assert block.lines == daemons_block({"a": ["10.0.0.1"]})[0].lines
-    assert "would weaken" in block.withheld[0]
+    assert "would weaken" in block.withheld.cause
 
 
 def test_a_superuser_is_not_used_for_replication():

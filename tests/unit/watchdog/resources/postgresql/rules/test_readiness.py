@@ -9,14 +9,16 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample, sender
-from watchdog.resources.postgresql.rules import readiness, stats, streaming
+from watchdog.conditions import postgresql as conditions
+from watchdog.conditions.model import Report
+from watchdog.resources.postgresql.rules import stats, streaming
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.readiness import (
     GraceFilter,
     ReadinessRules,
     ServerSettings,
 )
-from watchdog.resources.postgresql.rules.requirements import ReadinessProblem, rejoin_problems
+from watchdog.resources.postgresql.rules.requirements import rejoin_problems
 from watchdog.resources.postgresql.rules.streaming import LocalState
 from watchdog.status.postgresql import NodeProblem, encode
 
@@ -38,10 +40,10 @@ class Observer:
         self._grace = GraceFilter()
         self._now_ms = 0
 
-    def after(self, seconds: int, seen: dict[str, Any] | ReadinessProblem) -> list[str]:
+    def after(self, seconds: int, seen: dict[str, Any] | Report) -> list[str]:
         """Poll once a second, and return what is reported at the end."""
         facts, failure, state, found = {}, None, self.state, []
-        if isinstance(seen, ReadinessProblem):
+        if isinstance(seen, Report):
             failure = seen
         else:
             facts = stats.facts(seen, self.others, self.rules.standby_names())
@@ -55,7 +57,7 @@ class Observer:
 @pytest.mark.parametrize(
     ("seen", "code"),
     [
-        (readiness.DOWN, "server_down"),
+        (conditions.SERVER_DOWN.report(), "server_down"),
         (STANDBY | {"streaming": False}, "not_streaming"),
         (STANDBY | {"replay_paused": True}, "replay_paused"),
         (STANDBY | {"replay_behind_bytes": 1}, "replay_blocked"),
@@ -63,7 +65,7 @@ class Observer:
     ],
 )
 def test_a_problem_is_reported_only_while_it_lasts(
-    seen: dict[str, Any] | ReadinessProblem, code: str
+    seen: dict[str, Any] | Report, code: str
 ) -> None:
     """One bad poll raises no alarm, and one good poll clears none."""
     keeper = Observer("b")
@@ -76,9 +78,9 @@ def test_a_crash_loop_is_reported_although_its_symptoms_alternate() -> None:
     """None of them lasts for its grace period."""
     keeper = Observer("b")
     for _ in range(3):
-        keeper.after(3, readiness.NOT_ACCEPTING)
+        keeper.after(3, conditions.SERVER_STARTING.report())
         keeper.after(3, STANDBY | {"streaming": False})
-    assert keeper.after(1, readiness.DOWN) == ["b server_down"]
+    assert keeper.after(1, conditions.SERVER_DOWN.report()) == ["b server_down"]
 
 
 def test_a_standby_gets_time_to_follow_a_new_primary() -> None:
@@ -95,10 +97,10 @@ def test_a_pause_excuses_a_stopped_server_but_not_its_settings() -> None:
     """The operator is still there to correct them."""
     keeper = Observer("b")
     keeper.state.is_paused = True
-    assert keeper.after(60, readiness.DOWN) == []
+    assert keeper.after(60, conditions.SERVER_DOWN.report()) == []
     keeper.settings = ServerSettings({"max_connections": "100"})
     keeper.peers["a"]["limits"] = [200]
-    assert keeper.after(1, readiness.DOWN) == ["b settings_below_primary"]
+    assert keeper.after(1, conditions.SERVER_DOWN.report()) == ["b settings_below_primary"]
 
 
 @pytest.mark.parametrize(("node", "key"), [("a", "next_limits"), ("c", "limits")])
@@ -303,6 +305,6 @@ def test_a_node_that_alone_reaches_no_server_has_the_fault_itself():
         (x, streaming.login_problem(LOCAL, x, "timeout expired", is_primary=False)) for x in "bc"
     ]
     own, theirs = streaming.attribute_login_problems(found, {})
-    assert ([one.code for one in own], theirs) == ([streaming.LOGIN_FAILED], {})
-    confirmed = {"b": {"problems": encode([NodeProblem("c", streaming.UNREACHABLE, "", "")])}}
+    assert ([one.code for one in own], theirs) == (["replication_login_failed"], {})
+    confirmed = {"b": {"problems": encode([NodeProblem("c", "server_unreachable", "", "")])}}
     assert streaming.attribute_login_problems(found, confirmed) == ([], dict(found))
