@@ -33,6 +33,7 @@ from watchdog.log.history_format import HistoryEntry
 from watchdog.status import legacy
 from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
 from watchdog.status.two_node import FIREWALL_HINT, VIP_ANSWERS
+from watchdog.status.voters import VoterReply, decode_replies
 
 BEFORE_MS: Final = 15_000
 """How long before a change of coordinator an event may have occurred and still explain it."""
@@ -158,7 +159,9 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
     if earlier and _is_failed_switchover(context, earlier[-1]):
         result = result._replace(text=f"the switchover to {move.former} failed: {result.text}")
     state = histories[0].current
-    is_vip_answering = not move.winner and state is not None and VIP_ANSWERS in state.waiting
+    is_vip_answering = (
+        not move.winner and state is not None and legacy.is_vip_answering(state.waiting)
+    )
     if is_vip_answering and move.reason.code is ReasonCode.SILENT:
         text = f"{move.former} stopped responding to {histories[0].name}, but is probably running"
         result = _Cause(text, FIREWALL_HINT.format(peer=move.former))
@@ -276,8 +279,7 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
         return _Cause(
             f"{former} did not run in time: it woke {delay}", _CLOCK.format(former=former)
         )
-    votes = _lease_report(context)
-    votes = "; ".join(map(_reply_text, legacy.voter_replies(votes))) or votes
+    votes = "; ".join(map(_reply_text, _voter_replies(context))) or _lease_report(context, "why")
     votes = f" ({votes})" if votes else ""
     text = why.text.format(former=former, rest=legacy.detail(reason.text), votes=votes)
     return _Cause(text, hint, (end,) if end else ())
@@ -290,16 +292,21 @@ def _relevant_delay(context: _MoveContext, reason: str) -> str:
     briefly. If the voters were silent for several times as long, the coordinator had time to ask
     them again, so the cause lies with them or with the network.
     """
-    ages = [one.age_ms for one in legacy.voter_replies(_lease_report(context)) if one.age_ms]
+    ages = [one.age_ms for one in _voter_replies(context) if one.age_ms]
     is_short = 4 * legacy.scheduling_delay_ms(reason) < min(ages, default=0)
     return "" if is_short else legacy.scheduling_delay(reason)
 
 
-def _lease_report(context: _MoveContext) -> str:
-    return next((e.text("why") for e in context.entries if e.event == "lease_lost"), "")
+def _lease_report(context: _MoveContext, field: str) -> str:
+    return next((e.text(field) for e in context.entries if e.event == "lease_lost"), "")
 
 
-def _reply_text(reply: legacy.VoterReply) -> str:
+def _voter_replies(context: _MoveContext) -> list[VoterReply]:
+    replies = decode_replies(_lease_report(context, "voters"))
+    return replies or legacy.voter_replies(_lease_report(context, "why"))
+
+
+def _reply_text(reply: VoterReply) -> str:
     if reply.refusal:
         return f"{reply.name} refused its vote: {reply.refusal}"
     if reply.is_stopped:
@@ -314,7 +321,7 @@ def _stopped_voters(context: _MoveContext) -> _Cause | None:
     Return None otherwise. A daemon that was stopped long before the remaining voters became
     unreachable is not the cause.
     """
-    replies = legacy.voter_replies(_lease_report(context))
+    replies = _voter_replies(context)
     ages = [reply.age_ms for reply in replies if reply.age_ms is not None]
     newest_ms = min(ages, default=0) + NOTICEABLE_MS
     if not any(r.is_stopped and r.age_ms is not None and r.age_ms <= newest_ms for r in replies):
@@ -630,7 +637,8 @@ def _away(context: _MoveContext, cause: _Cause) -> tuple[int | None, str]:
     If the former coordinator became unreachable, the outage is measured from its last message. It
     may have served clients after that, so the figure is AT_MOST. Otherwise the outage is measured
     from when it gave up the VIPs. The service may have failed earlier, so the figure is AT_LEAST,
-    or ABOUT if clients are known to have been served until then.
+    or ABOUT if clients are known to have been served until then. If it was still heard after a
+    VIP's interface had failed, the outage is measured from that failure.
     """
     move, up, off = context.move, _vips_up(context), _teardown(context)
     is_silent = move.reason.code is ReasonCode.SILENT or _end_code(context) in _CUT_OFF
@@ -640,7 +648,9 @@ def _away(context: _MoveContext, cause: _Cause) -> tuple[int | None, str]:
         return None, ""
     up_ms = max(move.arrived_ms, move.at_ms if up is None else context.winner.at_ms(up))
     off_ms = None if off is None else context.former.at_ms(off)
-    heard_ms = _last_heard_ms(context)
+    heard_ms, down_ms = _last_heard_ms(context), _link_down_ms(context, off)
+    if down_ms is not None and (heard_ms is None or heard_ms > down_ms + SKEW_MS):
+        return max(0, up_ms - down_ms), AT_LEAST if up is None else ABOUT
     if is_silent and heard_ms is not None and (off_ms is None or heard_ms < off_ms):
         if up is not None and not (cause.had_service and off_ms is not None and off_ms <= up_ms):
             return max(0, up_ms - heard_ms), AT_MOST
@@ -664,6 +674,21 @@ _PLANNED: Final = (
     *(ReasonCode.SWITCHOVER, ReasonCode.SCHEDULED_SWITCHOVER),
     *(ReasonCode.DRAINED, ReasonCode.STOP, ReasonCode.VOTER_STOPPED, ReasonCode.FAILBACK),
 )
+
+
+def _link_down_ms(context: _MoveContext, off: HistoryEntry | None) -> int | None:
+    """Return since when a VIP's interface had been down at `off`, if that caused the move."""
+    if off is None:
+        return None
+    first = None
+    for entry in context.entries:
+        if entry.event == "vip_links_changed" and entry.no < off.no:
+            first = (first or entry) if entry.integer("down") else None
+    if first is None:
+        return None
+    code = _end_code(context)
+    is_cause = code is ReasonCode.VIP_LINK_DOWN or (code in _CUT_OFF and _is_near(context, first))
+    return context.former.at_ms(first) if is_cause else None
 
 
 def _last_heard_ms(context: _MoveContext) -> int | None:

@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from watchdog.log.events import AlarmEvent, EventName
 from watchdog.log.history_format import HistoryEntry
 from watchdog.status import legacy
 from watchdog.status.reasons import DRILL_REASON
@@ -30,10 +31,9 @@ def finding(entry: HistoryEntry) -> str:
 
 def ending(how: str) -> str:
     """Describe an exit status such as `code -9`, `signal 9` or `exit code 1`."""
-    word, _, number = how.removeprefix("exit ").partition(" ")
-    if not number.removeprefix("-").isdecimal():
+    code = legacy.exit_code(how)
+    if code is None:
         return f"ended ({how})"
-    code = -int(number) if word == "signal" else int(number)
     name = _SIGNALS.get(-code, f"signal {-code}")
     return f"exited with status {code}" if code >= 0 else f"was killed by {name}"
 
@@ -62,8 +62,8 @@ _SIGNALS: Final = {
 
 
 def _node_exited(entry: HistoryEntry) -> str:
-    code = entry.text("why")
-    return "" if code == "code 0" else f"the node process {ending(code)}"
+    how = entry.text("why")
+    return "" if legacy.exit_code(how) == 0 else f"the node process {ending(how)}"
 
 
 def _network_lost(entry: HistoryEntry) -> str:
@@ -112,7 +112,7 @@ def is_cpu_steal(entry: HistoryEntry) -> bool:
 def failed_handover(entry: HistoryEntry) -> str:
     """Describe an attempt to hand over that left the VIPs in place; "" for any other entry."""
     if entry.event == "transfer_refused":
-        why = legacy.clause(entry.text("reason").removeprefix("is not eligible: "))
+        why = legacy.refusal_clause(entry.text("reason"))
         return f"a handover to {entry.text('to')} was refused: {why}"
     if entry.event == "alarm" and entry.text("name") in ("HANDOVER_FAILED", "SWITCHOVER_FAILED"):
         return f"a switchover failed: {entry.text('text')}"
@@ -144,9 +144,9 @@ def _user(entry: HistoryEntry) -> str:
 def _inform(entry: HistoryEntry) -> str:
     if entry.text("verdict") != "dead":
         return ""
-    reason = f": {entry.text('reason')}" if entry.text("reason") else ""
-    who = entry.text("source") if entry.event == "verdict" else f"user {entry.integer('uid')}"
-    return f"{who} called {entry.text('subject')} dead{reason}"
+    message = legacy.verdict_message(entry.text("reason"))
+    who = entry.text("source") if entry.event == "verdict" else _user(entry)
+    return f"{who} reported {entry.text('subject')} as dead{message and f': {message}'}"
 
 
 def _verdict(entry: HistoryEntry) -> str:
@@ -170,7 +170,7 @@ def _takeover(entry: HistoryEntry) -> str:
     return f"an operator asked for a takeover of PostgreSQL: {entry.text('why')}"
 
 
-_GUARDIAN_ALARMS: Final = (
+_GUARDIAN_ALARMS: Final[tuple[AlarmEvent, ...]] = (
     "abandoned",
     "de_escalation_failed",
     "ledger_failed",
@@ -185,7 +185,7 @@ _GUARDIAN_ALARMS: Final = (
     "watchdog_failed",
 )
 
-_TEMPLATES: Final = {
+_TEMPLATES: Final[Mapping[EventName, str]] = {
     "check_down": "the check {check} went down: {reason}",
     "check_elsewhere": "the check {check} found the service elsewhere: {reason}",
     "service_failed": "the service {service} failed: {why}",
@@ -197,7 +197,7 @@ _TEMPLATES: Final = {
     "clock_jumped": "the machine was suspended or paused",
     **{name: f"the guardian raised the alarm {name}: {{why}}" for name in _GUARDIAN_ALARMS},
 }
-_DESCRIBERS: Final[Mapping[str, Callable[[HistoryEntry], str]]] = {
+_DESCRIBERS: Final[Mapping[EventName, Callable[[HistoryEntry], str]]] = {
     "node_exited": _node_exited,
     "network_lost": _network_lost,
     "alarm": _alarm,

@@ -103,6 +103,15 @@ class ReplayedStep(NamedTuple):
     effects: tuple[Effect, ...]
     recorded: tuple[Effect, ...]
 
+    @property
+    def is_reproduced(self) -> bool:
+        """Whether the effects are as recorded, apart from the fields and wording of log lines."""
+        return _decisions(self.effects) == _decisions(self.recorded)
+
+
+def _decisions(decided: Iterable[Effect]) -> list[Effect | str]:
+    return [one.name if isinstance(one, effects.LogEvent) else one for one in decided]
+
 
 class Recording:
     """A recording file opened for replay. Raises OSError or RecordingError."""
@@ -131,8 +140,9 @@ class Recording:
                 return
             step: RecordedStep = _decoded(line["step"])
             decided = node.step(step.now, step.event) if is_running else step.effects
-            is_running &= is_strict or decided == step.effects
-            yield ReplayedStep(step.now, step.event, decided, step.effects)
+            replayed = ReplayedStep(step.now, step.event, decided, step.effects)
+            is_running &= is_strict or replayed.is_reproduced
+            yield replayed
 
 
 def first_line(start: RecordedStart) -> str:

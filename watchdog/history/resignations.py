@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from watchdog.log.events import EventName
 from watchdog.status.reasons import ReasonCode
 
 KILLED: Final = "the guardian of {former} was killed or crashed; the machine kept running"
@@ -10,7 +11,7 @@ KILLED_HINT: Final = "what killed it: `journalctl -k` and the unit's log on {for
 
 
 class ResignationReason(NamedTuple):
-    events: tuple[str, ...]
+    events: tuple[EventName, ...]
     """The names of the log events that can explain this step-down, in order of preference."""
     text: str
     """The template of the explanation to use if no matching log event was recorded."""
@@ -49,7 +50,7 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ),
     ReasonCode.CALLED_DEAD: ResignationReason(
         ("inform_received", "verdict"),
-        "a quorum of nodes called {former} dead",
+        "a quorum of nodes reported {former} as dead",
         "`event=verdict` in the logs of the other nodes",
     ),
     ReasonCode.STOP: ResignationReason(

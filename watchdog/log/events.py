@@ -307,7 +307,8 @@ _ElectionInfo = Literal[
     "failback_postponed",
     # the successor is not ready: `reason`
     "transfer_refused",
-    # no quorum replied for `soft`
+    # no quorum replied for `soft`. `voters` lists `NAME:AGE:STOPPED:REFUSAL`, with the age of each
+    # voter's last grant in ms
     "lease_lost",
     # the machine was suspended
     "clock_jumped",
@@ -338,6 +339,8 @@ _ElectionInfo = Literal[
     "vip_answer_ignored",
     # a VIP was announced, because its interface works again or has a new MAC address
     "interface_changed",
+    # an interface has failed or recovered, and `down` VIPs now lack a working one
+    "vip_links_changed",
     # `count` TCP connections await a [reset](../operations.md#tcp-clients-after-a-move)
     "connections_left",
     # the connections cannot be listed, as without `tcp_diag`, so none are reset
@@ -490,3 +493,6 @@ _WorkloadInfo = Literal[
 
 WarningEvent = Literal[_DaemonWarning, _NetworkWarning, _CheckWarning, _WorkloadWarning]
 InfoEvent = Literal[_ElectionInfo, _ProcessInfo, _WorkloadInfo]
+HistoryEvent = Literal["history_opened", "history_lost"]
+"""These are written only to the history."""
+EventName = Literal[InfoEvent, WarningEvent, ErrorEvent, AlarmEvent, HistoryEvent]

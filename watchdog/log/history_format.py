@@ -11,8 +11,9 @@ decompressed size is limited, because a page may come from a faulty or hostile p
 import json
 import zlib
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
+from watchdog.log.events import EventName
 from watchdog.log.line import Value
 
 VERSION: Final = b"1"
@@ -37,7 +38,8 @@ class HistoryEntry(NamedTuple):
     part: str
     """The name of the process that logged the event, such as "node" or "web"."""
     level: str
-    event: str
+    event: EventName
+    """Typed so that mypy checks comparisons. Another version may have logged any other name."""
     fields: Mapping[str, Value]
 
     def text(self, name: str) -> str:
@@ -135,7 +137,7 @@ def loads(packed: bytes) -> object:
 def _entry(number: int, array: object) -> HistoryEntry | None:
     match array:
         case [int(at), int(boot), str(part), str(level), str(event), dict(fields), *_]:
-            return HistoryEntry(number, at, boot, part, level, event, fields)
+            return HistoryEntry(number, at, boot, part, level, cast("EventName", event), fields)
     return None
 
 

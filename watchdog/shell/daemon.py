@@ -30,6 +30,7 @@ from watchdog.core.events import (
     MaintenanceLoaded,
     MessageReceived,
     UplinkChanged,
+    VipLinksChanged,
 )
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import INC_SIZE
@@ -407,7 +408,7 @@ class NodeDaemon:
             refusals=self._refusals.snapshot(),
             scheduling=scheduling_class(),
             health=self._lifecheck.health(),
-            server=self._lifecheck.resources.server,
+            server=self._lifecheck.resources.server(clock.boot_s()),
             problems=self._lifecheck.resources.problems,
             payloads=[*payloads.values()],
             runner_payloads=runner_payloads,
@@ -493,6 +494,8 @@ class NodeDaemon:
         self._detect_move()
         if isinstance(event, UplinkChanged) and event.up:
             self._peers.wake()
+        if isinstance(event, VipLinksChanged):
+            self._log.info("vip_links_changed", down=event.down, why=event.why)
 
     def _report_notify_state(self) -> None:
         if not self._plan.notify:

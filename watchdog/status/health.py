@@ -23,6 +23,7 @@ from watchdog.status.failover import (
 from watchdog.status.failover import FailoverCode as Code
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import FailoverProblem, StatusReply
+from watchdog.status.workload_roles import RoleCode
 
 _UNFIT: Final = (Code.INELIGIBLE, Code.LAST_RESORT)
 _SELF_TEST: Final = "self_test_failed"
@@ -201,7 +202,7 @@ def _is_held_back(body: StatusReply, name: str) -> bool:
     """Return whether WAL replay is delayed or paused on `name`, which prevents a switchover."""
     servers = (row["postgresql"] for row in body["nodes"] if row["name"] == name)
     codes = (one["code"] for one in problems(body) if one["node"] == name)
-    is_delayed = any(one and one["role"].startswith("delayed") for one in servers)
+    is_delayed = any(one and one["role_code"] == RoleCode.DELAYED_STANDBY for one in servers)
     return is_delayed or f"{POSTGRESQL_PREFIX}replay_paused" in codes
 
 

@@ -1,8 +1,7 @@
 """Compatibility with quorumdog 0.1.0 and 0.2.0, which identify reasons by their English text.
 
 Those versions send and store reasons without a code, so `reason` derives one from the text. The
-other functions extract details that only a text has. A few more texts are matched where they are
-displayed, such as `two_node.VIP_ANSWERS`: search for a message before rewording it.
+other functions extract details that only a text has, also in versions up to 0.4.0.
 
 Those versions also match text in this version's peer messages, history pages and status replies.
 The public constants below list that text, and must not be reworded while a cluster may contain an
@@ -11,9 +10,12 @@ old node. If a constant is a prefix, the text after it may change.
 
 import re
 from collections.abc import Collection
-from typing import Final, NamedTuple
+from typing import Final
 
 from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.status.two_node import VIP_ANSWERS
+from watchdog.status.voters import VoterReply
+from watchdog.status.workload_roles import RoleCode
 
 NOT_HERE: Final = "not here: "
 POSTGRESQL: Final = f"{NOT_HERE}PostgreSQL: "
@@ -110,18 +112,38 @@ def is_member_removal(text: str, node: str) -> bool:
     return text == node + LEAVES_CLUSTER
 
 
-class VoterReply(NamedTuple):
-    """The last reply of a voter before a coordinator's lease expired."""
+def role_code(code: RoleCode, words: str) -> RoleCode:
+    """Return a server's role. If `code` is empty, derive it from the `words` of version 0.4.0."""
+    if code:
+        return code
+    if words in ("", "unknown"):
+        return RoleCode.UNOBSERVED
+    return RoleCode(words.partition(" (")[0].replace(" ", "_"))
 
-    name: str
-    age_ms: int | None
-    """The age of the last lease renewal that this voter granted; None if it granted none."""
-    is_stopped: bool
-    refusal: str
+
+def is_vip_answering(waiting: str) -> bool:
+    """Return whether a pair's standby is `waiting` because its peer seems to hold the VIPs."""
+    return VIP_ANSWERS in waiting
+
+
+def refusal_clause(text: str) -> str:
+    """Return the reason of a `transfer_refused` log event as a clause."""
+    return clause(text.removeprefix("is not eligible: "))
+
+
+def verdict_message(text: str) -> str:
+    """Return the logged reason of a verdict; "" if it is only the placeholder for a missing one."""
+    return "" if re.fullmatch(r"reported dead by uid \d+", text) else text
+
+
+def exit_code(text: str) -> int | None:
+    """Parse a logged `code -9`, `signal 9` or `exit code 1`. A signal is a negative code."""
+    found = re.fullmatch(r"(?:exit )?(code|signal) (-?\d{1,9})", text)
+    return int(found[2]) * (-1 if found[1] == "signal" else 1) if found else None
 
 
 def voter_replies(text: str) -> list[VoterReply]:
-    """Parse the `why` field of a `lease_lost` log event."""
+    """Parse the `why` field of a `lease_lost` log event up to 0.4.0, which lacks `voters`."""
     grant = r"; (\S+): granted (?:none|one of (\d{1,15}) ms ago)"
     pattern = grant + r"(?:, (stopped)|, refuses \((\w+))?"
     return [

@@ -23,6 +23,7 @@ from typing import (
 from watchdog.status import legacy
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import SCHEMA, StatusReply
+from watchdog.status.workload_roles import InstanceState, RoleCode
 
 TEXT_SIZE_MAX: Final = 200
 NUMBER_MAX: Final = (1 << 63) - 1
@@ -34,6 +35,8 @@ ROWS_MAX limits only a single collection, and nested collections would multiply 
 """
 REQUIRED: Final = ("local", "state", "phase", "coordinator", "epoch", "lease_left_ms", "escalated")
 REQUIRED_TEXTS: Final = ("memory", "unfit", "uplink")
+CODES: Final = (ReasonCode, RoleCode, InstanceState)
+"""These enums accept any string, and have a member for those that they do not know."""
 
 Record = TypeVar("Record")
 Converter = Callable[[object, Iterator[int]], object]
@@ -61,6 +64,8 @@ def normalize(body: Mapping[str, object]) -> StatusReply:
     status["unfit_code"] = legacy.reason(status["unfit_code"], status["unfit"]).code
     for row in filter(None, (*status["nodes"], status["last_move"])):
         row["reason_code"] = legacy.reason(row["reason_code"], row["reason"]).code
+    for server in filter(None, (node["postgresql"] for node in status["nodes"])):
+        server["role_code"] = legacy.role_code(server["role_code"], server["role"])
     if len(status["warning_codes"]) != len(status["warnings"]):
         alarms = {alarm["name"] for alarm in status["alarms"]}
         status["warning_codes"] = [legacy.warning_code(text, alarms) for text in status["warnings"]]
@@ -100,8 +105,8 @@ def _converter(hint: Any) -> Converter:  # noqa: ANN401 - any annotation
     if hint in (int, float):
         kinds = (int, hint)
         return lambda x, _: x if type(x) in kinds and 0 <= cast("float", x) <= NUMBER_MAX else None
-    if hint is ReasonCode:
-        return lambda x, _: ReasonCode(x) if isinstance(x, str) else None
+    if hint in CODES:
+        return lambda x, _: hint(x) if isinstance(x, str) else None
     return lambda x, _: x if isinstance(x, hint) else None
 
 
@@ -137,4 +142,4 @@ def _collection(kind: type, convert_item: Converter) -> Converter:
 def _empty(hint: Any) -> object:  # noqa: ANN401 - any annotation
     """Return the JSON value that replaces a missing field of this type."""
     origin = get_origin(hint) or hint
-    return None if origin in (UnionType, Union) else "" if hint is ReasonCode else origin()
+    return None if origin in (UnionType, Union) else "" if hint in CODES else origin()

@@ -11,7 +11,9 @@ from collections.abc import Iterable
 from typing import Any, Final, NamedTuple, TypedDict
 
 from watchdog.masking import mask
+from watchdog.status import legacy
 from watchdog.status.reply import NodePostgresql, StatusReply
+from watchdog.status.workload_roles import STANDBY_ROLES, RoleCode
 
 KEY: Final = "problems"
 """The JSON key under which the PostgreSQL manager reports its problems."""
@@ -28,7 +30,11 @@ FACT_KEY: Final = "summary"
 
 The local daemon forwards that state to the other nodes under the name TOPIC.
 """
-STANDBY: Final = "standby"
+PULSE_KEY: Final = "pulse"
+"""The JSON key of a counter that makes the manager repeat an otherwise unchanged status."""
+PULSE_POLLS: Final = 2
+SAMPLE_AGE_MAX_S: Final = 5.0
+"""A working manager, which polls every second, reports its server's state more often than this."""
 NOT_PREPARED: Final = "it has been neither prepared nor cloned"
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
@@ -70,6 +76,8 @@ class ServerFact(TypedDict):
     """The state of a node's PostgreSQL server, which that node sends to all its peers."""
 
     role: str
+    """For display. Version 0.4.0 also matches the words that end in "standby"."""
+    role_code: RoleCode
     detail: str
     """The current step while the server rejoins as a standby or hands over; otherwise ""."""
     timeline: int | None
@@ -88,11 +96,13 @@ def node_status(name: str, own: ServerFact, primary: ServerFact | None) -> NodeP
     `own` is what that node reports, and `primary` is what the primary's node reports. Both are
     needed, because only the primary knows a standby's lag, and whether it is synchronous.
     """
-    role = own["role"]
-    lag = primary["lags"].get(name) if primary and role.endswith(STANDBY) else None
-    if primary and role == STANDBY and lag is not None:
-        role = f"{'synchronous' if name in primary['synchronous'] else 'asynchronous'} {role}"
-    return {"role": role, "timeline": own["timeline"], "lag_bytes": lag}
+    words, code = own["role"], legacy.role_code(own["role_code"], own["role"])
+    lag = primary["lags"].get(name) if primary and code in STANDBY_ROLES else None
+    if primary and code is RoleCode.STANDBY and lag is not None:
+        confirms = name in primary["synchronous"]
+        code = RoleCode.SYNCHRONOUS_STANDBY if confirms else RoleCode.ASYNCHRONOUS_STANDBY
+        words = code.words
+    return {"role": words, "role_code": code, "timeline": own["timeline"], "lag_bytes": lag}
 
 
 def encode(

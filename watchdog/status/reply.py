@@ -7,6 +7,7 @@ Fields may be added, but never removed or redefined; `SCHEMA` versions their mea
 from typing import Final, NotRequired, TypedDict
 
 from watchdog.status.reasons import ReasonCode
+from watchdog.status.workload_roles import InstanceState, RoleCode
 
 SCHEMA: Final = 1
 
@@ -100,7 +101,7 @@ class LifecheckStatus(TypedDict):
 class ServiceInstance(TypedDict):
     """A service on one node. `barred_s` is how much longer the service is banned from that node."""
 
-    state: str
+    state: InstanceState
     fail_count: int
     starts: int
     why: str
@@ -141,7 +142,7 @@ class ServiceStatus(TypedDict):
     agent: str
     lag_unit: str
     where: str
-    state: str
+    state: InstanceState
     node: str | None
     stopped: StopRequest | None
     record: ServiceRecordStatus | None
@@ -171,12 +172,15 @@ class NodePostgresql(TypedDict):
     """The server of one member. `role` is text for operators, such as "asynchronous standby"."""
 
     role: str
+    role_code: RoleCode
     timeline: int | None
     lag_bytes: int | None
 
 
 class PostgresqlStatus(TypedDict):
-    role: str
+    role: RoleCode
+    """PRIMARY or STANDBY."""
+    age_s: float
     synchronous: str
     commits_wait: bool | None
     failover: str

@@ -9,8 +9,9 @@ from typing import Final
 
 from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
 from watchdog.status.reply import ServiceInstance, ServiceStatus, StatusReply
+from watchdog.status.workload_roles import InstanceState
 
-UP: Final = ("running", "promoted")
+UP: Final = (InstanceState.RUNNING, InstanceState.PROMOTED)
 RESET: Final = "repair it, then run `quorumdog service reset {}`"
 BROKEN: Final = {"failed": "has failed", "stop_failed": "could not be stopped"}
 
@@ -40,7 +41,7 @@ def waiting(body: StatusReply) -> str:
 
 def is_up(service: ServiceStatus) -> bool:
     """Return whether the service is running, and is promoted if it is configured to be."""
-    return service["state"] in (("promoted",) if service["where"] == "promoted" else UP)
+    return service["state"] in ((InstanceState.PROMOTED,) if service["where"] == "promoted" else UP)
 
 
 def suspended_checks(body: StatusReply) -> list[str]:

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from watchdog.status import postgresql, services
 from watchdog.status.reply import NodeStatus, PostgresqlStatus, StatusReply
+from watchdog.status.workload_roles import STANDBY_ROLES, STREAMING_ROLES, RoleCode
 
 
 class HealthAnswer(NamedTuple):
@@ -132,7 +133,12 @@ Query = Mapping[str, str]
 Check = Callable[[StatusReply, float, Query], HealthAnswer]
 
 UNITS: Final = {"B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
-NOT_SERVING: Final = ("stopped", "starting", "not responding", "restoring")
+SERVING_ROLES: Final = frozenset(
+    (RoleCode.PRIMARY, RoleCode.PROMOTING, RoleCode.HANDING_OVER, RoleCode.REFUSING_LOGINS)
+)
+"""A primary keeps its clients until a handover stops it, and while it refuses the keeper."""
+UNCONFIRMED_ROLES: Final = STANDBY_ROLES | {RoleCode.UNOBSERVED}
+"""What a working primary shows if its latest poll is missing, or preceded its promotion."""
 _size: Final = re.compile(
     r"\+?(?:0x(?P<hex>[0-9a-fA-F]{1,20})|0(?P<octal>[0-7]{1,22})"
     r"|(?P<decimal>(?:\d{1,20}(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d\d?)?)) *(?P<unit>[kMGT]?B)?"
@@ -140,31 +146,33 @@ _size: Final = re.compile(
 
 
 def primary(status: StatusReply, age_s: float, _query: Query) -> HealthAnswer:
-    """Succeed if this node is the serving coordinator, unless PostgreSQL is known to be down.
+    """Succeed if this node is the serving coordinator, and its server is the primary.
 
     A coordinator serves only after a quorum has confirmed its server as the primary. The check
     therefore passes even if the latest poll of the server is missing, or still shows a standby. The
-    exception is `quorumdog pause`, during which the coordinator's server can really be a standby.
+    exception is `quorumdog pause`, during which a coordinator stays without a primary.
     """
     found, role = serving(status, age_s), _role(status)
     is_paused = any(work["kind"] == "pause" for work in status["planned_work"])
-    if found.is_yes and (role in NOT_SERVING or (is_paused and role.endswith(postgresql.STANDBY))):
+    is_primary = role in SERVING_ROLES or (role in UNCONFIRMED_ROLES and not is_paused)
+    if found.is_yes and not is_primary:
         return HealthAnswer(False, _describe(status))
     return found
 
 
-def replica(status: StatusReply, _age_s: float, query: Query, kind: str = "") -> HealthAnswer:
+def replica(
+    status: StatusReply, _age_s: float, query: Query, kind: RoleCode | None = None
+) -> HealthAnswer:
     """Succeed if the local PostgreSQL server is a working standby of the current primary.
 
-    `kind` restricts this to "synchronous" or "asynchronous" standbys. The query may limit the
-    `lag`.
+    `kind` restricts this to synchronous or asynchronous standbys. The query may limit the `lag`.
     """
     me, server = status["local"], status["postgresql"]
-    if server is None or server["role"] != postgresql.STANDBY:
+    if server is None or server["role"] != RoleCode.STANDBY:
         return HealthAnswer(False, _describe(status))
     if why := _node_fault(status) or _replication_fault(status, server) or _mismatch(query):
         return HealthAnswer(False, f"{me} {why}")
-    if kind and _role(status) != f"{kind} {postgresql.STANDBY}":
+    if _role(status) not in ({kind} if kind else STREAMING_ROLES):
         return HealthAnswer(False, _describe(status))
     lag, limit = server["replay_lag_bytes"], size_of(query.get("lag", ""))
     if lag is None:
@@ -177,7 +185,9 @@ def replica(status: StatusReply, _age_s: float, query: Query, kind: str = "") ->
     return HealthAnswer(True, text)
 
 
-def readable(status: StatusReply, age_s: float, query: Query, kind: str = "") -> HealthAnswer:
+def readable(
+    status: StatusReply, age_s: float, query: Query, kind: RoleCode | None = None
+) -> HealthAnswer:
     """Succeed if the local server can take reads: it is the primary or a working standby."""
     if status["state"] != "COORDINATOR":
         return replica(status, age_s, query, kind)
@@ -214,7 +224,9 @@ def _node_fault(status: StatusReply) -> str:
 def _replication_fault(status: StatusReply, server: PostgresqlStatus) -> str:
     servers = {row["name"]: row["postgresql"] for row in status["nodes"]}
     own, upstream = servers[status["local"]], servers.get(status["coordinator"] or "")
-    if _role(status) == f"delayed {postgresql.STANDBY}":
+    if server["age_s"] > postgresql.SAMPLE_AGE_MAX_S:
+        return f"has had no report on its server for {server['age_s']:.0f} s"
+    if _role(status) == RoleCode.DELAYED_STANDBY:
         return "is delayed by recovery_min_apply_delay"
     # A primary before 0.4.0 does not publish which standbys are connected.
     if not server["streaming"] or (upstream and own and own["lag_bytes"] is None):
@@ -237,24 +249,27 @@ def _missing_tag(query: Query) -> str:
     return "has no tags; remove the tag_ parameters from the check" if is_asked else ""
 
 
-def _role(status: StatusReply) -> str:
+def _role(status: StatusReply) -> RoleCode:
     server = local_node(status)["postgresql"]
-    return server["role"] if server else ""
+    return server["role_code"] if server else RoleCode.UNOBSERVED
 
 
 def _describe(status: StatusReply) -> str:
-    return f"PostgreSQL on {status['local']}: {_role(status) or 'no server is known'}"
+    server = local_node(status)["postgresql"]
+    return f"PostgreSQL on {status['local']}: {server['role'] if server else 'no server is known'}"
 
 
 ROUTES: Final[Mapping[str, Check]] = {
     **dict.fromkeys(("/", "/primary", "/master", "/read-write"), primary),
     "/replica": replica,
-    **dict.fromkeys(("/sync", "/synchronous"), partial(replica, kind="synchronous")),
-    **dict.fromkeys(("/async", "/asynchronous"), partial(replica, kind="asynchronous")),
+    **dict.fromkeys(("/sync", "/synchronous"), partial(replica, kind=RoleCode.SYNCHRONOUS_STANDBY)),
+    **dict.fromkeys(
+        ("/async", "/asynchronous"), partial(replica, kind=RoleCode.ASYNCHRONOUS_STANDBY)
+    ),
     **dict.fromkeys(("/read-only", "/readiness"), readable),
     **dict.fromkeys(
         ("/read-only-sync", "/read-only-synchronous", "/read-only-quorum"),
-        partial(readable, kind="synchronous"),
+        partial(readable, kind=RoleCode.SYNCHRONOUS_STANDBY),
     ),
     "/health": running,
     "/liveness": lambda status, age_s, _query: ready(status, age_s),

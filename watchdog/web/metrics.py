@@ -16,6 +16,7 @@ from watchdog import __version__
 from watchdog.status import health, postgresql, services
 from watchdog.status.failover import WITHOUT_ALARM, FailoverState, Severity
 from watchdog.status.reply import CheckStatus, HeartbeatStatus, StatusReply
+from watchdog.status.workload_roles import InstanceState, RoleCode
 from watchdog.web.answers import local_node
 from watchdog.web.series import SERIES
 
@@ -182,7 +183,7 @@ def _server(body: StatusReply) -> Iterator[Sample]:
     found = body["postgresql"]
     if found is None:
         return
-    yield Sample("postgresql_is_primary", (), found["role"] == "primary")
+    yield Sample("postgresql_is_primary", (), found["role"] == RoleCode.PRIMARY)
     yield Sample("postgresql_loss_bytes", (), found["loss_bytes"])
     yield Sample("postgresql_loss_seconds", (), found["loss_s"])
     for row in found["standbys"]:
@@ -203,7 +204,8 @@ def _services(status: StatusReply) -> Iterator[Sample]:
             "service_probe_timeout_seconds", name, _scaled(service["probe_timeout_ms"], 0.001)
         )
         if here := service["nodes"].get(status["local"]):
-            for state in dict.fromkeys((*services.UP, "stopped", "failed", here["state"])):
+            usual = (*services.UP, InstanceState.STOPPED, InstanceState.FAILED)
+            for state in dict.fromkeys((*usual, here["state"])):
                 yield Sample("service_state", (*name, state), state == here["state"])
             yield Sample("service_failures", name, here["fail_count"])
             yield Sample("service_barred_seconds", name, here["barred_s"] or 0)

@@ -16,6 +16,7 @@ from watchdog.status.symptoms import (
     is_elsewhere,
     is_failing,
 )
+from watchdog.status.workload_roles import RoleCode
 
 STATES: Final = {
     "COORDINATOR": "Coordinator",
@@ -215,14 +216,14 @@ def _nodes(base: StatusReply, views: Mapping[str, NodeReport]) -> Iterator[NodeR
         name, role, state = row["name"], row["role"], row["state"] or ""
         view = views.get(name, NodeReport(name, None, "it is not in this node's configuration"))
         checks, is_reached = (*_services(base, name), *_checks(row, view)), row["reachable"]
-        word = STATES.get(state, "Not known")
+        word, is_noted = STATES.get(state, "Not known"), row["drained"]
         if not is_reached:
             word = "Not reachable"
         elif state == "STANDBY" and role == WITNESS:
             word = "Witness"
         elif state == "STANDBY" and name in unfit and not row["drained"]:
-            word = NOT_READY
-        level = Severity.NOTE if row["drained"] or word == NOT_READY else Severity.WELL
+            word, is_noted = NOT_READY, True
+        level = Severity.NOTE if is_noted else Severity.WELL
         yield NodeRow(
             level=Severity.CARE if name in faulty else level,
             name=name,
@@ -279,7 +280,9 @@ def _link(listener: NodeReport, speaker: str, base: StatusReply | None) -> LinkR
 def _loss_bytes(views: Iterable[NodeReport]) -> float | None:
     """Return the WAL bytes that a failover would lose, which only the primary's node reports."""
     servers = (view.status["postgresql"] for view in views if view.status)
-    return next((one["loss_bytes"] for one in servers if one and one["role"] == "primary"), None)
+    return next(
+        (one["loss_bytes"] for one in servers if one and one["role"] == RoleCode.PRIMARY), None
+    )
 
 
 def _maintenance(base: StatusReply) -> Iterator[MaintenanceRow]:

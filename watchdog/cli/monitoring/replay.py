@@ -69,7 +69,7 @@ def _replay(recording: Recording, *, shows_all: bool) -> None:
     difference = None
     for step in recording.replay(is_strict=False):
         count, last = count + 1, step.now
-        if step.effects != step.recorded:
+        if not step.is_reproduced:
             difference = step
         if shows_all or _is_notable(step):
             click.echo(f"{_time(start, step.now)} {_format(step.event)}")

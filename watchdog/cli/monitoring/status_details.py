@@ -19,6 +19,7 @@ from watchdog.status.reply import (
     VipStatus,
 )
 from watchdog.status.symptoms import is_elsewhere
+from watchdog.status.workload_roles import RoleCode
 
 HEADINGS: Final = ("NODE", "ADDRESS", "ROLE", "PRI", "HEARD", "RTT", "LOSS", "REACHABLE")
 SPARE: Final = ("LOSS", "RTT", "ROLE", "HEARD", "PRI", "ADDRESS")
@@ -193,7 +194,7 @@ def postgresql_lines(body: StatusReply) -> Iterator[str]:
     server = body["postgresql"]
     if not server or not server["role"]:
         return
-    if server["role"] != "primary":
+    if server["role"] != RoleCode.PRIMARY:
         behind = server["behind_bytes"]
         place = "not receiving WAL" if behind is None else f"{rough_size(behind)} behind"
         paused = "; replay is paused" if server["replay_paused"] else ""

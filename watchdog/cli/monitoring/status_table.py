@@ -19,6 +19,7 @@ from watchdog.status.reply import (
 )
 from watchdog.status.services import UP
 from watchdog.status.symptoms import is_elsewhere, is_failing
+from watchdog.status.workload_roles import InstanceState
 
 SPARE: Final = ("TIMELINE", "ADDRESS", "LAG", "SERVICES", "CHECKS", "POSTGRESQL")
 """The columns that are omitted on a narrow terminal, in this order."""
@@ -88,7 +89,9 @@ def _service_states(row: NodeStatus, body: StatusReply) -> dict[str, str]:
     states = dict(row["services"] or {})
     for service in services.services(body):
         if instance := service["nodes"].get(row["name"]):
-            is_banned = instance["state"] == "stopped" and instance["barred_s"] is not None
+            is_banned = (
+                instance["state"] == InstanceState.STOPPED and instance["barred_s"] is not None
+            )
             state = "syncing" if instance["syncing"] else instance["state"]
             states[service["name"]] = "failed" if is_banned else state
     return {
@@ -141,7 +144,7 @@ def instance_lines(body: StatusReply) -> Iterator[str]:
     """Yield the lag, failures and bans of each service on each node."""
     for service in services.services(body):
         name, leader = service["name"], body["coordinator"]
-        if service["state"] == "unknown" and leader and leader not in service["nodes"]:
+        if service["state"] == InstanceState.UNKNOWN and leader and leader not in service["nodes"]:
             advice = "if the service is new, run `quorumdog reload` there"
             yield f"service {name}: the coordinator {leader} does not report it; {advice}"
         for node, row in service["nodes"].items():
@@ -164,7 +167,11 @@ def instance_lines(body: StatusReply) -> Iterator[str]:
 def nodes_of(service: ServiceStatus) -> str:
     """Return the nodes on which a service runs; unpromoted instances follow in parentheses."""
     up = [node for node, row in service["nodes"].items() if row["state"] in UP]
-    if service["where"] == "everywhere" or not service["node"] or service["state"] == "stopped":
+    if (
+        service["where"] == "everywhere"
+        or not service["node"]
+        or service["state"] == InstanceState.STOPPED
+    ):
         return ", ".join(up)
     others = ", ".join(node for node in up if node != service["node"])
     return f"{service['node']} (also runs on {others})" if others else service["node"]

@@ -47,6 +47,7 @@ from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.fencing import FenceAgent
 from watchdog.status import services
 from watchdog.status.parse import normalize
+from watchdog.status.workload_roles import InstanceState
 from watchdog.timing.duration import format_ms
 
 
@@ -111,7 +112,8 @@ def _refuse_if_in_use(service: ServicePlan, daemon: DaemonSocket, data_dir: str)
             "if the service is new, or is stopped on all nodes, add --force",
         )
     if found and (
-        not found["stopped"] or any(p["state"] != "stopped" for p in found["nodes"].values())
+        not found["stopped"]
+        or any(p["state"] != InstanceState.STOPPED for p in found["nodes"].values())
     ):
         fail(
             REFUSED_CODE,

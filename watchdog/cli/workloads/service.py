@@ -23,6 +23,7 @@ from watchdog.status import services
 from watchdog.status.parse import normalize
 from watchdog.status.reply import ServiceStatus, StatusReply
 from watchdog.status.services import UP
+from watchdog.status.workload_roles import InstanceState
 
 # ruff: noqa: ANN401 click passes the options by name
 
@@ -237,7 +238,10 @@ def _is_done(action: str, before: ServiceStatus, now: ServiceStatus) -> bool:
     A restart may fit between two polls, so it is recognized by the count of starts.
     """
     if action == "stop":
-        return all(row["state"] in {"stopped", "failed"} for row in now["nodes"].values())
+        return all(
+            row["state"] in {InstanceState.STOPPED, InstanceState.FAILED}
+            for row in now["nodes"].values()
+        )
     starts = {node: row["starts"] for node, row in before["nodes"].items()}
     is_new = any(
         p["state"] in UP and p["starts"] != starts.get(node) for node, p in now["nodes"].items()
@@ -252,7 +256,7 @@ def _start_blocker(body: StatusReply, now: ServiceStatus) -> str:
     )
     if row is None:
         return "" if body["quorum"]["ok"] else "there is no quorum"
-    if now["state"] != "stopped":
+    if now["state"] != InstanceState.STOPPED:
         return ""
     if row["barred_s"] is not None:
         return (
@@ -265,7 +269,7 @@ def _start_blocker(body: StatusReply, now: ServiceStatus) -> str:
 def _failure(action: str, before: ServiceStatus, now: ServiceStatus) -> str:
     """Return how the service has failed since `action` was requested, or "" if it has not."""
     for node, row in now["nodes"].items():
-        if row["state"] == "stop_failed":
+        if row["state"] == InstanceState.STOP_FAILED:
             return f"{now['name']} could not be stopped on {node}: {row['why']}"
         if action != "stop" and row["fail_count"] > before["nodes"].get(node, row)["fail_count"]:
             return f"{now['name']} has failed on {node}: {row['why']}"

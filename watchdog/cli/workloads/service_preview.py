@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from watchdog.status import services
 from watchdog.status.reply import ServiceRecordStatus, ServiceStatus, StatusReply
+from watchdog.status.workload_roles import InstanceState
 
 
 def of_promotion(me: str, service: ServiceStatus) -> Iterator[str]:
@@ -11,7 +12,7 @@ def of_promotion(me: str, service: ServiceStatus) -> Iterator[str]:
     if service["where"] != "promoted":
         yield f"{name} is not a promotable service, so this would be refused"
         return
-    if service["state"] == "promoted" or service["stopped"]:
+    if service["state"] == InstanceState.PROMOTED or service["stopped"]:
         state = "stopped" if service["stopped"] else "promoted"
         yield f"{name} is {state}, so this would be refused"
         return

@@ -35,9 +35,11 @@ from watchdog.core.election.guardian_state import LeaseRound
 from watchdog.core.election.voter import WRITE_TIMEOUT_NS
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.health.vip_probe import VipProbe
+from watchdog.core.members.roster import LostReason
 from watchdog.core.messages import Beacon, Grant, Nack, PreVote, PreVoteReply, Release, Tenure, Vote
 from watchdog.quorum import VoteResult
 from watchdog.status.reasons import ReasonCode
+from watchdog.status.voters import VoterReply
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
 
 ROUNDS_MAX: Final = 64
@@ -223,6 +225,16 @@ class Lease:
         if self._ctx.roster.needs_gateway:
             more.append(f"gateway: confirmed {_which(self._confirmed, now)}")
         return "; ".join([self._last_sent(now), *voters[:VOTERS_NAMED_MAX], *more])
+
+    def last_replies(self, now: Instant) -> list[VoterReply]:
+        """Return what `why_lost` reports about the voters, for programs."""
+        roster, replies = self._ctx.roster, []
+        for name in [*roster.peers][:VOTERS_NAMED_MAX]:
+            granted, refusal = self._grants.get(name), self.refusals.get(name, "")
+            age_ms = None if granted is None else elapsed_hi(now, granted.s) // MS
+            is_stopped = not refusal and roster.lost_reason(name, now) is LostReason.GONE
+            replies.append(VoterReply(name, age_ms, is_stopped, refusal))
+        return replies
 
     def _last_sent(self, now: Instant) -> str:
         sent = "no round sent" if self.newest is None else f"last round {_ago(self.newest, now)}"

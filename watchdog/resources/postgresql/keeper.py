@@ -314,7 +314,8 @@ class Keeper:
             stats = await stats_source.poll(clock.now_ms())
             if self._has_polled:
                 fact = summary.with_paced_lags(self._summary(stats), fact, count)
-            node.send_status({**stats, postgresql.FACT_KEY: fact})
+            pulse = count // postgresql.PULSE_POLLS
+            node.send_status({**stats, postgresql.FACT_KEY: fact, postgresql.PULSE_KEY: pulse})
             await asyncio.sleep(POLL_INTERVAL_S)
 
     def _summary(self, stats: Mapping[str, Any]) -> postgresql.ServerFact:

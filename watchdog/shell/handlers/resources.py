@@ -21,6 +21,7 @@ from watchdog.plan.model import NodePlan
 from watchdog.shell.inbox import Inbox
 from watchdog.status import facts, postgresql
 from watchdog.status.postgresql import NodeProblem
+from watchdog.timing import clock
 from watchdog.wire.record import read_service_commands
 
 KEEPER_RESTART_S: Final = 5.0
@@ -61,8 +62,8 @@ class ResourceRegistry:
 
         A name is None if this node has no such manager. A node's only manager is always KEEPER.
         """
-        self.server: dict[str, object] = {}
-        """The PostgreSQL server's state as its manager last reported it, for `status`."""
+        self._server: dict[str, object] = {}
+        self._server_at_s = 0.0
         self.services: object = None
         """The services' states as the service manager process last reported them, for `status`."""
         self.problems: list[NodeProblem] = []
@@ -79,6 +80,10 @@ class ResourceRegistry:
     def keeper_payload(self) -> str:
         """The state that the local PostgreSQL manager last published to its peers."""
         return self._keeper_report.payload
+
+    def server(self, now_s: float) -> dict[str, object]:
+        """Return the PostgreSQL server's state as its manager last reported it, for `status`."""
+        return self._server and self._server | {"age_s": round(now_s - self._server_at_s, 1)}
 
     def apply_plan(self, node: NodePlan) -> None:
         self._node = node
@@ -106,7 +111,9 @@ class ResourceRegistry:
             stats, advice = dict(body), body.get("advice")
             self._publish_server(stats.pop(postgresql.FACT_KEY, None))
             self.problems = postgresql.decode(stats.pop(postgresql.KEY, None))
-            self.server = stats if "role" in stats else {}
+            stats.pop(postgresql.PULSE_KEY, None)
+            self._server = stats if "role" in stats else {}
+            self._server_at_s = clock.boot_s()
             self.advice = advice if isinstance(advice, list) else []
             self._update_restore_alarm()
             return
@@ -140,7 +147,7 @@ class ResourceRegistry:
 
     def lost(self, manager: str) -> None:
         if manager == self.keeper:
-            self.server, self.advice = {}, []
+            self._server, self.advice = {}, []
             self._publish_server(None)
             self.expect_keeper(KEEPER_RESTART_S)
         else:  # withdraw its state, so that the peers do not wait for its answers

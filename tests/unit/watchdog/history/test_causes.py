@@ -433,8 +433,8 @@ def test_why_explains_nodes_that_were_called_dead_by_others() -> None:
     cluster.resign("a", 5, "called_dead")
     cluster.elect("b", 6, "a", "called_dead")
     found = why(cluster)
-    assert found.cause == "on b, user 0 called a dead: no answer"
-    assert found.besides == ("on c, user 0 called a dead: no answer",)
+    assert found.cause == "on b, root reported a as dead: no answer"
+    assert found.besides == ("on c, root reported a as dead: no answer",)
 
 
 def test_why_explains_a_service_that_failed_too_often() -> None:

@@ -81,3 +81,8 @@ def test_a_takeover_that_was_refused_explains_nothing() -> None:
     assert said("takeover_ordered", is_done=True, why=text) == (
         f"an operator asked for a takeover of PostgreSQL: {text}"
     )
+
+
+def test_a_verdict_without_a_message_is_not_stated_twice() -> None:
+    fields = {"verdict": "dead", "subject": "a", "uid": 0, "reason": "reported dead by uid 0"}
+    assert said("inform_received", **fields) == "root reported a as dead"

@@ -300,3 +300,28 @@ def test_the_signal_of_a_process_that_was_still_exiting_is_named(reason):
     assert why(cluster.histories()).cause.endswith(reason), "another process explains nothing"
     cluster.a.say("process_ended", part="lifecheck", pid=141, how="signal 11")
     assert why(cluster.histories()).cause.endswith("down: process 141 was killed by SIGSEGV")
+
+
+@pytest.mark.parametrize(
+    ("reason", "away_s"),
+    [("vip_link_down: eth1 is down", 2), ("lease_lost", 2), ("network_lost", 2), ("failback", 0)],
+)
+def test_the_outage_after_a_link_loss_begins_when_the_link_last_failed(reason, away_s):
+    """The peers still hear the coordinator, over another link."""
+    cluster = Cluster()
+    for down in (1, 0, 1, 2):
+        cluster.a.say("vip_links_changed", down=down)
+        cluster.clock.wait(1000)
+    cluster.resign("a", 5, reason)
+    cluster.c.say("coordinator_lost", was="a", epoch=5, reason=reason, silent_ms=0)
+    cluster.elect("b", 6, "a", reason)
+    cluster.a.say("vip_links_changed", down=0)
+    found = why(cluster.histories())
+    assert (round(found.away_ms / 1000), found.away_bound) == (away_s, "about")
+
+
+def test_stopped_voters_are_recognized_whatever_the_wording_of_the_log():
+    cluster = Cluster()
+    cluster.a.say("lease_lost", why="reworded", voters="b:900:1:,c::0:")
+    cluster.resign("a", 5, "lease_lost")
+    assert why(cluster.histories()).cause.endswith("stopped on b (no reply from c)")

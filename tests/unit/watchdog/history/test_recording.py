@@ -12,8 +12,9 @@ import pytest
 from tests.support import at
 from tests.unit.watchdog.recordings import record, replayed, start
 from watchdog.core import effects, events, messages
+from watchdog.core.effects import LogEvent
 from watchdog.core.messages import Tenure
-from watchdog.history.recording import Recording, RecordingError, decode, encode
+from watchdog.history.recording import Recording, RecordingError, ReplayedStep, decode, encode
 
 
 def test_the_next_process_does_not_overwrite_the_recording(tmp_path: Path) -> None:
@@ -105,3 +106,9 @@ def test_the_seed_decides_the_random_delays_of_a_node() -> None:
     one, same, other = start(), start(), replace(start(), seed=43)
     drawn = [begin.node()._parts.ctx.rng.random() for begin in (one, same, other)]
     assert drawn[0] == drawn[1] != drawn[2]
+
+
+def test_a_reworded_log_line_is_not_another_decision() -> None:
+    recorded = (LogEvent("lease_lost", (("why", "no reply"),)),)
+    assert ReplayedStep(None, None, (LogEvent("lease_lost", ()),), recorded).is_reproduced
+    assert not ReplayedStep(None, None, (LogEvent("elected", ()),), recorded).is_reproduced

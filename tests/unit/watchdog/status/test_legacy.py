@@ -62,6 +62,7 @@ def test_the_text_that_older_versions_match_is_unchanged():
     assert {
         name: text for name, text in vars(legacy).items() if re.fullmatch(r"[A-Z]\w*[A-Z]", name)
     } == {
+        "VIP_ANSWERS": "the VIP still answers",
         "NOT_HERE": "not here: ",
         "POSTGRESQL": "not here: PostgreSQL: ",
         "SERVICE": "not here: service ",

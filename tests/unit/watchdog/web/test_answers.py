@@ -51,7 +51,9 @@ def test_a_writable_server_without_a_lease_gets_no_clients():
     assert passed(primary(state="STANDBY")) == passed(primary(escalated=False)) == ALIVE
 
 
-@pytest.mark.parametrize("role", ["stopped", "not responding", "disconnected standby"])
+@pytest.mark.parametrize(
+    "role", ["stopped", "not responding", "disconnected standby", "restored", "unknown", ""]
+)
 def test_a_paused_coordinator_without_a_primary_gets_no_clients(role):
     assert passed(primary(role, planned_work=PAUSE)) <= ALIVE
 
@@ -65,6 +67,9 @@ def test_a_missing_or_earlier_sample_does_not_disconnect_the_primarys_clients(ro
     ("changes", "why"),
     [
         ({"server": {"streaming": False}}, "not streaming"),
+        ({"server": {"age_s": 6.0}}, "no report"),
+        ({"role": "restored"}, "restored"),
+        ({"role": "hibernating standby"}, "hibernating"),
         ({"lag": None}, "not streaming"),
         ({"server": {"receive_stalled": True}}, "stopped receiving"),
         ({"server": {"replay_stalled": True}}, "stopped replaying"),
@@ -79,6 +84,21 @@ def test_a_missing_or_earlier_sample_does_not_disconnect_the_primarys_clients(ro
 def test_an_unfit_standby_leaves_every_pool(changes, why):
     assert passed(standby(**changes)) == ALIVE
     assert why in ROUTES["/replica"](standby(**changes), 0, {}).why
+
+
+@pytest.mark.parametrize(
+    "code", ["not_responding", "restored", "rejoining", "not_set_up", "of_a_newer_version"]
+)
+def test_only_a_role_that_is_known_to_serve_passes_whatever_its_words(code):
+    server = {"role": "primary", "role_code": code}
+    assert passed(status({"postgresql": server}, planned_work=[])) <= ALIVE
+
+
+def test_rewording_a_role_changes_no_answer():
+    server = {"role": "stopped", "role_code": "primary"}
+    assert passed(status({"postgresql": server}, planned_work=PAUSE)) >= WRITE
+    server = {"role": "follower", "role_code": "asynchronous_standby", "lag_bytes": 0}
+    assert passed(standby(own={"postgresql": server})) == passed(standby())
 
 
 def test_a_standby_of_an_older_primary_is_a_replica_of_unknown_kind():

@@ -231,3 +231,11 @@ class RejoinStep(IntEnum):
     def report(self, detail: str) -> str:
         """Return the line with which an admin job announces this step."""
         return f"step {self.value}: {detail}"
+
+    @classmethod
+    def read(cls, line: str) -> tuple["RejoinStep", str] | None:
+        """Return the step and detail of a line from `report`; None for any other line."""
+        for step in cls:
+            if line.startswith(prefix := step.report("")):
+                return step, line.removeprefix(prefix)
+        return None

@@ -1,6 +1,5 @@
 """Describes the server and its running action for the node table of `quorumdog status`."""
 
-import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -16,18 +15,18 @@ from watchdog.resources.postgresql.rules.actions import (
 )
 from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState, SetupState
 from watchdog.resources.postgresql.rules.synchronous import waits_for_standbys
-from watchdog.status.postgresql import STANDBY, ServerFact
+from watchdog.status.postgresql import ServerFact
+from watchdog.status.workload_roles import RoleCode
 
 DETAIL_SIZE_MAX: Final = 100
 LAG_POLLS: Final = 5
-ROLE_WORDS: Final = {
-    ServerRole.PRIMARY: "primary",
-    ServerRole.STARTING: "not responding",
-    ServerRole.REFUSING: "refusing logins",
-    ServerRole.UNKNOWN: "unknown",
-    ServerRole.ABSENT: "stopped",
+ROLE_CODES: Final = {
+    ServerRole.PRIMARY: RoleCode.PRIMARY,
+    ServerRole.STARTING: RoleCode.NOT_RESPONDING,
+    ServerRole.REFUSING: RoleCode.REFUSING_LOGINS,
+    ServerRole.UNKNOWN: RoleCode.UNOBSERVED,
+    ServerRole.ABSENT: RoleCode.STOPPED,
 }
-_report: Final = re.compile(r"step (\d): (.*)")
 
 
 def summarize(
@@ -44,13 +43,14 @@ def summarize(
     `action` is the running action, if any. `is_held` means that restored data awaits an operator's
     decision, and `has_successor` that a standby will take over unless the stalled disk recovers.
     """
-    role, detail = _activity(action, progress)
+    role, suffix, detail = _activity(action, progress) or (_role(server, is_held=is_held), "", "")
     standbys, stalled_ms = stats.get("standbys", ()), server.disk.stalled_ms
     waits = waits_for_standbys(stats.get("synchronous_commit"))
     is_stalled = server.disk.is_stalled
     left_s = max(1, (HUNG_MS - stalled_ms) // 1000)
     return {
-        "role": role or _role(server, is_held=is_held),
+        "role": role.words + suffix,
+        "role_code": role,
         "detail": detail[:DETAIL_SIZE_MAX],
         "timeline": server.timeline or None,
         "lags": {row["node"]: int(row["behind_bytes"]) for row in standbys},
@@ -71,27 +71,29 @@ def with_paced_lags(fact: ServerFact, last: ServerFact | None, poll_count: int) 
     return fact
 
 
-def _activity(action: Action | None, progress: str) -> tuple[str, str]:
+def _activity(action: Action | None, progress: str) -> tuple[RoleCode, str, str] | None:
+    """Return the role that a running action implies, a suffix for its words, and the detail."""
     match action:
-        case Rejoin() | StartStandby() if step := _report.fullmatch(progress):
-            return f"rejoining (step {step[1]} of {len(RejoinStep)})", step[2]
+        case Rejoin() | StartStandby() if report := RejoinStep.read(progress):
+            step, detail = report
+            return RoleCode.REJOINING, f" (step {step} of {len(RejoinStep)})", detail
         case ShutDown():
-            return "handing over", progress
+            return RoleCode.HANDING_OVER, "", progress
         case RestartPrimary() | StartPrimary():
-            return "starting", ""
+            return RoleCode.STARTING, "", ""
         case Promote():
-            return "promoting", ""
-    return "", ""
+            return RoleCode.PROMOTING, "", ""
+    return None
 
 
-def _role(server: ServerState, *, is_held: bool) -> str:
+def _role(server: ServerState, *, is_held: bool) -> RoleCode:
     if server.setup is SetupState.UNPREPARED:
-        return "not set up"
+        return RoleCode.NOT_SET_UP
     if is_held:
         is_unfinished = server.origin.needs_recovery or server.origin.is_incomplete
-        return "restoring" if is_unfinished else "restored"
+        return RoleCode.RESTORING if is_unfinished else RoleCode.RESTORED
     if server.role is not ServerRole.STANDBY:
-        return ROLE_WORDS[server.role]
+        return ROLE_CODES[server.role]
     if server.apply_delay:
-        return f"delayed {STANDBY}"
-    return STANDBY if server.is_streaming else f"disconnected {STANDBY}"
+        return RoleCode.DELAYED_STANDBY
+    return RoleCode.STANDBY if server.is_streaming else RoleCode.DISCONNECTED_STANDBY

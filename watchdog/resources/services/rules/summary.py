@@ -20,6 +20,7 @@ from watchdog.resources.services.rules.record import without_record
 from watchdog.resources.services.rules.recorder import Following, Serving
 from watchdog.resources.services.rules.state import ReplicationSample, ServiceState, has_diverged
 from watchdog.status.failover import RESET_REMEDY
+from watchdog.status.workload_roles import InstanceState
 
 STRAY_MS: Final = 60_000
 """How long the alarm SERVICE_STRAY stays raised."""
@@ -211,7 +212,7 @@ def status_of(
                 "name": name,
                 "agent": service.plan.agent,
                 "where": service.plan.where,
-                "state": state,
+                "state": InstanceState(state),
                 "lag_unit": service.plan.lag_unit,
                 "node": leader if is_placed else None,
                 "fail_count": sum(one.fail_count for one in rows.values()),
@@ -265,7 +266,7 @@ def _lag_status(row: ServiceRow, sample: ReplicationSample | None) -> dict[str, 
 def _row_status(row: ServiceRow, rank: DataRank | None, wall_ms: int) -> dict[str, object]:
     left_s = max(1, (row.barred_until_ms - wall_ms) // 1000) if row.barred_until_ms else None
     return {
-        "state": row.state,
+        "state": InstanceState(row.state),
         "fail_count": row.fail_count,
         "starts": row.starts,
         "why": row.why,

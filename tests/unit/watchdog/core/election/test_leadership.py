@@ -64,7 +64,9 @@ from watchdog.core.election.leadership import (
 from watchdog.core.election.voter import WRITE_TIMEOUT_NS
 from watchdog.core.messages import Beacon, Grant, Nack, PreVote, PreVoteReply, Release, Tenure, Vote
 from watchdog.core.settings import LENT_MAX_MS
+from watchdog.status import legacy
 from watchdog.status.reasons import ReasonCode
+from watchdog.status.voters import decode_replies, encode_replies
 from watchdog.timing.instant import MS, Instant
 
 MINE = Tenure("a", inc_of("a"), 1)
@@ -287,6 +289,9 @@ def test_the_reason_names_the_last_grant_or_refusal_of_each_voter() -> None:
         "b: granted one of 900 ms ago, silent",
         "c: granted none, refuses (term)",
     ]
+    replies = [("b", 900, False, ""), ("c", None, False, "term")]
+    assert decode_replies(encode_replies(lease.last_replies(ready(900)))) == replies
+    assert legacy.voter_replies(said) == replies, "`why` of 0.4.0 parses the text"
 
 
 def test_a_guardian_that_does_not_answer_is_named() -> None:

@@ -1,4 +1,4 @@
-"""The part of `status` that the service runner provides."""
+"""The parts of `status` that the service runner and the keeper provide."""
 
 from types import SimpleNamespace
 
@@ -6,6 +6,7 @@ from tests.unit.watchdog.web.samples import body
 from watchdog.cli.monitoring.status_text import render
 from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.status.parse import normalize
+from watchdog.timing import clock
 
 
 def reported(waiting):
@@ -30,3 +31,14 @@ def test_a_node_without_services_shows_that_the_coordinator_waits_for_fencing() 
 
 def test_a_node_without_services_reports_none_while_nothing_is_pending() -> None:
     assert reported("") is None
+
+
+def test_the_state_of_the_server_ages_while_the_keeper_is_silent() -> None:
+    node = SimpleNamespace(postgresql=object(), has_runner=False)
+    registry = ResourceRegistry(node, SimpleNamespace(put_local=lambda _: None))
+    assert not registry.server(clock.boot_s())
+    before_s = clock.boot_s()
+    registry.status_received(registry.keeper, {"role": "standby"})
+    assert (
+        registry.server(before_s + 6)["age_s"] <= 6 <= registry.server(clock.boot_s() + 6)["age_s"]
+    )

@@ -47,7 +47,12 @@ def test_the_summary_of_the_primary_has_the_sync_state_and_lag_of_each_standby(
 ):
     primary = summarize(PRIMARY, stats.facts(seen, {"b": "10.0.0.2"}, {}))
     shown = node_status("b", summarize(server, {}), primary)
-    assert shown == {"role": role, "timeline": 3, "lag_bytes": lag}
+    assert shown == {
+        "role": role,
+        "role_code": role.replace(" ", "_"),
+        "timeline": 3,
+        "lag_bytes": lag,
+    }
 
 
 def test_a_rejoin_shows_its_step_but_not_the_error_of_an_earlier_attempt():

@@ -1,0 +1,30 @@
+"""The codes for the roles of servers and the states of services."""
+
+from typing import get_args
+
+import pytest
+
+from watchdog.resources.services.rules.state import TRANSITIONS, State
+from watchdog.status import facts
+from watchdog.status.postgresql import TOPIC, ServerFact, node_status
+from watchdog.status.workload_roles import InstanceState, RoleCode
+
+
+@pytest.mark.parametrize(
+    ("words", "code"),
+    [
+        ("not responding", RoleCode.NOT_RESPONDING),
+        ("delayed standby", RoleCode.DELAYED_STANDBY),
+        ("rejoining (step 3 of 4)", RoleCode.REJOINING),
+        ("unknown", RoleCode.UNOBSERVED),
+        ("hibernating", RoleCode.UNKNOWN),
+    ],
+)
+def test_the_role_of_an_older_peer_is_derived_from_its_words(words, code):
+    fact = facts.read({TOPIC: facts.encode({"role": words})}, TOPIC, ServerFact)
+    shown = node_status("b", fact, None)
+    assert (shown["role"], shown["role_code"]) == (words, code)
+
+
+def test_every_state_that_the_service_runner_reports_has_a_code():
+    assert {*get_args(State), *TRANSITIONS.values()} == set(InstanceState)
