@@ -377,6 +377,11 @@ def test_an_archive_that_is_busy_delivering_missing_wal_is_not_skipped(pair, mon
     pair.servers.wait("b", "SELECT status FROM pg_stat_wal_receiver", "streaming")
     probe = ArchiveProbe(str(data), "postgres", keeper.replication, log=None)
 
+    async def on_a_slow_disk(inspect, path):
+        return await asyncio.sleep(0.1, inspect(path))
+
+    monkeypatch.setattr(f"{ArchiveProbe.__module__}.in_thread", on_a_slow_disk)
+
     async def story():
         with closing(await PgSession.log_in(keeper.server, "postgres")) as session:
             await probe.suspend(session, keeper.server)

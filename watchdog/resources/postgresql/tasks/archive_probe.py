@@ -136,16 +136,16 @@ class ArchiveProbe:
                 calls = await restore_calls(session) if command and is_alone == "t" else set()
                 fetched, written = await in_thread(_fetched_size, self._data), _written_by(calls)
                 took_s = await self._call(session, command, is_alone=is_alone == "t")
-                # The probe may only have been queued behind a call that makes progress.
-                is_stalled = fetched == await in_thread(_fetched_size, self._data)
-                is_stalled &= _is_idle(written, _written_by(calls))
-                self._hung_calls = (
-                    calls if is_stalled and took_s >= archive.ARCHIVE_HUNG_S else set()
-                )
+                if took_s >= archive.ARCHIVE_HUNG_S:
+                    # The probe may only have been queued behind a call that makes progress.
+                    is_stalled = fetched == await in_thread(_fetched_size, self._data)
+                    is_stalled &= _is_idle(written, _written_by(calls))
+                    self._hung_calls = calls if is_stalled else set()
+                    return
+                # No await here: `_responds` must not see the end of the call before its result.
+                self._hung_calls = set()
                 # A call that began before a failover proves nothing about the archive since then.
-                if took_s >= archive.ARCHIVE_HUNG_S or (
-                    suspended_at is None and self._suspended_at
-                ):
+                if suspended_at is None and self._suspended_at:
                     return
                 self._usual_s, self._suspended_at = {command: took_s}, None
                 self._state.archive_sync_ms = int(1000 * CALLS_PER_SYNC * took_s)
