@@ -26,7 +26,7 @@ from watchdog.resources.services.rules.ocf_exchange import (
 )
 from watchdog.resources.services.rules.payload import ServicesPayload, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.state import AgentJob, ReplicationSample, ServiceState
+from watchdog.resources.services.rules.state import AgentJob, ReplicationSample
 from watchdog.resources.services.stamp_keeper import ConfiguredFiles, StampKeeper
 from watchdog.resources.services.worker import Outcome, ServiceWorker
 from watchdog.system.slot_format import RECORD_SIZE_MAX
@@ -58,7 +58,7 @@ class OcfEnvironment:
         cluster_id: bytes = b"",
     ) -> None:
         self._owner = f"{planner.me}@{cluster_id.hex()}"
-        self._planner, self._workers = planner, workers
+        self._planner, self._services, self._workers = planner, planner.services, workers
         self._log, self._tasks, self._wake = log, tasks, wake
         self._files = ToolFiles(Path(directory))
         kept: Attributes = {}
@@ -90,7 +90,7 @@ class OcfEnvironment:
         self._inputs = inputs if is_idle else None
         for name, notifier in self.view.notifiers.items():
             choice = self._planner.promotion.choices.get(name)
-            is_forced = choice is not None and choice.tracker.rank.is_forced
+            is_forced = choice is not None and choice.rank.is_forced
             # An operator has accepted the loss of data, so the promotion does not wait for the
             # notification that applies the relay log.
             if is_forced and notifier.queue and notifier.ends_replication(notifier.queue[0].event):
@@ -103,7 +103,7 @@ class OcfEnvironment:
             if not services[name].is_up or (is_acting and services[name].status == "stopping"):
                 notifier.queue.clear()
             elif notifier.queue and not is_acting:
-                task = self._tasks.create_task(self._notify(services[name], notifier))
+                task = self._tasks.create_task(self._notify(name, notifier))
                 self._notifying[name] = task
                 task.add_done_callback(partial(self._notified, name))
         self._stepped.set()
@@ -168,43 +168,43 @@ class OcfEnvironment:
             return stored
         return wanted
 
-    async def execute(self, service: ServiceState, job: AgentJob) -> Outcome:
+    async def execute(self, name: str, job: AgentJob) -> Outcome:
         """Run `job` like `ServiceWorker.execute`, between its `pre` and `post` notifications."""
-        if service.plan.kind != "ocf":
-            return await self._workers[service.plan.name].execute(job, is_up=service.is_up)
-        run = partial(self._act_and_notify, service, job)
-        if service.plan.name in self._watches:
-            return await self._watches[service.plan.name][0].execute(job, run)
-        if service.plan.name not in self._stamps:
+        if self._services[name].plan.kind != "ocf":
+            return await self._workers[name].execute(job, is_up=self._services[name].is_up)
+        run = partial(self._act_and_notify, name, job)
+        if name in self._watches:
+            return await self._watches[name][0].execute(job, run)
+        if name not in self._stamps:
             return await run()
-        stamps, _ = self._stamps[service.plan.name]
+        stamps, _ = self._stamps[name]
         stamps.before(job)
         state, why = await run()
         await stamps.after(state)
         return state, why
 
-    async def _act_and_notify(self, service: ServiceState, job: AgentJob) -> Outcome:
-        notifier = self.view.notifiers.get(service.plan.name)
+    async def _act_and_notify(self, name: str, job: AgentJob) -> Outcome:
+        notifier = self.view.notifiers.get(name)
         if notifier is None or job.verb not in OPERATIONS:
-            return await self._act(service, job)
+            return await self._act(name, job)
         if job.verb == "demote" and not job.epoch:
             # A stray instance: nothing may delay this, and the others do not replicate from it.
             notifier.notify_locally("pre", job.verb)
-            return await self._act(service, job)
-        await self._announce(service, "pre", job.verb, waits=service.is_up or job.verb == "start")
-        state, why = await self._act(service, job)
+            return await self._act(name, job)
+        await self._announce(
+            name, "pre", job.verb, waits=self._services[name].is_up or job.verb == "start"
+        )
+        state, why = await self._act(name, job)
         if state == "promoted":
             notifier.notify_locally("post", job.verb)
         elif state in ("running", "stopped"):
             # A stopping daemon does not wait: each peer handles this before its own promotion.
             waits = job.verb == "demote" and not self._planner.election.must_leave
-            await self._announce(service, "post", job.verb, waits=waits)
+            await self._announce(name, "post", job.verb, waits=waits)
         return state, why
 
-    async def _announce(
-        self, service: ServiceState, phase: str, operation: str, *, waits: bool
-    ) -> None:
-        plan = service.plan
+    async def _announce(self, name: str, phase: str, operation: str, *, waits: bool) -> None:
+        plan = self._services[name].plan
         if (notifier := self.view.notifiers.get(plan.name)) is None:
             return  # a reload has changed the service
         serial = notifier.announce(phase, operation, clock.now_ms(), plan.notify_timeout_ms)
@@ -214,10 +214,11 @@ class OcfEnvironment:
         ):
             await self._stepped.wait()
 
-    async def _act(self, service: ServiceState, job: AgentJob) -> Outcome:
-        name = service.plan.name
-        while name in self._notifying or (service.is_up and self._has_queue(name, job)):
-            if name in self._notifying and not service.is_up:
+    async def _act(self, name: str, job: AgentJob) -> Outcome:
+        while name in self._notifying or (
+            self._services[name].is_up and self._has_queue(name, job)
+        ):
+            if name in self._notifying and not self._services[name].is_up:
                 self._notifying[name].cancel()  # it must not delay the stop of a failed instance
             if name not in self._notifying:  # its end wakes the main loop
                 self._wake()
@@ -226,26 +227,27 @@ class OcfEnvironment:
         try:
             self._exchange()
             if job.verb == "monitor":
-                self.view.monitor_began(service)
-            outcome = await self._run(service, job)
+                self.view.monitor_began(self._services[name])
+            outcome = await self._run(name, job)
         finally:
             self._acting.discard(name)
             self._inputs = None
             self._exchange()  # before the result is published
         if job.verb == "monitor" and outcome[0] == "running":
-            self.view.monitor_succeeded(service, clock.wall_ms())
+            self.view.monitor_succeeded(self._services[name], clock.wall_ms())
         return outcome
 
-    async def _run(self, service: ServiceState, job: AgentJob) -> Outcome:
-        worker, source = self._workers[service.plan.name], self.view.binlog_source(service)
-        states = self.view.states_of(service)
-        is_reset = service.replication.is_known and not service.replication.has_relay_log
+    async def _run(self, name: str, job: AgentJob) -> Outcome:
+        worker, source = self._workers[name], self.view.binlog_source(self._services[name])
+        states = self.view.states_of(self._services[name])
+        sample = self._services[name].replication
+        is_reset = sample.is_known and not sample.has_relay_log
         if source and job.verb == "follow" and source.primary == job.leader and not is_reset:
             return "running", ""
         if source and job.verb == "start":
             states = dict(source.states_for_start(states))
         worker.agent.states = states
-        state, why = await worker.execute(job, is_up=service.is_up)
+        state, why = await worker.execute(job, is_up=self._services[name].is_up)
         if source and job.verb in ("start", "follow") and state == "running":
             promoted = (node for node, x in states.items() if ROLES.get(x) == "Promoted")
             self.view.store.write(
@@ -257,11 +259,12 @@ class OcfEnvironment:
         notifier = self.view.notifiers.get(name)
         return bool(notifier and (notifier.queue or (notifier.failed and job.verb == "promote")))
 
-    async def _notify(self, service: ServiceState, notifier: Notifier) -> None:
-        name = service.plan.name
+    async def _notify(self, name: str, notifier: Notifier) -> None:
         event, worker = notifier.queue[0].event, self._workers[name]
-        worker.agent.states = self.view.states_of(service)
-        if event[:2] == ("post", "demote") and (source := self.view.binlog_source(service)):
+        worker.agent.states = self.view.states_of(self._services[name])
+        if event[:2] == ("post", "demote") and (
+            source := self.view.binlog_source(self._services[name])
+        ):
             # The agent erases its binlog position on this notification.
             self.view.store.write(source.key, "", 0, clock.wall_ms())
         if event[:2] == ("pre", "start") and name in self._watches:

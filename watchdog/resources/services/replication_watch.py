@@ -27,10 +27,10 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import ENVIRONMENT
 from watchdog.resources.services import stamp_file
-from watchdog.resources.services.rules import durability
+from watchdog.resources.services.rules import durability, events
+from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.payload import DataRank, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.promotion import PromotionChoice
 from watchdog.resources.services.rules.state import (
     DIVERGED,
     AgentJob,
@@ -38,6 +38,7 @@ from watchdog.resources.services.rules.state import (
     LagMeter,
     Position,
     ReplicationSample,
+    ServerReading,
     ServiceState,
     has_diverged,
     merged,
@@ -568,7 +569,10 @@ class ReplicationWatch:
         wake: Callable[[], None],
         owner: str,
     ) -> None:
-        self._service, self._planner, self._log, self._wake = service, planner, log, wake
+        self._name, self._planner, self._log, self._wake = service.plan.name, planner, log, wake
+        self._removed = ServiceState(service.plan)
+        """What a task sees between the removal of the service and its own cancellation."""
+        self._apply: Callable[[events.Event], None] = partial(planner.apply, self._name)
         plan = service.plan
         self._server = RedisServer(plan) if plan.is_redis else MariadbServer(plan)
         self._settings_ms = 0
@@ -592,27 +596,26 @@ class ReplicationWatch:
 
     async def _keep_checksum(self) -> None:
         """Read the rows of MariaDB before the first promotion, if several servers have tables."""
-        service = self._service
         while True:
             await asyncio.sleep(PERIOD_MS / 1000)
             if self._rank.newest:
                 return
             instances = self._choice.instances.values() if self._choice else ()
             filled = sum(bool(x.sample and x.sample.tables) for x in instances)
-            starts, position = service.starts, _digest_of(service.replication)
+            starts, position = self._service.starts, _digest_of(self._service.replication)
             is_read = self._checksum.startswith(f"{position} ")
-            if filled < 2 or not service.replication.tables or is_read:
+            if filled < 2 or not self._service.replication.tables or is_read:
                 continue
             self._checksum = position
             try:
-                with contextlib.closing(MariadbServer(service.plan)) as client:
+                with contextlib.closing(MariadbServer(self._service.plan)) as client:
                     rows = await client.checksum()
             except OSError as error:
                 why = f"cannot compare its rows: {outcomes.clean(str(error))}"
-                self._log.warning("service_not_following", service=service.plan.name, why=why)
+                self._log.warning("service_not_following", service=self._name, why=why)
                 await asyncio.sleep(CHECKSUM_RETRY_S)
                 continue
-            if (starts, position) == (service.starts, _digest_of(service.replication)):
+            if (starts, position) == (self._service.starts, _digest_of(self._service.replication)):
                 self._checksum = f"{position} {rows}"
                 self._due.set()
 
@@ -625,7 +628,7 @@ class ReplicationWatch:
     async def stamp_path(self) -> Path:
         """Also find out what kind of server has started."""
         server = self._server
-        self._service.is_measured = await self._ask(server.has_position)
+        self._apply(events.ServerIdentified(await self._ask(server.has_position)))
         path = await self._ask(server.stamp_path)
         if isinstance(server, RedisServer):
             self._index_path = path.parent / await self._ask(server.index_name)
@@ -637,7 +640,7 @@ class ReplicationWatch:
         self._settings_ms = clock.now_ms() + SETTINGS_PERIOD_MS
         with suppress(OSError):  # the last findings stay, and a silent server has its own alarm
             values = await self._ask(self._server.settings)
-            self._service.unsafe_settings = durability.unsafe_settings(self._service.plan, values)
+            self._apply(events.SettingsRead(durability.unsafe_settings(self._service.plan, values)))
 
     async def _ask(self, question: Callable[[], Awaitable[T]]) -> T:
         async with self._lock, asyncio.timeout(TIMEOUT_S):
@@ -668,18 +671,17 @@ class ReplicationWatch:
             self._due.set()
 
     async def poll(self) -> None:
-        service = self._service
-        if not service.is_up:
-            self._may_be_blocked = service.is_blocked = False
-            service.replication, service.broken_ms = ReplicationSample(), None
-        elif not service.is_changing:
-            leader = self._followed
+        if not self._service.is_up:
+            self._may_be_blocked = False
+            self._apply(ServerReading())
+        elif not self._service.is_changing:
+            leader = self._service.followed
             await self._sample()
-            self._check_link(leader if leader == self._followed else "")
+            self._check_link(leader if leader == self._service.followed else "")
             if self._must_apply:
-                service.monitor_now()
+                self._apply(events.Signal.MONITOR_DUE)
                 self._wake()
-            if service.replication.is_known or not service.is_measured:
+            if self._service.replication.is_known or not self._service.is_measured:
                 await self._read_settings()
 
     async def execute(self, job: AgentJob, run: Callable[[], Awaitable[Outcome]]) -> Outcome:
@@ -688,10 +690,9 @@ class ReplicationWatch:
         Before a promotion, the agent's monitor is skipped until MariaDB has applied its relay log.
         Before a demotion, blocked writes are rejected.
         """
-        service = self._service
         if job.verb == "monitor" and self._must_apply:
             await self.apply_relay_log()
-            if service.replication.has_relay_log:
+            if self._service.replication.has_relay_log:
                 return "running", ""
         if why := await self._prepare(job):
             return "failed", why
@@ -701,29 +702,29 @@ class ReplicationWatch:
         if state in ("running", "promoted") or (job.verb, state) == ("monitor", "failed"):
             await self._sample()
         if state == "failed" and self._is_hung_primary:
-            service.kill_after_ms = HUNG_STOP_MS
+            self._apply(events.StopLimited(HUNG_STOP_MS))
         if state == "promoted" and loss:
-            service.why = loss
-            self._log.error("service_writes_lost", service=service.plan.name, why=loss)
+            self._apply(events.Explained(loss))
+            self._log.error("service_writes_lost", service=self._name, why=loss)
         # A lost primary can fail the monitor. A restart would drop the backlog, and keep this
         # replica out of the comparison of positions.
-        sample = service.replication
+        sample = self._service.replication
         is_needed = sample.backlog or (sample.has_relay_log and sample.is_final)
         if (job.verb, state) == ("monitor", "failed") and is_needed:
-            self._log.warning("service_not_following", service=service.plan.name, why=why)
+            self._log.warning("service_not_following", service=self._name, why=why)
             return "running", ""
         return state, why
 
     async def _prepare(self, job: AgentJob) -> str:
         """Take the steps that precede the agent. Return why the job has failed, or ""."""
-        service = self._service
-        service.kill_after_ms = None
+        self._apply(events.StopLimited(None))
         if job.verb == "demote" and await self._is_held_by_commits():
-            service.kill_after_ms = 0  # crash recovery discards them; a shutdown would keep them
+            # Crash recovery discards them; a shutdown would keep them.
+            self._apply(events.StopLimited(0))
             return "demote: its commits wait for a replica"
         if job.verb == "demote" and self._may_be_blocked:
             await self._sample(self._server.reject_writes)
-        if job.verb == "start" or not service.is_up:
+        if job.verb == "start" or not self._service.is_up:
             self._checksum, self._settings_ms = "", 0
             self._server.close()
         self._stamps.before(job)
@@ -745,8 +746,7 @@ class ReplicationWatch:
 
     async def admit_replica(self, node: str) -> None:
         """Make sure that the replica which starts on `node` can connect to a local MariaDB."""
-        service = self._service
-        is_primary = service.state == "promoted" and service.is_measured
+        is_primary = self._service.state == "promoted" and self._service.is_measured
         if not (is_primary and isinstance(self._server, MariadbServer)):
             return
         hosts = node, self._planner.election.servers.get(node, node)
@@ -754,7 +754,7 @@ class ReplicationWatch:
             await self._ask(partial(self._server.admit_replica, hosts))
         except OSError as error:
             why = f"pre-start of {node}: {outcomes.clean(str(error)) or 'no answer'}"
-            self._log.warning("service_notify_failed", service=service.plan.name, why=why)
+            self._log.warning("service_notify_failed", service=self._name, why=why)
 
     async def apply_relay_log(self) -> bool:
         """Stop receiving from a former primary. Return True if nothing is left to apply."""
@@ -767,12 +767,16 @@ class ReplicationWatch:
         return self._service.replication.is_known and not self._service.replication.has_relay_log
 
     @property
+    def _service(self) -> ServiceState:
+        return self._planner.services.get(self._name, self._removed)
+
+    @property
     def _choice(self) -> PromotionChoice | None:
-        return self._planner.promotion.choices.get(self._service.plan.name)
+        return self._planner.promotion.choices.get(self._name)
 
     @property
     def _rank(self) -> DataRank:
-        return self._choice.tracker.rank if self._choice else DataRank()
+        return self._choice.rank if self._choice else DataRank()
 
     @property
     def _must_apply(self) -> bool:
@@ -780,13 +784,6 @@ class ReplicationWatch:
         service = self._service
         is_wanted = bool(service.probe_request) and service.status == "running"
         return is_wanted and service.replication.has_relay_log
-
-    @property
-    def _followed(self) -> str:
-        """The node that this replica has synchronized with; "" if there is none."""
-        service = self._service
-        is_notifying = service.job is not None and service.job.verb == "follow"
-        return service.followed if service.status == "running" and not is_notifying else ""
 
     async def _compare_rows(self, leader: str) -> str:
         """Remember if an operator has chosen other rows than these. Return an error, or ""."""
@@ -807,16 +804,16 @@ class ReplicationWatch:
         if choice is None or not sample.is_known:
             return ""
         count = missing(merged(choice.source_position, sample.received), sample.applied)
-        if isinstance(self._server, MariadbServer) and choice.tracker.rank.is_forced:
+        if isinstance(self._server, MariadbServer) and choice.rank.is_forced:
             await self._sample(self._server.discard_relay_log)
         amount = self._service.plan.lag_text(count)
         return f"the promotion lost at least {amount} that the old primary wrote" if count else ""
 
     async def _sample(self, action: Callable[[], Awaitable[None]] | None = None) -> None:
         """Run `action`, block or unblock the writes as the planner wants, and read the position."""
-        service, server = self._service, self._server
-        if not service.is_measured:
-            service.replication, service.broken_ms = ReplicationSample(), None
+        server = self._server
+        if not self._service.is_measured:
+            self._apply(ServerReading())
             return
         async with self._lock:
             now, choice = clock.now_ms(), self._choice
@@ -824,9 +821,9 @@ class ReplicationWatch:
             is_final = not (choice and choice.promoted)
             # Only `reject_writes` may end the block once the demotion has been decided.
             blocks = (
-                service.must_block
+                self._planner.catch_up.must_block(self._name)
                 and not action
-                and (self._may_be_blocked or service.status == "promoted")
+                and (self._may_be_blocked or self._service.status == "promoted")
             )
             try:
                 async with asyncio.timeout(TIMEOUT_S):
@@ -841,24 +838,21 @@ class ReplicationWatch:
             sample = sample._replace(why=sample.why or self._missing_data(sample))
             why = sample.why and cut(outcomes.clean(sample.why), WHY_SIZE_MAX)
             sample = sample._replace(is_final=is_final, why=why, checksum=self._checksum)
-            if sample != service.replication or self._was_urgent:
+            if sample != self._service.replication or self._was_urgent:
                 self._wake()
             is_broken = not sample.is_known or (sample.is_stopped and sample.lag > 0)
             is_broken |= sample.is_diverged and sample.is_receiving  # else it may be re-copying
-            is_broken |= sample.is_detached and bool(self._followed)
-            service.broken_ms = (service.broken_ms or now) if is_broken else None
-            service.replication, service.sampled_ms = sample, now
-            service.is_blocked, service.acknowledged = (
-                blocks and sample.is_known,
-                server.acknowledged,
-            )
+            is_broken |= sample.is_detached and bool(self._service.followed)
+            broken_ms = (self._service.reading.broken_ms or now) if is_broken else None
+            is_blocked = blocks and sample.is_known
+            self._apply(ServerReading(sample, now, broken_ms, is_blocked, server.acknowledged))
 
     def _missing_data(self, own: ReplicationSample) -> str:
         """Explain why a new MariaDB replica stays incomplete although it has no lag."""
         if self._service.has_foreign_data:
             return "its rows may differ from the primary's; rebuild it in an empty data directory"
         choice = self._choice
-        if not (choice and choice.promoted) or choice.tracker.rank.generation or own.lag:
+        if not (choice and choice.promoted) or choice.rank.generation or own.lag:
             return ""
         source = choice.instances[choice.promoted].sample
         if source and own.skips_part_of(source):
@@ -889,8 +883,8 @@ class ReplicationWatch:
         if not (leader and is_down):
             self._link_down = None
         elif self._link_down is None or self._link_down[0] != leader:
-            self._link_down = leader, service.sampled_ms
-        elif service.sampled_ms - self._link_down[1] >= PERIOD_MS:
+            self._link_down = leader, service.reading.sampled_ms
+        elif service.reading.sampled_ms - self._link_down[1] >= PERIOD_MS:
             why = f"its replication link to {leader} is down"
             self._log.warning("service_not_following", service=service.plan.name, why=why)
-            service.followed = ""
+            self._apply(events.Signal.SOURCE_LOST)

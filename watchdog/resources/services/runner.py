@@ -29,12 +29,12 @@ from watchdog.resources.process import ManagerContext
 from watchdog.resources.services.fence_device import FenceDevice, configured_addresses
 from watchdog.resources.services.installation import InstallationCheck
 from watchdog.resources.services.ocf_environment import OcfEnvironment, fits_state_file
-from watchdog.resources.services.rules import commands, payload, reloading, summary
+from watchdog.resources.services.rules import commands, events, payload, phases, reloading, summary
 from watchdog.resources.services.rules.operator_commands import orders_of
 from watchdog.resources.services.rules.outside_restart import OutsideEvidence
 from watchdog.resources.services.rules.payload import DataRank, ElectionState, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.state import AgentJob, ServiceState
+from watchdog.resources.services.rules.state import AgentJob, OutsideRestart, ServiceState
 from watchdog.resources.services.rules.unit_order import UnitOrder
 from watchdog.resources.services.system_shutdown import ShutdownBarrier
 from watchdog.resources.services.units import UnitDropIns
@@ -139,13 +139,19 @@ class AdministrationTracker:
             watch = self._workers[name].outside
             watch.is_paused = self._planner.election.is_paused
             needs = set(service.plan.after)
-            for other in reversed(self._planner.services.values()):
+            for other in reversed([*self._planner.services.values()]):
                 needs.update(other.plan.after if other.plan.name in needs else ())
             watch.dependencies = [self._workers[x].outside for x in needs if x in running]
-            service.outside = watch.waiting if name in running else ""
-            service.wants_start = watch.wants_start and name in running
-            if service.wants_start:
-                watch.start_blocker = self._planner.in_place_blocker(service)
+            found = (
+                OutsideRestart(watch.waiting, watch.wants_start)
+                if name in running
+                else OutsideRestart()
+            )
+            if found != service.outside:
+                self._planner.apply(name, found)
+            if found.wants_start:
+                blocker = self._planner.in_place_blocker(self._planner.services[name])
+                watch.start_blocker = blocker.text if blocker else ""
 
     async def is_restarting(self, within_ms: int) -> bool:
         """Return True during a service's restart outside quorumdog, and for `within_ms` after it.
@@ -159,20 +165,19 @@ class AdministrationTracker:
         names = [name for name, x in zip(watches, found, strict=True) if x != OutsideEvidence.NONE]
         for name, service in self._running().items():
             if name in names and not watches[name].waiting:
-                service.suspect("")
+                self._planner.apply(name, service.examination())
         return bool(names) or any(watch.is_recent(within_ms) for watch in watches.values())
 
-    async def add_log_line(self, service: ServiceState, worker: ServiceWorker) -> None:
+    async def add_log_line(self, name: str, why: str, worker: ServiceWorker) -> None:
         """Append the most relevant journal line of a failed unit to the service's error text."""
         status, worker.failed_unit = worker.failed_unit, None
-        why = service.why
         if status is None:
             return
         await asyncio.sleep(JOURNAL_DELAY_S)
         if line := await worker.agent.log_line(status):
-            self._log.warning("service_output", service=service.plan.name, text=line)
-            if service.why == why:
-                service.why = f"{why}: {line}"
+            self._log.warning("service_output", service=name, text=line)
+            if (service := self._planner.services.get(name)) and service.why == why:
+                self._planner.apply(name, events.Explained(f"{why}: {line}"))
 
     def _running(self) -> dict[str, ServiceState]:
         services = self._planner.services.items()
@@ -226,8 +231,8 @@ class ServiceRunner:
         self._units = UnitDropIns(groups, node.data_dir)
         self._tasks = asyncio.TaskGroup()
         self._workers: dict[str, ServiceWorker] = {}
-        self._managed: dict[str, tuple[ServiceState, ServicePlan]] = {}
-        """The state and the definition for which each worker was last set up."""
+        self._managed: dict[str, ServicePlan] = {}
+        """The definition for which each worker was last set up."""
         self._is_reloading = True
         self._order = UnitOrder((), {})
         self._administration = AdministrationTracker(self._planner, self._workers, log)
@@ -270,13 +275,15 @@ class ServiceRunner:
         instances = {plan.name: plan.instance for plan in node.services}
         is_current = all(instances.get(plan.name) == plan.instance for plan in earlier)
         plans = node.services if is_current else earlier
-        services = [ServiceState(plan, groups.epoch_of(plan.name)) for plan in plans]
-        for service in services:
-            name = service.plan.name
-            if name in groups.owed() and not service.epoch:
-                service.interrupt()
-            elif node.number and all(plan.name != name for plan in earlier):
-                reloading.allow_adoption(service)
+        services = []
+        for plan in plans:
+            epoch = groups.epoch_of(plan.name)
+            if plan.name in groups.owed() and not epoch:
+                services.append(ServiceState(plan, phase=phases.Failed()))
+            else:
+                is_new = node.number > 0 and all(x.name != plan.name for x in earlier)
+                may_adopt = is_new and reloading.is_adoptable(plan)
+                services.append(ServiceState(plan, epoch, may_adopt=may_adopt))
         return services
 
     async def run(self, node: NodeChannel) -> None:
@@ -331,13 +338,13 @@ class ServiceRunner:
         self._is_reloading = not self._planner.reload(self._order.plans)
         self._observe()  # a new service may have a stored `service stop`
         services, before = self._planner.services, self._managed
-        self._managed = {name: (service, service.plan) for name, service in services.items()}
+        self._managed = {name: service.plan for name, service in services.items()}
         if self._managed == before:
             return
         self._store_definitions(services.values())
         self._barrier.refresh()
-        for name, (service, _) in before.items():
-            if services.get(name) is not service:
+        for name, plan in before.items():
+            if name not in services or services[name].plan.instance != plan.instance:
                 self._drop_service(name)
         for name, service in services.items():
             if name not in self._workers:
@@ -353,17 +360,17 @@ class ServiceRunner:
 
     def _assign_units(self) -> None:
         """Tell each service which others start with it, and which units it must leave alone."""
-        services = self._planner.services
-        for name, service in services.items():
+        for name in self._planner.services:
             if name in self._order.links:  # a removed one still stops together with its partners
                 worker = self._workers[name]
-                worker.partners = service.partners = self._order.partners(name)
+                worker.partners = self._order.partners(name)
+                self._planner.apply(name, events.PartnersFound(worker.partners))
                 worker.agent.leave_to_others(self._order.foreign(name))
 
     def _add_service(self, service: ServiceState) -> None:
         """Create the worker that runs the agent of `service`."""
         shared = self._context, self._groups, self._units, self._log, self._tasks
-        died = partial(self._on_died, service)
+        died = partial(self._on_died, service.plan.name)
         self._workers[service.plan.name] = ServiceWorker(service.plan, *shared, died)
 
     def _drop_service(self, name: str) -> None:
@@ -415,10 +422,10 @@ class ServiceRunner:
             silence_ms=self._silence_ms,
             fence_delay_ms=self._node.fence_delay_ms,
             has_stalled=now < self._stalled_until_ms,
+            witnessed=self._node.witnessed,
         )
         if not self._groups.is_permitted(election.epoch):
             election = election._replace(epoch=0, has_vips=False)
-        self._planner.promotion.witnessed = self._node.witnessed
         self._planner.observe(election, now)
 
     def _step(self) -> None:
@@ -433,9 +440,10 @@ class ServiceRunner:
         for name, worker in self._workers.items():
             service = planner.services[name]
             if worker.tracker.has_emptied():
-                service.monitor_now()
+                planner.apply(name, events.Signal.MONITOR_DUE)
             if service.is_measured:
-                service.count_output(worker.tracker.bytes_written(), planner.now)
+                size = worker.tracker.bytes_written()
+                planner.apply(name, events.OutputCounted(size, planner.now))
         self._ocf.step()
         self._administration.step()
         planner.decide()
@@ -444,7 +452,7 @@ class ServiceRunner:
         if planner.promotion.recorders:
             self._ranks.write(planner.promotion.ranks)
         for name, service in planner.services.items():
-            self._sync_task(name, service.job, partial(self._run_job, service))
+            self._sync_task(name, service.job, partial(self._run_job, name))
         if fence := self._fence:
             fence.peer.observe(planner.election, planner.promotion.takeover_objection)
             self._sync_task(FENCE_KEY, fence.next_job(planner.election, planner.now), fence.run)
@@ -471,15 +479,16 @@ class ServiceRunner:
             task.add_done_callback(lambda _: self._changed.set())
             self._running[key] = (wanted, task)
 
-    async def _run_job(self, service: ServiceState, job: AgentJob) -> None:
-        name, began_ms = service.plan.name, clock.now_ms()
-        async with self._barrier.around(name, job, is_up=service.is_up):
-            state, why = await self._ocf.execute(service, job)
+    async def _run_job(self, name: str, job: AgentJob) -> None:
+        services, began_ms = self._planner.services, clock.now_ms()
+        async with self._barrier.around(name, job, is_up=services[name].is_up):
+            state, why = await self._ocf.execute(name, job)
         self._observe()
-        if service.job is not job:
+        if name not in services or services[name].job is not job:
             return
-        before, now = service.state, self._planner.now
-        service.ended(state, why, now, is_paused=self._election.is_paused)
+        before, now = services[name].state, self._planner.now
+        self._planner.apply(name, events.JobEnded(state, why, now, self._election.is_paused))
+        service = services[name]
         if job.verb == "follow":
             if state == "failed":
                 self._log.warning("service_not_following", service=name, why=why)
@@ -489,15 +498,19 @@ class ServiceRunner:
         elif service.state == "stop_failed":
             if before != "stop_failed":
                 self._log.error("service_stop_failed", service=name, why=why)
-        elif service.stray_ms == now:
+        elif service.failures.stray_ms == now:
             self._log.warning("service_stray", service=name)
         else:
             self._log_success(job, name, now - began_ms)
 
     def _log_failure(self, service: ServiceState, why: str) -> None:
         name = service.plan.name
-        self._log.warning("service_failed", service=name, why=why, fail_count=service.fail_count)
-        self._tasks.create_task(self._administration.add_log_line(service, self._workers[name]))
+        self._log.warning(
+            "service_failed", service=name, why=why, fail_count=service.failures.total
+        )
+        self._tasks.create_task(
+            self._administration.add_log_line(name, service.why, self._workers[name])
+        )
 
     def _log_success(self, job: AgentJob, name: str, took_ms: int) -> None:
         if job.verb == "start":
@@ -509,13 +522,15 @@ class ServiceRunner:
         elif job.verb == "demote":
             self._log.info("service_demoted", service=name, took_ms=took_ms)
 
-    def _on_died(self, service: ServiceState, why: str) -> None:
+    def _on_died(self, name: str, why: str) -> None:
         self._observe()
-        if service.is_up and not service.is_changing and service.can_adopt:
-            service.suspect(why)
-        elif service.is_up and not service.is_changing:
-            service.died(why, self._planner.now, is_paused=self._election.is_paused)
-            self._log_failure(service, why)
+        planner, service = self._planner, self._planner.services.get(name)
+        if service and service.is_up and not service.is_changing:
+            if service.can_adopt:
+                planner.apply(name, service.examination(why))
+            else:
+                planner.apply(name, events.Died(why, planner.now, self._election.is_paused))
+                self._log_failure(planner.services[name], why)
         self._changed.set()
 
     async def _store_changes(self) -> None:

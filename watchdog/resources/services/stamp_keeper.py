@@ -51,7 +51,9 @@ class StampKeeper:
         owner: str,
         files: DataFiles,
     ) -> None:
-        self._service, self._planner, self._log, self._wake = service, planner, log, wake
+        self._name, self._planner, self._log, self._wake = service.plan.name, planner, log, wake
+        self._removed = ServiceState(service.plan)
+        """What a task sees between the removal of the service and its own cancellation."""
         self._owner, self._files = owner, files
         self._path: Path | None = None
         self._writing = asyncio.Lock()
@@ -75,7 +77,7 @@ class StampKeeper:
             if (await self._files.extent()).is_before(stamp.extent):
                 # On disk too: the server's next save makes its files look new.
                 await self._write(path, stamp := DataStamp())
-            self._service.stamp = stamp
+            self._planner.apply(self._name, stamp)
         except OSError as error:
             self._forget(str(error) or "the server does not answer")
             self._log_failure(str(self._service.stamp))
@@ -84,50 +86,54 @@ class StampKeeper:
         """Record that the data is no copy of the primary's. Raises OSError."""
         stamp = DataStamp(FIRST_SERIAL, is_foreign=True)
         await self._write(await self._files.stamp_path(), stamp)
-        self._service.stamp = stamp
+        self._planner.apply(self._name, stamp)
 
     async def run(self) -> None:
         """Write a new stamp whenever the data of a live instance may have changed."""
-        service = self._service
         stamped: object = None
         latest: FileExtent | None = None
         while True:
             await asyncio.sleep(PERIOD_S)
-            rank, old, path = self._rank, service.stamp, self._path
-            if not (path and rank.is_live and service.is_up) or service.is_changing:
+            rank, old, path = self._rank, self._service.stamp, self._path
+            if not (path and rank.is_live and self._service.is_up) or self._service.is_changing:
                 latest = None
                 continue
             last = old if isinstance(old, DataStamp) else DataStamp()
             serial = max(rank.stamp, last.serial, FIRST_SERIAL) + 1
             # The newest extent can end within a command, which Redis cuts off after a crash.
             extent = latest or last.extent
-            if service.replication.is_known:
+            if self._service.replication.is_known:
                 with suppress(OSError):  # an earlier extent stays valid
                     latest = await self._files.extent()
-            data = service.starts, rank.generation, service.replication.applied, extent
-            if (data == stamped and service.is_measured) or service.stamp is not old:
+            data = self._service.starts, rank.generation, self._service.replication.applied, extent
+            if (data == stamped and self._service.is_measured) or self._service.stamp is not old:
                 continue
             new = DataStamp(serial, rank.generation, rank.is_source, extent)
             try:
                 await self._write(path, new)
             except OSError as error:
-                self._log_failure(f"cannot write the stamp of {service.plan.name}: {error}")
+                self._log_failure(f"cannot write the stamp of {self._name}: {error}")
                 continue
-            if service.stamp is old:  # else the server has restarted meanwhile
-                service.stamp, stamped, self._failure = new, data, ""
+            if self._service.stamp is old:  # else the server has restarted meanwhile
+                self._planner.apply(self._name, new)
+                stamped, self._failure = data, ""
                 self._wake()
 
     @property
+    def _service(self) -> ServiceState:
+        return self._planner.services.get(self._name, self._removed)
+
+    @property
     def _rank(self) -> DataRank:
-        return self._planner.promotion.ranks.get(self._service.plan.name, DataRank())
+        return self._planner.promotion.ranks.get(self._name, DataRank())
 
     async def _write(self, path: Path, stamp: DataStamp) -> None:
         async with self._writing:
             await asyncio.to_thread(stamp_file.write, path, self._owner, stamp)
 
     def _forget(self, cause: str) -> None:
-        subject = f"the stamp of {self._service.plan.name}"
-        self._service.stamp = Unknown(subject, outcomes.clean(cause))
+        subject = f"the stamp of {self._name}"
+        self._planner.apply(self._name, Unknown(subject, outcomes.clean(cause)))
 
     def _log_failure(self, why: str) -> None:
         if why != self._failure:

@@ -29,6 +29,8 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.resources.agents.calls import ROLES
+from watchdog.resources.services.rules.blockers import Blocker, Cause, quoted
+from watchdog.resources.services.rules.events import Signal
 from watchdog.resources.services.rules.ocf_exchange import (
     SIZES_MAX,
     AttributeStore,
@@ -39,7 +41,7 @@ from watchdog.resources.services.rules.ocf_exchange import (
 )
 from watchdog.resources.services.rules.payload import ServiceRow, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.state import ServiceState, merged, total
+from watchdog.resources.services.rules.state import AgentVerdict, ServiceState, merged, total
 
 # --- ocf:heartbeat:mysql
 
@@ -189,18 +191,15 @@ class GtidElection(NamedTuple):
         is_choice = bool(text) and key in map(self._score_key, self.states)
         return is_choice and (not self.is_open or None in self.positions.values())
 
-    def promotion_wait(self, scores: Mapping[str, int | None]) -> str:
-        """Return why this node must not be promoted yet, given the `scores` of its peers; or ""."""
+    def promotion_wait(self, scores: Mapping[str, int | None]) -> Blocker | None:
+        """Return why this node must not be promoted yet, given the `scores` of its peers."""
         if not (newest := self.newest):
-            return (
-                f"waiting until {self.service} has compared the GTIDs of all running instances, "
-                f"and of at least {self._needed}"
-            )
+            return Blocker(Cause.GTIDS_PENDING, self.service, detail=self._needed)
         if starting := [node for node, state in self.states.items() if state == "starting"]:
-            return f"waiting for the GTID of {self.service} on {starting[0]}, which is starting"
+            return Blocker(Cause.GTID_STARTING, self.service, starting[0])
         if self.me in newest or all(scores.get(node) == NEWEST for node in newest):
-            return ""  # the scores decide
-        return f"{self.service} has newer transactions on {newest[0]}"
+            return None  # the scores decide
+        return Blocker(Cause.OLDER_GTID, self.service, newest[0])
 
     @property
     def _needed(self) -> int:
@@ -251,31 +250,32 @@ class AgentView:
             for name, service in planner.services.items()
             if service.plan.is_notified
         }
+        waits = {}
         for name, notifier in self.notifiers.items():
             rows = {
                 peer.name: peer.payload.notifications[name]
                 for peer in servers
                 if peer.payload and name in peer.payload.notifications
             }
-            job = planner.services[name].job
             states = {node: row.state for node, row in self._peer_rows(name).items()}
-            is_busy = job is not None and job.verb == "follow"
+            is_busy = planner.services[name].is_notifying
             notifier.observe(rows, states, election.coordinator, planner.now, is_busy=is_busy)
             choice = planner.promotion.choices.get(name)
-            is_needed = choice is not None and not choice.tracker.rank.is_forced
+            is_needed = choice is not None and not choice.rank.is_forced
             is_needed &= (
                 planner.services[name].state == "running" and "promoted" not in states.values()
             )
             notifier.repeat_failed(planner.now, is_needed=is_needed)
-            planner.services[name].notify_wait = notifier.unfinished if is_needed else ""
+            waits[name] = quoted(notifier.unfinished) if is_needed else None
         refused = {}
         for key in sorted(writes, key=lambda key: ":master-" in key):  # a choice depends on GTIDs
             elections = filter(None, map(self._gtid_election, planner.services.values()))
             if not any(one.is_premature(key, writes[key]) for one in elections):
                 refused[key] = self.store.write(key, writes[key], election.epoch, wall_ms)
-        for service in planner.services.values():
+        for name, service in planner.services.items():
             if service.plan.where == "promoted":
-                self._update_score(service, wall_ms)
+                score, score_wait = self._update_score(service, wall_ms)
+                planner.apply(name, AgentVerdict(score, score_wait, waits.get(name)))
         return {key: why for key, why in refused.items() if why}
 
     def forget(self, name: str, wall_ms: int) -> None:
@@ -358,24 +358,24 @@ class AgentView:
             if peer.name in election.servers
         }
 
-    def _update_score(self, service: ServiceState, wall_ms: int) -> None:
+    def _update_score(
+        self, service: ServiceState, wall_ms: int
+    ) -> tuple[int | None, Blocker | None]:
         name, me = service.plan.name, self._planner.me
         if (vote := self._gtid_election(service)) is None:
             visible, score = self.store.visible, f"master-{name}"
             text = visible.get(transient_key(me, score)) or visible.get(f"forever:{me}:{score}", "")
-            service.score = parse_score(text)
-            return
+            return parse_score(text), None
         for key, text in vote.corrections.items():
             self.store.write(key, text, 0, wall_ms)
         vote = vote._replace(attributes=self.store.visible)
-        service.score = vote.score
         scores = {node: row.score for node, row in self._peer_rows(name).items()}
-        service.promotion_wait = vote.promotion_wait(scores)
         if not vote.is_open or vote.has_choice:
             self._expects_gtid.discard(name)
             self._monitored.pop(name, None)
         elif self._monitored.get(name) != (vote.positions, False):
-            service.monitor_now()
+            self._planner.apply(name, Signal.MONITOR_DUE)
+        return vote.score, vote.promotion_wait(scores)
 
     def _gtid_election(self, service: ServiceState) -> GtidElection | None:
         name, election = service.plan.name, self._planner.election

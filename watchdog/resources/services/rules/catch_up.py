@@ -81,14 +81,18 @@ class CatchUp:
             self._progress = {x.plan.name: _Progress(x, now) for x in promoted}
             if not (self._candidates or election.successor):
                 self._progress = {}
+        up = {x.plan.name: x for x in services if x.is_up}
         for name, progress in list(self._progress.items()):
-            if not progress.service.is_up or (self._is_mandatory and not self._candidates):
+            progress.service = up.get(name, progress.service)
+            if name not in up or (self._is_mandatory and not self._candidates):
                 del self._progress[name]  # the rules of a failover apply
             elif not self.failure:
                 self._advance(progress)
-        for service in services:
-            found = None if self.failure else self._progress.get(service.plan.name)
-            service.must_block = found is not None and found.phase == "blocked"
+
+    def must_block(self, name: str) -> bool:
+        """Return True if the handover needs the writes of a service blocked."""
+        found = None if self.failure else self._progress.get(name)
+        return found is not None and found.phase == "blocked"
 
     def request_demotion(self, service: ServiceState) -> bool:
         """Have the writes of `service` blocked. Return True once it may be demoted."""
@@ -97,7 +101,6 @@ class CatchUp:
             return True
         if progress.phase == "serving" and progress.is_passed and not self.failure:
             progress.begin("blocked", self._now)
-            service.must_block = True
         return progress.is_passed and not self.failure
 
     @property
@@ -178,10 +181,10 @@ class CatchUp:
 
     def _read_mark(self, progress: _Progress) -> None:
         service = progress.service
-        progress.acknowledged |= service.acknowledged
+        progress.acknowledged |= service.reading.acknowledged
         is_due = {
-            "serving": progress.mark is None and service.sampled_ms >= progress.since_ms,
-            "blocked": service.is_blocked,
+            "serving": progress.mark is None and service.reading.sampled_ms >= progress.since_ms,
+            "blocked": service.reading.is_blocked,
             "demoted": True,  # every job ends with a sample
         }[progress.phase]
         if is_due and service.replication.is_known:

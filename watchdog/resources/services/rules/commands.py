@@ -29,7 +29,7 @@ def execute(
     if not planner.election.has_quorum:
         return False, "this node has no quorum; run this command on a node that has"
     if action == "promote":
-        why = planner.promotion.force(name, planner.election.epoch)
+        why = planner.force(name)
         return not why, why or f"{name} will be promoted on {planner.me}"
     if action == STOP:
         planner.commands.issue(entry._replace(for_ms=FOREVER_MS, by=by, reason=reason))

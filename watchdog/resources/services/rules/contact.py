@@ -21,39 +21,38 @@ PULSES_PER_COVER: Final = 4
 PULSE_PERIOD_MIN_MS: Final = 250
 
 
-class PeerContact:
+class PeerContact(NamedTuple):
     """For a pair, in which the node with the deciding vote can run alone."""
 
-    def __init__(self) -> None:
-        self.is_current = False
-        self._seen_ms: int | None = None
-        self._timely_fence: int | None = None
-        """The number of a power-off that began in time. It may take as long as the device needs."""
+    is_current: bool = False
+    seen_ms: int | None = None
+    timely_fence: int | None = None
+    """The number of a power-off that began in time. It may take as long as the device needs."""
 
-    def update(self, election: ElectionState, now: int, *, is_promoted: bool) -> None:
-        """Recompute `is_current`. `is_promoted` is True if a service is promoted on this node."""
+    def after(self, election: ElectionState, now: int, *, is_promoted: bool) -> "PeerContact":
+        """`is_promoted` is True if a service is promoted on this node."""
+        state, fence = self, election.peer_fence
         if election.was_away and not election.vote_source:
-            self._seen_ms = None
+            state = state._replace(seen_ms=None)
         is_fresh = not (election.was_away or election.has_stalled)
         is_informed = is_promoted or (is_fresh and any(peer.payload for peer in election.peers))
-        self.is_current = is_informed or self._is_in_time(election, now)
-        if is_informed or (self.is_current and election.vote_source):
-            self._seen_ms = now
-        if self.is_current and election.peer_fence.action == "off":
-            self._timely_fence = election.peer_fence.no
+        if not (is_informed or state.is_in_time(election, now)):
+            return state._replace(is_current=False)
+        seen_ms = now if is_informed or election.vote_source else state.seen_ms
+        return PeerContact(True, seen_ms, fence.no if fence.action == "off" else self.timely_fence)
 
-    def _is_in_time(self, election: ElectionState, now: int) -> bool:
-        if self._seen_ms is None:
+    def is_in_time(self, election: ElectionState, now: int) -> bool:
+        if self.seen_ms is None:
             return False
         fence, source = election.peer_fence, election.vote_source
-        if fence.no == self._timely_fence and (fence.action == "off" or source == "fence"):
+        if fence.no == self.timely_fence and (fence.action == "off" or source == "fence"):
             return True
         limit_ms = election.silence_ms + SLACK_MS
         if election.two_node == "fence":
             limit_ms += election.fence_delay_ms
         if source == "operator":
             limit_ms += election.silence_ms + OPERATOR_WAIT_MS
-        return (election.vote_since_ms or now) - self._seen_ms <= limit_ms
+        return (election.vote_since_ms or now) - self.seen_ms <= limit_ms
 
 
 class PrimaryContact(NamedTuple):

@@ -68,33 +68,30 @@ class Mark(NamedTuple):
     seen_ms: int
 
 
-class ReplicaProgress:
+class ReplicaProgress(NamedTuple):
     """Measures whether the local replica has caught up with one primary, or is left behind."""
 
-    def __init__(self, *, is_redis: bool) -> None:
-        self.is_left_behind = False
-        self._is_redis = is_redis
-        self._marks: tuple[Mark, ...] = ()
-        """One of up to `CATCH_UP_MS` ago, which is within reach under load, and the latest."""
-        self._behind_ms: int | None = None
+    is_redis: bool
+    marks: tuple[Mark, ...] = ()
+    """One of up to `CATCH_UP_MS` ago, which is within reach under load, and the latest."""
+    behind_ms: int | None = None
 
-    def reset(self) -> None:
-        self._marks, self._behind_ms, self.is_left_behind = (), None, False
-
-    def observe(self, own: ReplicationSample, latest: Mark, *, is_syncing: bool) -> None:
+    def after(self, own: ReplicationSample, latest: Mark, *, is_syncing: bool) -> "ReplicaProgress":
         """Note the primary's `latest` data, once the agent has pointed the replica at it."""
         now = latest.seen_ms
-        recent = [x for x in self._marks if now - x.seen_ms < CATCH_UP_MS]
-        self._marks = () if own.is_detached else (*recent[:1], latest)
+        recent = [x for x in self.marks if now - x.seen_ms < CATCH_UP_MS]
+        marks = () if own.is_detached else (*recent[:1], latest)
         lacks = own.is_known and latest.sample and own.lacks(latest.sample.received)
         # A Redis replica that is behind may still have more than the primary's disk.
-        is_behind = lacks and (is_syncing or own.is_detached) and not self._is_redis
-        self._behind_ms = (self._behind_ms or now) if is_behind else None
-        self.is_left_behind = now - (self._behind_ms or now) >= BEHIND_MS
+        is_behind = lacks and (is_syncing or own.is_detached) and not self.is_redis
+        return self._replace(marks=marks, behind_ms=(self.behind_ms or now) if is_behind else None)
+
+    def is_left_behind(self, now: int) -> bool:
+        return now - (self.behind_ms or now) >= BEHIND_MS
 
     def reached(self, own: ReplicationSample, rank: DataRank) -> int:
         """Return the primary's generation that the replica is known to have; 0 if none."""
-        found = (x.generation for x in self._marks if self._has(own, x.sample, rank))
+        found = (x.generation for x in self.marks if self._has(own, x.sample, rank))
         return max(found, default=0)
 
     def _has(self, own: ReplicationSample, mark: ReplicationSample | None, rank: DataRank) -> bool:
@@ -102,7 +99,7 @@ class ReplicaProgress:
             return own.is_known and not own.is_stopped
         if not (own.is_known and mark.is_known) or own.is_rewriting:
             return False
-        if has_diverged(mark.received, own.applied, is_redis=self._is_redis):
+        if has_diverged(mark.received, own.applied, is_redis=self.is_redis):
             return False
         if rank.generation and (rank.stamp or rank.is_live):  # a promotion awaits the backlog
             return not own.lacks(mark.received)
@@ -112,38 +109,39 @@ class ReplicaProgress:
         return not missing(mark.received, own.applied) and own.tables >= mark.tables
 
 
-class LagLimit:
+class LagLimit(NamedTuple):
     """Finds the replicas of the local primary that are not known to be within `LAG_MAX_MS`."""
 
-    def __init__(self) -> None:
-        self.lagging: set[str] = set()
-        self._clock_ms = 0
-        self._pending: list[tuple[int, Position]] = []
-        self._due: Position = {}
-        self._received: dict[str, Position] = {}
-        """Outlasts a replica's reports, so that it finds the verdict when it returns."""
+    lagging: frozenset[str] = frozenset()
+    clock_ms: int = 0
+    pending: tuple[tuple[int, Position], ...] = ()
+    due: Mapping[str, int] = {}
+    received: Mapping[str, Position] = {}
+    """Outlasts a replica's reports, so that it finds the verdict when it returns."""
 
-    def observe(
+    def after(
         self, own: ReplicationSample, replicas: Mapping[str, ReplicationSample], passed_ms: int
-    ) -> None:
+    ) -> "LagLimit":
         if not own.is_known:
-            return
-        self._clock_ms += passed_ms
-        self._pending.append((self._clock_ms + LAG_MAX_MS, own.received))
-        while self._pending[0][0] <= self._clock_ms:
-            _, self._due = self._pending.pop(0)
-        for node, one in replicas.items():
-            if one.is_known or node not in self._received:
-                self._received[node] = merged(one.applied, one.received)
-        self.lagging = {
-            node
-            for node, received in self._received.items()
-            # Redis can change its replication ID, which makes the earlier position unreachable.
-            if missing(self._due, received) and missing(own.received, received)
-        }
+            return self
+        clock_ms, due = self.clock_ms + passed_ms, self.due
+        pending = (*self.pending, (clock_ms + LAG_MAX_MS, own.received))
+        while pending[0][0] <= clock_ms:
+            due, pending = pending[0][1], pending[1:]
+        received = _received({**{node: {} for node in replicas}, **self.received}, replicas)
+        # Redis can change its replication ID, which makes the earlier position unreachable.
+        lagging = (n for n, x in received.items() if missing(due, x) and missing(own.received, x))
+        return LagLimit(frozenset(lagging), clock_ms, pending, due, received)
 
 
-class ReceiptTimes:
+def _received(
+    earlier: Mapping[str, Position], replicas: Mapping[str, ReplicationSample]
+) -> dict[str, Position]:
+    known = {node: merged(x.applied, x.received) for node, x in replicas.items() if x.is_known}
+    return {**earlier, **known}
+
+
+class ReceiptTimes(NamedTuple):
     """Tracks up to which time each replica has received the writes of the local primary.
 
     A position counts only for the time of its reading, because a primary that does not answer may
@@ -153,27 +151,27 @@ class ReceiptTimes:
     Unlike `LagLimit`, this also counts the time in which this process did not run.
     """
 
-    def __init__(self) -> None:
-        self.reached_ms: dict[str, int] = {}
-        self.is_quiet = False
-        """The primary's process has written nothing since its position was last current."""
-        self._marks: list[tuple[int, Position]] = []
-        self._received: dict[str, Position] = {}
+    reached_ms: Mapping[str, int] = {}
+    is_quiet: bool = False
+    """The primary's process has written nothing since its position was last current."""
+    marks: tuple[tuple[int, Position], ...] = ()
+    received: Mapping[str, Position] = {}
 
-    def observe(
+    def after(
         self, primary: ServiceState, replicas: Mapping[str, ReplicationSample], now: int
-    ) -> None:
+    ) -> "ReceiptTimes":
+        marks = self.marks
         if (own := primary.replication).is_known:
-            earlier = (x for x in self._marks if now - x[0] < LAG_MAX_MS and x[1] != own.received)
-            self._marks = [*earlier, (min(now, primary.sampled_ms + FRESH_MS), own.received)]
-        if not self._marks:
-            return
-        read_ms, last = self._marks[-1]
-        for node, one in replicas.items():
-            if one.is_known:
-                self._received[node] = merged(one.applied, one.received)
-        self.is_quiet = primary.wrote_ms is not None and primary.wrote_ms <= read_ms + FRESH_MS
-        marks = [(now, last), *self._marks] if self.is_quiet else self._marks
-        for node, received in self._received.items():
-            if reached := [ms for ms, x in marks if not missing(x, received)]:
-                self.reached_ms[node] = max(*reached, self.reached_ms.get(node, 0))
+            earlier = (x for x in marks if now - x[0] < LAG_MAX_MS and x[1] != own.received)
+            marks = (*earlier, (min(now, primary.reading.sampled_ms + FRESH_MS), own.received))
+        if not marks:
+            return self
+        read_ms, last = marks[-1]
+        is_quiet = primary.wrote_ms is not None and primary.wrote_ms <= read_ms + FRESH_MS
+        current = (*marks, (now, last)) if is_quiet else marks
+        reached_ms, received = {**self.reached_ms}, _received(self.received, replicas)
+        for node, position in received.items():
+            for at_ms, mark in current:
+                if at_ms > reached_ms.get(node, 0) and not missing(mark, position):
+                    reached_ms[node] = at_ms
+        return ReceiptTimes(reached_ms, is_quiet, marks, received)

@@ -5,7 +5,7 @@ the services exchange the commands in heartbeats and store them in `guardian.ser
 does so too, to support old peers, an old election process and a downgrade.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable
 from typing import Final
 
 from watchdog.core.maintenance import (
@@ -20,13 +20,13 @@ from watchdog.core.maintenance import (
     supersedes,
 )
 from watchdog.core.messages import MaintenanceEntry
+from watchdog.resources.services.rules.events import Signal
 from watchdog.resources.services.rules.payload import (
     ElectionState,
     LegacyOrder,
     ServicesPayload,
     cut,
 )
-from watchdog.resources.services.rules.state import ServiceState
 
 BY_SIZE_MAX: Final = 32
 REASON_SIZE_MAX: Final = 100
@@ -38,10 +38,14 @@ class OperatorCommands:
     """The latest operator commands for this node's services. Each restart or reset runs once."""
 
     def __init__(
-        self, me: str, services: Mapping[str, ServiceState], stored: Iterable[MaintenanceEntry]
+        self,
+        me: str,
+        services: Collection[str],
+        stored: Iterable[MaintenanceEntry],
+        apply: Callable[[str, Signal], None],
     ) -> None:
         self._me = me
-        self._services = services
+        self._services, self._apply = services, apply
         self.known: dict[Subject, MaintenanceEntry] = {
             subject_of(entry): entry for entry in stored if entry.node in services
         }
@@ -68,14 +72,15 @@ class OperatorCommands:
     def merge(self, entries: Iterable[MaintenanceEntry]) -> None:
         """Merge replicated operator commands, and execute new restarts and resets."""
         for entry in entries:
-            service = self._services.get(entry.node or "") if entry.kind in SERVICE_KINDS else None
-            if service is None or not supersedes(entry, self.known.get(subject_of(entry))):
+            name = entry.node or ""
+            is_ours = entry.kind in SERVICE_KINDS and name in self._services
+            if not is_ours or not supersedes(entry, self.known.get(subject_of(entry))):
                 continue
             self.known[subject_of(entry)] = entry
             if entry.kind == RESET:
-                service.reset()
+                self._apply(name, Signal.RESET_ORDERED)
             elif entry.kind == RESTART and entry.author == self._me:
-                service.must_restart = service.status not in ("stopped", "unknown")
+                self._apply(name, Signal.RESTART_ORDERED)
 
     def missing_from(self, store: Iterable[MaintenanceEntry]) -> list[MaintenanceEntry]:
         """Return the operator commands that the replicated `store` does not have yet."""

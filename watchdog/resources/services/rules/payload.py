@@ -270,6 +270,8 @@ class ElectionState(NamedTuple):
     fence_delay_ms: int = 0
     has_stalled: bool = False
     """This process or the node process has just been hung or down, so this state may be old."""
+    witnessed: Collection[str] = ()
+    """The services of which this node, a witness, keeps only the record."""
 
     @property
     def has_quorum(self) -> bool:

@@ -8,21 +8,23 @@ after every reachable node has confirmed by a probe that it is not active on tha
 A service that keeps failing is *banned* on its node, which then leaves the lead to a better node.
 
 A ban expires, but that does not show that the fault is repaired. So a node remembers a failure
-(`ServiceState.has_failed`) until the service has run well on some node, or an operator resets it.
+(`Failures.is_remembered`) until the service has run well on some node, or an operator resets it.
 Another node is *better* only if it would run every service that this node can run, and one more.
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from types import MappingProxyType
 from typing import Final
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.services.rules import reloading
+from watchdog.resources.services.rules import lifecycle, phases, promotion, reloading
+from watchdog.resources.services.rules.blockers import Blocker, Cause, quoted
 from watchdog.resources.services.rules.catch_up import CatchUp
+from watchdog.resources.services.rules.events import Event, ProbeRequested, Signal
 from watchdog.resources.services.rules.fencing import Fencing
 from watchdog.resources.services.rules.operator_commands import OperatorCommands, entries_in
 from watchdog.resources.services.rules.payload import ElectionState, ServiceRow, ServicesPayload
-from watchdog.resources.services.rules.promotion import PromotionPolicy
-from watchdog.resources.services.rules.state import AgentJob, ServiceState, Verb
+from watchdog.resources.services.rules.state import AgentJob, Failures, ServiceState, Verb
 from watchdog.status.reasons import Reason, ReasonCode
 
 # --- failures, and which node is better
@@ -33,7 +35,7 @@ forgotten."""
 
 
 class FailureMemory:
-    """Clears `has_failed` of a service once it has run without interruption for long enough.
+    """Finds the failed services that have since run without interruption for long enough.
 
     A run on a peer counts only if no needed service has failed there. Otherwise two nodes on which
     different services fail would take turns.
@@ -50,15 +52,15 @@ class FailureMemory:
         needed: Collection[ServiceState],
         election: ElectionState,
         now: int,
-    ) -> None:
-        earlier, self._runs = self._runs, {}
+    ) -> list[str]:
+        earlier, self._runs, reliable = self._runs, {}, []
         troubled = {
             peer.name
             for peer in election.peers
             if peer.payload and any(x.plan.name in peer.payload.failed for x in needed)
         }
         for name, service in services.items():
-            run = _current_run(service, election) if service.has_failed else None
+            run = _current_run(service, election) if service.failures.is_remembered else None
             if run is None:
                 continue
             known, since_ms = earlier.get(name, (run, now))
@@ -67,8 +69,12 @@ class FailureMemory:
             needed_ms = min(service.plan.restart_within_ms, service.plan.failed_for_ms)
             if service.is_complete and service.starts == 1:  # it has never died here
                 needed_ms = min(needed_ms, REPAIRED_MS)
-            if now >= max(since_ms + needed_ms, service.banned_until_ms) and run[0] not in troubled:
-                service.has_failed = False
+            if (
+                now >= max(since_ms + needed_ms, service.failures.banned_until_ms)
+                and run[0] not in troubled
+            ):
+                reliable.append(name)
+        return reliable
 
 
 def _current_run(service: ServiceState, election: ElectionState) -> tuple[str, int] | None:
@@ -100,7 +106,11 @@ def is_better(peer: ServicesPayload, needed: Collection[ServiceState]) -> bool:
         if (name := service.plan.name) not in peer.rows
         or (name in peer.failed and not _is_active(service, peer.rows[name]))
     }
-    ours = {x.plan.name for x in needed if x.has_failed and not (x.is_exclusive and x.is_complete)}
+    ours = {
+        x.plan.name
+        for x in needed
+        if x.failures.is_remembered and not (x.is_exclusive and x.is_complete)
+    }
     return _unavailable(theirs, needed) < _unavailable(ours, needed)
 
 
@@ -145,20 +155,21 @@ class ServicePlanner:
         self._stopping_since_ms: int | None = None
         self.me = me
         self.machine = f"{me}@{address}"
-        self.services = {service.plan.name: service for service in services}
-        self.commands = OperatorCommands(me, self.services, entries_in(stored))
+        self._services = {service.plan.name: service for service in services}
+        self.services = MappingProxyType(self._services)
+        self.commands = OperatorCommands(me, self.services, entries_in(stored), self.apply)
         self._everywhere: set[str] = set()
         everywhere, holders = self._everywhere, stored.holders
         self.fencing = Fencing(
             self.machine, holders, everywhere, is_enabled=has_fence, has_database=has_database
         )
-        self.promotion = PromotionPolicy(me, stored)
+        self.promotion = promotion.restored(me, stored)
         self.catch_up = CatchUp(has_database=has_database)
         self.fencing.has_leftovers = any(x.epoch or x.state == "failed" for x in services)
         self.election = ElectionState()
         self.now = 0
-        self.waiting = ""
-        """What the coordinator is waiting for, as text for `status`."""
+        self.blocker: Blocker | None = None
+        """What the coordinator is waiting for."""
         self.has_stopped = False
         """True if this node has stopped or demoted all that it can for a handover. A service whose
         stop has failed, and its dependencies, may still be active."""
@@ -172,9 +183,29 @@ class ServicePlanner:
         self._probe_count = 0
         self._failures = FailureMemory()
         for name, service in self.services.items():
-            service.has_failed = stored.failed.get(name) == service.plan.identity
+            if stored.failed.get(name) == service.plan.identity:
+                self._services[name] = service._replace(failures=Failures(is_remembered=True))
         self._needed: set[str] = set()
-        self._manage(services)
+        self._manage([*self.services.values()])
+
+    def apply(self, name: str, event: Event) -> None:
+        """The only way to change the state of a service, apart from `reload`."""
+        self._services[name] = lifecycle.step(self._services[name], event)
+
+    def force(self, name: str) -> str:
+        """Accept an operator's choice of this node's data. Return an error, or ""."""
+        choice = self.promotion.choices.get(name)
+        if choice is None:
+            return f"{name} is not a promotable service"
+        if choice.promoted and not (choice.promoted == self.me and choice.unapplied):
+            return f"{name} is promoted on {choice.promoted}; use `quorumdog switchover` to move it"
+        if choice.is_disabled:
+            return f"{name} was stopped by an operator; use `quorumdog service start`"
+        self._step_promotion(promotion.Forced(name, self.election.epoch))
+        return ""
+
+    def _step_promotion(self, event: promotion.Event) -> None:
+        self.promotion = promotion.step(self.promotion, event)
 
     def reload(self, wanted: Sequence[ServicePlan]) -> bool:
         """Take one step towards the reloaded service list `wanted`; return True when it applies.
@@ -187,8 +218,8 @@ class ServicePlanner:
 
     def _manage(self, services: Sequence[ServiceState]) -> None:
         """Replace the set of services. The collections are shared, so they change in place."""
-        self.services.clear()
-        self.services.update((service.plan.name, service) for service in services)
+        self._services.clear()
+        self._services.update((service.plan.name, service) for service in services)
         self.commands.forget_removed()
         self._everywhere.clear()
         self._everywhere.update(x.plan.name for x in services if not x.is_exclusive)
@@ -217,21 +248,32 @@ class ServicePlanner:
             self._informed_ms = 0
         elif self._informed_ms is None:
             self._informed_ms = now + QUORUM_WAIT_MS
-        for service in self.services.values():
+        for name, service in self.services.items():
             if service.epoch and service.epoch != election.epoch:
-                service.interrupt()
-            service.is_unmanaged &= election.is_paused or service.can_adopt  # one more probe
+                self.apply(name, Signal.LEASE_ENDED)
+            elif service.is_unmanaged and not (election.is_paused or service.can_adopt):
+                self.apply(name, Signal.PAUSE_ENDED)  # the others get one more probe
 
     def decide(self) -> None:
         """Set the next `job` of each service: stops first, then starts, then monitors."""
-        services = self.services.values()
-        self._failures.update(self.services, self._wanted, self.election, self.now)
-        self.promotion.update(services, self._wanted, self.election, self.now, self._silent)
+        services, wanted, silent = self.services.values(), self._wanted, self._silent
+        for name in self._failures.update(self.services, wanted, self.election, self.now):
+            self.apply(name, Signal.PROVED_RELIABLE)
+        names = [service.plan.name for service in wanted]
+        self._step_promotion(
+            promotion.Observed(self.services, names, self.election, self.now, silent)
+        )
+        for name, choice in self.promotion.choices.items():
+            if choice.data.has_new_source:
+                self.apply(name, Signal.SOURCE_LOST)
         self.catch_up.update(services, self.election, self.now)
-        silent = self._silent
-        for service in services:
-            may_start = self._is_coordinator and not self.is_disabled(service)
-            reloading.review_adoption(service, self._needs(service), self.now, may_start=may_start)
+        for service in (x for x in services if x.may_adopt):
+            needs, may_start = (
+                self._needs(service),
+                self._is_coordinator and service.plan.name in names,
+            )
+            if reloading.is_adoption_over(service, needs, self.now, may_start=may_start):
+                self.apply(service.plan.name, Signal.ADOPTION_ENDED)
         # Without services nothing waits for fencing. This node stays a holder: it may get new ones.
         has_active = self.is_empty_coordinator or any(service.is_active for service in services)
         election = self.election._replace(epoch=0) if self.is_empty_coordinator else self.election
@@ -245,32 +287,25 @@ class ServicePlanner:
         self.has_stopped = not stop_wait and not any(
             service.state == "unknown" and service.is_exclusive for service in services
         )
-        start_wait = self._start_next(silent) if self._is_coordinator and not stop_wait else ""
+        start_wait = self._start_next(silent) if self._is_coordinator and not stop_wait else None
         self.has_stopped &= self.catch_up.is_done
-        self.waiting = (
-            (self.catch_up.waiting or stop_wait or start_wait) if self.election.epoch else ""
-        )
-        for service in services:
-            if service.job and service.job.leader not in ("", self._promoted_on(service)):
-                service.job = None  # the agent may be waiting for a former coordinator
-            if service.job and service.job.is_stray_probe and self._must_probe(service):
-                service.job = None  # a start must not wait for two probes
-            if service.job is None:
-                self._schedule_local_job(service)
-            if service.job is None and self._is_stray_probe_due(service):
-                lowest, request = service.plan.monitors[0], service.probe_request
-                service.job = AgentJob(
-                    "monitor", monitor=lowest, probe_request=request, is_stray_probe=True
-                )
+        blocker = quoted(self.catch_up.waiting) or stop_wait or start_wait
+        self.blocker = blocker if self.election.epoch else None
+        for name in self.services:
+            self._schedule_local_job(name)
         if self.election.has_vips and all(map(self._is_settled, self.needed)):
             self.started = self.election.epoch
 
     def saved(self, stored: ServicesPayload) -> None:
         """Record that `stored` is durable, so it may be acknowledged to the peers."""
         self.fencing.saved(stored.holders)
-        self.promotion.saved(stored.records)
+        self._step_promotion(promotion.Saved(stored.records))
 
     # --- results for the election
+
+    @property
+    def waiting(self) -> str:
+        return self.blocker.text if self.blocker else ""
 
     @property
     def needed(self) -> list[ServiceState]:
@@ -285,13 +320,15 @@ class ServicePlanner:
     @property
     def banned(self) -> ServiceState | None:
         """The first service that a coordinator needs but that is banned here after failures."""
-        found = (service for service in self.needed if self.now < service.banned_until_ms)
+        found = (service for service in self.needed if self.now < service.failures.banned_until_ms)
         return next((service for service in found if not self.is_disabled(service)), None)
 
     @property
     def failed(self) -> dict[str, str]:
         """The services with a remembered failure on this node, with their `plan.identity`."""
-        return {name: x.plan.identity for name, x in self.services.items() if x.has_failed}
+        return {
+            name: x.plan.identity for name, x in self.services.items() if x.failures.is_remembered
+        }
 
     @property
     def is_stuck(self) -> bool:
@@ -322,7 +359,7 @@ class ServicePlanner:
         # A failover or switchover during a pause must still reach the node with the best data.
         has_served = self.started == election.epoch or self.promotion.has_promoted(election.epoch)
         if self.promotion.ineligible and not self._has_database and not (is_pinned and has_served):
-            return Reason(ReasonCode.SERVICE_DATA, f"service {self.promotion.ineligible}")
+            return Reason(ReasonCode.SERVICE_DATA, f"service {self.promotion.ineligible.text}")
         if is_pinned:
             return None
         if self._failure and not self._has_database:
@@ -340,26 +377,25 @@ class ServicePlanner:
         The election treats this only as a preference, because the state of the database decides
         which nodes are eligible.
         """
-        objection = self.promotion.objection and f"service {self.promotion.objection}"
+        objection = f"service {x.text}" if (x := self.promotion.objection) else ""
         return (self._failure or objection) if self._has_database else ""
 
     @property
     def _failure(self) -> str:
         # After its ban, a coordinator tries again in place. A standby cannot try.
-        earlier = (x for x in self.needed if x.has_failed and not self.election.epoch)
+        earlier = (x for x in self.needed if x.failures.is_remembered and not self.election.epoch)
         service = self.banned or next((x for x in earlier if not self.is_disabled(x)), None)
         if service is None:
             return ""
         name = service.plan.name
-        if not service.fail_count:
+        if not service.failures.total:
             return f"service {name} failed before a restart; use `quorumdog service reset {name}`"
-        return f"service {name} failed (fail count {service.fail_count}): {service.why}"
+        return f"service {name} failed (fail count {service.failures.total}): {service.why}"
 
     @property
-    def _prerequisite(self) -> str:
-        """Why the services must still wait for fencing or for PostgreSQL's promotion; or ""."""
-        promotion = "waiting until PostgreSQL is the primary" if self.election.is_blocked else ""
-        return self.fencing.waiting or promotion
+    def _prerequisite(self) -> Blocker | None:
+        database = Blocker(Cause.DATABASE) if self.election.is_blocked else None
+        return quoted(self.fencing.waiting) or database
 
     @property
     def wants_vips(self) -> bool:
@@ -376,28 +412,28 @@ class ServicePlanner:
     def is_disabled(self, service: ServiceState) -> bool:
         """Return True if an operator has stopped the service, a partner or a dependency."""
         names = {service.plan.name, *service.partners}
-        for name, other in reversed(self.services.items()):
+        for name, other in reversed(self._services.items()):
             if name in names:
                 names.update(other.plan.after)
         return any(self.commands.stop_of(name) for name in names)
 
-    def in_place_blocker(self, service: ServiceState) -> str:
-        """Return why a service that was stopped outside quorumdog cannot restart yet; or "".
+    def in_place_blocker(self, service: ServiceState) -> Blocker | None:
+        """Return why a service that was stopped outside quorumdog cannot restart yet.
 
         It may have been started on another node while it was down, so all peers must first confirm
         that it is not active there.
         """
         first = next((x for x in self._group(service) if x.is_in_doubt), service)
         if first is not service:
-            return f"waiting until {first.plan.name} has started"
+            return Blocker(Cause.STARTING, first.plan.name)
         for other in self._needs(service):
             is_down = not other.is_complete or other.is_in_doubt
             if is_down and (service.is_exclusive or not other.is_exclusive):
-                return f"waiting until {other.plan.name} has started"
+                return Blocker(Cause.STARTING, other.plan.name)
         if not service.is_exclusive:
-            return ""
+            return None
         if not self._is_coordinator or not service.probe_request:
-            return "waiting until the other nodes have probed it"
+            return Blocker(Cause.PEERS_NOT_ASKED)
         return self._peer_blocker(service, self._silent)
 
     # --- internals
@@ -425,14 +461,15 @@ class ServicePlanner:
 
     def _group(self, service: ServiceState) -> list[ServiceState]:
         """Return the service and those that start and stop together with it, in start order."""
-        return [x for name, x in self.services.items() if x is service or name in service.partners]
+        names = service.plan.name, *service.partners
+        return [x for name, x in self.services.items() if name in names]
 
     def _is_held_by_partner(self, service: ServiceState) -> bool:
         """Return True if starting the service would start a partner that must not start yet."""
         return any(
             other.status not in ("stopped", "starting", "running")
             or other.is_outgoing
-            or self.now < other.retry_ms
+            or self.now < other.failures.retry_ms
             or self.commands.stop_of(other.plan.name)
             for other in self._group(service)
             if other is not service
@@ -450,12 +487,9 @@ class ServicePlanner:
         return (self.election.coordinator or "") if is_promoted else ""
 
     def _begin(self, service: ServiceState, verb: Verb) -> None:
-        service.job = AgentJob(
-            verb,
-            service.epoch,
-            probe_request=service.probe_request,
-            kill_after_ms=service.kill_after_ms,
-        )
+        request, limit_ms = service.probe_request, service.kill_after_ms
+        job = AgentJob(verb, service.epoch, probe_request=request, kill_after_ms=limit_ms)
+        self.apply(service.plan.name, job)
 
     def _update_probe_request(self, service: ServiceState) -> None:
         """Before a start or promotion, ask all nodes to confirm that the service is inactive.
@@ -464,19 +498,22 @@ class ServicePlanner:
         """
         if not service.is_exclusive:
             return
-        is_down = service.status in ("failed", "stopping") or service.wants_start
+        is_down = service.status in ("failed", "stopping") or service.outside.wants_start
+        token = service.probe_request
         if not self._is_coordinator:
-            service.probe_request = self._coordinator_row(service).question
+            token = self._coordinator_row(service).question
         elif (
             (service.epoch and not is_down)
             or service.is_unmanaged
-            or self.now < service.retry_ms
+            or self.now < service.failures.retry_ms
             or self.is_disabled(service)
         ):
-            service.probe_request = ""
+            token = ""
         elif not service.probe_request.startswith(f"{self.election.epoch}."):
             self._probe_count += 1
-            service.probe_request = f"{self.election.epoch}.{self.now}.{self._probe_count}"
+            token = f"{self.election.epoch}.{self.now}.{self._probe_count}"
+        if token != service.probe_request:
+            self.apply(service.plan.name, ProbeRequested(token))
 
     def _surplus(self) -> dict[str, Verb]:
         """Return the services that must be stopped or demoted, with the action for each."""
@@ -498,9 +535,9 @@ class ServicePlanner:
                 found[name] = "demote" if service.state == "promoted" else "stop"
         return found
 
-    def _stop_surplus(self) -> str:
-        """Schedule the due stops and demotions. Return what is being waited for, or ""."""
-        waiting = ""
+    def _stop_surplus(self) -> Blocker | None:
+        """Schedule the due stops and demotions. Return what is being waited for."""
+        waiting = None
         in_use: set[str] = set()
         stuck: set[str] = set()
         for service in self.services.values():
@@ -508,10 +545,9 @@ class ServicePlanner:
                 in_use.update(service.plan.after)
         for name, verb in reversed(self._surplus().items()):
             service = self.services[name]
-            # A cancelled action may have done any part of its work, so the service counts as
-            # failed.
             if service.status in ("starting", "promoting") and not service.must_finish:
-                service.job, service.state = None, "failed"
+                self.apply(name, Signal.JOB_CANCELLED)
+                service = self.services[name]
             is_stuck = service.state == "stop_failed"
             needs = set(service.plan.after)
             if (is_stuck or name in stuck) and not service.is_exclusive:
@@ -519,57 +555,54 @@ class ServicePlanner:
                 needs -= {x.plan.name for x in self._needs(service) if x.is_active}
             in_use.update(needs)
             has_turn = not (waiting and service.is_active)
-            is_due = self.now >= service.repeat_ms if is_stuck else has_turn
+            phase = service.phase
+            is_due = (
+                self.now >= phase.repeat_ms if isinstance(phase, phases.StopFailed) else has_turn
+            )
             is_due &= in_use.isdisjoint([name, *service.partners]) and not service.is_changing
             if is_due and (verb != "demote" or self.catch_up.request_demotion(service)):
-                service.is_unmanaged = False
                 self._begin(service, verb)
                 self._stop_partners(service)
             if is_stuck or name in stuck:
                 stuck.update(needs)
-            elif service.is_active:
-                waiting = waiting or f"waiting for the {verb} action of {name}"
+            elif self.services[name].is_active:
+                waiting = waiting or Blocker(Cause.STOPPING, name, detail=verb)
         return waiting
 
     def _stop_partners(self, service: ServiceState) -> None:
         for other in self._group(service):
             if other.status in ("starting", "running", "failed"):
-                other.state = "failed" if other.is_changing else other.state
-                other.is_unmanaged = False
+                self.apply(other.plan.name, Signal.JOB_CANCELLED)
                 self._begin(other, "stop")
 
-    def _start_next(self, silent: Sequence[str]) -> str:
-        """Start or promote the next coordinator-only service. Return what is awaited, or ""."""
+    def _start_next(self, silent: Sequence[str]) -> Blocker | None:
+        """Start or promote the next coordinator-only service. Return what is awaited."""
         if reason := self.ineligible:
-            return reason.text
+            return Blocker(Cause.QUOTED, detail=reason.text)
         if self._prerequisite:
             return self._prerequisite
-        skipped = ""
+        skipped = None
         for name, service in self.services.items():
             if name not in self._needed or self._is_settled(service):
                 continue
             if service.is_outgoing:
-                skipped = skipped or "waiting until the services that were changed have stopped"
+                skipped = skipped or Blocker(Cause.RELOAD)
             elif service.is_unmanaged:
-                skipped = skipped or f"{name} has failed; it is restarted after the pause"
-            elif self.now < service.retry_ms:
-                is_paused = self.election.is_paused
-                why = "the cluster is paused" if is_paused else "no other node can run it"
-                skipped = skipped or (
-                    f"{name} has failed, and {why}; it is retried later, "
-                    f"or immediately after `quorumdog service reset {name}`"
-                )
+                skipped = skipped or Blocker(Cause.UNMANAGED, name)
+            elif self.now < service.failures.retry_ms:
+                cause = Cause.FAILED_IN_PAUSE if self.election.is_paused else Cause.FAILED
+                skipped = skipped or Blocker(cause, name, remedy=Blocker(Cause.RESET, name))
             elif not service.is_exclusive:
-                skipped = skipped or f"waiting until {name} has started"
+                skipped = skipped or Blocker(Cause.STARTING, name)
             elif self._is_held_by_partner(service):
                 if any(other.state == "unknown" for other in self._group(service)):
-                    return skipped or f"waiting for the monitor of {name}"
+                    return skipped or Blocker(Cause.PROBING, name)
             elif all(other.is_complete for other in self._needs(service)):
                 why = self._start_service(service, silent)
                 return skipped or why
         return skipped
 
-    def _start_service(self, service: ServiceState, silent: Sequence[str]) -> str:
+    def _start_service(self, service: ServiceState, silent: Sequence[str]) -> Blocker | None:
         name, is_promotable = service.plan.name, service.plan.where == "promoted"
         if self.promotion.waiting and (is_promotable or not self.election.has_vips):
             return self.promotion.waiting
@@ -580,78 +613,99 @@ class ServicePlanner:
             for other in group:
                 if why := self._start_blocker(other, silent):
                     return why
-            if is_promotable and (why := self.promotion.claim(name, self.election, silent)):
-                return why
+            if is_promotable:
+                self._step_promotion(promotion.Claimed(name, self.election))
+                if not self.promotion.may_promote(name, self.election, silent):
+                    return Blocker(Cause.CLAIM_NOT_STORED, name, self.me)
             for other in group:
-                other.epoch, other.probe_request = self.election.epoch, ""
-                self._begin(other, "promote" if is_promotable else "start")
-        return f"waiting until {name} has started"
+                job = AgentJob("promote" if is_promotable else "start", self.election.epoch)
+                self.apply(other.plan.name, job)
+        return Blocker(Cause.STARTING, name)
 
-    def _start_blocker(self, service: ServiceState, silent: Sequence[str]) -> str:
+    def _start_blocker(self, service: ServiceState, silent: Sequence[str]) -> Blocker | None:
         name = service.plan.name
         if not service.plan.before_vip and not self.election.has_vips:
-            return "waiting for the VIPs and the escalation hook"
+            return Blocker(Cause.VIPS)
         if why := self._peer_blocker(service, silent):
             return why
         if (choice := self.promotion.choices.get(name)) and choice.undecided:
             return choice.undecided
         is_confirmed = service.confirmed_probe == service.probe_request
-        return "" if is_confirmed else f"waiting for the monitor of {name}"
+        return None if is_confirmed else Blocker(Cause.PROBING, name)
 
-    def _peer_blocker(self, service: ServiceState, silent: Sequence[str]) -> str:
-        """Return why the service may still be active on a peer; "" if all have answered."""
+    def _peer_blocker(self, service: ServiceState, silent: Sequence[str]) -> Blocker | None:
+        """Return why the service may still be active on a peer; None if all have answered."""
         name = service.plan.name
         for peer in self.election.peers:
             if peer.name in self._silent_ms and not (peer.name in silent or peer.is_witness):
-                return f"waiting for the service runner of {peer.name}"
+                return Blocker(Cause.PEER_SILENT, name, peer.name)
             if peer.payload and peer.payload.is_cut_off:
                 continue
             row = peer.payload.rows.get(name) if peer.payload else None
             if other := reloading.renamed_on(peer, name, self.services):
-                return f"waiting until {peer.name} has stopped {other}, which {name} may replace"
+                return Blocker(Cause.PEER_HAS_OLD_NAME, name, peer.name, other)
             if row and row.state == "stop_failed":
-                return f"{name} is not started, because it could not be stopped on {peer.name}"
+                return Blocker(Cause.PEER_STUCK, name, peer.name)
             if row and row.answer != service.probe_request:
-                return f"waiting until {peer.name} confirms that {name} is not active there"
-        return ""
+                return Blocker(Cause.PEER_PROBING, name, peer.name)
+        return None
 
     def _must_probe(self, service: ServiceState) -> bool:
         return service.probe_request not in ("", service.confirmed_probe) and not service.is_active
 
     def _is_stray_probe_due(self, service: ServiceState) -> bool:
         """Return True if it is time to check that nobody else has started a stopped service."""
-        is_due = service.state == "stopped" and self.now >= service.stray_probe_ms
+        is_due = isinstance(service.phase, phases.Stopped) and self.now >= service.phase.probe_ms
         if not is_due or self.election.is_paused:
             return False
         return service.plan.where == "coordinator" or self.is_disabled(service)
 
-    def _schedule_local_job(self, service: ServiceState) -> None:
-        """Schedule an action that any node may run: monitor, notify, or a non-exclusive start."""
+    def _schedule_local_job(self, name: str) -> None:
+        service = self.services[name]
+        job, leader = service.job, self._promoted_on(service)
+        if job is not None:
+            # An agent may wait for a former coordinator, and a start must not wait for two probes.
+            if job.leader in ("", leader) and not (
+                job.is_stray_probe and self._must_probe(service)
+            ):
+                return
+            self.apply(name, Signal.JOB_CANCELLED)
+        if self.services[name].followed and not leader:
+            self.apply(name, Signal.SOURCE_LOST)
+        if job := self._local_job(self.services[name], leader):
+            self.apply(name, job)
+
+    def _local_job(self, service: ServiceState, leader: str) -> AgentJob | None:
+        """Return an action that any node may run: monitor, notify, or a non-exclusive start."""
         due_ms, monitor = service.next_monitor
-        request, leader = service.probe_request, self._promoted_on(service)
-        if not leader:
-            service.followed = ""
-        must_follow = leader not in ("", service.followed) and self.now >= service.repeat_ms
+        request, lowest = service.probe_request, service.plan.monitors[0]
         if service.state == "unknown" or self._must_probe(service):
-            lowest = service.plan.monitors[0]
-            service.job = AgentJob("monitor", monitor=lowest, probe_request=request)
-        elif service.is_unmanaged and service.can_adopt:
-            if self.now >= due_ms or not self.election.is_paused:
-                service.suspect("")
-        elif service.state == "stopped" and service.plan.where != "coordinator":
-            is_ready = all(
-                other.is_complete and not other.must_restart and not self.is_disabled(other)
-                for other in self._needs(service)
-                if not other.is_exclusive
-            )
-            is_ready &= not self.promotion.must_stay_stopped(service.plan.name)
-            is_ready &= not service.is_outgoing and not self._is_held_by_partner(service)
-            is_ready &= self.fencing.has_storage_access or not service.plan.shared_storage
-            due_ms = max(service.retry_ms, self._informed_ms or 0)
-            if is_ready and self.now >= due_ms and not self.commands.stop_of(service.plan.name):
-                self._begin(service, "start")
-        elif service.state == "running" and must_follow:
-            service.followed = leader
-            service.job = AgentJob("follow", leader=service.followed)
-        elif service.is_up and self.now >= due_ms:
-            service.job = AgentJob("monitor", monitor=monitor, probe_request=request)
+            return AgentJob("monitor", monitor=lowest, probe_request=request)
+        match service.phase:
+            case phases.Unmanaged() if self.now >= due_ms or not self.election.is_paused:
+                return service.examination() if service.can_adopt else None
+            case phases.Stopped() if self._may_start_anywhere(service):
+                return AgentJob("start", probe_request=request)
+            case phases.Stopped() if self._is_stray_probe_due(service):
+                return AgentJob(
+                    "monitor", monitor=lowest, probe_request=request, is_stray_probe=True
+                )
+            case phases.Running(source, at_ms) if leader not in ("", source) and self.now >= at_ms:
+                return AgentJob("follow", leader=leader)
+            case phases.Running() | phases.Promoted() if self.now >= due_ms:
+                return AgentJob("monitor", monitor=monitor, probe_request=request)
+        return None
+
+    def _may_start_anywhere(self, service: ServiceState) -> bool:
+        plan = service.plan
+        if plan.where == "coordinator" or service.is_outgoing or self.commands.stop_of(plan.name):
+            return False
+        if self.promotion.must_stay_stopped(plan.name) or self._is_held_by_partner(service):
+            return False
+        if plan.shared_storage and not self.fencing.has_storage_access:
+            return False
+        return self.now >= max(service.failures.retry_ms, self._informed_ms or 0) and all(
+            other.is_complete and not other.must_restart and not self.is_disabled(other)
+            for other in self._needs(service)
+            if not other.is_exclusive
+        )

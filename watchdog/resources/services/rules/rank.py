@@ -1,6 +1,6 @@
 """Tracks which data the local instance of a promotable service has.
 
-No agent reports how recent its data is, so `RankTracker` derives that from what happened to the
+No agent reports how recent its data is, so `tracked` derives that from what happened to the
 instance. Data is numbered in *generations*. Every promotion begins a new one. The promoted instance
 also begins one when it loses a replica, so that this replica ranks behind those that stayed. A
 replica has the generation of the promoted instance from the time that its post-promote notification
@@ -12,9 +12,11 @@ minutes. For a server that logs every write, it takes seconds.
 """
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
+from watchdog.resources.services.rules.blockers import Blocker, quoted
 from watchdog.resources.services.rules.evidence import (
     LagLimit,
     Mark,
@@ -83,219 +85,256 @@ def next_promotion(epoch: int, known: int) -> int:
     return serial * GENERATIONS_PER_PROMOTION
 
 
-def unverified(service: ServiceState, rank: DataRank) -> str:
-    """Return why `rank` could not be compared with the local data; "" if it was, or need not be."""
+def unverified(service: ServiceState, rank: DataRank) -> Blocker | None:
+    """Return why `rank` could not be compared with the local data, if that is needed."""
     is_needed = (rank.stamp or service.replication.is_known) and not rank.is_live and service.is_up
-    return str(service.stamp) if is_needed and isinstance(service.stamp, Unknown) else ""
+    return quoted(str(service.stamp)) if is_needed and isinstance(service.stamp, Unknown) else None
 
 
-class RankTracker:
-    """Tracks how recent the data of the local instance is (its `DataRank`).
+@dataclass(frozen=True)
+class Idle:
+    """Neither writes nor receives data."""
 
-    Call `update` between any two agent actions, so that no stop or promotion is missed.
-    """
 
-    def __init__(self, me: str, rank: DataRank, *, is_redis: bool) -> None:
-        self.rank = rank
-        self.limit = LagLimit()
-        self.receipts = ReceiptTimes()
-        self._me = me
-        self._progress = ReplicaProgress(is_redis=is_redis)
-        self._status, self._now = "unknown", 0
-        self._recorded = 0
-        self._has_aof = False
-        """Redis had an append-only file when it last answered."""
-        self._stops_cleanly = False
-        self._source: tuple[str, int] | None = None
-        """The primary that this instance replicates from, or is about to, as (node, serial number
-        of its promotion)."""
-        self._replicas: set[str] | None = None
-        """The replicas that have the complete data of the local primary. It is None while that is
-        unknown, after a restart of this process."""
-        self._within_reach: set[str] = set()
-        """Those and the syncing ones, which may become complete before they can report it."""
-        self._unsaved: tuple[int, int] | None = None
-        """A generation of data that may still be only in memory, and the time at which the instance
-        was first seen with it."""
+@dataclass(frozen=True)
+class Saving:
+    """Is being stopped cleanly, which puts its generation on the disk."""
 
-    def update(
-        self,
-        service: ServiceState,
-        peers: Mapping[str, Instance],
-        leader: str,
-        now: int,
-        *,
-        is_disabled: bool,
-    ) -> None:
-        """Recompute the rank of the local data from the state of `service` and its `peers`.
 
-        `leader` is the peer that runs the promoted instance, or "" if no peer does.
-        """
-        ranks = [self.rank, *(peer.rank for peer in peers.values())]
-        scores = [service.score, *(peer.row.score for peer in peers.values())]
-        has_scores = any(score is not None for score in scores)
-        if not leader and service.status != "promoted":  # else the agent may have been replaced
-            has_scores |= any(rank.has_scores for rank in ranks)
-        self.rank = self.rank._replace(
-            newest=max(rank.newest for rank in ranks),
-            saved=max(rank.saved for rank in ranks),
-            has_scores=has_scores,
-        )
-        self._track_restarts(service, peers)
-        self._track_data(service, peers)
-        if service.status == "promoted" and service.epoch:
-            self._track_replicas(service, peers, now, is_disabled=is_disabled)
-        else:
-            self.limit, self.receipts = LagLimit(), ReceiptTimes()
-        is_lagging = any(self._me in peer.row.lagging.split() for peer in peers.values())
-        if is_lagging and service.status == "running":
-            self.rank = self.rank._replace(is_syncing=True)
-        self._keep_up(peers, now)
-        self._track_source(service, leader, peers.get(leader), now)
-        if not is_lagging:
-            self._track_completion(service)
-        self._track_saving(service, now)
-        self._status, self._now = service.status, now
+class Replicating(NamedTuple):
+    """Receives the data of one promotion of one node, or is about to."""
 
-    def learn(self, record: ServiceRecord) -> None:
-        """Note the newest record, of which only a witness may know."""
-        self._recorded = max(self._recorded, record.generation)
-        newest = record.oldest if record.is_claim else record.generation
-        self.rank = self.rank._replace(newest=max(self.rank.newest, newest))
+    source: tuple[str, int]
+    progress: ReplicaProgress
+    is_new: bool = False
 
-    def force(self, epoch: int) -> None:
-        """Rank this instance above all others, because an operator has chosen its data."""
-        self._begin_promotion(epoch)
-        self.rank = self.rank._replace(saved=self.rank.generation, is_forced=True)
 
-    def _begin_promotion(self, epoch: int) -> None:
-        self._advance(next_promotion(epoch, max(self.rank.newest, self._recorded)))
-        self.rank = self.rank._replace(is_source=True, is_syncing=False, is_forced=False)
+class Orphaned(NamedTuple):
+    """Has lost its primary, but may still reach one of its last positions."""
 
-    def _advance(self, generation: int, stamp: int = 0) -> None:
-        newest = max(generation, self.rank.newest)
-        self.rank = self.rank._replace(generation=generation, newest=newest, source_stamp=stamp)
+    progress: ReplicaProgress
 
-    def _track_restarts(self, service: ServiceState, peers: Mapping[str, Instance]) -> None:
-        rank, status = self.rank, service.status
-        if status == "stopping":
-            self._stops_cleanly |= rank.is_live and service.is_up
-        else:
-            if self._stops_cleanly and status == "stopped":
-                rank = rank._replace(saved=max(rank.saved, rank.generation))
-            self._stops_cleanly = False
-        # A replica reconnects to its source by itself, and copies what that has loaded.
-        may_have_copied = not rank.is_source and any(
-            peer.rank.is_source
-            and not peer.rank.is_live
-            and peer.row.state in ("starting", "running")
-            and promotion_of(peer.rank) >= promotion_of(rank)
-            for peer in peers.values()
-        )
-        if status not in LIVE_STATES:
-            rank = rank._replace(is_live=False, is_syncing=False)
-        elif may_have_copied and (self._source is None or rank.is_syncing):
-            rank = rank._replace(is_live=False)
-        self.rank = rank
 
-    def _track_data(self, service: ServiceState, peers: Mapping[str, Instance]) -> None:
-        rank, stamp = self.rank, service.stamp
-        if rank.is_live and service.replication.is_known:
-            rank = rank._replace(was_empty=service.replication.is_empty)
-        if rank.is_source:  # a snapshot of the whole machine restores the state file too
-            same = (x.rank for x in peers.values() if promotion_of(x.rank) == promotion_of(rank))
-            rank = rank._replace(stamp=max([rank.stamp, *(x.source_stamp for x in same)]))
-        if service.is_up and isinstance(stamp, DataStamp):
-            if rank.is_live:
-                rank = rank._replace(stamp=max(rank.stamp, stamp.serial))
-            elif not rank.is_forced:
-                rank = verified(rank, stamp)
-        self.rank = rank
+class Writing(NamedTuple):
+    """Is the primary, and watches how far its replicas are."""
 
-    def _track_replicas(
-        self, service: ServiceState, peers: Mapping[str, Instance], now: int, *, is_disabled: bool
-    ) -> None:
-        is_new = self._status == "promoting" or self.rank.generation < self._recorded
-        if is_new or not (self.rank.is_live and self.rank.is_source):
-            self._begin_promotion(service.epoch)
-            self.rank, self._replicas = self.rank._replace(is_live=True), set()
-            self._within_reach = set()
-        own = Instance(ServiceRow(), self.rank)
-        samples = {name: peer.sample for name, peer in peers.items() if peer.sample}
-        self.limit.observe(service.replication, samples, min(now - self._now, STALL_MS))
-        running = {name for name, peer in peers.items() if peer.row.state == "running"}
-        within_reach = running - self.limit.lagging
-        replicas = {name for name in within_reach if peers[name].follows(own)}
-        self.receipts.observe(service, samples, now)
-        self.receipts.reached_ms |= dict.fromkeys(replicas - samples.keys(), now)
-        has_lost = self._replicas is None or self._replicas - replicas
-        if (has_lost or self._within_reach - within_reach) and not is_disabled:
-            self._advance(self.rank.generation + 1)
-        self._replicas, self._within_reach = replicas, within_reach
+    replicas: frozenset[str] | None = None
+    """Those with the complete data; None while that is unknown, after a restart of this process."""
+    within_reach: frozenset[str] = frozenset()
+    """Those and the syncing ones, which may become complete before they can report it."""
+    limit: LagLimit = LagLimit()
+    receipts: ReceiptTimes = ReceiptTimes()
 
-    def _keep_up(self, peers: Mapping[str, Instance], now: int) -> None:
-        """Credit this replica with its primary's newest data, if it has stayed in contact."""
-        if self._source is None or self.rank.is_syncing or not self.rank.is_live:
-            return
-        node, promotion = self._source
-        source = peers.get(node)
-        if source is None or promotion_of(source.rank) != promotion:
-            return
-        if now - self._now < STALL_MS:
-            self._advance(source.rank.generation, source.rank.stamp)
-        elif source.rank.generation != self.rank.generation:
-            self._source = None
 
-    def _track_source(
-        self, service: ServiceState, leader: str, source: Instance | None, now: int
-    ) -> None:
-        if service.status != "running" or self.rank.is_forced:
-            self._progress.reset()
-        if source is None or service.status != "running":
-            self._source = None
-            if source is not None:
-                self.rank = self.rank._replace(is_forced=False)
-            return
-        is_notifying = service.job is not None and service.job.verb == "follow"
-        if self._source != (leader, promotion_of(source.rank)):
-            self._source = leader, promotion_of(source.rank)
-            self.rank = self.rank._replace(is_syncing=True, is_forced=False)
-            self._progress.reset()
-            service.followed = ""
-            if is_notifying:
-                service.job = None
-        elif service.followed != leader or is_notifying:  # also after a lost replication link
-            self.rank = self.rank._replace(is_syncing=True)
-            self._progress.reset()
-        elif service.is_measured:
-            latest = Mark(source.rank.generation, source.sample, now)
-            self._progress.observe(service.replication, latest, is_syncing=self.rank.is_syncing)
-            if self._progress.is_left_behind:
-                self.rank = self.rank._replace(is_live=False, is_syncing=True)
-        elif self.rank.is_syncing and not unverified(service, self.rank):
-            self._complete(source.rank.generation)
+Role = Idle | Saving | Replicating | Orphaned | Writing
 
-    def _track_completion(self, service: ServiceState) -> None:
-        """Complete a replica that has reached the primary's position, even if that is now gone."""
-        if not self.rank.is_syncing or unverified(service, self.rank) or service.has_foreign_data:
-            return
-        if generation := self._progress.reached(service.replication, self.rank):
-            self._complete(generation)
 
-    def _complete(self, generation: int) -> None:
-        self.rank = self.rank._replace(is_live=True, is_source=False, is_syncing=False)
-        self._advance(generation)
+class LocalData(NamedTuple):
+    rank: DataRank
+    role: Role = Idle()
+    now: int = 0
+    recorded: int = 0
+    """The highest generation of any record."""
+    has_aof: bool = False
+    """Redis had an append-only file when it last answered."""
+    unsaved: tuple[int, int] | None = None
+    """A generation that may still be only in memory, and since when the instance has had it."""
 
-    def _track_saving(self, service: ServiceState, now: int) -> None:
-        rank, sample = self.rank, service.replication
-        self._has_aof = not sample.is_volatile if sample.is_known else self._has_aof
-        may_serve = service.status == "promoted" and not self.receipts.is_quiet
-        is_logged = not service.plan.is_redis or (self._has_aof and (sample.is_known or may_serve))
-        after_ms = LOGGED_AFTER_MS if service.plan.lag_unit and is_logged else SAVED_AFTER_MS
-        if not rank.is_live or rank.generation <= rank.saved:
-            self._unsaved = None
-        elif self._unsaved is None:
-            self._unsaved = rank.generation, now
-        elif now - self._unsaved[1] >= after_ms:
-            self.rank = rank._replace(saved=max(rank.saved, self._unsaved[0]))
-            self._unsaved = None
+    @property
+    def lagging(self) -> frozenset[str]:
+        return self.role.limit.lagging if isinstance(self.role, Writing) else frozenset()
+
+    @property
+    def receipts(self) -> ReceiptTimes:
+        return self.role.receipts if isinstance(self.role, Writing) else ReceiptTimes()
+
+    @property
+    def has_new_source(self) -> bool:
+        return isinstance(self.role, Replicating) and self.role.is_new
+
+
+class DataFacts(NamedTuple):
+    me: str
+    service: ServiceState
+    peers: Mapping[str, Instance]
+    leader: str
+    """The peer that runs the promoted instance, or ""."""
+    record: ServiceRecord
+    """The newest one, of which only a witness may know."""
+    now: int
+    is_disabled: bool
+
+
+def tracked(data: LocalData, facts: DataFacts) -> LocalData:
+    """Call this between any two agent actions, so that no stop or promotion is missed."""
+    service, recorded = facts.service, max(data.recorded, facts.record.generation)
+    rank = _with_stamp(_with_restarts(_with_news(data.rank, facts), data.role, facts), facts)
+    was_live, data = data.rank.is_live, data._replace(rank=rank, recorded=recorded)
+    if service.status == "promoted" and service.epoch:
+        rank, role = _as_primary(data, facts)
+    elif service.status == "running":
+        rank, role = _as_replica(data, facts)
+    else:
+        rank, role = _as_neither(data, facts, was_live=was_live)
+    return _with_saving(data._replace(rank=rank, role=role, now=facts.now), service)
+
+
+def forced(data: LocalData, epoch: int) -> LocalData:
+    """Rank this instance above all others, because an operator has chosen its data."""
+    rank = _promoted(data, epoch)
+    return data._replace(rank=rank._replace(saved=rank.generation, is_forced=True))
+
+
+def _promoted(data: LocalData, epoch: int) -> DataRank:
+    rank = _advanced(data.rank, next_promotion(epoch, max(data.rank.newest, data.recorded)))
+    return rank._replace(is_source=True, is_syncing=False, is_forced=False)
+
+
+def _advanced(rank: DataRank, generation: int, stamp: int = 0) -> DataRank:
+    newest = max(generation, rank.newest)
+    return rank._replace(generation=generation, newest=newest, source_stamp=stamp)
+
+
+def _completed(rank: DataRank, generation: int) -> DataRank:
+    return _advanced(rank._replace(is_live=True, is_source=False, is_syncing=False), generation)
+
+
+def _with_news(rank: DataRank, facts: DataFacts) -> DataRank:
+    service, peers, record = facts.service, facts.peers.values(), facts.record
+    ranks = [rank, *(peer.rank for peer in peers)]
+    has_scores = service.agent.score is not None or any(x.row.score is not None for x in peers)
+    if not facts.leader and service.status != "promoted":  # else the agent may have been replaced
+        has_scores |= any(x.has_scores for x in ranks)
+    recorded = record.oldest if record.is_claim else record.generation
+    newest = max(recorded, *(x.newest for x in ranks))
+    return rank._replace(newest=newest, saved=max(x.saved for x in ranks), has_scores=has_scores)
+
+
+def _with_restarts(rank: DataRank, role: Role, facts: DataFacts) -> DataRank:
+    if facts.service.status not in LIVE_STATES:
+        return rank._replace(is_live=False, is_syncing=False)
+    if rank.is_source or (isinstance(role, Replicating) and not rank.is_syncing):
+        return rank
+    # A replica reconnects to its source by itself, and copies what that has loaded.
+    may_have_copied = any(
+        peer.rank.is_source
+        and not peer.rank.is_live
+        and peer.row.state in ("starting", "running")
+        and promotion_of(peer.rank) >= promotion_of(rank)
+        for peer in facts.peers.values()
+    )
+    return rank._replace(is_live=False) if may_have_copied else rank
+
+
+def _with_stamp(rank: DataRank, facts: DataFacts) -> DataRank:
+    service, stamp = facts.service, facts.service.stamp
+    if rank.is_live and service.replication.is_known:
+        rank = rank._replace(was_empty=service.replication.is_empty)
+    if rank.is_source:  # a snapshot of the whole machine restores the state file too
+        same = (x.rank for x in facts.peers.values() if promotion_of(x.rank) == promotion_of(rank))
+        rank = rank._replace(stamp=max([rank.stamp, *(x.source_stamp for x in same)]))
+    if not (service.is_up and isinstance(stamp, DataStamp)):
+        return rank
+    if rank.is_live:
+        return rank._replace(stamp=max(rank.stamp, stamp.serial))
+    return rank if rank.is_forced else verified(rank, stamp)
+
+
+def _as_primary(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
+    rank, service, peers, now = data.rank, facts.service, facts.peers, facts.now
+    last = data.role if isinstance(data.role, Writing) else Writing()
+    is_claimed = rank.generation < data.recorded
+    if is_claimed or rank.is_forced or not (rank.is_live and rank.is_source):
+        rank = _promoted(data, service.epoch)._replace(is_live=True)
+        last = last._replace(replicas=frozenset(), within_reach=frozenset())
+    own = Instance(ServiceRow(), rank)
+    samples = {name: peer.sample for name, peer in peers.items() if peer.sample}
+    limit = last.limit.after(service.replication, samples, min(now - data.now, STALL_MS))
+    running = frozenset(name for name, peer in peers.items() if peer.row.state == "running")
+    within_reach = running - limit.lagging
+    replicas = frozenset(name for name in within_reach if peers[name].follows(own))
+    receipts = last.receipts.after(service, samples, now)
+    unmeasured = dict.fromkeys(replicas - samples.keys(), now)
+    receipts = receipts._replace(reached_ms={**receipts.reached_ms, **unmeasured})
+    has_lost = last.replicas is None or last.replicas - replicas or last.within_reach - within_reach
+    if has_lost and not facts.is_disabled:
+        rank = _advanced(rank, rank.generation + 1)
+    return rank, Writing(replicas, within_reach, limit, receipts)
+
+
+def _as_replica(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
+    rank, role, service = data.rank, data.role, facts.service
+    is_lagging = any(facts.me in peer.row.lagging.split() for peer in facts.peers.values())
+    if is_lagging:
+        rank = rank._replace(is_syncing=True)
+    if rank.is_forced:
+        role = Idle()
+    if isinstance(role, Replicating) and rank.is_live and not rank.is_syncing:
+        rank, role = _kept_up(rank, role, facts, has_stalled=facts.now - data.now >= STALL_MS)
+    if facts.leader:
+        rank, role = _following(rank, role, facts)
+    elif isinstance(role, Replicating | Orphaned):
+        role = Orphaned(role.progress)
+    else:
+        return rank, Idle()
+    if is_lagging or not rank.is_syncing or unverified(service, rank) or service.has_foreign_data:
+        return rank, role
+    generation = role.progress.reached(service.replication, rank)
+    return _completed(rank, generation) if generation else rank, role
+
+
+def _kept_up(
+    rank: DataRank, role: Replicating, facts: DataFacts, *, has_stalled: bool
+) -> tuple[DataRank, Role]:
+    """Credit a complete replica with its primary's newest data, if it has stayed in contact."""
+    node, promotion = role.source
+    source = facts.peers.get(node)
+    if source is None or promotion_of(source.rank) != promotion:
+        return rank, role
+    if not has_stalled:
+        return _advanced(rank, source.rank.generation, source.rank.stamp), role
+    return rank, role if source.rank.generation == rank.generation else Orphaned(role.progress)
+
+
+def _following(rank: DataRank, role: Role, facts: DataFacts) -> tuple[DataRank, Replicating]:
+    service, primary = facts.service, facts.peers[facts.leader]
+    source = facts.leader, promotion_of(primary.rank)
+    anew = Replicating(source, ReplicaProgress(service.plan.is_redis))
+    if not isinstance(role, Replicating) or role.source != source:
+        return rank._replace(is_syncing=True, is_forced=False), anew._replace(is_new=True)
+    if service.followed != facts.leader:  # also after a lost replication link
+        return rank._replace(is_syncing=True), anew
+    if not service.is_measured:
+        is_complete = rank.is_syncing and not unverified(service, rank)
+        return _completed(rank, primary.rank.generation) if is_complete else rank, anew
+    latest = Mark(primary.rank.generation, primary.sample, facts.now)
+    progress = role.progress.after(service.replication, latest, is_syncing=rank.is_syncing)
+    if progress.is_left_behind(facts.now):
+        rank = rank._replace(is_live=False, is_syncing=True)
+    return rank, Replicating(source, progress)
+
+
+def _as_neither(data: LocalData, facts: DataFacts, *, was_live: bool) -> tuple[DataRank, Role]:
+    rank, service, is_saving = data.rank, facts.service, isinstance(data.role, Saving)
+    if facts.leader:
+        rank = rank._replace(is_forced=False)
+    if service.status == "stopping" and (is_saving or (was_live and service.is_up)):
+        return rank, Saving()
+    if service.status == "stopped" and is_saving:
+        rank = rank._replace(saved=max(rank.saved, rank.generation))
+    return rank, Idle()
+
+
+def _with_saving(data: LocalData, service: ServiceState) -> LocalData:
+    rank, sample, unsaved = data.rank, service.replication, data.unsaved
+    has_aof = not sample.is_volatile if sample.is_known else data.has_aof
+    may_serve = service.status == "promoted" and not data.receipts.is_quiet
+    is_logged = not service.plan.is_redis or (has_aof and (sample.is_known or may_serve))
+    after_ms = LOGGED_AFTER_MS if service.plan.lag_unit and is_logged else SAVED_AFTER_MS
+    if not rank.is_live or rank.generation <= rank.saved:
+        unsaved = None
+    elif unsaved is None:
+        unsaved = rank.generation, data.now
+    elif data.now - unsaved[1] >= after_ms:
+        rank, unsaved = rank._replace(saved=max(rank.saved, unsaved[0])), None
+    return data._replace(rank=rank, has_aof=has_aof, unsaved=unsaved)

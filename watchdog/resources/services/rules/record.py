@@ -8,7 +8,7 @@ A primary does not wait until the loss of a replica is stored. So the listed rep
 the record has covered its writes to the end (`contact`), which one of these shows: a quorum without
 a gap, as it has a voter that renewed the last lease; a current voter; the primary without a gap.
 
-Versions up to 0.4.0 write no record. For their primaries one is *inferred* from the ranks.
+Versions up to 0.4.0 write no record. For their primaries one is *inferred* (`released`).
 """
 
 from collections.abc import Collection, Mapping
@@ -20,7 +20,7 @@ from watchdog.resources.services.rules.payload import (
     RecordCopy,
     ServiceRecord,
 )
-from watchdog.resources.services.rules.rank import GENERATIONS_PER_PROMOTION, Instance
+from watchdog.resources.services.rules.rank import Instance
 from watchdog.resources.services.rules.state import has_all_of
 
 
@@ -37,20 +37,6 @@ def copies_of(name: str, election: ElectionState) -> dict[str, RecordCopy]:
     """Return the copies of the reachable peers that keep a record of the service `name`."""
     found = ((x.name, x.payload.records.get(name)) for x in election.peers if x.payload)
     return {node: copy for node, copy in found if copy is not None}
-
-
-def inferred(rank: DataRank, primary: str = "") -> ServiceRecord:
-    return ServiceRecord(rank.newest, oldest=rank.saved, primary=primary)
-
-
-def in_force(record: ServiceRecord, rank: DataRank) -> ServiceRecord:
-    """Return the newest stored `record`, unless `rank` knows of a promotion without a claim."""
-    if record.is_inferred:
-        return max(record, inferred(rank))
-    claimed = (record.generation + record.is_claim) // GENERATIONS_PER_PROMOTION
-    if rank.newest // GENERATIONS_PER_PROMOTION <= claimed:
-        return record
-    return inferred(rank)._replace(oldest=max(rank.saved, record.oldest))
 
 
 def exempt_witnesses(record: ServiceRecord, election: ElectionState) -> set[str]:

@@ -2,19 +2,15 @@
 
 Only the coordinator writes. The other voters store only what it announces, so an outdated copy
 never spreads to a voter that has none. A claim is announced once it is on the coordinator's disk.
-
-    any       -> Relaying   the coordinator has no primary, but knows which record is the newest
-    Relaying  -> Claiming   all else is ready for a promotion, which now waits for a quorum
-    any       -> Serving    the local instance is promoted
-    any       -> Following  the lease has ended, or a newer record may exist
 """
 
 import hashlib
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from watchdog.resources.services.rules import record as records
+from watchdog.resources.services.rules import released
 from watchdog.resources.services.rules.contact import PrimaryContact
 from watchdog.resources.services.rules.evidence import LAG_MAX_MS
 from watchdog.resources.services.rules.payload import ElectionState, RecordCopy, ServiceRecord
@@ -37,21 +33,25 @@ class Listing(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Following:
-    pass
+    """Stores what the coordinator announces."""
 
 
 @dataclass(frozen=True, slots=True)
 class Relaying:
-    """Lets a new member get the record while the service is stopped."""
+    """Announces the newest record, so that a new member gets it while the service is stopped."""
 
 
 @dataclass(frozen=True, slots=True)
 class Claiming:
+    """Names this node as the next primary, which is promoted once a quorum has stored that."""
+
     epoch: int
 
 
 @dataclass(frozen=True, slots=True)
 class Serving:
+    """Adds and removes replicas, and renews the stamp while the data changes."""
+
     replicas: Mapping[str, Listing]
     next_stamp: int
     stamped_ms: int
@@ -61,14 +61,16 @@ class Serving:
     """The record is announced even if it is not on the local disk, which may have failed."""
 
 
-@dataclass(frozen=True, slots=True)
-class Recorder:
+Phase = Following | Relaying | Claiming | Serving
+
+
+class Recorder(NamedTuple):
     name: str
     stored: ServiceRecord
     wanted: ServiceRecord
     """What the state file must contain."""
-    phase: Following | Relaying | Claiming | Serving = field(default_factory=Following)
-    contact: PrimaryContact = field(default_factory=PrimaryContact)
+    phase: Phase = Following()
+    contact: PrimaryContact = PrimaryContact()
     closed_key: object = None
     """The record that covered the local primary to its end. No restart can leave a gap in that."""
     pulsed_key: object = None
@@ -112,7 +114,7 @@ def restored(name: str, stored: RecordCopy) -> Recorder:
 
 
 def saved(state: Recorder, record: ServiceRecord) -> Recorder:
-    return replace(state, stored=record)
+    return state._replace(stored=record)
 
 
 def digest(states: Collection[Recorder]) -> str:
@@ -132,7 +134,7 @@ def listen(state: Recorder, election: ElectionState, now: int) -> Recorder:
         )
     leader = copies.get(election.coordinator or "")
     contact = state.contact.after(election, now, leader, is_informed=is_informed)
-    return replace(state, contact=contact._replace(has_gap=contact.has_gap and not state.is_closed))
+    return state._replace(contact=contact._replace(has_gap=contact.has_gap and not state.is_closed))
 
 
 def pulse(
@@ -151,8 +153,8 @@ def pulse(
     contact, record, since_ms = state.contact, state.copy.record, -cover_ms
     if not (is_active or isinstance(state.phase, Claiming)):
         if state.wanted.primary == election.me and not contact.has_gap:
-            state = replace(state, closed_key=state.wanted.key)
-        return replace(state, contact=contact._replace(pulse=0, cover_ms=0))
+            state = state._replace(closed_key=state.wanted.key)
+        return state._replace(contact=contact._replace(pulse=0, cover_ms=0))
     if isinstance(state.phase, Serving):
         since_ms = min((reached_ms.get(x, -cover_ms) for x in record.replicas), default=now)
     elif not contact.has_gap or (not is_active and state.stored == state.wanted):
@@ -160,11 +162,11 @@ def pulse(
     if since_ms + cover_ms > now and not election.has_stalled:
         contact = contact.covered(since_ms + cover_ms)
     is_news = record.key != state.pulsed_key
-    return replace(state, contact=contact.pulsed(now, is_urgent=is_news), pulsed_key=record.key)
+    return state._replace(contact=contact.pulsed(now, is_urgent=is_news), pulsed_key=record.key)
 
 
 def relay(state: Recorder, election: ElectionState) -> Recorder:
-    return replace(state, wanted=state.newest(election), phase=Relaying())
+    return state._replace(wanted=state.newest(election), phase=Relaying())
 
 
 def follow(state: Recorder, election: ElectionState) -> Recorder:
@@ -175,10 +177,9 @@ def follow(state: Recorder, election: ElectionState) -> Recorder:
             continue
         if (copy := sent.records.get(name)) is not None:
             heard += [copy.record] if copy.is_announced else []
-        elif peer.name == election.coordinator and (rank := sent.ranks.get(name)):
-            is_primary = rank.is_source and rank.is_live and rank.generation == rank.newest
-            heard += [records.inferred(rank, peer.name)] if is_primary else []
-    return replace(state, wanted=max(heard), phase=Following())
+        elif peer.name == election.coordinator:
+            heard.append(released.announced(name, peer.name, sent))
+    return state._replace(wanted=max(heard), phase=Following())
 
 
 def claim(state: Recorder, complete: Mapping[str, Instance], election: ElectionState) -> Recorder:
@@ -196,7 +197,7 @@ def claim(state: Recorder, complete: Mapping[str, Instance], election: ElectionS
         exempt=tuple(sorted({*last.exempt} | records.exempt_witnesses(last, election))),
         is_claim=True,
     )
-    return replace(state, wanted=record, phase=Claiming(election.epoch))
+    return state._replace(wanted=record, phase=Claiming(election.epoch))
 
 
 def serve(
@@ -233,7 +234,7 @@ def serve(
     is_due = election.has_quorum and record >= last
     wanted = record if is_due else state.wanted
     phase = replace(phase, replicas=replicas, is_overdue=now - phase.confirmed_ms >= GRACE_MS)
-    return replace(state, wanted=wanted, phase=phase)
+    return state._replace(wanted=wanted, phase=phase)
 
 
 def _exempt(

@@ -10,22 +10,19 @@ belongs to another transaction. Redis has one domain, counts bytes, and has a re
 server.
 """
 
-import operator
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple
 
 from watchdog.observation import Unknown
 from watchdog.plan.services import MonitorPlan, ServicePlan
+from watchdog.resources.services.rules import phases
+from watchdog.resources.services.rules.blockers import Blocker
 from watchdog.resources.services.rules.durability import UnsafeSetting
-from watchdog.timing.instant import RestartBudget
 
 # --- replication positions of Redis and MariaDB
 
 Position = Mapping[str, int]
-UNREAD_MS: Final = 3_000
-"""A primary that writes for this long without answering is monitored at once. If it only sends
-errors, like a Redis that is stuck in a script, it then fails while its replicas still count."""
 DIVERGED: Final = "its data has another history than that of the primary"
 MARKS_MAX: Final = 256
 
@@ -196,21 +193,8 @@ class LagMeter:
 
 State = Literal["unknown", "stopped", "running", "promoted", "failed", "stop_failed"]
 Verb = Literal["monitor", "start", "stop", "promote", "demote", "follow"]
-TRANSITIONS: Final = {
-    "start": "starting",
-    "stop": "stopping",
-    "promote": "promoting",
-    "demote": "demoting",
-}
 RETRY_MS: Final = 5_000
 """Delay before a failed stop or notification is retried."""
-FIRST_PAUSE_MS: Final = 10_000
-"""How long a service stays stopped after too many restarts, if no other node can take over. The
-delay doubles each time."""
-DOUBLINGS_MAX: Final = 6
-STRAY_PROBE_MS: Final = (5_000, 30_000)
-"""The shortest and the longest interval for checking that nobody has started a stopped service.
-Within these limits, the interval is three times that of the service's monitor."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -234,86 +218,104 @@ class AgentJob:
     """For `stop`: how long the agent may try before the server is killed; None: its timeout."""
 
 
-class ServiceState:
-    """The state of one service on this node.
+class Failures(NamedTuple):
+    """What `quorumdog service reset` clears."""
 
-    `epoch` is the epoch in which an earlier process started or promoted the service; 0 if none did.
-    """
+    total: int = 0
+    restarts_ms: tuple[int, ...] = ()
+    bans: int = 0
+    banned_until_ms: int = 0
+    """Until this time, another node is preferred as coordinator."""
+    retry_ms: int = 0
+    """Until this time, the service is not started on this node."""
+    is_remembered: bool = False
+    """The service was banned here, and has not run reliably on any node since."""
+    stray_ms: int | None = None
+    """When the service was found active here although quorumdog had not started it."""
 
-    def __init__(self, plan: ServicePlan, epoch: int = 0) -> None:
-        self.plan = plan
-        self.state: State = "unknown"
-        self.job: AgentJob | None = None
-        """The agent action that should be running now. Changing this cancels the previous
-        action."""
-        self.epoch = epoch
-        self.partners: list[str] = []
-        """The services that start and stop together with this one; see `unit_order`."""
-        self.starts = 0
-        self.fail_count = 0
-        self.why = ""
-        self.probe_request = self.confirmed_probe = ""
-        self.followed = ""
-        self.score: int | None = None
-        """This node's promotion score; None if the agent has set none, or has deleted it."""
-        self.promotion_wait = ""
-        """Why a promotion must wait for the final promotion scores; "" once they are known."""
-        self.notify_wait = ""
-        """The unfinished notification that a promotion here must wait for; "" if there is none."""
-        self.replication = ReplicationSample()
-        self.is_measured = bool(plan.lag_unit)
-        """The server has a position that can be read. Oracle's MySQL turns out not to."""
-        self.stamp: DataStamp | Unknown | None = None
-        """The stamp of the running server's data; None if none is kept for this service."""
-        self.unsafe_settings: list[UnsafeSetting] = []
-        self.sampled_ms = 0
-        """The time at which the server's replication position was last read."""
-        self.wrote_ms: int | None = None
-        """When the server's process was last found to have written anything; None if unknown."""
-        self._bytes_written: int | None = None
-        self._unread_ms: int | None = None
-        self.broken_ms: int | None = None
-        """The time since which replication has been broken: the server does not answer, has stopped
-        applying writes, or has diverged. It is None while replication works."""
-        self.acknowledged: dict[str, Position] = {}
-        """The positions of the replicas according to this server, by address."""
-        self.must_block = self.is_blocked = False
-        """`must_block`: a handover needs the server's writes blocked. `is_blocked`: they were
-        blocked when `replication` was read."""
-        self.kill_after_ms: int | None = None
-        """Limits the next stop, because the last job has found that the primary is stuck."""
-        self.must_restart = False
-        self.outside = ""
-        """The status message while quorumdog waits for someone else's restart of the service; "" at
-        other times."""
-        self.wants_start = False
-        """A restart outside quorumdog has left the service down, and its current job will start
-        it."""
-        self.is_outgoing = False
-        """A reload has removed or replaced `plan`, so the service must stop and not start again."""
-        self.may_adopt = False
-        """A reload has added the service. If it is already running, it is left running, and counts
-        as stopped until its regular start."""
-        self.found_ms: int | None = None
-        """When a service that a reload has added was found already running; None if it was not."""
-        self.is_unmanaged = False
-        """The service failed while the cluster was paused, and is not recovered yet."""
-        self.stray_ms: int | None = None
-        """When the service was found active here although quorumdog had not started it."""
-        self.stray_probe_ms = 0
-        """When the service is next probed, if it is then stopped."""
-        self.banned_until_ms = 0
-        """Until this time, another node is preferred as coordinator."""
-        self.has_failed = False
-        """True if the service has failed to start or has died too often on this node, and has not
-        run reliably on any node since."""
-        self.retry_ms = 0
-        """Until this time, the service is not started on this node."""
-        self.repeat_ms = 0
-        self._restarts = RestartBudget[int](plan.restarts, plan.restart_within_ms, operator.sub)
-        self._bans = 0
-        self._up_ms = 0
-        self._due = dict.fromkeys(plan.monitors, 0)
+
+class ServerReading(NamedTuple):
+    sample: ReplicationSample = ReplicationSample()
+    sampled_ms: int = 0
+    broken_ms: int | None = None
+    """Since when the server has not answered, has not applied writes, or has diverged."""
+    is_blocked: bool = False
+    """The server's writes were blocked for a handover."""
+    acknowledged: Mapping[str, Position] = {}
+    """The positions of the replicas according to this server, by address."""
+
+
+class AgentVerdict(NamedTuple):
+    score: int | None = None
+    """This node's promotion score; None if the agent has set none, or has deleted it."""
+    score_wait: Blocker | None = None
+    """Why the scores are not final."""
+    notify_wait: Blocker | None = None
+    """The unfinished notification that a promotion here must wait for."""
+
+
+class OutsideRestart(NamedTuple):
+    waiting: str = ""
+    """The status message while quorumdog waits for someone else's restart of the service."""
+    wants_start: bool = False
+    """That restart has left the service down, and its current job will start it."""
+
+
+class ServiceState(NamedTuple):
+    """A snapshot: a coroutine must fetch it again after each `await`."""
+
+    plan: ServicePlan
+    epoch: int = 0
+    """The epoch in which this process or an earlier one started or promoted the service, or 0."""
+    phase: phases.Phase = phases.Unprobed()
+    job: AgentJob | None = None
+    """The agent action that should be running now. A change cancels the previous one."""
+    due_ms: Mapping[MonitorPlan, int] = {}
+    starts: int = 0
+    up_ms: int = 0
+    why: str = ""
+    failures: Failures = Failures()
+    probe_request: str = ""
+    confirmed_probe: str = ""
+    must_restart: bool = False
+    is_outgoing: bool = False
+    """A reload has removed or replaced `plan`, so the service must stop and not start again."""
+    may_adopt: bool = False
+    """A reload has added the service. If it is already running, it is left running, and counts as
+    stopped until its regular start."""
+    # observations
+    partners: Sequence[str] = ()
+    """The services that start and stop together with this one; see `unit_order`."""
+    outside: OutsideRestart = OutsideRestart()
+    agent: AgentVerdict = AgentVerdict()
+    reading: ServerReading = ServerReading()
+    lacks_position: bool = False
+    """The server has turned out to be Oracle's MySQL."""
+    stamp: DataStamp | Unknown | None = None
+    """The stamp of the running server's data; None if none is kept for this service."""
+    unsafe_settings: Sequence[UnsafeSetting] = ()
+    bytes_written: int | None = None
+    wrote_ms: int | None = None
+    """When the server's process was last found to have written anything; None if unknown."""
+    kill_after_ms: int | None = None
+    """Limits the next stop, because the last job has found that the primary is stuck."""
+
+    @property
+    def status(self) -> str:
+        return self.phase.status
+
+    @property
+    def state(self) -> str:
+        return self.phase.state
+
+    @property
+    def replication(self) -> ReplicationSample:
+        return self.reading.sample
+
+    @property
+    def is_measured(self) -> bool:
+        """True if the server has a position that can be read."""
+        return bool(self.plan.lag_unit) and not self.lacks_position
 
     @property
     def is_exclusive(self) -> bool:
@@ -356,143 +358,37 @@ class ServiceState:
     @property
     def is_in_doubt(self) -> bool:
         """True while the service may be down, although no failure has been recorded."""
-        return bool(self.outside) or (self.job is not None and self.job.suspicion is not None)
+        return bool(self.outside.waiting) or (
+            self.job is not None and self.job.suspicion is not None
+        )
 
     @property
     def is_changing(self) -> bool:
-        return self.job is not None and self.job.verb in TRANSITIONS
+        return self.job is not None and self.job.verb not in ("monitor", "follow")
 
     @property
-    def status(self) -> str:
-        """The state shown to peers and operators, including transitions such as `starting`."""
-        if self.job is None or self.state == "stop_failed":
-            return self.state
-        return TRANSITIONS.get(self.job.verb, self.state)
+    def is_notifying(self) -> bool:
+        return self.job is not None and self.job.verb == "follow"
+
+    @property
+    def is_unmanaged(self) -> bool:
+        return isinstance(self.phase, phases.Unmanaged)
+
+    @property
+    def followed(self) -> str:
+        """The node at which the agent has pointed this replica; "" if there is none."""
+        phase = self.phase
+        return phase.followed if isinstance(phase, phases.Running) and not self.is_notifying else ""
+
+    @property
+    def found_ms(self) -> int | None:
+        return self.phase.found_ms if isinstance(self.phase, phases.Stopped) else None
 
     @property
     def next_monitor(self) -> tuple[int, MonitorPlan]:
-        """The time and the settings of the next monitor that is due."""
-        return min((due, monitor) for monitor, due in self._due.items())
+        """The time and the settings of the next monitor. A new one is due at once."""
+        return min((self.due_ms.get(monitor, 0), monitor) for monitor in self.plan.monitors)
 
-    def redefine(self, plan: ServicePlan) -> None:
-        """Switch to settings that need no restart. A changed monitor is due at once."""
-        self.plan = plan
-        self._restarts.limit, self._restarts.window = plan.restarts, plan.restart_within_ms
-        self._due = {monitor: self._due.get(monitor, 0) for monitor in plan.monitors}
-
-    def count_output(self, bytes_written: int | None, now: int) -> None:
-        """Update `wrote_ms`. A counter that never moves proves nothing: it may be a wrapper's."""
-        if bytes_written is None or self._bytes_written is None:
-            self.wrote_ms = None
-        elif bytes_written != self._bytes_written:
-            self.wrote_ms = now
-        self._bytes_written = bytes_written
-        if self.status != "promoted" or self.replication.is_known:
-            self._unread_ms = None
-        elif self._unread_ms is None and self.wrote_ms == now:
-            self._unread_ms = now
-        elif self._unread_ms and now - self._unread_ms >= UNREAD_MS:
-            self._unread_ms = None
-            self.monitor_now()
-
-    def monitor_now(self) -> None:
-        self._due[self.plan.monitors[0]] = 0
-
-    def suspect(self, why: str) -> None:
-        """Schedule a monitor job that first checks for a restart outside quorumdog.
-
-        If nobody is restarting the service, it fails for the reason `why`. If `why` is empty, the
-        agent's monitor decides instead.
-        """
-        self.job = AgentJob("monitor", monitor=self.plan.monitors[0], suspicion=why)
-
-    def interrupt(self) -> None:
-        """Cancel the current job. The service then counts as failed until it is stopped."""
-        self.job, self.is_unmanaged, self.epoch = None, False, 0
-        if self.state != "stop_failed":
-            self.state = "failed"
-
-    def reset(self) -> None:
-        """Clear the fail count, the ban and the backoff."""
-        self.fail_count = self._bans = self.banned_until_ms = self.retry_ms = self.repeat_ms = 0
-        self._restarts.spent, self.stray_ms, self.has_failed = [], None, False
-        if self.state != "stop_failed":
-            self.why = ""
-
-    def ended(self, state: State, why: str, now: int, *, is_paused: bool) -> None:
-        """Record that the current job has finished, and has left the service in `state`."""
-        job, self.job = self.job, None
-        assert job is not None, "a result without a job"
-        if job.verb == "follow":
-            if state == "failed":
-                self.followed, self.repeat_ms = "", now + RETRY_MS
-            return
-        shortest, longest = STRAY_PROBE_MS
-        self.stray_probe_ms = now + min(max(3 * self.plan.monitors[0].every_ms, shortest), longest)
-        if job.monitor is not None:
-            if job.monitor in self._due:  # a reload may have replaced it
-                self._due[job.monitor] = now + job.monitor.every_ms
-            if self.may_adopt and state == "running":
-                state, self.found_ms = "stopped", self.found_ms or now
-            is_stray = job.is_stray_probe or (self.state, state) == ("running", "promoted")
-            if is_stray and is_paused and not self.epoch and not job.probe_request:
-                return  # an administrator may do this during a pause
-            self._monitored(state, why, now, is_paused=is_paused)
-        elif job.verb in ("start", "promote"):
-            self._on_started(job, state, why, now)
-        else:
-            self.state, self.followed = state, ""
-            self.must_restart &= state != "stopped"
-            if state in ("failed", "stop_failed"):
-                self.why, self.repeat_ms = why, now + RETRY_MS
-        if not self.is_active:
-            self.epoch, self.confirmed_probe = 0, job.probe_request
-
-    def died(self, why: str, now: int, *, is_paused: bool) -> None:
-        """Record a failure of the running service; ban it if it has used up its restarts."""
-        self.job, self.state, self.why, self.is_unmanaged = None, "failed", why, is_paused
-        if is_paused:
-            return
-        self.fail_count += 1
-        if not self._restarts.spend(now):
-            self._ban(now, min(FIRST_PAUSE_MS, self.plan.failed_for_ms))
-
-    def _monitored(self, state: State, why: str, now: int, *, is_paused: bool) -> None:
-        if self.is_unmanaged and self.can_adopt:  # an administrator may have started it again
-            self.is_unmanaged = is_paused and state != "running"
-            if state == "running":
-                self.state, self.why = state, ""
-            return
-        if self.is_up and state not in (self.state, "promoted"):
-            self.died(why, now, is_paused=is_paused)
-            return
-        if self.is_complete and now - self._up_ms >= self.plan.restart_within_ms:
-            self._bans = 0
-        is_first, self.state = self.state == "unknown", state
-        if is_first:
-            self._up_ms = now
-        if self.epoch and state == "stopped":
-            self.state = "failed"  # the start of an earlier runner may still be in progress
-        if self.is_up and self.is_active and not self.epoch:
-            self.stray_ms = now
-
-    def _on_started(self, job: AgentJob, state: State, why: str, now: int) -> None:
-        self.state = state
-        if state == "failed":
-            self.fail_count += 1
-            self.why = why
-            self._ban(now, self.plan.failed_for_ms)
-            return
-        self.starts += job.verb == "start"
-        self._up_ms, self.repeat_ms = now, 0
-        self._due = {monitor: now + monitor.every_ms for monitor in self._due}
-        if self.is_complete:
-            self.banned_until_ms = 0
-
-    def _ban(self, now: int, pause_ms: int) -> None:
-        doublings = min(self._bans, DOUBLINGS_MAX)
-        self.banned_until_ms = now + (self.plan.failed_for_ms << doublings)
-        self.retry_ms = now + (pause_ms << doublings)
-        self._bans += 1
-        self.has_failed = True
-        self._restarts.spent = []
+    def examination(self, suspicion: str = "") -> AgentJob:
+        """Return a monitor job that first checks for a restart outside quorumdog."""
+        return AgentJob("monitor", monitor=self.plan.monitors[0], suspicion=suspicion)

@@ -37,19 +37,19 @@ WAITING_SIZE_MAX: Final = 300
 
 def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     """Return the service state for the peers. `boot_ms` is the wall-clock time of the boot."""
-    reason_count = sum(bool(x.outside or x.why) for x in planner.services.values())
+    reason_count = sum(bool(x.outside.waiting or x.why) for x in planner.services.values())
     why_size = max(WHY_SIZE_MAX, REASONS_SIZE // max(1, reason_count))
-    lagging = {name: x.tracker.limit.lagging for name, x in planner.promotion.choices.items()}
+    lagging = {name: x.data.lagging for name, x in planner.promotion.choices.items()}
     rows = {
         name: ServiceRow(
-            "restarting" if service.outside else service.status,
-            service.fail_count,
+            "restarting" if service.outside.waiting else service.status,
+            service.failures.total,
             service.starts,
-            cut(service.outside or service.why, why_size),
+            cut(service.outside.waiting or service.why, why_size),
             boot_ms + until if (until := _banned_until(planner, service)) > planner.now else 0,
             service.probe_request if planner.election.epoch else "",
             "" if service.is_active else service.confirmed_probe,
-            score=service.score,
+            score=service.agent.score,
             lagging=" ".join(sorted(lagging.get(name, ()))),
         )
         for name, service in planner.services.items()
@@ -133,26 +133,29 @@ def _banned_until(planner: ServicePlanner, service: ServiceState) -> int:
     time until which other nodes are preferred.
     """
     should_run = planner.election.epoch or not service.is_exclusive
-    return service.retry_ms if should_run else service.banned_until_ms
+    return service.failures.retry_ms if should_run else service.failures.banned_until_ms
 
 
 def alarms_of(planner: ServicePlanner) -> dict[str, str]:
     """Return this node's service alarms. Each describes the first service that is affected."""
     found = {"FENCE_FAILED": planner.fencing.failure} if planner.fencing.failure else {}
-    for name, service in reversed(planner.services.items()):
+    for name, service in reversed([*planner.services.items()]):
         if service.state == "stop_failed":
             found["SERVICE_STOP_FAILED"] = (
                 f"{name} may still be running here; stop it manually: {service.why}"
             )
         if service.is_unmanaged:
             found["SERVICE_FAILED"] = f"{name} has failed during the pause: {service.why}"
-        elif planner.now < service.banned_until_ms:
+        elif planner.now < service.failures.banned_until_ms:
             found["SERVICE_FAILED"] = (
-                f"{name} has failed here (fail count {service.fail_count}): {service.why}"
+                f"{name} has failed here (fail count {service.failures.total}): {service.why}"
                 f"{RESET_REMEDY}{name}"
             )
         grace_ms = STOPPED_MS if service.replication.is_known else BROKEN_MS
-        if service.broken_ms is not None and planner.now - service.broken_ms >= grace_ms:
+        if (
+            service.reading.broken_ms is not None
+            and planner.now - service.reading.broken_ms >= grace_ms
+        ):
             what = "does not replicate" if service.replication.is_known else "reports no position"
             found["SERVICE_REPLICATION"] = (
                 f"{name} {what} here, which can block a failover: {service.replication.why}"
@@ -164,9 +167,12 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
                 f"a failover; look for `services_not_stored` in the log of each node"
             )
         if service.unsafe_settings:
-            risk, remedy = durability.describe(service.unsafe_settings)
+            risk, remedy = durability.describe([*service.unsafe_settings])
             found["SERVICE_SETTINGS"] = f"{name} {risk}; {remedy}"
-        if service.stray_ms is not None and planner.now - service.stray_ms < STRAY_MS:
+        if (
+            service.failures.stray_ms is not None
+            and planner.now - service.failures.stray_ms < STRAY_MS
+        ):
             found["SERVICE_STRAY"] = (
                 f"{name} was active here, but quorumdog had not started it, and is stopping it; "
                 f"make sure that nothing else starts it, not even at boot"

@@ -14,7 +14,7 @@ from watchdog.quorum import Weights
 from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.services.ocf_environment import PAYLOAD_SIZE_MAX, OcfEnvironment
-from watchdog.resources.services.rules import payload, summary
+from watchdog.resources.services.rules import events, payload, phases, summary
 from watchdog.resources.services.rules.payload import (
     WHY_SIZE_MAX,
     ElectionState,
@@ -23,7 +23,11 @@ from watchdog.resources.services.rules.payload import (
     ServicesPayload,
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.state import AgentJob, ServiceState
+from watchdog.resources.services.rules.promotion import Observed, step
+from watchdog.resources.services.rules.state import (
+    AgentJob,
+    ServiceState,
+)
 from watchdog.system.slot_format import RECORD_SIZE_MAX
 from watchdog.timing import clock
 
@@ -70,8 +74,7 @@ class Pair:
             self.restart(name)
 
     def restart(self, name: str) -> None:
-        service, files = ServiceState(self.plan), str(self.directory / name)
-        service.state = "running"
+        service, files = ServiceState(self.plan, phase=phases.Running()), str(self.directory / name)
         planner = ServicePlanner(name, SERVERS[name], [service], ServicesPayload(), has_fence=False)
         workers = {"db": AgentOnly(Agent(self.plan, AgentContext(name, SERVERS, files)))}
         self.planners[name] = planner
@@ -89,14 +92,13 @@ class Pair:
             self.nodes[name].step()
 
     async def run(self, node: str, job: AgentJob) -> None:
-        service = self.planners[node].services["db"]
-        service.job = job
+        self.planners[node].apply("db", job)
         self.step()
-        task = self.tasks.create_task(self.nodes[node].execute(service, job))
+        task = self.tasks.create_task(self.nodes[node].execute("db", job))
         while not task.done():
             await asyncio.wait([task], timeout=0.01)
             self.step()
-        service.job, service.state = None, task.result()[0]
+        self.planners[node].apply("db", events.JobEnded(*task.result(), clock.now_ms()))
         self.step()
 
     async def shell(self, node: str, command: str) -> str:
@@ -159,9 +161,9 @@ def test_a_score_for_another_node_reaches_its_planner_and_outlasts_its_runner(tm
         await pair.shell("a", "crm_master -v -INFINITY; crm_attribute -p -v 100 -N b")
         pair.restart("b")
         pair.step()
-        assert [x.services["db"].score for x in pair.planners.values()] == [-1_000_000, 100]
+        assert [x.services["db"].agent.score for x in pair.planners.values()] == [-1_000_000, 100]
         await pair.shell("b", "crm_master -l reboot -D")
-        assert pair.planners["b"].services["db"].score is None
+        assert pair.planners["b"].services["db"].agent.score is None
 
     with_pair(tmp_path, test)
 
@@ -222,14 +224,18 @@ def test_a_failed_post_demote_is_repeated_and_holds_up_the_promotion(
     async def test(pair):
         pair.step()
         planner = pair.planners["a"]
-        planner.promotion.update(planner.needed, planner.needed, planner.election, planner.now)
+        observed = Observed(planner.services, ["db"], planner.election, planner.now)
+        planner.promotion = step(planner.promotion, observed)
         pair.nodes["a"].view.notifiers["db"].primary = "c"
         promotion = pair.tasks.create_task(pair.run("a", AgentJob("promote", epoch=1)))
         while log.read_text().count("a post-demote") < 3:
             assert not (await asyncio.wait([promotion], timeout=0.01))[0]
-        assert "failed notification post-demote of c" in planner.promotion.choices["db"].unapplied
+        planner.promotion = step(planner.promotion, observed)
+        assert (
+            "failed notification post-demote of c" in planner.promotion.choices["db"].unapplied.text
+        )
         if is_forced:
-            assert not planner.promotion.force("db", 1)
+            assert not planner.force("db")
         else:
             (tmp_path / "fail").unlink()
         await promotion
@@ -240,7 +246,8 @@ def test_a_failed_post_demote_is_repeated_and_holds_up_the_promotion(
 
 def test_a_demotion_runs_between_its_notifications_which_see_its_attributes(tmp_path) -> None:
     async def test(pair):
-        pair.planners["a"].services["db"].state = "promoted"
+        pair.planners["a"].apply("db", AgentJob("promote", epoch=1))
+        pair.planners["a"].apply("db", events.JobEnded("promoted", "", 0))
         await pair.run("a", AgentJob("demote", epoch=1))
 
     with_pair(tmp_path, test)

@@ -9,9 +9,14 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.services import stamp_file
 from watchdog.resources.services.replication_watch import ReplicationWatch
+from watchdog.resources.services.rules import events, phases
 from watchdog.resources.services.rules.payload import ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.state import AgentJob, DataStamp, ServiceState
+from watchdog.resources.services.rules.state import (
+    AgentJob,
+    DataStamp,
+    ServiceState,
+)
 
 
 def followed_after(folder, links, *, password=b"", agent="redis"):
@@ -20,8 +25,8 @@ def followed_after(folder, links, *, password=b"", agent="redis"):
     params = {"rundir": str(folder), "socket_name": "s", "config": str(folder / "conf")}
     params["client_binary"] = "false"
     plan = ServicePlan("db", agent, "ocf", f"/agents/{agent}", params, where="promoted")
-    service, link = ServiceState(plan), b""
-    service.state, service.followed = "running", "beta"
+    service, link = ServiceState(plan, phase=phases.Running("beta")), b""
+    planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
 
     async def answer(reader, writer):
         request = await reader.readuntil(b"QUIT\r\n")
@@ -35,7 +40,6 @@ def followed_after(folder, links, *, password=b"", agent="redis"):
     async def story():
         nonlocal link
         log = LogWriter("alpha", "runner")
-        planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
         watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
         async with await asyncio.start_unix_server(answer, folder / "s"):
             for link in links:  # noqa: B007 `answer` reads it
@@ -44,7 +48,7 @@ def followed_after(folder, links, *, password=b"", agent="redis"):
         log.close()
 
     asyncio.run(story())
-    return service.followed
+    return planner.services["db"].followed
 
 
 @pytest.fixture(autouse=True)
@@ -82,9 +86,11 @@ def test_the_mysql_of_oracle_has_a_stamp_and_settings_but_no_position_to_wait_fo
     put_script(tmp_path / "client", ORACLE.format(directory=bytes(tmp_path).hex()))
     params = {"client_binary": str(tmp_path / "client"), "socket": str(tmp_path / "s")}
     service = ServiceState(ServicePlan("db", "", "ocf", "/mysql", params, where="promoted"))
+    planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
 
     async def start():
-        service.state = "running"
+        planner.apply("db", service.examination())
+        planner.apply("db", events.JobEnded("running", "", 0))
         return "running", ""
 
     async def stop():
@@ -92,19 +98,17 @@ def test_the_mysql_of_oracle_has_a_stamp_and_settings_but_no_position_to_wait_fo
 
     async def story():
         log = LogWriter("alpha", "runner")
-        planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
         watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
         await watch.execute(AgentJob("start"), start)
         await watch.poll()
-        assert (service.is_measured, service.broken_ms) == (False, None)
-        assert (
-            service.stamp == stamp_file.read(tmp_path / "quorumdog.stamp", "alpha") == DataStamp(1)
-        )
-        assert [one.correction for one in service.unsafe_settings] == ["sync_binlog = 1"]
+        db = planner.services["db"]
+        assert (db.is_measured, db.reading.broken_ms) == (False, None)
+        assert db.stamp == stamp_file.read(tmp_path / "quorumdog.stamp", "alpha") == DataStamp(1)
+        assert [one.correction for one in db.unsafe_settings] == ["sync_binlog = 1"]
         assert await watch.apply_relay_log()
-        service.state = "failed"
+        planner.apply("db", events.Died("", 0))
         await watch.execute(AgentJob("stop"), stop)
-        assert not isinstance(service.stamp, DataStamp)
+        assert not isinstance(planner.services["db"].stamp, DataStamp)
         await asyncio.sleep(1)  # the loop reaps the client
         log.close()
 

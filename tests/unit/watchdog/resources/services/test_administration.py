@@ -49,7 +49,8 @@ class Coordinator:
         """Do what `systemctl stop` does, and return the wait that follows."""
         self.cluster.real["a", name], self.units[name].unit_status = "stopped", STOPPED
         self.cluster.hanging.add(f"a monitor {name}")
-        self.cluster.nodes["a"].services[name].suspect("it has exited")
+        planner = self.cluster.nodes["a"]
+        planner.apply(name, planner.services[name].examination("it has exited"))
         self.tracker.step()
         wait = self.watches[name].wait(OutsideEvidence.STOPPED, self.units[name].is_healthy)
         return asyncio.get_running_loop().create_task(wait)

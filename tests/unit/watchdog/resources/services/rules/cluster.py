@@ -9,7 +9,7 @@ from tests.unit.watchdog.resources.services.rules.replication import Replication
 from watchdog.core.maintenance import Maintenance
 from watchdog.plan.services import ServicePlan
 from watchdog.quorum import Weights
-from watchdog.resources.services.rules import commands, payload, summary
+from watchdog.resources.services.rules import commands, events, payload, summary
 from watchdog.resources.services.rules.payload import (
     ElectionState,
     RunnerPeer,
@@ -17,7 +17,10 @@ from watchdog.resources.services.rules.payload import (
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.rank import ranks_after_reboot
-from watchdog.resources.services.rules.state import ServiceState, State
+from watchdog.resources.services.rules.state import (
+    ServiceState,
+    State,
+)
 
 NAMES = ("a", "b", "c")
 ADDRESSES = {"a": "::1", "b": "::2", "c": "::3"}
@@ -125,7 +128,7 @@ class Cluster:
         for name in self.data if leader in self.away else ():
             if self.nodes[leader].services[name].epoch:  # the lease expires
                 self.crash(leader, name)
-                self.nodes[leader].services[name].interrupt()
+                self.nodes[leader].apply(name, events.Signal.LEASE_ENDED)
         if leader in present and len(present) > 1 and leader not in unfit:
             pass
         elif leader in present and len(present) > 1 and not self.election.is_leaving:
@@ -159,7 +162,7 @@ class Cluster:
         self.real[node, name] = "stopped"
         if name in self.data:
             self.data[name].kill(node)
-        self.nodes[node].services[name].monitor_now()
+        self.nodes[node].apply(name, events.Signal.MONITOR_DUE)
 
     def settle(self, after_ms: int = 0) -> list[str]:
         """Let time pass and all nodes act for `ROUNDS` rounds. Returns the actions.
@@ -270,8 +273,11 @@ class Cluster:
         if job.epoch and job.verb in ("start", "promote") and state != "failed":
             assert [x for x in NAMES if self.real.get((x, name)) == state] == [node], line
         if name in self.data:
-            instance.score = self.scores.get(node) if state in ("running", "promoted") else None
-        instance.ended(state, "broken", self.now, is_paused=self.election.is_paused)
+            score = self.scores.get(node) if state in ("running", "promoted") else None
+            self.nodes[node].apply(name, instance.agent._replace(score=score))
+        self.nodes[node].apply(
+            name, events.JobEnded(state, "broken", self.now, self.election.is_paused)
+        )
 
 
 def running(*services: ServicePlan, **options) -> Cluster:

@@ -33,12 +33,12 @@ def election(gtids, more=None, states=RUNNING, **options) -> GtidElection:
 
 def test_a_tie_does_not_defeat_a_switchover() -> None:
     vote = election({"a": 7, "b": 7, "c": 6}, CHOICE)
-    assert (vote.newest, vote.score, vote.promotion_wait({})) == (["a", "b"], 100, "")
+    assert (vote.newest, vote.score, vote.promotion_wait({})) == (["a", "b"], 100, None)
 
 
 def test_an_instance_that_is_behind_waits_until_the_scores_show_that() -> None:
     vote = election({"a": 10, "b": 9, "c": 9}, CHOICE)
-    assert (vote.score, vote.promotion_wait({"a": 1})) == (1, "db has newer transactions on a")
+    assert (vote.score, vote.promotion_wait({"a": 1}).text) == (1, "db has newer transactions on a")
     assert not vote.promotion_wait({"a": 100})
 
 

@@ -9,8 +9,11 @@ from watchdog.child.resource_api import ClusterView
 from watchdog.plan.services import CATCH_UP_AT_STOP_MS, CATCH_UP_MS
 from watchdog.resources.services.rules import summary
 from watchdog.resources.services.rules.catch_up import OVERDUE_BLOCK_MS
-from watchdog.resources.services.rules.promotion import SETTLE_MS
-from watchdog.resources.services.rules.state import ReplicationSample
+from watchdog.resources.services.rules.choice import SETTLE_MS
+from watchdog.resources.services.rules.state import (
+    ReplicationSample,
+    ServerReading,
+)
 
 DB = service("db", kind="ocf", target="/mariadb", where="promoted", notify_timeout_ms=90_000)
 APP = service("app", after=("db",))
@@ -28,13 +31,16 @@ class LaggingCluster(Cluster):
     def step(self, name):
         planner = self.nodes[name]
         db, choice = planner.services["db"], planner.promotion.choices.get("db")
-        db.replication = ReplicationSample(
+        sample = ReplicationSample(
             {"0-1": self.received[name]},
             {"0-1": self.applied[name]},
             is_known=name not in self.unreadable,
             is_final=not (choice and choice.promoted),
         )
-        db.sampled_ms, db.is_blocked = self.now, db.must_block and self.can_block
+        is_blocked = planner.catch_up.must_block("db") and self.can_block
+        planner.apply(
+            "db", db.reading._replace(sample=sample, sampled_ms=self.now, is_blocked=is_blocked)
+        )
         super().step(name)
         if name in self.older:
             self.payloads[name] = self.payloads[name]._replace(replication={})
@@ -68,7 +74,7 @@ class LaggingCluster(Cluster):
 
     @property
     def is_blocked(self):
-        return self.nodes["a"].services["db"].must_block
+        return self.nodes["a"].catch_up.must_block("db")
 
     def promoted(self, after_ms=0):
         self.run_elections(after_ms)
@@ -113,7 +119,7 @@ def test_every_replica_that_postgresql_may_choose_must_catch_up(to):
 
 
 def test_replication_that_stays_broken_raises_an_alarm(cluster):
-    cluster.nodes["b"].services["db"].broken_ms = cluster.now
+    cluster.nodes["b"].apply("db", ServerReading(broken_ms=cluster.now))
     assert not summary.alarms_of(cluster.nodes["b"])
     cluster.settle(summary.BROKEN_MS)
     assert "SERVICE_REPLICATION" in summary.alarms_of(cluster.nodes["b"])
@@ -201,7 +207,7 @@ def test_an_older_peer_takes_over_with_a_warning(cluster):
 
 def test_an_older_peer_is_judged_by_what_it_has_acknowledged_to_the_primary(cluster):
     cluster.older.add("b")
-    cluster.nodes["a"].services["db"].acknowledged = {"::2": {"0-1": 7}}
+    cluster.nodes["a"].apply("db", ServerReading(acknowledged={"::2": {"0-1": 7}}))
     assert cluster.settle() + cluster.leave("b") + cluster.settle(CATCH_UP_MS) == []
     assert cluster.report.failure == "db on b is 3 transactions behind"
 
@@ -236,12 +242,16 @@ def test_a_failover_waits_for_a_position_that_is_unknown(cluster):
 
 @pytest.mark.parametrize("seed", range(20))
 def test_under_random_lag_a_handover_ends_and_its_successor_has_every_write(cluster, seed):
-    random, db = Random(seed), cluster.nodes["a"].services["db"]
+    random = Random(seed)
     cluster.reach("a", 11)
     cluster.leave(random.choice(["", "b"]))
     for _ in range(1000):
-        node = random.choice(NAMES)
-        if node == "a" and db.state == "promoted" and (not db.is_blocked or random.random() < 0.3):
+        node, db = random.choice(NAMES), cluster.nodes["a"].services["db"]
+        if (
+            node == "a"
+            and db.state == "promoted"
+            and (not db.reading.is_blocked or random.random() < 0.3)
+        ):
             cluster.reach("a", cluster.applied["a"] + 1)
         elif random.random() < 0.3:
             cluster.reach(node, cluster.applied["a"])

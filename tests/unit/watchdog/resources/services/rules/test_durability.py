@@ -3,7 +3,7 @@
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import running, service
-from watchdog.resources.services.rules import summary
+from watchdog.resources.services.rules import events, summary
 from watchdog.resources.services.rules.durability import SEMI_SYNC_AT_START, unsafe_settings
 
 
@@ -32,7 +32,7 @@ def test_the_proposed_value_is_safe(agent, name, unsafe, safe):
 def test_init_rpl_role_is_unsafe_only_with_the_mysql_agent(agent):
     planner = running(service("db", target=f"/{agent}")).nodes["a"]
     db = planner.services["db"]
-    db.unsafe_settings = unsafe_settings(db.plan, {"Rpl_status": "IDLE_SLAVE"})
+    planner.apply("db", events.SettingsRead(unsafe_settings(db.plan, {"Rpl_status": "IDLE_SLAVE"})))
     alarm = {"SERVICE_SETTINGS": "db can lose writes in a crash; set `init_rpl_role = MASTER`"}
     assert summary.alarms_of(planner) == (alarm if agent == "mysql" else {})
 

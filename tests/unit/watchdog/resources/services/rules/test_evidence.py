@@ -7,7 +7,7 @@ import pytest
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, service
 from watchdog.observation import Unknown
 from watchdog.plan.services import CATCH_UP_MS
-from watchdog.resources.services.rules import payload
+from watchdog.resources.services.rules import events, payload, phases
 from watchdog.resources.services.rules.evidence import (
     BEHIND_MS,
     LAG_MAX_MS,
@@ -16,8 +16,14 @@ from watchdog.resources.services.rules.evidence import (
     ReceiptTimes,
     ReplicaProgress,
 )
+from watchdog.resources.services.rules.lifecycle import step
 from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
-from watchdog.resources.services.rules.state import DataStamp, ReplicationSample, ServiceState
+from watchdog.resources.services.rules.state import (
+    DataStamp,
+    ReplicationSample,
+    ServerReading,
+    ServiceState,
+)
 
 HOUR_MS = 3_600_000
 
@@ -41,8 +47,9 @@ class StampedCluster(Cluster):
         super()._run_job(name, instance)
         choice = self.nodes[name].promotion.choices.get("db")
         sample = self.samples[name]._replace(is_final=not (choice and choice.promoted))
-        instance.replication = sample if instance.is_up else ReplicationSample()
-        instance.stamp, instance.sampled_ms = self.stamps[name], self.now
+        sample = sample if self.nodes[name].services["db"].is_up else ReplicationSample()
+        self.nodes[name].apply("db", ServerReading(sample, self.now))
+        self.nodes[name].apply("db", self.stamps[name])
 
     def rank(self, node):
         return self.nodes[node].promotion.ranks["db"]
@@ -260,15 +267,15 @@ def test_a_primary_that_lost_its_last_commits_in_a_crash_yields_to_its_replica()
 def test_under_load_a_replica_must_reach_a_recent_position(lag_ms, generation):
     progress, reached = ReplicaProgress(is_redis=False), []
     for now in range(10_000, 60_000, 250):
-        progress.observe(at(now - lag_ms), Mark(7, at(now), now), is_syncing=True)
+        progress = progress.after(at(now - lag_ms), Mark(7, at(now), now), is_syncing=True)
         reached.append(progress.reached(at(now - lag_ms), DataRank()))
     assert max(reached) == generation
 
 
 def test_a_relay_log_of_unknown_extent_does_not_excuse_a_lagging_replica():
     limit, replicas = LagLimit(), {"b": at(5, has_uncounted=True), "c": at(9, has_uncounted=True)}
-    limit.observe(at(9), replicas, 0)
-    limit.observe(at(12), replicas, LAG_MAX_MS)
+    limit = limit.after(at(9), replicas, 0)
+    limit = limit.after(at(12), replicas, LAG_MAX_MS)
     assert limit.lagging == {"b"}
 
 
@@ -287,39 +294,41 @@ def test_a_relay_log_of_unknown_extent_does_not_excuse_a_lagging_replica():
 )
 def test_an_old_position_of_the_primary_counts_only_with_evidence(output, received, reached_ms):
     receipts, primary = ReceiptTimes(), ServiceState(service("db"))
-    primary.replication, primary.sampled_ms = at(9), 10_000
+    primary = step(primary, ServerReading(at(9), 10_000))
     for now, size, count in zip((10_000, 11_000, 20_000, 30_000), output, received, strict=True):
-        primary.count_output(size, now)
-        receipts.observe(primary, {"b": at(count)}, now)
+        primary = step(primary, events.OutputCounted(size, now))
+        receipts = receipts.after(primary, {"b": at(count)}, now)
     assert receipts.reached_ms.get("b", 0) == reached_ms
 
 
 def test_a_replica_that_does_not_answer_keeps_its_position():
     receipts, primary = ReceiptTimes(), ServiceState(service("db"))
     for now, replica in ((10_000, at(9)), (30_000, ReplicationSample())):
-        primary.replication, primary.sampled_ms = at(9), now
-        receipts.observe(primary, {"b": replica}, now)
+        primary = step(primary, ServerReading(at(9), now))
+        receipts = receipts.after(primary, {"b": replica}, now)
     assert receipts.reached_ms == {"b": 30_000}
 
 
 @pytest.mark.parametrize(("is_frozen", "promoted"), [(True, "b"), (False, "")])
 def test_a_detached_replica_replaces_a_silent_primary_only_if_that_was_frozen(is_frozen, promoted):
     cluster = StampedCluster("mysql")
-    primary = cluster.nodes["a"].services["db"]
     cluster.samples |= {"a": ReplicationSample(), "b": at(10, is_detached=True)}
-    primary.count_output(0, cluster.now)
+    cluster.nodes["a"].apply("db", events.OutputCounted(0, cluster.now))
     for _ in range(25):
-        primary.count_output(1 if is_frozen else cluster.now, cluster.now)
+        cluster.nodes["a"].apply(
+            "db", events.OutputCounted(1 if is_frozen else cluster.now, cluster.now)
+        )
         cluster.settle(900)
     cluster.lose("a")
     assert cluster.promoted() == promoted
 
 
 @pytest.mark.parametrize(("sample", "monitors"), [(ReplicationSample(), 1), (at(9), 0)])
-def test_a_primary_that_writes_without_answering_is_monitored_early(monkeypatch, sample, monitors):
-    primary, calls = ServiceState(service("db")), []
-    monkeypatch.setattr(primary, "monitor_now", lambda: calls.append(None))
-    primary.state, primary.replication = "promoted", sample
+def test_a_primary_that_writes_without_answering_is_monitored_early(sample, monitors):
+    plan, calls = service("db"), 0
+    primary = ServiceState(plan, phase=phases.Promoted(), reading=ServerReading(sample))
     for now in range(1000, 6000, 1000):
-        primary.count_output(now, now)
-    assert len(calls) == monitors
+        primary = primary._replace(due_ms={plan.monitors[0]: HOUR_MS})
+        primary = step(primary, events.OutputCounted(now, now))
+        calls += primary.next_monitor[0] <= now
+    assert calls == monitors

@@ -6,7 +6,10 @@ from random import Random
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, service
-from watchdog.resources.services.rules.state import ReplicationSample
+from watchdog.resources.services.rules.state import (
+    ReplicationSample,
+    ServerReading,
+)
 
 DB = service("db", kind="ocf", target="/redis", where="promoted", notify_timeout_ms=90_000)
 HOUR_MS = 3_600_000
@@ -20,13 +23,15 @@ class AdoptedCluster(Cluster):
 
     def _run_job(self, name, instance):
         super()._run_job(name, instance)
-        is_known = instance.is_up and name not in self.unreadable
+        is_known = (
+            self.nodes[name].services[instance.plan.name].is_up and name not in self.unreadable
+        )
         is_empty = is_known and name not in self.with_keys
-        instance.sampled_ms = self.now
         position = self.positions.get(name, {})
-        instance.replication = ReplicationSample(
+        sample = ReplicationSample(
             position, position, is_known=is_known, is_final=True, is_empty=is_empty
         )._replace(tables=int(name in self.checksums), checksum=self.checksums.get(name, ""))
+        self.nodes[name].apply(instance.plan.name, ServerReading(sample, self.now))
 
     def promotions(self, after_ms=HOUR_MS):
         done = [*self.run_elections(), *self.run_elections(after_ms)]
@@ -46,7 +51,7 @@ def test_an_empty_server_waits_without_a_limit_for_one_that_may_have_keys(obstac
     cluster = AdoptedCluster("c")
     getattr(cluster, obstacle).add("c")
     assert cluster.promotions() == ""
-    assert "service promote db" in cluster.nodes["a"].promotion.waiting
+    assert "service promote db" in cluster.nodes["a"].promotion.waiting.text
     getattr(cluster, obstacle).clear()
     assert cluster.promotions() == "c"
 
@@ -72,7 +77,7 @@ def test_an_operator_chooses_between_servers_with_unrelated_data(offset):
     cluster = AdoptedCluster("bc")
     cluster.positions = {"b": {"0-1": offset}, "c": {"0-2": offset}}
     assert cluster.promotions() == ""
-    assert "existing data on c that b may lack" in cluster.nodes["b"].promotion.waiting
+    assert "existing data on c that b may lack" in cluster.nodes["b"].promotion.waiting.text
     assert cluster.order("c", "promote", "db")[0]
     assert cluster.promotions() == "c"
 

@@ -9,7 +9,9 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, running, service
 from watchdog.resources.services.rules.planner import SILENT_MS
-from watchdog.resources.services.rules.state import RETRY_MS
+from watchdog.resources.services.rules.state import (
+    RETRY_MS,
+)
 
 BAN_MS = 600_000
 
@@ -141,7 +143,7 @@ def test_a_restart_includes_the_dependent_services() -> None:
     cluster = running()
     cluster.crash("a", "data")
     assert cluster.settle() == RESTART
-    assert [instance.fail_count for instance in cluster.nodes["a"].services.values()] == [1, 0]
+    assert [instance.failures.total for instance in cluster.nodes["a"].services.values()] == [1, 0]
 
 
 def test_a_handover_cancels_a_start_and_waits_for_the_last_stop() -> None:
@@ -210,7 +212,7 @@ def test_a_pause_delays_the_restart() -> None:
     assert cluster.settle() == []
     cluster.election = cluster.election._replace(is_paused=False)
     assert cluster.settle() == RESTART
-    assert cluster.nodes["a"].services["data"].fail_count == 0
+    assert cluster.nodes["a"].services["data"].failures.total == 0
 
 
 def test_the_last_node_that_fails_remains_coordinator() -> None:

@@ -8,12 +8,14 @@ import pytest
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, running, service
 from watchdog.child.resource_api import ClusterView
 from watchdog.resources.services.rules import summary
-from watchdog.resources.services.rules.promotion import (
+from watchdog.resources.services.rules.blockers import quoted
+from watchdog.resources.services.rules.choice import (
     ABSENT_MS,
     SCORE_WAIT_MS,
     SETTLE_MS,
 )
 from watchdog.resources.services.rules.rank import SAVED_AFTER_MS
+from watchdog.resources.services.rules.state import Failures
 
 DB = service("db", where="promoted", notify_timeout_ms=90_000, restarts=100)
 
@@ -343,7 +345,8 @@ def test_at_the_first_start_the_highest_score_is_promoted():
 
 def test_a_higher_score_does_not_attract_the_service_to_a_node_with_failures():
     cluster = filled(scores={"a": 10, "b": 1, "c": 9})
-    cluster.nodes["c"].services["db"].has_failed = True
+    services = cluster.nodes["c"]._services
+    services["db"] = services["db"]._replace(failures=Failures(is_remembered=True))
     cluster.settle()
     cluster.crash("a", "db")
     cluster.settle()
@@ -353,7 +356,7 @@ def test_a_higher_score_does_not_attract_the_service_to_a_node_with_failures():
 
 def compare_positions(cluster, why):
     for planner in cluster.nodes.values():
-        planner.services["db"].promotion_wait = why
+        planner.apply("db", planner.services["db"].agent._replace(score_wait=quoted(why)))
     cluster.settle()
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.test_evidence import StampedCluster, at
 from watchdog.child.resource_api import ClusterView
-from watchdog.resources.services.rules import payload, summary
+from watchdog.resources.services.rules import events, payload, summary
 from watchdog.resources.services.rules.evidence import LAG_MAX_MS
 from watchdog.resources.services.rules.payload import RecordCopy, ServiceRecord, ServicesPayload
 from watchdog.resources.services.rules.planner import SILENT_MS, ServicePlanner
@@ -30,7 +30,7 @@ class WitnessedCluster(StampedCluster):
     def install_witness(self, stored=None):
         stored = stored or ServicesPayload()
         self.nodes["c"] = ServicePlanner("c", "::3", [], stored, has_fence=False)
-        self.nodes["c"].promotion.witnessed, self.payloads["c"] = ("db",), None
+        self.election, self.payloads["c"] = self.election._replace(witnessed=("db",)), None
 
     def step(self, name):
         super().step(name)
@@ -189,7 +189,7 @@ def test_a_former_primary_does_not_overlook_an_unfinished_promotion(cluster):
 
 def test_the_primary_resumes_if_its_successor_dies_in_a_switchover(cluster):
     cluster.hanging = {"b promote db"}
-    cluster.nodes["a"].services["db"].is_measured = False  # skips the catch-up
+    cluster.nodes["a"].apply("db", events.ServerIdentified(False))  # skips the catch-up
     cluster.drained = {"a"}
     cluster.run_elections()
     assert (cluster.record.primary, cluster.record.is_claim) == ("b", True)

@@ -2,7 +2,7 @@
 
 from tests.unit.watchdog.resources.services.rules.cluster import Cluster, running, service
 from watchdog.resources.services.rules import summary
-from watchdog.resources.services.rules.state import STRAY_PROBE_MS
+from watchdog.resources.services.rules.lifecycle import STRAY_PROBE_MS
 
 PERIOD_MS = STRAY_PROBE_MS[1]
 

@@ -6,6 +6,9 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import Cluster, service
 from watchdog.resources.agents.systemd import UnitLinks
+from watchdog.resources.services.rules import events
+from watchdog.resources.services.rules.blockers import Blocker, Cause
+from watchdog.resources.services.rules.state import OutsideRestart
 from watchdog.resources.services.rules.unit_order import UnitOrder
 
 
@@ -30,8 +33,8 @@ def bound_cluster(*plans):
     order = UnitOrder(plans or [service("x"), service("y")], BOUND)
     cluster = Cluster(*order.plans)
     for planner in cluster.nodes.values():
-        for name, state in planner.services.items():
-            state.partners = order.partners(name)
+        for name in planner.services:
+            planner.apply(name, events.PartnersFound(order.partners(name)))
     return cluster
 
 
@@ -116,8 +119,8 @@ def test_only_one_partner_starts_the_units_after_an_upgrade():
     cluster = bound_cluster()
     cluster.settle()
     planner = cluster.nodes["a"]
-    for state in planner.services.values():
-        state.outside, state.wants_start = "upgrade", True
+    for name in planner.services:
+        planner.apply(name, OutsideRestart("upgrade", wants_start=True))
     cluster.settle()
     blockers = [*map(planner.in_place_blocker, planner.services.values())]
-    assert blockers == ["", "waiting until x has started"]
+    assert blockers == [None, Blocker(Cause.STARTING, "x")]

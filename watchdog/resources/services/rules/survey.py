@@ -1,0 +1,147 @@
+"""Gathers what is known about all instances of a promotable service, and applies the record."""
+
+from collections.abc import Mapping
+
+from watchdog.resources.services.rules import record as records
+from watchdog.resources.services.rules import released
+from watchdog.resources.services.rules.choice import (
+    Occupied,
+    PromotionChoice,
+    Vacant,
+)
+from watchdog.resources.services.rules.payload import (
+    ElectionState,
+    RecordCopy,
+    ServiceRecord,
+    ServiceRow,
+)
+from watchdog.resources.services.rules.rank import (
+    PROMOTIONS_PER_EPOCH,
+    DataFacts,
+    Instance,
+    promotion_of,
+    tracked,
+)
+from watchdog.resources.services.rules.record import Certainty
+from watchdog.resources.services.rules.recorder import Recorder
+from watchdog.resources.services.rules.state import (
+    Position,
+)
+
+
+def refreshed(
+    choice: PromotionChoice, kept: Recorder, election: ElectionState, now: int, *, is_current: bool
+) -> PromotionChoice:
+    """`is_current` is False if the peer of a two-node cluster may have run alone."""
+    newest, passed_ms = kept.newest(election), now - (choice.data.now or now)
+    choice = _with_instances(choice, newest, election, now)
+    choice = _with_record(choice, kept.copy._replace(record=kept.wanted), newest, election)
+    peer, seat = election.pair_peer, _seat(choice, election)
+    is_behind = not is_current or choice.rank.generation < choice.rank.newest
+    is_behind |= kept.contact.has_gap and newest.primary == peer
+    new = choice._replace(
+        seat=seat,
+        has_quorum=election.has_quorum,
+        unseen=peer if is_behind and peer in choice.absent else "",
+        source_position=_source_position(choice, election),
+        compares_positions=choice.compares_positions or bool(choice.service.agent.score_wait),
+    )
+    is_ageing = new.promoted == choice.promoted and new.has_quorum and not new.is_disabled
+    starts = {node: new.instances[node].row.starts for node in new.unranked}
+    return new._replace(
+        age_ms=new.age_ms + passed_ms if is_ageing else 0,
+        unranked_starts=starts if new.promoted else new.unranked_starts,
+    )
+
+
+def _coordinator_in(
+    instances: Mapping[str, Instance], election: ElectionState, *states: str
+) -> str:
+    """Return the coordinator, if it is a peer whose instance is in one of the `states`."""
+    node = election.coordinator or ""
+    is_peer = node != election.me and node in instances
+    return node if is_peer and instances[node].row.state in states else ""
+
+
+def _with_instances(
+    choice: PromotionChoice, newest: ServiceRecord, election: ElectionState, now: int
+) -> PromotionChoice:
+    me, name, service = choice.me, choice.name, choice.service
+    peers, unranked = {}, set()
+    for node, sent, *_ in election.peers:
+        if sent is None or (row := sent.rows.get(name)) is None:
+            continue
+        if (rank := sent.ranks.get(name)) is None:
+            unranked.add(node)
+            rank = released.assumed_rank(row, choice.unranked_starts.get(node), choice.rank.newest)
+        peers[node] = Instance(row, rank, sent.replication.get(name))
+    leader = _coordinator_in(peers, election, "promoted")
+    facts = DataFacts(me, service, peers, leader, newest, now, choice.is_disabled)
+    data = tracked(choice.data, facts)
+    for node in data.lagging & peers.keys():
+        peers[node] = peers[node]._replace(rank=peers[node].rank._replace(is_syncing=True))
+    sample = service.replication if service.is_measured else None
+    own = Instance(ServiceRow(service.status, score=service.agent.score), data.rank, sample)
+    others = {*choice.absent, *(peer.name for peer in election.peers if not peer.is_witness)}
+    # Versions before 0.4.0 never send a sample, so they cannot be waited for.
+    unread = sorted(others - {n for n, x in peers.items() if not x.sample or x.sample.is_known})
+    instances = {me: own, **peers}
+    return choice._replace(data=data, instances=instances, unread=unread, unranked=unranked)
+
+
+def _with_record(
+    choice: PromotionChoice, own: RecordCopy, newest: ServiceRecord, election: ElectionState
+) -> PromotionChoice:
+    rank, instances, service = choice.rank, choice.instances, choice.service
+    record = released.in_force(newest, rank)
+    emptied = [node for node in instances if choice.is_emptied(node)]
+    complete = records.admitted(record, instances, emptied, rank.saved)
+    if not rank.newest:
+        complete = {node for node in complete if not records.first_rivals(node, instances)}
+    is_uncovered = (
+        record.primary in instances
+        and bool(complete)
+        and not record.is_inferred
+        and not records.is_covered(choice.name, own, newest, election)
+    )
+    if is_uncovered:
+        keeps = service.is_measured and not service.plan.is_redis
+        complete = records.without_cover(record.primary, complete, instances, keeps_position=keeps)
+    admitted = complete | {node for node, one in instances.items() if one.rank.is_forced}
+    if not (service.plan.has_stamp or any(map(record.lists, choice.absent))):
+        admitted = {*instances}  # without a stamp, only the ranks describe the data
+    certainty = Certainty.CERTAIN
+    has_led = 0 < election.epoch * PROMOTIONS_PER_EPOCH <= promotion_of(rank)
+    if not (has_led or election.pair_peer):  # a pair has `unseen` instead
+        ranked = {*choice.unranked, *(node for node, x in instances.items() if x.rank.generation)}
+        certainty = records.certainty(choice.name, own, newest, ranked, election)
+    return choice._replace(
+        record=record,
+        certainty=certainty,
+        is_uncovered=is_uncovered,
+        admitted=admitted,
+        complete=complete,
+    )
+
+
+def _seat(choice: PromotionChoice, election: ElectionState) -> Occupied | Vacant:
+    scores = {node: one.row.score for node, one in choice.instances.items()}
+    if choice.service.epoch and choice.service.status in ("unknown", "promoting", "promoted"):
+        return Occupied(choice.me, scores)
+    if node := _coordinator_in(choice.instances, election, "promoting", "promoted"):
+        return Occupied(node, scores)
+    is_demoted = any(
+        rank.is_source and rank.is_live and row.state in ("demoting", "running")
+        for row, rank, _ in choice.instances.values()
+    )
+    unchanged = {node: was for node, was in choice.seat.scores.items() if scores.get(node) == was}
+    return Vacant(unchanged, choice.was_demoted or is_demoted)
+
+
+def _source_position(choice: PromotionChoice, election: ElectionState) -> Position:
+    if choice.service.state != "running":
+        return {}
+    if node := _coordinator_in(choice.instances, election, "promoted", "demoting"):
+        source = choice.instances[node].sample
+        return (source.received or choice.source_position) if source else {}
+    return choice.source_position
