@@ -147,9 +147,10 @@ class OcfEnvironment:
         dropped, in that order.
         """
         own = self.view.added_to(own)
-        if len(own.text) > PAYLOAD_SIZE_MAX:
-            short = own.shortened(SHORT_WHY)
-            own = short if len(short.text) <= PAYLOAD_SIZE_MAX else own.shortened(0)
+        if len(own.text) <= PAYLOAD_SIZE_MAX:
+            return own
+        short = own.shortened(SHORT_WHY)
+        own = short if len(short.text) <= PAYLOAD_SIZE_MAX else own.shortened(0)
         if own.replication and len(own.text) > PAYLOAD_SIZE_MAX:
             unknown = ReplicationSample(why="the services' state is too large")
             own = own._replace(replication=dict.fromkeys(own.replication, unknown))

@@ -539,6 +539,8 @@ class ServiceRunner:
             await self._may_save.wait()
             self._may_save.clear()
             wanted = whole = summary.stored_of(planner)
+            if whole._replace(attributes=self._ocf.view.store.permanent) == self._stored:
+                continue  # without encoding it
             if wanted.failed and not fits_state_file(wanted.text):
                 wanted = wanted._replace(failed={})  # losing these costs only another attempt
             if wanted.records and not fits_state_file(wanted.text):

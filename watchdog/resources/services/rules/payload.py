@@ -8,6 +8,7 @@ not active there.
 import json
 import re
 from collections.abc import Collection, Mapping
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from watchdog.child.resource_api import ClusterView, PeerFence
@@ -28,6 +29,8 @@ RANK_ITEMS_MIN: Final = 8
 SAMPLE_ITEMS_MIN: Final = 10
 GENERATION_MAX: Final = 2**96
 is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fullmatch
+_encode: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+_encode_raw: Final = json.JSONEncoder(ensure_ascii=False, check_circular=False).encode
 
 
 class ServiceRow(NamedTuple):
@@ -210,7 +213,7 @@ class ServicesPayload(NamedTuple):
     @property
     def text(self) -> str:
         """This state as JSON in printable ASCII."""
-        return json.dumps(self._asdict(), separators=(",", ":"))
+        return _encode(self._asdict())
 
 
 class RunnerPeer(NamedTuple):
@@ -323,6 +326,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
     )
 
 
+@lru_cache(maxsize=16)  # each view repeats the payloads that have not changed
 def read(text: str) -> ServicesPayload | None:
     """Decode the service state that a peer sent, skipping any text before the JSON; None if bad."""
     try:
@@ -412,9 +416,9 @@ def _padded(defaults: tuple[object, ...], row: list[Any], items_min: int) -> lis
 
 def _typed(sample: tuple[object, ...], row: list[Any]) -> list[Any]:
     known = row[: len(sample)]
-    if [type(item) for item in known] != [type(item) for item in sample]:
+    if [*map(type, known)] != [*map(type, sample)]:
         raise TypeError(row)
-    json.dumps(known, ensure_ascii=False).encode()  # the node process refuses lone surrogates
+    _encode_raw(known).encode()  # the node process refuses lone surrogates
     return known
 
 

@@ -348,6 +348,13 @@ class ServicePlanner:
                 text = f"service {service.plan.name} could not be stopped: {service.why}"
                 return Reason(ReasonCode.SERVICE_STOP_FAILED, text)
         election = self.election
+        is_pinned = election.is_paused and bool(election.epoch)
+        # A failover or switchover during a pause must still reach the node with the best data.
+        has_served = self.started == election.epoch or self.promotion.has_promoted(election.epoch)
+        if self.promotion.ineligible and not self._has_database and not (is_pinned and has_served):
+            return Reason(ReasonCode.SERVICE_DATA, f"service {self.promotion.ineligible.text}")
+        if is_pinned or not (self._failure or self.fencing.banned):
+            return None
         # Standbys are never eligible while this node is the one chosen for promotion.
         others = [
             peer.payload
@@ -355,13 +362,6 @@ class ServicePlanner:
             if peer.payload and (peer.is_eligible or (self._has_database and not peer.is_witness))
             if self.promotion.accepts(peer.name)
         ]
-        is_pinned = election.is_paused and bool(election.epoch)
-        # A failover or switchover during a pause must still reach the node with the best data.
-        has_served = self.started == election.epoch or self.promotion.has_promoted(election.epoch)
-        if self.promotion.ineligible and not self._has_database and not (is_pinned and has_served):
-            return Reason(ReasonCode.SERVICE_DATA, f"service {self.promotion.ineligible.text}")
-        if is_pinned:
-            return None
         if self._failure and not self._has_database:
             wanted = self._wanted
             if any(is_better(other, wanted) for other in others):

@@ -6,7 +6,7 @@ among nodes without an objection. A coordinator gives up the lead only to an eli
 an objection, so the lead cannot move in circles. If there is no such node, it waits.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple, assert_never
 
 from watchdog.resources.services.rules import recorder, survey, transitions
@@ -259,8 +259,8 @@ def _judged(state: PromotionState, election: ElectionState) -> PromotionState:
                 ineligible = why
         if why := why or choice.awaited:
             waiting = choice.with_remedy(why, is_paused=election.is_paused)
-    candidates = [x for x in election.peers if x.is_eligible and state.is_ready(x.name)]
-    if objection and candidates:
+    candidates = (x for x in election.peers if x.is_eligible and state.is_ready(x.name))
+    if objection and any(candidates):
         ineligible = objection
     elif why := _preferred(state, candidates):
         remedy = Blocker(Cause.SWITCH_OR_RESUME) if election.is_paused else None
@@ -268,7 +268,7 @@ def _judged(state: PromotionState, election: ElectionState) -> PromotionState:
     return state._replace(objection=objection, ineligible=ineligible, waiting=waiting)
 
 
-def _preferred(state: PromotionState, candidates: Collection[RunnerPeer]) -> Blocker | None:
+def _preferred(state: PromotionState, candidates: Iterable[RunnerPeer]) -> Blocker | None:
     """Return why one of the `candidates` is preferred to this node.
 
     A node with failures is never preferred, because it would in turn defer to this one. One that is

@@ -125,6 +125,8 @@ def merged(*positions: Position) -> dict[str, int]:
 def missing(wanted: Position, present: Position) -> int:
     """Return how many bytes or transactions of `wanted` are not in `present`."""
     absent = {key: count for key, count in wanted.items() if present.get(key, 0) < count}
+    if not absent:
+        return 0
     ends = _ends(present)
     return sum(max(1, end - ends.get(domain, 0)) for domain, end in _ends(absent).items())
 

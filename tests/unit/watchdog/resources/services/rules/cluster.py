@@ -1,7 +1,6 @@
 """Three planners with fake agents. Asserts that no service is ever active on two nodes."""
 
 from dataclasses import replace
-from functools import lru_cache
 from typing import Any
 
 from tests.unit.watchdog.core.support import START
@@ -33,8 +32,6 @@ GOALS: dict[str, State] = {
 ROUNDS = 30
 IDLE_ROUNDS = 2
 """A change takes one round to reach the peers, and their reaction takes one more to show."""
-read_payload = lru_cache(maxsize=256)(payload.read)
-"""Most steps repeat the previous payload, and parsing it is a quarter of their cost."""
 
 
 def service(name: str, **more: Any) -> ServicePlan:
@@ -236,7 +233,7 @@ class Cluster:
         if f"{name} save" not in self.hanging:
             planner.saved(summary.stored_of(planner))
             self.closed[name] = [n for n, x in planner.promotion.recorders.items() if x.is_closed]
-        self.payloads[name] = read_payload(
+        self.payloads[name] = payload.read(
             planner.fencing.payload_prefix() + summary.payload_of(planner, 0).text
         )
         if name in self.unranked:
