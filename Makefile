@@ -11,6 +11,7 @@ JOBS ?= 2
 WORKERS ?= 3
 INPUTS ?= 200000
 MUTANTS ?= 100
+RULES ?= postgresql $(if $(FILES),,services)
 ARGS ?=
 MARKER ?=
 # Parts of `check` and `test` to omit, such as "mypy simulation".
@@ -162,6 +163,7 @@ fix: $(STAMP) ## format, apply safe fixes, regenerate the state diagrams in docs
 	$(VENV)/bin/ruff check --fix .
 	$(PY) -m tests.conventions.states > docs/internals/states.md
 	$(PY) -m tests.conventions.keeper_phases > docs/internals/keeper-phases.md
+	$(PY) -m tests.conventions.service_phases > docs/internals/service-phases.md
 
 sim: $(STAMP) ## simulate: HOURS=100 cluster-hours, or SEEDS=20000, or SEED=123 with its trace
 	$(PY) -m tests.simulation $(if $(SEED),--seed $(SEED),$(if $(SEEDS),--seeds $(SEEDS),--hours $(HOURS))) \
@@ -171,8 +173,9 @@ planted: $(STAMP) ## plant each known bug; a checker, or a fuzzer, must find it
 	$(PY) -m pytest -q -n $(JOBS) --dist worksteal tests/simulation
 	$(PY) -m pytest -q -p no:randomly tests/fuzz tests/mutation
 
-mutate: $(STAMP) ## test MUTANTS=100 (or all) mutants of the promotion rules; SEED=1 repeats, FILES=choice selects
-	$(PY) -m tests.mutation --mutants $(MUTANTS) $(if $(SEED),--seed $(SEED)) $(ARGS) $(FILES)
+mutate: $(STAMP) ## test MUTANTS=100 (or all) mutants of the promotion rules; SEED=1 repeats, RULES=services FILES=choice select
+	for rules in $(RULES); do $(PY) -m tests.mutation --rules $$rules --mutants $(MUTANTS) \
+		$(if $(SEED),--seed $(SEED)) $(ARGS) $(FILES) || exit; done
 
 golden: $(STAMP) ## rewrite the scenarios' output: review the diff, explain it in the commit
 	GOLDEN=rewrite $(PY) -m pytest -q -p no:randomly tests/scenarios

@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 import pytest
 
-from tests.conventions import keeper_phases, states
+from tests.conventions import keeper_phases, service_phases, states
 from tests.conventions.sources import none, relative, texts
 from tests.support import REPOSITORY
 from watchdog.cli.group import main
@@ -40,6 +40,11 @@ def test_the_table_of_states_is_the_one_in_the_document() -> None:
 def test_the_phases_of_the_keeper_are_those_in_the_document() -> None:
     text = (REPOSITORY / "docs/internals/keeper-phases.md").read_text(encoding="utf-8")
     assert text == keeper_phases.render(), "keeper-phases.md differs from TABLE: run `make fix`"
+
+
+def test_the_phases_of_services_are_those_of_the_code() -> None:
+    text = (REPOSITORY / "docs/internals/service-phases.md").read_text()
+    assert text == service_phases.render(), "service-phases.md is outdated: run `make fix`"
 
 
 def test_links_lead_to_files_that_exist() -> None:

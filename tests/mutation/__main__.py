@@ -1,4 +1,4 @@
-"""Run a seeded sample of mutants of the PostgreSQL promotion rules against their unit tests.
+"""Run a seeded sample of mutants of the promotion rules against their unit tests.
 
 mutmut and Cosmic Ray exchange `and` and `or`, but do not drop one operand, which is what reveals
 an untested guard. mutmut also skips decorated functions, and Cosmic Ray edits the checkout.
@@ -21,9 +21,23 @@ from tests.mutation.mutants import Mutant, find
 from tests.mutation.runner import Runner
 from watchdog.resources.postgresql.rules import machine
 
-PACKAGE = "watchdog.resources.postgresql.rules"
-MODULES = ("choice", *(f"machine.{one.name}" for one in pkgutil.iter_modules(machine.__path__)))
-TESTS = "tests/unit/watchdog/resources/postgresql/rules"
+MODULES = {
+    "postgresql": (
+        "choice",
+        *(f"machine.{x.name}" for x in pkgutil.iter_modules(machine.__path__)),
+    ),
+    "services": (
+        "choice",
+        "contact",
+        "evidence",
+        "promotion",
+        "rank",
+        "record",
+        "recorder",
+        "released",
+        "survey",
+    ),
+}
 EQUIVALENT = Path("tests/mutation/equivalent.txt")
 SURVIVORS_MAX_PERCENT = 10
 PYTEST = "-qq -s --tb=native --assert=plain -p no:randomly -p no:logging -p no:cacheprovider"
@@ -50,13 +64,17 @@ def failure(count: int, survivors: list[str], explanations: dict[str, str]) -> s
 
 def main() -> str | int | None:
     parser = argparse.ArgumentParser(prog="python -m tests.mutation", description=__doc__)
-    parser.add_argument("files", nargs="*", default=MODULES, help="rules, by name or path")
+    parser.add_argument("files", nargs="*", help="rules, by name or path")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(100_000))
     parser.add_argument("--mutants", default="100", help="the size of the sample, or `all`")
     parser.add_argument("--match", default="", help="only mutants whose name contains this text")
-    parser.add_argument("--tests", default=TESTS)
-    parser.add_argument("--package", default=PACKAGE)
+    parser.add_argument("--rules", choices=MODULES, default="postgresql")
+    parser.add_argument("--tests")
+    parser.add_argument("--package")
     options = parser.parse_args()
+    options.files = options.files or MODULES[options.rules]
+    options.package = options.package or f"watchdog.resources.{options.rules}.rules"
+    options.tests = options.tests or f"tests/unit/watchdog/resources/{options.rules}/rules"
 
     modules = [
         f"{options.package}.{dotted.removeprefix(options.package + '.')}"
