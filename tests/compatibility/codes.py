@@ -1,20 +1,18 @@
 """Lists the problem codes that the checked-out code can produce, by vocabulary.
 
-Many codes are bare strings, so they are read from the calls that produce them. When a producer
-changes its form, adapt the function that reads it, never the stored list.
+Some are read from the calls that produce them. When a producer changes its form,
+adapt the function that reads it, never the stored list.
 """
 
 import ast
 import importlib
 from functools import cache
 
-from tests.compatibility.surface import literals
 from tests.conventions.sources import dotted, product
+from watchdog.conditions.alarms import AlarmName
 from watchdog.conditions.catalog import CONDITIONS
-from watchdog.conditions.codes import Severity
+from watchdog.conditions.codes import Code, Severity
 from watchdog.conditions.postgresql_codes import PostgresqlCode
-from watchdog.core import resources
-from watchdog.status.failover import FailoverCode
 from watchdog.status.reasons import ReasonCode
 
 
@@ -45,15 +43,15 @@ def _strings(module, expression):
 
 
 def failover():
-    """The codes in `failover.problems`, except those named after an alarm or PostgreSQL problem."""
-    return {code.value for code in FailoverCode}
+    """The codes in `failover.problems`, except those of a PostgreSQL server."""
+    return {code.value for code in Code}
 
 
 def self_test():
     """The subset of `failover` that a node's periodic self-test reports."""
     (module,) = _modules("watchdog/shell/monitors/self_test.py")
     names = (dotted(node) for node in module.nodes if isinstance(node, ast.Attribute))
-    return {FailoverCode[x.partition(".")[2]].value for x in names if x.startswith("FailoverCode.")}
+    return {Code[x.partition(".")[2]].value for x in names if x.startswith("Code.")}
 
 
 def reason():
@@ -62,9 +60,9 @@ def reason():
 
 
 def node_alarm():
-    modules = _modules("watchdog/core/", "watchdog/shell/")
-    of_runner = set(resources.ALARMS) & literals(_modules("watchdog/resources/"))
-    return {*_arguments(modules, "out.alarm", "out.set_alarm", "AlarmReported"), *of_runner}
+    modules = _modules("watchdog/core/", "watchdog/shell/", "watchdog/resources/")
+    names = (dotted(x) for one in modules for x in one.nodes if isinstance(x, ast.Attribute))
+    return {AlarmName[x.split(".")[1]].value for x in names if x.startswith("AlarmName.")}
 
 
 def guardian_alarm():

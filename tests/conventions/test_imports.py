@@ -201,6 +201,10 @@ PURE = (
     "watchdog.resources.agents.calls",
     "watchdog.resources.agents.metadata",
     "watchdog.resources.agents.fence_checks",
+    "watchdog.status.consequences",
+    "watchdog.status.diagnosis",
+    "watchdog.status.findings",
+    "watchdog.status.service_problems",
     "watchdog.status.services",
     "watchdog.status.postgresql",
     "watchdog.core",
@@ -287,6 +291,7 @@ LATE_IMPORTS = (
     "watchdog.cli",
     "lifecheck.probes",
     "watchdog.resources.postgresql.tasks.logins",
+    "watchdog.status.health",
     "watchdog.system.executables",
     "watchdog.authkey",
 )

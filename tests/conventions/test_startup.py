@@ -22,7 +22,7 @@ ALLOWED = (
     "watchdog.cli.common",
     "watchdog.cli.monitoring.status_table",
     "watchdog.cli.monitoring.status_text",
-    "watchdog.conditions",
+    *("watchdog.conditions.codes", "watchdog.conditions.postgresql_codes"),
     "watchdog.config.text",
     "watchdog.history.resignations",
     "watchdog.masking",

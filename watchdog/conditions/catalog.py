@@ -4,15 +4,38 @@ from types import ModuleType
 from typing import Final
 
 from watchdog.conditions import (
+    checks,
+    cluster,
+    configuration,
+    external,
+    host,
     network,
     postgresql,
     postgresql_drift,
+    postgresql_failover,
     postgresql_latent,
     postgresql_replication,
+    services,
+    vips,
 )
-from watchdog.conditions.model import Condition, Trait, status_code
+from watchdog.conditions.codes import Severity
+from watchdog.conditions.model import Condition, Impact, Problem, Trait, status_code
 
-SUBJECTS: Final = (network, postgresql, postgresql_replication, postgresql_drift, postgresql_latent)
+SUBJECTS: Final = (
+    cluster,
+    host,
+    configuration,
+    vips,
+    checks,
+    network,
+    external,
+    services,
+    postgresql_failover,
+    postgresql,
+    postgresql_replication,
+    postgresql_drift,
+    postgresql_latent,
+)
 """The modules that declare conditions. Each has a TITLE, and SAMPLES of its templates' fields."""
 
 
@@ -32,3 +55,14 @@ CONDITIONS: Final = {
 def has_trait(code: str, traits: Trait) -> bool:
     """Return whether a code has any of `traits`. An unknown code of a newer peer has none."""
     return code in CONDITIONS and bool(CONDITIONS[code].traits & traits)
+
+
+def received(
+    node: str | None, code: str, texts: tuple[str, str], severity: Severity, impact: Impact
+) -> Problem:
+    """Return a problem whose cause and remedy another version has rendered, with given effects."""
+    known, blocks = CONDITIONS.get(code), impact is not Impact.NONE
+    if known and known.impact not in (Impact.LEAD, Impact.VOTE):
+        blocks |= known.blocks_switchover  # which then does not follow from the impact
+    explains = tuple(map(status_code, known.explains)) if known else ()
+    return Problem(node, code, severity, impact, blocks and node is not None, *texts, explains)

@@ -1,11 +1,15 @@
 """The declaration of a condition, and the two forms in which an occurrence of it is reported."""
 
 from enum import Flag, IntEnum, auto
-from typing import NamedTuple, TypedDict, Unpack
+from typing import Final, NamedTuple, TypedDict, Unpack
 
 from watchdog.conditions.codes import Code, Severity
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.conditions.text import Text, Value, render
+
+SEE_LOG: Final = "see quorumdog's log on {node}"
+OWN_MESSAGE: Final = "{message}"
+"""The cause of an alarm or warning that the affected node sends as a complete sentence."""
 
 
 class Impact(IntEnum):
@@ -35,6 +39,19 @@ class Trait(Flag):
     EXPECTED_IN_PAUSE = auto()
     """It counts as maintenance while the cluster is paused."""
 
+    OWN_REMEDY = auto()
+    """The text that the affected node sends may end with a more specific remedy."""
+    WITHOUT_ALARM = auto()
+    """The self-test finds it, but raises no alarm, because a failover still works."""
+    WITHOUT_FINDING = auto()
+    """The alarm's text is not sent to the peers, which learn of its cause in another way."""
+    EXPIRES = auto()
+    """The node process cannot detect its end, so the alarm expires."""
+    REPAIRED = auto()
+    """The guardian has already repaired it when it raises the alarm."""
+    CLEARED_BY_NODE = auto()
+    """Unlike the guardian's other alarms, it does not expire, but lasts as long as its cause."""
+
     NO_WAL_POSITION = auto()
     """A PostgreSQL standby can neither report which commits it has, nor confirm new ones."""
     NO_STREAMING = auto()
@@ -57,13 +74,13 @@ class Problem(NamedTuple):
     node: str | None
     code: str
     """The code that `status` shows. That of a newer peer may be unknown to this version."""
+    severity: Severity
     impact: Impact
+    blocks_switchover: bool
     text: Text | str
     """A `str` if another process has rendered it."""
     remedy: Text | str
-    severity: Severity = Severity.PROBLEM
     explains: tuple[str, ...] = ()
-    allows_switchover: bool = False
     wins_anyway: bool = False
     is_detailed: bool = False
     switchover_remedies: tuple[tuple[str, Text | str], ...] = ()
@@ -72,11 +89,12 @@ class Problem(NamedTuple):
     That advice replaces `remedy` if nothing prevents the switchover.
     """
 
-    @property
-    def blocks_switchover(self) -> bool:
-        also = (Code.LINK_DOWN, Code.SERVICE_REPLICATION)
-        is_unfit = self.impact in (Impact.LEAD, Impact.VOTE) or self.code in also
-        return is_unfit and self.node is not None and not self.allows_switchover
+    def without_impact(self) -> "Problem":
+        return self._replace(impact=Impact.NONE, blocks_switchover=False)
+
+    def preventing_failover(self) -> "Problem":
+        """Return this problem of the coordinator as one that keeps all others from taking over."""
+        return self._replace(impact=Impact.FAILOVER, blocks_switchover=False)
 
 
 class Report(NamedTuple):
@@ -127,12 +145,12 @@ class Condition(NamedTuple):
         return Problem(
             node,
             status_code(self.code),
+            self.severity,
             self.impact,
+            self.blocks_switchover and node is not None,
             Text(self.cause, fields),
             Text(self.remedy, fields),
-            self.severity,
             tuple(map(status_code, self.explains)),
-            not self.blocks_switchover,
             Trait.WINS_ANYWAY in self.traits,
             Trait.DETAILED in self.traits,
         )

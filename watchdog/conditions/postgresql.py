@@ -9,11 +9,13 @@ from watchdog.conditions.postgresql_codes import PostgresqlCode as Pg
 TITLE: Final = "PostgreSQL: the server"
 SAMPLES: Final = {
     "action": "start the server",
+    "activity": "rejoining",
     "address": "10.0.0.11",
     "advice": "put a rule that allows the password above that line",
     "database": "shop",
     "error": "Permission denied",
     "file": "/srv/pg/file",
+    "left_s": 18,
     "major": 12,
     "newest": 18,
     "oldest": 13,
@@ -28,6 +30,8 @@ SAMPLES: Final = {
     "rule": "host shop app 10.0.0.0/24 md5",
     "server": "b",
     "vip": "10.0.0.100",
+    "stalled_s": 12,
+    "step": "step 3 of 4, rewinding",
 }
 
 WHILE_BEHIND: Final = (Pg.NOT_STREAMING, Pg.STANDBY_INCOMPLETE, Pg.LAG_EXCEEDED, Pg.REPLAY_BLOCKED)
@@ -61,6 +65,9 @@ SERVER_DOWN: Final = Condition(
     remedy="see its server log; quorumdog keeps trying to start it",
     explains=(*WHILE_BEHIND, Pg.SERVER_UNREACHABLE, Code.NOT_FOLLOWING, Code.SERVICE_UNREACHABLE),
     traits=Trait.NO_WAL_POSITION | Trait.OUTAGE_ON_PRIMARY,
+)
+REJOINING: Final = SERVER_DOWN.variant(
+    cause="it is {activity}: {step}", remedy="wait until it has finished"
 )
 SERVER_STARTING: Final = Condition(
     Pg.SERVER_STARTING,
@@ -158,7 +165,7 @@ RESTORED: Final = Condition(
     remedy="to keep that data, run `quorumdog takeover` on {server}; otherwise run `quorumdog "
     "rejoin` there",
     explains=WHILE_DOWN,
-    traits=Trait.NO_WAL_POSITION | Trait.RESTORE,
+    traits=Trait.NO_WAL_POSITION | Trait.RESTORE | Trait.WITHOUT_FINDING,
 )
 RESTORED_WITHOUT_PRIMARY: Final = RESTORED.variant(
     remedy="to keep that data, run `quorumdog takeover` on {server}; otherwise run `quorumdog "
@@ -226,6 +233,15 @@ DISK_HUNG: Final = Condition(
     remedy="check that disk (`dmesg`, `mount`)",
     explains=(*WHILE_DOWN, Pg.COMMITS_STALLED, Pg.ORDER_FAILED, Pg.SETTINGS_NOT_STORED),
     traits=Trait.NO_WAL_POSITION | Trait.OUTAGE_ON_PRIMARY,
+)
+DISK_HUNG_WITHOUT_SUCCESSOR: Final = DISK_HUNG.variant(
+    cause="it cannot commit, because its disk has not responded for {stalled_s} s; no standby can "
+    "take over now, so clients wait until it recovers",
+    remedy="check the storage of that node (`dmesg`)",
+)
+DISK_HUNG_UNTIL_FAILOVER: Final = DISK_HUNG_WITHOUT_SUCCESSOR.variant(
+    cause="it cannot commit, because its disk has not responded for {stalled_s} s; a standby takes "
+    "over in {left_s} s unless it recovers"
 )
 DISK_FAILING: Final = Condition(
     Pg.DISK_FAILING,

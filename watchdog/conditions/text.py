@@ -37,7 +37,7 @@ def render(template: str, fields: Mapping[str, Value]) -> str:
     parts = []
     for literal, name, spec, _ in Formatter().parse(template):
         parts.append(literal)
-        if name in fields:
+        if name and name in fields:
             parts.append(_formatted(fields[name], spec or ""))
         elif name:
             parts.append(_formatted(name.upper(), "?" if spec == "?" else ""))

@@ -8,13 +8,13 @@ safe. Invariants that span nodes (one VIP holder, one winner per term) are check
 import random
 
 from watchdog.child.resource_api import KEEPER, RUNNER
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.effects import EffectBuffer, Exit, HardState
 from watchdog.core.election.bootstrap import Bootstrap
 from watchdog.core.election.departures import PROMOTION_WAIT_NS, OwnDeparture, PeerDepartures
 from watchdog.core.election.guardian_state import GuardianState
 from watchdog.core.election.handover import (
-    HANDOVER_FAILED,
     Handover,
     HandoverPreparation,
     TransferOffer,
@@ -35,10 +35,6 @@ from watchdog.core.two_node.deciding_vote import DecidingVote, VoteSource
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import Instant, LagAccumulator
-
-OFF_FAILED = "OFF_FAILED"
-PROMISE_REFUSED = "PROMISE_REFUSED"
-SPLIT_BRAIN = "SPLIT_BRAIN"
 
 
 class NodeComponents:
@@ -183,8 +179,8 @@ class NodeComponents:
             return
         self.last_end = (self.ctx.me, reason)
         if leadership.phase is not LeadershipPhase.RESIGNING:
-            self.out.clear_alarm(PROMISE_REFUSED)
-            self.out.clear_alarm(HANDOVER_FAILED)
+            self.out.clear_alarm(AlarmName.PROMISE_REFUSED)
+            self.out.clear_alarm(AlarmName.HANDOVER_FAILED)
             if reason.code is ReasonCode.NOT_ESCALATED:
                 self.eligibility.start_penalty(now)
             self.handover.resign(leadership, successor, reason, now, is_prepared=is_prepared)
@@ -240,7 +236,9 @@ class NodeComponents:
 
     def yield_to_peer(self, peer: str, term: int, now: Instant) -> None:
         """Resign because `peer`, the other node of a two-node cluster, also leads."""
-        self.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {term}: this node resigns")
+        self.out.alarm(
+            AlarmName.SPLIT_BRAIN, f"{peer} leads too, from term {term}: this node resigns"
+        )
         self.deciding_vote.give_up(f"{peer} leads too")
         self.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 

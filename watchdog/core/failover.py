@@ -11,8 +11,11 @@ In a two-node mode, the standby counts as having the deciding vote, which a take
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
+from watchdog.conditions import checks, postgresql_failover
+from watchdog.conditions import cluster as election
 from watchdog.conditions.catalog import has_trait
-from watchdog.conditions.model import Trait
+from watchdog.conditions.codes import Code, Severity
+from watchdog.conditions.model import Impact, Problem, Trait
 from watchdog.core.readiness import coordinator_network, drill, members, monitors, network, probes
 from watchdog.core.readiness import external as external_rules
 from watchdog.core.readiness import workloads as workload_rules
@@ -20,16 +23,9 @@ from watchdog.core.readiness.evidence import Evidence, Rule, Workloads, hears
 from watchdog.core.states import State
 from watchdog.core.status import CoreNodeStatus, CoreStatus
 from watchdog.quorum import Weights
-from watchdog.status.failover import (
-    LEADERLESS,
-    FailoverCode,
-    FailoverState,
-    Impact,
-    Problem,
-    Severity,
-    encoded,
-)
-from watchdog.status.health import with_symptoms, without_consequences
+from watchdog.status.consequences import with_symptoms, without_consequences
+from watchdog.status.diagnosis import encoded
+from watchdog.status.failover import LEADERLESS, FailoverState
 from watchdog.status.postgresql import ConfirmingMembers
 from watchdog.status.reply import FailoverStatus, QuorumStatus
 
@@ -46,16 +42,6 @@ RULES: Final[tuple[Rule, ...]] = (
 )
 """The functions that find problems. Their order decides between equally severe main causes."""
 PROBLEMS_MAX: Final = 64
-ABSENT: Final = (FailoverCode.UNREACHABLE, FailoverCode.NOT_FOLLOWING, FailoverCode.KEEPER_DOWN)
-
-
-PAUSE_WORK: Final = (
-    FailoverCode.NOT_FOLLOWING,
-    FailoverCode.CHECK_FAILED,
-    FailoverCode.UNHEALTHY,
-    FailoverCode.NO_PRIMARY,
-)
-"""The problems that are expected while the cluster is paused, and then count as maintenance."""
 
 
 def assess(
@@ -73,7 +59,7 @@ def assess(
     )
     found, unlisted = _collect(cluster, symptoms)
     state, causes, candidates = _predict(cluster, survivors, found, unlisted)
-    external = [one for one in found if one.code == FailoverCode.EXTERNAL]
+    external = [one for one in found if one.code == Code.EXTERNAL]
     listed = without_consequences([*causes, *(one for one in found if one not in external)])
     if state is FailoverState.NOT_READY and listed[0].severity is not Severity.OUTAGE:
         listed[0] = listed[0]._replace(severity=Severity.PROBLEM)
@@ -111,7 +97,7 @@ def _predict(
 
     def candidates(*waived: str) -> list[str]:
         remaining = [one for one in found if one.code not in waived]
-        if FailoverCode.DRAINED in waived:
+        if Code.DRAINED in waived:
             return _candidates(survivors, weights, remaining, workloads, restored=drained)
         # The problems of a drained node are not shown, but its vote or its standby may be needed.
         return _candidates(survivors, weights, [*remaining, *unlisted], workloads)
@@ -120,29 +106,24 @@ def _predict(
         heeded = [one for one in found if not one.wins_anyway]
         winner = _candidates(survivors, weights, [*heeded, *unlisted], workloads)[0]
         if winner not in names:
-            text = f"{names[0]} is ready, but a failover would choose {winner}"
-            remedy = f"until {winner} is repaired, run `quorumdog drain {winner}`"
             causes = [one for one in found if one.node == winner and one.impact]
-            passed_over = _general(FailoverCode.UNREADY_PREFERRED, text, remedy)
+            passed_over = election.UNREADY_PREFERRED.at(None, peer=names[0], winner=winner)
             return FailoverState.NOT_READY, [*causes, passed_over], []
         if mode != "manual":
             return FailoverState.READY, [], names
-        text = f"{names[0]} takes over by itself, unless {leader} fails silently"
-        remedy = f"if {leader} is off: `quorumdog form --without {leader}` on {names[0]}"
-        manual = _general(FailoverCode.OPERATOR_NEEDED, text, remedy)
-        return FailoverState.MANUAL, [manual._replace(impact=Impact.NONE)], names
-    if names := candidates(FailoverCode.EXTERNAL):
-        text = f"the VIPs move only after their service has moved to {' or '.join(names)}"
-        return FailoverState.UNAVAILABLE, [_general(FailoverCode.EXTERNAL, text)], []
-    pending = (FailoverCode.EXTERNAL, FailoverCode.STARTING)
-    planned = (FailoverCode.DRAINED, *(PAUSE_WORK if cluster.is_paused else ()))
+        manual = election.OPERATOR_NEEDED.at(None, peer=names[0], coordinator=leader)
+        return FailoverState.MANUAL, [manual], names
+    if names := candidates(Code.EXTERNAL):
+        return FailoverState.UNAVAILABLE, [checks.EXTERNAL.at(None, successors=names)], []
+    pending = (Code.EXTERNAL, Code.STARTING)
+    expected = [one.code for one in found if has_trait(one.code, Trait.EXPECTED_IN_PAUSE)]
+    planned = (Code.DRAINED, *(expected if cluster.is_paused else ()))
     faults = [one for one in found if one.impact and one.code not in (*pending, *planned)]
     if candidates(*pending):
-        return FailoverState.UNKNOWN, _with_codes(found, FailoverCode.STARTING), []
+        return FailoverState.UNKNOWN, _with_codes(found, Code.STARTING), []
     if not faults and candidates(*pending, *planned):
         return FailoverState.MAINTENANCE, _by_impact(_with_codes(found, *planned)), []
-    why = f"the other members do not reach a quorum without {leader}"
-    fallback = _general(FailoverCode.NO_QUORUM, why, "run `quorumdog status` on each of them")
+    fallback = election.QUORUM_OUT_OF_REACH.at(None, coordinator=leader)
     causes = [*_by_impact(faults), *_missing_standbys(survivors, [*found, *unlisted], workloads)]
     return FailoverState.NOT_READY, causes or [fallback], []
 
@@ -158,7 +139,7 @@ def voting_quorum(core: CoreStatus) -> QuorumStatus:
         row["name"]
         for row in reached
         if not any(
-            one.impact is Impact.VOTE and one.code != FailoverCode.KEEPER_DOWN
+            one.impact is Impact.VOTE and one.code != Code.KEEPER_DOWN
             for one in members.of_member(row, Workloads())
         )
     ]
@@ -195,18 +176,16 @@ def _configured_limit(
 ) -> Problem | None:
     """Return why no failover is possible even if all other members are healthy, if that is so."""
     if all(row["role"] == "witness" for row in survivors):
-        text = f"{leader} is the only member that can be coordinator"
-        return _general(FailoverCode.NO_OTHER_MEMBER, text, "add one with `quorumdog node add`")
-    if not weights.has_quorum([row["name"] for row in survivors]):
-        text = f"the other members have no quorum without {leader}"
-        remedy = "add a witness with `quorumdog node add`"
-        if len(core["votes"]) > 1:
-            remedy = "wait until the change of the members is complete"
-        elif len(survivors) == 1:
-            verb = "put two_node into effect" if core["two_node"] else "set two_node"
-            remedy += f", or {verb} (docs/two-node.md)"
-        return _general(FailoverCode.NO_QUORUM, text, remedy)
-    return None
+        limit = election.NO_OTHER_MEMBER
+    elif weights.has_quorum([row["name"] for row in survivors]):
+        return None
+    elif len(core["votes"]) > 1:
+        limit = election.NO_QUORUM_DURING_CHANGE
+    elif len(survivors) == 1:
+        limit = election.PAIR_MODE_PENDING if core["two_node"] else election.PAIR_WITHOUT_MODE
+    else:
+        limit = election.NO_QUORUM
+    return limit.at(None, coordinator=leader)
 
 
 def _candidates(
@@ -244,7 +223,7 @@ def _candidates(
     broken = {
         one.node
         for one in obstacles
-        if one.code in ABSENT or has_trait(one.code, Trait.NO_WAL_POSITION | Trait.NO_STREAMING)
+        if has_trait(one.code, Trait.NO_WAL_POSITION | Trait.NO_STREAMING)
     }
     streaming = {name for name in workloads.confirming.nodes if name not in broken}
     voters = {row["name"] for row in survivors if impact(row) < Impact.VOTE}
@@ -266,11 +245,7 @@ def _awaited(
     These are the unavailable standbys, if they are so many that they alone may have confirmed a
     commit. Otherwise the list is empty.
     """
-    silent = {
-        one.node
-        for one in obstacles
-        if one.code in ABSENT or has_trait(one.code, Trait.NO_WAL_POSITION)
-    }
+    silent = {one.node for one in obstacles if has_trait(one.code, Trait.NO_WAL_POSITION)}
     absent = [name for name in confirming.nodes if name in silent or name not in reached]
     return absent if 0 < confirming.number <= len(absent) else []
 
@@ -279,9 +254,7 @@ def _missing_standbys(
     survivors: Sequence[CoreNodeStatus], obstacles: Sequence[Problem], workloads: Workloads
 ) -> Iterator[Problem]:
     if absent := _awaited([row["name"] for row in survivors], obstacles, workloads.confirming):
-        text = f"a failover would wait for PostgreSQL on {', '.join(absent)}"
-        why = "which may have the only copy of a commit"
-        yield _general(FailoverCode.STANDBYS_MISSING, f"{text}, {why}", "bring that standby back")
+        yield postgresql_failover.STANDBYS_MISSING.at(None, peers=absent)
 
 
 def _are_linked(one: CoreNodeStatus, other: CoreNodeStatus) -> bool:
@@ -298,32 +271,30 @@ def _are_linked(one: CoreNodeStatus, other: CoreNodeStatus) -> bool:
 
 def _collect(cluster: Evidence, symptoms: Sequence[Problem]) -> tuple[list[Problem], list[Problem]]:
     """Return the problems in member order, and separately those of the drained standbys."""
-    if removed := _with_codes(symptoms, FailoverCode.NOT_A_MEMBER):
+    if removed := _with_codes(symptoms, Code.NOT_A_MEMBER):
         return removed, []  # what it knows of the members is outdated
     leader, names = cluster.core["coordinator"], [row["name"] for row in cluster.rows]
     drained = {row["name"] for row in cluster.rows if row["drained"]} - {leader}
     everything = [one for rule in RULES for one in rule(cluster)]
     found, unlisted = [], []
     for one in (x for name in (*names, None) for x in everything if x.node == name):
-        if one.node in drained and one.code != FailoverCode.DRAINED:
+        if one.node in drained and one.code != Code.DRAINED:
             unlisted.append(one)
-        elif cluster.is_paused and one.code == FailoverCode.LAST_RESORT:
+        elif cluster.is_paused and one.code == Code.LAST_RESORT:
             continue  # a pause makes every PostgreSQL standby one; failed checks are listed anyway
-        elif cluster.is_paused and one.code == FailoverCode.NOT_FOLLOWING:
+        elif cluster.is_paused and one.code == Code.NOT_FOLLOWING:
             found.append(one._replace(severity=Severity.NOTE))
-        elif one.node != leader or one.code != FailoverCode.INELIGIBLE:
+        elif one.node != leader or one.code != Code.INELIGIBLE:
             found.append(one)
     has_quorum = voting_quorum(cluster.core)["ok"]
     if leader is None or not has_quorum:
-        why = "no node is the coordinator" if has_quorum else "this node has no quorum"
-        found.append(_general(FailoverCode.NO_COORDINATOR, why)._replace(severity=Severity.PROBLEM))
-    if any(one.code == FailoverCode.LINK_DOWN for one in found):  # another node hears them
-        heard = {*names} - {leader, *(x.node for x in _with_codes(found, FailoverCode.UNREACHABLE))}
-        symptoms = [
-            x for x in symptoms if x.code != FailoverCode.UNREACHABLE or x.node not in heard
-        ]
+        why = election.COORDINATOR_UNKNOWN if has_quorum else election.QUORUM_UNKNOWN
+        found.append(why.at(None))
+    if any(one.code == Code.LINK_DOWN for one in found):  # another node hears them
+        heard = {*names} - {leader, *(x.node for x in _with_codes(found, Code.UNREACHABLE))}
+        symptoms = [x for x in symptoms if x.code != Code.UNREACHABLE or x.node not in heard]
     return [
-        one._replace(impact=Impact.NONE)
+        one.without_impact()
         if leader and one.node == leader and one.impact is not Impact.FAILOVER
         else one
         for one in with_symptoms(found, symptoms)
@@ -338,10 +309,6 @@ def _with_best_remedy(problem: Problem, targets: Sequence[str]) -> Problem:
     remedies = dict(problem.switchover_remedies)
     usable = (remedies[name] for name in targets if name in remedies)
     return problem._replace(remedy=next(usable, problem.remedy))
-
-
-def _general(code: FailoverCode, text: str, remedy: str = "") -> Problem:
-    return Problem(None, code, Impact.FAILOVER, text, remedy, Severity.NOTE)
 
 
 def _with_codes(obstacles: Sequence[Problem], *codes: str) -> list[Problem]:

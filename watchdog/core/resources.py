@@ -10,6 +10,7 @@ An *epoch* identifies one period as coordinator: it is the election term in whic
 from typing import Final
 
 from watchdog.child.resource_api import KEEPER, RUNNER
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.events import ResourceReported, ServicesReported
@@ -18,16 +19,16 @@ from watchdog.status.postgresql import with_outdated_position
 from watchdog.timing.instant import MS, Instant
 
 ALARMS: Final = (
-    "SERVICE_FAILED",
-    "SERVICE_REPLICATION",
-    "SERVICE_SETTINGS",
-    "SERVICE_STRAY",
-    "SERVICE_UNCONTAINED",
-    "SERVICE_STOP_FAILED",
-    "FENCE_FAILED",
-    "FENCE_UNUSABLE",
-    "FENCE_DEGRADED",
-    "AGENT_UNUSABLE",
+    AlarmName.SERVICE_FAILED,
+    AlarmName.SERVICE_REPLICATION,
+    AlarmName.SERVICE_SETTINGS,
+    AlarmName.SERVICE_STRAY,
+    AlarmName.SERVICE_UNCONTAINED,
+    AlarmName.SERVICE_STOP_FAILED,
+    AlarmName.FENCE_FAILED,
+    AlarmName.FENCE_UNUSABLE,
+    AlarmName.FENCE_DEGRADED,
+    AlarmName.AGENT_UNUSABLE,
 )
 PAYLOAD_HEAD_SIZE: Final = 256
 PIECES_MAX: Final = 16

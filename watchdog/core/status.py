@@ -8,16 +8,16 @@ from typing import Final, NamedTuple, TypedDict, cast
 
 from watchdog.child.packets import NotifyState, StateReported
 from watchdog.child.resource_api import RUNNER, ClusterView, PeerFence, PeerView
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.hello_sender import Findings, own_findings
 from watchdog.core.election.leadership import LeadershipPhase
 from watchdog.core.maintenance import DRAIN, has_entries
-from watchdog.core.members.membership import FILE_OUTDATED, votes_of
+from watchdog.core.members.membership import votes_of
 from watchdog.core.members.roster import LostReason, Order
 from watchdog.core.messages import Hello, MaintenanceEntry
 from watchdog.core.resources import payload_of
 from watchdog.core.states import State
-from watchdog.core.two_node.gateway import GATEWAY_SILENT
 from watchdog.status import legacy
 from watchdog.status.external import AWAITED, count_obtainable, rows_of
 from watchdog.status.facts import Facts
@@ -29,9 +29,9 @@ from watchdog.status.reply import (
     MemberStatus,
     TwoNodeStatus,
 )
+from watchdog.status.two_node import TakeoverWait
 from watchdog.timing.instant import MS, Instant
 
-TWO_NODE_MISMATCH: Final = "TWO_NODE_MISMATCH"
 TWO_NODE_OFF: Final = "off"
 LOST_CODES: Final = {
     LostReason.NEVER_SEEN: ReasonCode.NEVER_SEEN,
@@ -252,7 +252,7 @@ def _hook_runs_ms(parts: NodeComponents, now: Instant) -> int | None:
 
 
 def report(
-    parts: NodeComponents, uplink_why: str, now: Instant, takeover_waiting: str = ""
+    parts: NodeComponents, uplink_why: str, now: Instant, takeover_waiting: TakeoverWait
 ) -> CoreStatus:
     leadership, roster = parts.leadership, parts.roster
     have = roster.reachable_weight(now)
@@ -283,7 +283,7 @@ def report(
         "coordinator_ready": _is_ready(parts),
         "hook_runs_ms": _hook_runs_ms(parts, now),
         "last_end": parts.last_end,
-        "takeover_waiting": takeover_waiting,
+        "takeover_waiting": takeover_waiting.text,
         "called_dead": parts.sources.called_dead(),
         "unfit": unfit.text,
         "unfit_code": unfit.code,
@@ -311,7 +311,9 @@ def _membership(parts: NodeComponents, now: Instant) -> MembershipStatus:
         "standing": roster.role.value,
         "seats": [cast("MemberStatus", entry._asdict()) for entry in membership.entries],
         "earlier_version": roster.earlier_versions(now),
-        "file_differs": sorted(name for name, names in alarms.items() if FILE_OUTDATED in names),
+        "file_differs": sorted(
+            name for name, names in alarms.items() if AlarmName.FILE_OUTDATED in names
+        ),
     }
 
 
@@ -422,16 +424,17 @@ def _role(parts: NodeComponents, name: str, *, witness: bool) -> str:
 
 
 def update_mismatch_alarm(parts: NodeComponents, now: Instant) -> None:
-    if parts.ctx.settings.two_node or TWO_NODE_MISMATCH in parts.out.alarms:
+    if parts.ctx.settings.two_node or AlarmName.TWO_NODE_MISMATCH in parts.out.alarms:
         why = _mismatch(parts, now) if parts.ctx.settings.two_node else ""
-        parts.out.set_alarm(TWO_NODE_MISMATCH, why and f"the two-node mode is not in effect: {why}")
+        parts.out.set_alarm(
+            AlarmName.TWO_NODE_MISMATCH, why and f"the two-node mode is not in effect: {why}"
+        )
 
 
-def two_node_status(parts: NodeComponents, awaited: str, now: Instant) -> TwoNodeStatus | None:
-    """Return the `two_node` part of the status; None if no mode is configured or in effect.
-
-    `awaited` describes what a takeover in progress is waiting for.
-    """
+def two_node_status(
+    parts: NodeComponents, awaited: TakeoverWait, now: Instant
+) -> TwoNodeStatus | None:
+    """Return the `two_node` part of the status; None if no mode is configured or in effect."""
     vote, configured = parts.deciding_vote, parts.ctx.settings.two_node
     if not (configured or vote.mode):
         return None
@@ -446,7 +449,8 @@ def two_node_status(parts: NodeComponents, awaited: str, now: Instant) -> TwoNod
         "reason": "" if vote.mode == configured else _why_not_configured_mode(parts, now),
         "peer": peer,
         "deciding_vote": holder,
-        "waiting": (isolation or awaited or _why_waiting(parts)) if is_waiting else "",
+        "waiting": (isolation or awaited.text or _why_waiting(parts)) if is_waiting else "",
+        "vip_answers": may_take_over and awaited.vip_answers,
         "takeover_command": f"quorumdog form --without {peer}" if may_take_over else None,
     }
 
@@ -455,7 +459,7 @@ def why_isolated(parts: NodeComponents) -> str:
     """Return the evidence that this node is cut off, so that its peer may be running; or ""."""
     if not parts.eligibility.has_uplink:
         return "this node has no network"
-    return "no gateway answers" if GATEWAY_SILENT in parts.out.alarms else ""
+    return "no gateway answers" if AlarmName.GATEWAY_SILENT in parts.out.alarms else ""
 
 
 def _peer_hello(parts: NodeComponents, now: Instant) -> Hello | None:

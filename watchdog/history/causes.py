@@ -31,8 +31,9 @@ from watchdog.history.moves import (
 from watchdog.history.resignations import KILLED, KILLED_HINT, REASONS
 from watchdog.log.history_format import HistoryEntry
 from watchdog.status import legacy
+from watchdog.status.legacy import VIP_ANSWERS
 from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
-from watchdog.status.two_node import FIREWALL_HINT, VIP_ANSWERS
+from watchdog.status.two_node import FIREWALL_HINT
 from watchdog.status.voters import VoterReply, decode_replies
 
 BEFORE_MS: Final = 15_000

@@ -22,6 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from watchdog import __version__
 from watchdog.child import packets
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core import effects, events, messages, settings
 from watchdog.core.effects import Effect, HardState
 from watchdog.core.events import Event
@@ -162,6 +163,8 @@ def encode(value: object) -> Any:  # noqa: ANN401 - any JSON value
     """Convert nested dataclasses, tuples, enums and scalars to JSON values."""
     if is_dataclass(value) and not isinstance(value, type):
         return _encode_fields(value, [field.name for field in fields(value)])
+    if isinstance(value, AlarmName):
+        return value.value  # as in released recordings
     if isinstance(value, Enum):
         return {_TYPE: recorded_name(type(value)), "value": value.value}
     if isinstance(value, bytes):

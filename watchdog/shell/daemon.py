@@ -422,7 +422,7 @@ class NodeDaemon:
             served_s=self._serving.times(),
             now_s=clock.boot_ns() / SECOND,
             wall_ms=clock.wall_ms(),
-            warnings=[*self._warnings(), *self._lifecheck.warnings(), *status.key_warnings(key)],
+            warnings=[*self._warnings(), *self._lifecheck.warnings()],
             keeper_warnings=self._lifecheck.keeper_warnings(),
             last_reload=self._reloads.last,
         )

@@ -1,4 +1,4 @@
-"""The states and problem codes of the failover readiness in a status reply.
+"""The states of the failover readiness in a status reply.
 
 The values are public: they appear in peer messages, status replies and metrics
 (docs/reference/commands.md, "Failover readiness").
@@ -7,8 +7,7 @@ The values are public: they appear in peer messages, status replies and metrics
 from enum import StrEnum
 from typing import Final
 
-from watchdog.conditions.codes import POSTGRESQL_PREFIX, Code, Severity
-from watchdog.conditions.model import Impact, Problem
+from watchdog.conditions.codes import Code
 from watchdog.status.reply import FailoverProblem, FailoverStatus
 
 
@@ -25,52 +24,8 @@ class FailoverState(StrEnum):
     UNKNOWN = "unknown"
 
 
-FailoverCode = Code
-__all__ = ["POSTGRESQL_PREFIX", "Impact", "Problem", "Severity"]
-
-
-def encoded(problem: Problem) -> FailoverProblem:
-    return {
-        "node": problem.node,
-        "code": str(problem.code),
-        "text": str(problem.text),
-        "remedy": str(problem.remedy),
-        "blocking": problem.impact > Impact.NONE,
-        "severity": problem.severity.value,
-        "blocks_switchover": problem.blocks_switchover,
-    }
-
-
-LEADERLESS: Final = (FailoverCode.NO_COORDINATOR, FailoverCode.NOT_A_MEMBER)
+LEADERLESS: Final = (Code.NO_COORDINATOR, Code.NOT_A_MEMBER)
 """The problem codes which mean that the reporting node knows no coordinator."""
-
-RESET_REMEDY: Final = "; after the repair: quorumdog service reset "
-"""The advice at the end of the text of the alarm SERVICE_FAILED.
-
-It is cut off when the alarm becomes a problem, which has its own field for the remedy.
-"""
-
-ALARM_CODES: Final = {
-    "STORAGE_BAD": FailoverCode.STORAGE_BAD,
-    "GUARDIAN_SILENT": FailoverCode.GUARDIAN_SILENT,
-    "NOT_READY": FailoverCode.CANNOT_ESCALATE,
-    "VIP_LINK_DOWN": FailoverCode.VIP_LINK_DOWN,
-    "ARP_CACHE": FailoverCode.ARP_CACHE,
-    "AGENT_UNUSABLE": FailoverCode.AGENT_UNUSABLE,
-    "FENCE_UNUSABLE": FailoverCode.FENCE_UNUSABLE,
-    "FENCE_DEGRADED": FailoverCode.FENCE_DEGRADED,
-    "SERVICE_FAILED": FailoverCode.SERVICE_FAILED,
-    "HOOK_FAILED": FailoverCode.HOOK_FAILED,
-    "VIP_CONFLICT": FailoverCode.VIP_CONFLICT,
-    "GATEWAY_SILENT": FailoverCode.GATEWAY_SILENT,
-    "TAKEOVER_BLOCKED": FailoverCode.TAKEOVER_BLOCKED,
-    "VIP_UNSEEN": FailoverCode.VIP_UNSEEN,
-    "CONFIG_FILE_INVALID": FailoverCode.CONFIG_FILE_INVALID,
-    "KEY_FILE_OUTDATED": FailoverCode.KEY_FILE_OUTDATED,
-}
-"""The alarms that concern a failover, with their problem codes."""
-WITHOUT_ALARM: Final = (FailoverCode.DISK_SLOW, FailoverCode.DISK_FULL)
-"""The results of a node's self-test that raise no alarm, because a failover still works."""
 
 
 def headline(failover: FailoverStatus) -> str:

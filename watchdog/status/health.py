@@ -1,132 +1,18 @@
 """Decides from a status reply whether the cluster is healthy, and lists its problems.
 
 `status`, `switchover`, the web page and the metrics all use these functions, so they agree.
-
-If one problem causes another, only the cause is listed, so that each fault is reported once. The
-cause inherits the consequence's place in the list, severity and impact where those rank higher.
-Hiding a consequence therefore never changes the exit code, or makes a node look usable.
+Monitoring runs `status` often, so this module does not load the catalogue of conditions.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from watchdog.status import postgresql, services, symptoms
-from watchdog.status.failover import (
-    LEADERLESS,
-    POSTGRESQL_PREFIX,
-    FailoverState,
-    Impact,
-    Problem,
-    Severity,
-    encoded,
-)
-from watchdog.status.failover import FailoverCode as Code
+from watchdog.conditions.codes import Code, Severity
+from watchdog.conditions.postgresql_codes import PostgresqlCode
+from watchdog.status import services
+from watchdog.status.failover import LEADERLESS
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import FailoverProblem, StatusReply
 from watchdog.status.workload_roles import RoleCode
-
-_UNFIT: Final = (Code.INELIGIBLE, Code.LAST_RESORT)
-_SELF_TEST: Final = "self_test_failed"
-CONSEQUENCES: Final[dict[str, tuple[str, ...]]] = {
-    Code.CHECK_FAILED: (*_UNFIT, Code.UNHEALTHY, "targets_silent"),
-    Code.CHECKS_SILENT: (Code.STARTING,),
-    Code.UNHEALTHY: _UNFIT,
-    Code.LINK_DOWN: (Code.ONE_WAY_LINK,),
-    Code.CANNOT_VOTE: (Code.UNSETTLED, Code.STARTING),
-    Code.DISK_FAILING: (_SELF_TEST, Code.STORAGE_BAD, "ledger_failed"),
-    Code.DISK_HUNG: (_SELF_TEST, Code.STORAGE_BAD, Code.DISK_SLOW),
-    Code.STATE_FILE_UNUSABLE: (_SELF_TEST,),
-    Code.KEEPER_DOWN: (_SELF_TEST, Code.STARTING, Code.NOT_FOLLOWING),
-    Code.RUNNER_DOWN: (_SELF_TEST, Code.STARTING),
-    Code.CANNOT_ESCALATE: (Code.HOOK_FAILED, "vip_failed", "ledger_failed"),
-    Code.VIP_LINK_DOWN: (Code.VIP_UNREACHABLE, Code.VIP_ABSENT, "vip_failed", "vip_was_gone"),
-    Code.SERVICE_FAILED: (
-        *_UNFIT,
-        Code.DRILL_FAILED,
-        Code.TAKING_OVER,
-        Code.SERVICE_DOWN,
-        Code.SERVICE_UNREACHABLE,
-    ),
-    Code.TAKEOVER_BLOCKED: (Code.VIP_CONFLICT, Code.ARP_CACHE),
-    Code.VIP_CONFLICT: ("vip_claimed",),
-    Code.GATEWAY_SILENT: (Code.ROUTER_SILENT,),
-    Code.VIP_UNSEEN: (Code.NETWORK_UNVERIFIED,),
-    Code.AGENT_UNUSABLE: (Code.SERVICE_FAILED,),
-    Code.SERVICE_DOWN: (Code.SERVICE_UNREACHABLE,),
-    Code.VIP_ABSENT: (Code.VIP_UNREACHABLE,),
-    Code.SERVICE_STOP_FAILED: _UNFIT,
-    Code.TAKING_OVER: (Code.SERVICE_DOWN,),
-    Code.NO_PRIMARY: (Code.NOT_FOLLOWING, Code.TAKING_OVER, Code.SERVICE_UNREACHABLE),
-    "fence_failed": (Code.TAKING_OVER,),
-    "vip_left_out": (Code.VIP_ABSENT, Code.VIP_UNREACHABLE),
-    "postgresql_keeper_down": (Code.KEEPER_DOWN,),
-    "postgresql_server_down": (Code.NOT_FOLLOWING, Code.SERVICE_UNREACHABLE),
-}
-"""Maps a problem's code to the codes of the problems that it causes on the same node.
-
-A single problem can name further ones in its field `explains`.
-"""
-
-
-def with_symptoms(found: Sequence[Problem], symptoms: Iterable[Problem]) -> list[Problem]:
-    """Return the problems of both lists, merging those that have the same node and code."""
-    merged = [*found]
-    known = {(one.node, one.code): at for at, one in enumerate(found)}
-    for symptom in symptoms:
-        key = symptom.node, symptom.code
-        if key not in known:
-            merged.append(symptom)
-        elif symptom.is_detailed:
-            at = known.pop(key)
-            merged[at] = _absorb(symptom, merged[at])
-        else:
-            one = merged[known[key]]
-            merged[known[key]] = one._replace(severity=_worse(one, symptom))
-    return merged
-
-
-def without_consequences(problems: Iterable[Problem]) -> list[Problem]:
-    """Return `problems` without those that another one in the list has caused."""
-    listed = dict(enumerate(dict.fromkeys(problems)))
-    positions = {at: at for at in listed}
-    for at in range(len(listed)):
-        while at in listed:
-            others = (x for x, one in listed.items() if x != at and _explains(listed[at], one))
-            if (other := next(others, None)) is None:
-                break
-            listed[at] = _absorb(listed[at], listed.pop(other))
-            positions[at] = min(positions[at], positions[other])
-    return [listed[at] for at in sorted(listed, key=positions.__getitem__)]
-
-
-def _consequences(cause: Problem) -> tuple[str, ...]:
-    return (*cause.explains, *CONSEQUENCES.get(cause.code, ()))
-
-
-def _explains(cause: Problem, other: Problem) -> bool:
-    is_related = cause.node is None or other.node in (cause.node, None)
-    # A coordinator that is cut off does not hear the standbys either.
-    is_related |= (cause.code, other.code) == (Code.VIP_UNREACHABLE, Code.NETWORK_UNVERIFIED)
-    return is_related and other.code in _consequences(cause)
-
-
-def _worse(one: Problem, other: Problem) -> Severity:
-    return min(one.severity, other.severity, key=[*Severity].index)
-
-
-def _absorb(cause: Problem, other: Problem) -> Problem:
-    """Return `cause`, made at least as serious as the problem `other` that it hides."""
-    cause = cause._replace(severity=_worse(cause, other))
-    if cause.node != other.node:
-        return cause
-    return cause._replace(
-        impact=max(cause.impact, other.impact),
-        explains=(*cause.explains, *_consequences(other)),
-        allows_switchover=not (cause.blocks_switchover or other.blocks_switchover),
-    )
-
-
-# --- verdicts on a status reply
 
 FAILING: Final = (Severity.OUTAGE, Severity.PROBLEM)
 LAG_BYTES: Final = 1 << 20
@@ -150,9 +36,9 @@ def problems(body: StatusReply) -> list[FailoverProblem]:
     if readiness and readiness["successors"] is not None:
         found = readiness["problems"]
     else:
-        warnings = (one for one in coded_warnings(body) if one[0] != "alarm")
-        merged = with_symptoms([*_of_older_daemon(body)], symptoms.of_reply(body, warnings))
-        found = [encoded(one) for one in without_consequences(merged)]
+        from watchdog.status import diagnosis  # noqa: PLC0415
+
+        found = diagnosis.of_older_daemon(body, coded_warnings(body))
     return sorted(found, key=lambda one: _ORDER.get(one["severity"], len(_ORDER)))
 
 
@@ -194,8 +80,16 @@ def switchover(body: StatusReply, target: str | None = None) -> Switchover:
     )
     if chosen in ranked:
         return Switchover(chosen, against(chosen))
-    refusal = Problem(target, Code.INELIGIBLE, Impact.LEAD, _why_not(body, target), "")
-    return Switchover(None, [encoded(refusal)])
+    refusal = FailoverProblem(
+        node=target,
+        code=Code.INELIGIBLE.value,
+        text=_why_not(body, target),
+        remedy="",
+        blocking=True,
+        severity=Severity.PROBLEM.value,
+        blocks_switchover=target is not None,
+    )
+    return Switchover(None, [refusal])
 
 
 def _is_held_back(body: StatusReply, name: str) -> bool:
@@ -203,7 +97,7 @@ def _is_held_back(body: StatusReply, name: str) -> bool:
     servers = (row["postgresql"] for row in body["nodes"] if row["name"] == name)
     codes = (one["code"] for one in problems(body) if one["node"] == name)
     is_delayed = any(one and one["role_code"] == RoleCode.DELAYED_STANDBY for one in servers)
-    return is_delayed or f"{POSTGRESQL_PREFIX}replay_paused" in codes
+    return is_delayed or PostgresqlCode.REPLAY_PAUSED.prefixed in codes
 
 
 def _lags(body: StatusReply, name: str) -> bool:
@@ -228,30 +122,6 @@ def _why_not(body: StatusReply, target: str | None) -> str:
     if target is None:
         return "no other member can be the coordinator"
     return f"{target} is not eligible: {rows[target]['reason']}"
-
-
-def _of_older_daemon(body: StatusReply) -> Iterator[Problem]:
-    """Yield the problems that a daemon before 0.4.0 lists.
-
-    Each gets the severity that gives the same exit code as that version's `status`.
-    """
-    readiness = body["failover"]
-    listed = readiness["problems"] if readiness else []
-    for one in listed:
-        node, code = one["node"], one["code"]
-        severity = Severity.WARNING if node and code != Code.DRAINED else Severity.NOTE
-        is_main = readiness and readiness["state"] == FailoverState.NOT_READY and one is listed[0]
-        if is_main or code == Code.LAST_RESORT or code.startswith(POSTGRESQL_PREFIX):
-            severity = Severity.PROBLEM
-        if one["severity"] in _ORDER:
-            severity = Severity(one["severity"])
-        impact = Impact.LEAD if one["blocking"] else Impact.NONE
-        yield Problem(node, code, impact, one["text"], one["remedy"], severity)
-    known = {(one["node"], one["code"]) for one in listed}
-    for server in postgresql.in_status(body):
-        if (server.node, code := POSTGRESQL_PREFIX + server.code) not in known:
-            text = f"PostgreSQL on {server.node}: {server.cause}"
-            yield Problem(server.node, code, Impact.NONE, text, server.remedy)
 
 
 def coded_warnings(body: StatusReply) -> list[tuple[str, str]]:

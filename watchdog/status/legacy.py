@@ -1,9 +1,9 @@
-"""Compatibility with quorumdog 0.1.0 and 0.2.0, which identify reasons by their English text.
+"""The one decoder of English text, for what released versions send or store without a code.
 
-Those versions send and store reasons without a code, so `reason` derives one from the text. The
-other functions extract details that only a text has, also in versions up to 0.4.0.
+0.1.0 and 0.2.0 identify reasons by their text, so `reason` derives a code from it. The other
+functions extract details that the released formats carry only in a text, such as an alarm's remedy.
 
-Those versions also match text in this version's peer messages, history pages and status replies.
+Released versions also match text in this version's peer messages, history pages and replies.
 The public constants below list that text, and must not be reworded while a cluster may contain an
 old node. If a constant is a prefix, the text after it may change.
 """
@@ -13,7 +13,6 @@ from collections.abc import Collection
 from typing import Final
 
 from watchdog.status.reasons import Reason, ReasonCode
-from watchdog.status.two_node import VIP_ANSWERS
 from watchdog.status.voters import VoterReply
 from watchdog.status.workload_roles import RoleCode
 
@@ -39,6 +38,18 @@ PROMOTE: Final = "promote the server"
 """The text by which older versions recognize a PostgreSQL promotion in the event history."""
 HAS_ALARMS: Final = " has alarms: "
 """The text after the peer's name in a status warning about that peer's alarms."""
+VIP_ANSWERS: Final = "the VIP still answers"
+"""Part of the reason why the standby of a pair does not take over from its unreachable peer."""
+NOT_PREPARED: Final = "it has been neither prepared nor cloned"
+"""Part of the reason why a node without a PostgreSQL database is ineligible."""
+RESET_REMEDY: Final = "; after the repair: quorumdog service reset "
+"""The advice at the end of the alarm SERVICE_FAILED, which is not sent to the peers."""
+
+_REMEDY: Final = (
+    r"[;:] (?=(?:run `|set |check the |see |remove |stop it|install |make sure |put both |turn off "
+    r"|chown |chmod |switch off |correct |if this recurs|use |after the repair))"
+)
+_SERVER_SUBJECTS: Final = ("it ", "the server ", "the standby ")
 
 _PREFIXES: Final = {
     POSTGRESQL: ReasonCode.POSTGRESQL,
@@ -95,6 +106,57 @@ def clause(text: str) -> str:
     if why.startswith(("it ", "waits ")):
         return f"its PostgreSQL server {why.removeprefix('it ')}"
     return f"{why} (PostgreSQL)"
+
+
+def is_unprepared(text: str) -> bool:
+    return NOT_PREPARED in text
+
+
+def is_about_a_vip(text: str) -> bool:
+    """Return whether the text of the alarm NOT_READY blames a VIP, rather than a hook or disk."""
+    return text.startswith("VIP ")
+
+
+def without_subject(node: str, text: str) -> str:
+    return text.removeprefix(f"{node} ")
+
+
+def without_reset_remedy(text: str) -> str:
+    return text.partition(RESET_REMEDY)[0]
+
+
+def start_error(why: str) -> str | None:
+    """Return the error in the reason of a service's failure; None unless its start failed."""
+    action, _, error = why.partition(": ")
+    return error if action == "start" else None
+
+
+def split_remedy(message: str) -> tuple[str, str]:
+    """Return the cause in an alarm or warning, and the remedy at its end; "" if it has none."""
+    cause, remedy, *_ = *re.split(_REMEDY, message, maxsplit=1), ""
+    return cause, remedy
+
+
+def attributed(node: str, message: str) -> tuple[str, str]:
+    """Split an alarm or warning into cause and remedy, and name `node` for readers elsewhere."""
+    cause, remedy = split_remedy(message)
+    named = re.sub(r"(?<= )here\b|(?<=^PostgreSQL)(?=:)", f" on {node}", cause)
+    named = named.replace("  on ", " on ").replace("this node", node)
+    return f"on {node}, {cause}" if named == cause else named, remedy.replace("this node", node)
+
+
+def attributed_to_server(node: str, cause: str, remedy: str) -> tuple[str, str]:
+    """Name `node` in the cause and the remedy that its PostgreSQL manager has published."""
+    subject = next(filter(cause.startswith, _SERVER_SUBJECTS), "")
+    text = f"PostgreSQL on {node}{'' if subject else ':'} {cause.removeprefix(subject)}"
+    return text, remedy.replace(" there", f" on {node}").replace("that node", node)
+
+
+def conflicting_addresses(text: str) -> tuple[str, str]:
+    """Return the VIP and the other machine's MAC address in an alarm's text; "" if not there."""
+    words = (word.strip("(),;") for word in text.split())
+    addresses = (word for word in words if word.count(".") == 3 or word.count(":") > 1)
+    return next(addresses, ""), next(addresses, "")
 
 
 def scheduling_delay(text: str) -> str:

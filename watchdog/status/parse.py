@@ -66,6 +66,8 @@ def normalize(body: Mapping[str, object]) -> StatusReply:
         row["reason_code"] = legacy.reason(row["reason_code"], row["reason"]).code
     for server in filter(None, (node["postgresql"] for node in status["nodes"])):
         server["role_code"] = legacy.role_code(server["role_code"], server["role"])
+    if (pair := status["two_node"]) and "vip_answers" not in cast("Any", body["two_node"]):
+        pair["vip_answers"] = legacy.is_vip_answering(pair["waiting"])
     if len(status["warning_codes"]) != len(status["warnings"]):
         alarms = {alarm["name"] for alarm in status["alarms"]}
         status["warning_codes"] = [legacy.warning_code(text, alarms) for text in status["warnings"]]

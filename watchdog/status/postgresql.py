@@ -35,7 +35,6 @@ PULSE_KEY: Final = "pulse"
 PULSE_POLLS: Final = 2
 SAMPLE_AGE_MAX_S: Final = 5.0
 """A working manager, which polls every second, reports its server's state more often than this."""
-NOT_PREPARED: Final = "it has been neither prepared nor cloned"
 TEXT_SIZE_MAX: Final = 300
 ENCODED_SIZE_MAX: Final = 5000
 ROWS_MAX: Final = 256

@@ -375,6 +375,8 @@ class TwoNodeStatus(TypedDict):
     deciding_vote: str | None
     waiting: str
     """Why this node does not take over from its absent peer; "" unless it is waiting."""
+    vip_answers: bool
+    """True if it waits because the VIP still answers, so the peer is probably serving."""
     takeover_command: str | None
     """The command with which an operator lets this node take over from its absent peer.
 

@@ -1,19 +1,13 @@
-"""Interprets the services in a status reply for the command line, the web page and the metrics.
-
-A service does not count as a problem if an operator has stopped it, or on a drained standby.
-"""
+"""Interprets the services in a status reply for the command line, the web page and the metrics."""
 
 import json
-from collections.abc import Iterator
 from typing import Final
 
-from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
-from watchdog.status.reply import ServiceInstance, ServiceStatus, StatusReply
+from watchdog.status.reply import ServiceStatus, StatusReply
 from watchdog.status.workload_roles import InstanceState
 
 UP: Final = (InstanceState.RUNNING, InstanceState.PROMOTED)
-RESET: Final = "repair it, then run `quorumdog service reset {}`"
-BROKEN: Final = {"failed": "has failed", "stop_failed": "could not be stopped"}
+BROKEN: Final = (InstanceState.FAILED, InstanceState.STOP_FAILED)
 
 
 def services(body: StatusReply) -> list[ServiceStatus]:
@@ -72,67 +66,3 @@ def failure(body: StatusReply) -> str:
         if is_needed and here and here["state"] == "stopped" and here["barred_s"] is not None:
             return f"service {service['name']} has failed on {leader}: {here['why']}"
     return ""
-
-
-def problems(body: StatusReply) -> Iterator[Problem]:
-    """Yield a problem for each failed instance, and for each service that is unexpectedly down."""
-    leader = body["coordinator"]
-    ignored = {row["name"] for row in body["nodes"] if row["drained"]} - {leader}
-    has_stop = False
-    for service in services(body):
-        name, is_stopped = service["name"], service["stopped"] is not None
-        has_stop |= is_stopped  # services that are ordered `after` it stop as well
-        is_planned = is_stopped or (has_stop and not waiting(body))
-        broken = [
-            _failure(name, node, one, is_coordinator=node == leader)
-            for node, one in service["nodes"].items()
-            if node not in ignored and _is_broken(service, one)
-        ]
-        yield from broken
-        failed = [
-            one.node for one in broken if one.node and one.code == FailoverCode.SERVICE_FAILED
-        ]
-        is_nowhere = len(failed) == len(service["nodes"].keys() - ignored) > 1
-        if is_nowhere and leader in failed and service["where"] != "everywhere":
-            yield _failure_everywhere(name, failed, service["nodes"][leader or ""]["why"])
-        if not broken and not is_up(service) and not is_planned and leader:
-            state = "not promoted" if service["state"] == "running" else service["state"]
-            node = body["local"] if service["where"] == "everywhere" else leader
-            text = ": ".join(filter(None, (f"service {name} is {state} on {node}", waiting(body))))
-            is_outage = node == leader and state != "unknown"
-            severity = Severity.OUTAGE if is_outage else Severity.PROBLEM
-            remedy = f"wait, or see quorumdog's log on {node}"
-            yield Problem(node, FailoverCode.SERVICE_DOWN, Impact.NONE, text, remedy, severity)
-
-
-def _failure(name: str, node: str, one: ServiceInstance, *, is_coordinator: bool) -> Problem:
-    what = f"service {name} {BROKEN.get(one['state'], BROKEN['failed'])} on {node}"
-    action, _, why = one["why"].partition(": ")
-    if action == "start" and one["state"] != "stop_failed":
-        text = f"service {name} failed to start on {node}: {why}"
-    else:
-        text = f"{what}: {one['why']}" if one["why"] else what
-    code = FailoverCode.SERVICE_FAILED
-    remedy = RESET.format(name)
-    if one["state"] == "stop_failed":
-        code, remedy = FailoverCode.SERVICE_STOP_FAILED, f"kill it on {node}, or reset that machine"
-    if is_coordinator:
-        return Problem(node, code, Impact.NONE, text, remedy, Severity.OUTAGE, is_detailed=True)
-    return Problem(node, code, Impact.LEAD, text, remedy, is_detailed=True)
-
-
-def _failure_everywhere(name: str, nodes: list[str], why: str) -> Problem:
-    """Return one outage for a service that has failed on all `nodes`.
-
-    It replaces the separate problems of those nodes in the output.
-    """
-    what = f"service {name} is down, because it has failed on every node ({', '.join(nodes)})"
-    text, code = f"{what}: {why}" if why else what, FailoverCode.SERVICE_FAILED
-    return Problem(None, code, Impact.FAILOVER, text, RESET.format(name), Severity.OUTAGE, (code,))
-
-
-def _is_broken(service: ServiceStatus, instance: ServiceInstance) -> bool:
-    state = instance["state"]
-    if service["stopped"] is not None:
-        return state == "stop_failed"
-    return state in BROKEN or (instance["barred_s"] is not None and state not in UP)

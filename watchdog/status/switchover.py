@@ -3,29 +3,25 @@
 from collections.abc import Collection
 from typing import Final
 
+from watchdog.conditions.alarms import AlarmName
+from watchdog.conditions.catalog import has_trait
+from watchdog.conditions.codes import Code
+from watchdog.conditions.model import Trait
 from watchdog.providers.protocol import State
 from watchdog.status import health, services
-from watchdog.status.failover import POSTGRESQL_PREFIX, FailoverCode
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import FailoverProblem, StatusReply
 
 WAIT_S: Final = 30.0
 SETTLED_S: Final = 0.5
 """How long to ignore a HANDOVER_FAILED alarm, which may be left from an earlier switchover."""
-HANDOVER_FAILED: Final = "HANDOVER_FAILED"
-OFF_FAILED: Final = "OFF_FAILED"
-SETTLING_CODES: Final = (
-    FailoverCode.STARTING,
-    FailoverCode.NOT_FOLLOWING,
-    POSTGRESQL_PREFIX + "server_starting",
-)
 SETTLING_REASONS: Final = (
     ReasonCode.NONE,
     ReasonCode.RECOVERING,
     ReasonCode.SITTING_OUT,
     ReasonCode.SERVICE_DATA,
 )
-STATE_CODES: Final = (FailoverCode.INELIGIBLE, FailoverCode.CANNOT_VOTE)
+STATE_CODES: Final = (Code.INELIGIBLE, Code.CANNOT_VOTE)
 
 
 class SwitchoverError(Exception):
@@ -51,7 +47,7 @@ def choose(body: StatusReply, wanted: str | None, able: Collection[str], *, forc
         return best
     if not found:
         raise SwitchoverError(f"{best} is not eligible", "see `quorumdog status`")
-    can_force = best in able and all(one["code"] != FailoverCode.CALLED_DEAD for one in found)
+    can_force = best in able and all(one["code"] != Code.CALLED_DEAD for one in found)
     remedies = (found[0]["remedy"], "--force switches over anyway" if can_force else "")
     raise SwitchoverError(found[0]["text"], "; ".join(filter(None, remedies)))
 
@@ -71,9 +67,11 @@ def is_settling(body: StatusReply, name: str) -> bool:
     reasons = [row["reason_code"] for row in body["nodes"] if row["name"] == name]
     if not reasons or name == body["coordinator"]:
         return False
-    normal = SETTLING_CODES + (STATE_CODES if reasons[0] in SETTLING_REASONS else ())
+    normal = STATE_CODES if reasons[0] in SETTLING_REASONS else ()
     target, found = health.switchover(body, name)
-    return bool(target and found) and all(one["code"] in normal for one in found)
+    return bool(target and found) and all(
+        one["code"] in normal or has_trait(one["code"], Trait.SETTLING) for one in found
+    )
 
 
 class Progress:
@@ -131,7 +129,7 @@ def _coordinator(body: StatusReply) -> str | None:
     A node that has failed to stop its services or release the VIPs follows no coordinator. The
     states of its peers then show which one leads.
     """
-    is_stuck = any(alarm["name"] == OFF_FAILED for alarm in body["alarms"])
+    is_stuck = any(alarm["name"] == AlarmName.OFF_FAILED for alarm in body["alarms"])
     if body["coordinator"] is not None or not is_stuck:
         return body["coordinator"]
     peers = (row for row in body["nodes"] if row["reachable"] and row["name"] != body["local"])
@@ -141,12 +139,12 @@ def _coordinator(body: StatusReply) -> str | None:
 def handover_failure(body: StatusReply, before: str | None) -> str:
     """Return why the coordinator `before` failed to hand over, or "" if it may still succeed."""
     rows = [row for row in body["nodes"] if row["name"] == before]
-    if not rows or HANDOVER_FAILED not in rows[0]["alarms"]:
+    if not rows or AlarmName.HANDOVER_FAILED not in rows[0]["alarms"]:
         return ""
     alarms = body["alarms"] if body["local"] in (before, "") else []
-    texts = [one["text"] for one in alarms if one["name"] == HANDOVER_FAILED]
+    texts = [one["text"] for one in alarms if one["name"] == AlarmName.HANDOVER_FAILED]
     listed = (one for one in health.problems(body) if one["node"] == before)
-    texts += [one["text"] for one in listed if one["code"] == HANDOVER_FAILED.lower()]
+    texts += [one["text"] for one in listed if one["code"] == Code.HANDOVER_FAILED]
     return texts[0] if texts else f"{before} remains the coordinator: see `quorumdog status` there"
 
 
@@ -170,7 +168,7 @@ def _is_ready(body: StatusReply, successor: str, elapsed_s: float, needed_s: flo
     timeout_s = WAIT_S + max(body["hook_timeout_s"], needed_s) + body["external_timeout_s"]
     if elapsed_s >= timeout_s or any(x["state"] == State.MISCONFIGURED for x in body["external"]):
         for one in health.problems(body):
-            if one["code"] == FailoverCode.EXTERNAL_ABSENT:
+            if one["code"] == Code.EXTERNAL_ABSENT:
                 raise SwitchoverError(one["text"], one["remedy"])
     if elapsed_s >= timeout_s:
         what = f"the escalation hook of {successor} has not succeeded within {timeout_s:g} s"

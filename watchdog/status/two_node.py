@@ -1,14 +1,9 @@
 """Describes the two-node mode of a status reply, for `quorumdog status` and the web page."""
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from watchdog.status.reply import StatusReply
 
-VIP_ANSWERS: Final = "the VIP still answers"
-"""The phrase with which a standby reports that its unreachable peer seems to hold the VIPs.
-
-Other code searches for this phrase in the standby's reason for not taking over.
-"""
 FIREWALL_HINT: Final = "firewall rules and routes between the nodes, and the daemon on {peer}"
 ISOLATED_HINT: Final = (
     "{peer} may be running: repair this node's network, and take over by hand (docs/two-node.md) "
@@ -18,6 +13,13 @@ ISOLATED_HINT: Final = (
 
 It is shown instead of the command for a manual takeover, because the peer may still be serving.
 """
+
+
+class TakeoverWait(NamedTuple):
+    """What the takeover of a pair's standby is waiting for. `text` is empty if none is running."""
+
+    text: str = ""
+    vip_answers: bool = False
 
 
 def mode_in_effect(body: StatusReply) -> str:
@@ -45,7 +47,7 @@ def takeover_advice(body: StatusReply) -> list[str]:
     if pair is None or not pair["waiting"]:
         return []
     peer, waiting = pair["peer"], pair["waiting"]
-    if VIP_ANSWERS in waiting:
+    if pair["vip_answers"]:
         waiting += f", so {peer} is probably running. Check the {FIREWALL_HINT.format(peer=peer)}"
     if command := pair["takeover_command"]:
         remedy = f"if {peer} is off, take over with: {command}"

@@ -15,6 +15,7 @@ from watchdog.child.startup import die_with_the_guardian, make_undumpable, read
 from watchdog.log.events import ErrorEvent
 from watchdog.plan.feed import PlanFeed, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
+from watchdog.status import diagnosis  # noqa: F401 a later import could mix two versions
 from watchdog.system import libc
 from watchdog.web.log import WebLog
 from watchdog.web.server import START_ERRORS, run

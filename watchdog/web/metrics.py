@@ -13,8 +13,11 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from watchdog import __version__
+from watchdog.conditions.catalog import has_trait
+from watchdog.conditions.codes import Severity
+from watchdog.conditions.model import Trait
 from watchdog.status import health, postgresql, services
-from watchdog.status.failover import WITHOUT_ALARM, FailoverState, Severity
+from watchdog.status.failover import FailoverState
 from watchdog.status.reply import CheckStatus, HeartbeatStatus, StatusReply
 from watchdog.status.workload_roles import InstanceState, RoleCode
 from watchdog.web.answers import local_node
@@ -170,7 +173,7 @@ def _failover(body: StatusReply) -> Iterator[Sample]:
     for one in found["problems"]:
         labels = (one["node"] or "", one["code"], "true" if one["blocking"] else "false")
         is_minor = one["severity"] in (Severity.WARNING, Severity.NOTE)
-        if one["blocking"] or not is_minor or one["code"] in WITHOUT_ALARM:
+        if one["blocking"] or not is_minor or has_trait(one["code"], Trait.WITHOUT_ALARM):
             yield Sample("failover_problem", labels, 1)
 
 

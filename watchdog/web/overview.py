@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from watchdog.conditions import codes
 from watchdog.history.causes import Explanation
 from watchdog.status import failover, health, services, two_node
 from watchdog.status.reply import NodeStatus, StatusReply
@@ -44,10 +45,10 @@ class Severity(IntEnum):
 
 
 LEVELS: Final[Mapping[str, Severity]] = {
-    failover.Severity.OUTAGE: Severity.FAULT,
-    failover.Severity.PROBLEM: Severity.CARE,
-    failover.Severity.WARNING: Severity.NOTE,
-    failover.Severity.NOTE: Severity.NOTE,
+    codes.Severity.OUTAGE: Severity.FAULT,
+    codes.Severity.PROBLEM: Severity.CARE,
+    codes.Severity.WARNING: Severity.NOTE,
+    codes.Severity.NOTE: Severity.NOTE,
 }
 
 

@@ -14,7 +14,6 @@ from tests.system.network.test_second_link import (
     wait_alarms,
     wait_links_up,
 )
-from watchdog.status.two_node import VIP_ANSWERS
 
 
 def set_cable(pair: SystemCluster, *, up: bool) -> None:
@@ -74,7 +73,7 @@ def test_a_cable_as_the_only_link_gets_nobody_fenced_and_a_power_loss_is_taken_o
         set_cable(pair, up=False)
         pair.wait(
             "the VIP's answer",
-            lambda: VIP_ANSWERS in pair.status(second)["two_node"]["waiting"],
+            lambda: pair.status(second)["two_node"]["vip_answers"],
             30,
         )
         assert (pair.holding(), switch.calls()) == ({first}, [])

@@ -24,8 +24,9 @@ from watchdog.cli.common.local import (
 )
 from watchdog.cli.common.output import has_reader
 from watchdog.cli.monitoring.status_text import screen, show
+from watchdog.conditions.codes import Code
 from watchdog.status import health
-from watchdog.status.failover import FailoverCode, FailoverState
+from watchdog.status.failover import FailoverState
 from watchdog.status.health import exit_code
 from watchdog.status.parse import normalize
 from watchdog.status.reply import StatusReply
@@ -265,7 +266,7 @@ def _missing_address(where: DaemonOptions) -> str:
     """
     body = find(**where).try_status()
     found = health.problems(body) if body else []
-    absent = (one for one in found if one["code"] == FailoverCode.EXTERNAL_ABSENT)
+    absent = (one for one in found if one["code"] == Code.EXTERNAL_ABSENT)
     return next((f"; {printable(one['text'])}" for one in absent), "")
 
 

@@ -24,9 +24,9 @@ from watchdog.cli.common.output import (
 )
 from watchdog.cli.monitoring import status_table
 from watchdog.cli.monitoring.status_table import node_table
+from watchdog.conditions.codes import Code, Severity
 from watchdog.history.resignations import REASONS
 from watchdog.status import failover, health, legacy, symptoms
-from watchdog.status.failover import FailoverCode, Severity
 from watchdog.status.parse import normalize
 from watchdog.status.reasons import DRILL_REASON, SERVICE_CODES, ReasonCode
 from watchdog.status.reply import CheckStatus, FailoverProblem, MoveStatus, StatusReply, VipStatus
@@ -121,7 +121,7 @@ def _verdict(
     """
     rest = [one for one in problems if one not in shown]
     if body["planned_work"]:  # the line about a drain says more, including how to cancel it
-        rest = [one for one in rest if one["code"] != FailoverCode.DRAINED]
+        rest = [one for one in rest if one["code"] != Code.DRAINED]
     if readiness := body["failover"]:
         main = failover.main_problem(readiness)
         if main and main not in problems:  # that of an older daemon has been given more details

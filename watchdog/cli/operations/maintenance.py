@@ -39,9 +39,9 @@ from watchdog.cli.common.local import (
     find,
     printable,
 )
+from watchdog.conditions.codes import Code
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.status import health, switchover
-from watchdog.status.failover import FailoverCode
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import MaintenanceStatus, StatusReply
 from watchdog.status.switchover import SETTLED_S, handover_failure
@@ -130,7 +130,7 @@ REPLY_TIMEOUT_S: Final = 35.0
 POLL_S: Final = 0.05
 SETTLE_S: Final = 20.0
 SETTLE_POLL_S: Final = 0.1
-LASTING: Final = (FailoverCode.DRAINED, FailoverCode.UNREACHABLE, FailoverCode.DRILL_FAILED)
+LASTING: Final = (Code.DRAINED, Code.UNREACHABLE, Code.DRILL_FAILED)
 """The problems of a switchover's target that a short wait would not resolve."""
 
 

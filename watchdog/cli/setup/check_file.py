@@ -25,6 +25,7 @@ from watchdog.cli.setup.kernel import (
     scheduling_refusal,
 )
 from watchdog.cli.setup.preflight import VALIDATORS, ConfigReport, is_key_hidden, preflight, shared
+from watchdog.conditions.alarms import AlarmName
 from watchdog.config.budget import budget, failover_ms, summary
 from watchdog.config.derived import final_weights, socket_path
 from watchdog.config.errors import EXIT_INVALID, ConfigDiagnostic, ConfigError, OptionProblem
@@ -252,7 +253,9 @@ def _measured(report: ConfigReport) -> None:
         OptionProblem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
         for one in postgresql.in_status(body)
     )
-    unsafe = (alarm["text"] for alarm in body["alarms"] if alarm["name"] == "SERVICE_SETTINGS")
+    unsafe = (
+        alarm["text"] for alarm in body["alarms"] if alarm["name"] == AlarmName.SERVICE_SETTINGS
+    )
     report.warn(OptionProblem(("service",), text) for text in unsafe)
 
 

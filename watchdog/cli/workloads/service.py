@@ -19,7 +19,7 @@ from watchdog.cli.common.output import columns, cut
 from watchdog.cli.monitoring import status_table
 from watchdog.cli.operations import maintenance
 from watchdog.cli.workloads import service_preview
-from watchdog.status import services
+from watchdog.status import service_problems, services
 from watchdog.status.parse import normalize
 from watchdog.status.reply import ServiceStatus, StatusReply
 from watchdog.status.services import UP
@@ -81,7 +81,7 @@ def show(*, as_json: bool, **where: Any) -> None:
     click.echo(
         json.dumps(raw["services"], indent=2) if as_json else "\n".join(map(printable, lines))
     )
-    sys.exit(int(body["coordinator"] is None or any(services.problems(body))))
+    sys.exit(int(body["coordinator"] is None or any(service_problems.problems(body))))
 
 
 @command.command(params=[*COMMAND_PARAMS])

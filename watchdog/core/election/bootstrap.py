@@ -10,6 +10,7 @@ state file may be an old copy (docs/internals/election.md, "Bootstrap and lost s
 from enum import Enum
 from typing import Final
 
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.effects import BLOCKED
 from watchdog.core.members.membership import MemberEntries, are_same
@@ -18,9 +19,6 @@ from watchdog.quorum import Weights
 from watchdog.timing.instant import MS, Instant, elapsed_lo
 
 WALL_SPREAD_MAX_MS: Final = 2000
-ROLLED_BACK: Final = "STATE_ROLLED_BACK"
-OTHER_LIST: Final = "MEMBERS_DIFFER"
-CLOCKS: Final = "WALL_CLOCKS_DIFFER"
 
 
 class RecoveryState(Enum):
@@ -247,7 +245,7 @@ class Bootstrap:
         text = (
             f"{peer} remembers a newer state of this node than its disk: an old copy was put back"
         )
-        self._ctx.out.alarm(ROLLED_BACK, text)
+        self._ctx.out.alarm(AlarmName.STATE_ROLLED_BACK, text)
         if self._ctx.voter.is_sitting_out(now):
             self.recovery = RecoveryState.AMNESIAC
             self._ctx.voter.is_amnesiac = True
@@ -263,7 +261,7 @@ class Bootstrap:
         self._with_other_list.add(peer)
         others = ", ".join(sorted(self._with_other_list))
         text = f"other members or weights in the state of {others}; this node waits for agreement"
-        self._ctx.out.alarm(OTHER_LIST, text)
+        self._ctx.out.alarm(AlarmName.MEMBERS_DIFFER, text)
 
     def _compare_clocks(self, peer: str, reply: StateReply, now: Instant) -> None:
         """Raise an alarm if the peer's wall clock differs by more than the reply's delay."""
@@ -271,7 +269,7 @@ class Bootstrap:
         spread_ms = max(reply.wall_ms - self.unix_ms(now), asked_ms - reply.wall_ms)
         if spread_ms > WALL_SPREAD_MAX_MS:
             text = f"the wall clock of {peer} differs by {spread_ms / 1000:.1f} s"
-            self._ctx.out.alarm(CLOCKS, text)
+            self._ctx.out.alarm(AlarmName.WALL_CLOCKS_DIFFER, text)
 
     def _recover_if_possible(self, now: Instant) -> None:
         if self.recovery is RecoveryState.ACCEPTING:
@@ -371,7 +369,7 @@ class Bootstrap:
         voter, store = self._ctx.voter, self._ctx.store
         voter.is_amnesiac = False
         voter.free_since = now
-        self._ctx.out.clear_alarm(OTHER_LIST)
+        self._ctx.out.clear_alarm(AlarmName.MEMBERS_DIFFER)
         if store.term < self._ctx.guardian.last_epoch:
             store.adopt(self._ctx.guardian.last_epoch, BLOCKED)
         store.is_held = False

@@ -30,6 +30,7 @@ from typing import Final
 
 from watchdog.child.packets import STORE_EPOCH, VERIFY_PROVIDERS, CheckReady, ReadyChecked
 from watchdog.child.resource_api import KEEPER, RUNNER
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.effects import CommandReply
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
@@ -119,7 +120,6 @@ class AdvanceVotes:
         return self.named in done and (roster.weights.has_quorum(done) or len(done) > len(able))
 
 
-HANDOVER_FAILED: Final = "HANDOVER_FAILED"
 STOP_ORDER: Final = (RUNNER, KEEPER)
 PAUSE_MIN_NS: Final = 60 * SECOND
 PAUSE_MAX_NS: Final = 3600 * SECOND
@@ -239,7 +239,7 @@ class HandoverPreparation:
         until_ns = now.boot_ns + self._limit_ns
         self.plan = PendingResignation(self._no, reason, successor, must, until_ns, is_pausable)
         self.plan.stage = STOP_ORDER.index(awaited[0])
-        self._ctx.out.clear_alarm(HANDOVER_FAILED)
+        self._ctx.out.clear_alarm(AlarmName.HANDOVER_FAILED)
         self._ctx.out.log("prepares", reason=reason.text, successor=successor)
         return True
 
@@ -301,7 +301,7 @@ class HandoverPreparation:
         text = f"this node remains coordinator, but should hand over ({reason.text}): {why}"
         if reason.code is ReasonCode.SWITCHOVER:  # it is not retried
             text = f"the switchover was cancelled, and {self._ctx.me} remains coordinator: {why}"
-        self._ctx.out.alarm(HANDOVER_FAILED, text)
+        self._ctx.out.alarm(AlarmName.HANDOVER_FAILED, text)
 
     def extend(self, by_ns: int) -> None:
         """Give a pending handover more time after a reload, unless the daemon is stopping."""
@@ -486,7 +486,7 @@ class Handover:
             offer.until_ns = now.boot_ns + VOTES_WAIT_NS
             self.votes.named = peer
             if offer.is_ordered:  # a retry must not hide why the last attempt has failed
-                self._ctx.out.clear_alarm(HANDOVER_FAILED)
+                self._ctx.out.clear_alarm(AlarmName.HANDOVER_FAILED)
             return None
         self._drop(f"{peer} is not ready: {ready.reason}", now)
         self._ctx.out.log("transfer_refused", to=peer, reason=ready.reason)
@@ -530,7 +530,7 @@ class Handover:
         self._ctx.out.log("transfer_refused", to=offer.target, reason=failure)
         if offer.is_ordered:
             text = f"this node remains coordinator: {offer.target} {failure}"
-            self._ctx.out.alarm(HANDOVER_FAILED, text)
+            self._ctx.out.alarm(AlarmName.HANDOVER_FAILED, text)
 
     def expire(self, now: Instant) -> None:
         offer = self.offer

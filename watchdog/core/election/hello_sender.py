@@ -13,6 +13,10 @@ reaches the same verdict on every node. They never influence an election.
 from collections.abc import Collection
 from typing import Any, Final, NamedTuple
 
+from watchdog.conditions.alarms import AlarmName, code_of
+from watchdog.conditions.catalog import has_trait
+from watchdog.conditions.codes import Code
+from watchdog.conditions.model import Trait
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.departures import stop_limit_ms
 from watchdog.core.events import FactReported, SelfTested
@@ -23,15 +27,10 @@ from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry, truncated
 from watchdog.core.resources import PAYLOAD_HEAD_SIZE, pieces
 from watchdog.status import legacy
 from watchdog.status.facts import TOPICS_MAX
-from watchdog.status.failover import ALARM_CODES, RESET_REMEDY, WITHOUT_ALARM, FailoverCode
+from watchdog.status.findings import ALARMS_OF_0_3
 from watchdog.status.reasons import NO_REASON, Reason, ReasonCode
 from watchdog.timing.instant import Instant
 
-SELF_TEST_FAILED: Final = "SELF_TEST_FAILED"
-WITHOUT_FINDING: Final = frozenset(
-    {SELF_TEST_FAILED, "POSTGRESQL_RESTORED", "PROVIDER_FAILED", "EXTERNAL_CONTESTED"}
-)
-"""The alarms that `own_findings` omits, because the peers learn of their causes in another way."""
 FINDINGS_MAX: Final = 8
 TEXT_BYTES_MAX: Final = 256
 
@@ -48,10 +47,10 @@ def record_fact(parts: NodeComponents, event: FactReported) -> None:
 def record_self_test(parts: NodeComponents, event: SelfTested) -> None:
     """Store the result of the node's periodic self-test, and raise or clear its alarm."""
     parts.self_test = event.findings
-    if texts := [text for code, text in event.findings if code not in WITHOUT_ALARM]:
-        parts.out.alarm(SELF_TEST_FAILED, "; ".join(texts))
+    if texts := [text for code, text in event.findings if not has_trait(code, Trait.WITHOUT_ALARM)]:
+        parts.out.alarm(AlarmName.SELF_TEST_FAILED, "; ".join(texts))
     else:
-        parts.out.clear_alarm(SELF_TEST_FAILED)
+        parts.out.clear_alarm(AlarmName.SELF_TEST_FAILED)
 
 
 def own_findings(parts: NodeComponents, now: Instant) -> Findings | None:
@@ -64,17 +63,17 @@ def own_findings(parts: NodeComponents, now: Instant) -> Findings | None:
         return ()  # the usual case, and this function runs in every step
     found = [*parts.self_test, *filter(None, [workload])]
     if eligibility.vip_links.down:  # its alarm is delayed
-        found.append((FailoverCode.VIP_LINK_DOWN, eligibility.vip_links.why))
+        found.append((Code.VIP_LINK_DOWN, eligibility.vip_links.why))
     codes = {code for code, _ in found}
     found += [
-        (code, alarms[name].partition(RESET_REMEDY)[0])
-        for name, code in ALARM_CODES.items()
-        if name in alarms and code not in codes
+        (code_of(name), legacy.without_reset_remedy(alarms[name]))
+        for name in ALARMS_OF_0_3
+        if name in alarms and code_of(name) not in codes
     ]
     if not parts.facts:  # a recording of 0.3.0, which must replay with the same messages
         return tuple((str(x), truncated(text, TEXT_BYTES_MAX)) for x, text in found[:FINDINGS_MAX])
-    others = sorted(alarms.keys() - ALARM_CODES.keys() - WITHOUT_FINDING)
-    found += [(name.lower(), alarms[name]) for name in others]
+    others = ((code_of(name), alarms[name]) for name in sorted(alarms.keys() - {*ALARMS_OF_0_3}))
+    found += [(code, text) for code, text in others if not has_trait(code, Trait.WITHOUT_FINDING)]
     return tuple((str(code), _shortened(text)) for code, text in found[:FINDINGS_MAX])
 
 
@@ -90,16 +89,16 @@ def _workload_finding(parts: NodeComponents, now: Instant) -> tuple[str, str] | 
     """Return (code, text) if this node could not lead even with the coordinator gone, or None."""
     eligibility, why = parts.eligibility, parts.eligibility.elsewhere
     if why is NOT_SEEN:
-        return FailoverCode.STARTING, ""
+        return Code.STARTING, ""
     if eligibility.is_waiting:  # peers see only that it is a standby, not what else is wrong
         why = eligibility.ineligibility_reason(now, is_prepared=True)
         if why is None:
             return None
         is_veto = why.code is ReasonCode.VETOED
-        return FailoverCode.LAST_RESORT if is_veto else FailoverCode.INELIGIBLE, why.text
+        return Code.LAST_RESORT if is_veto else Code.INELIGIBLE, why.text
     promotes = parts.ctx.settings.ready_wait_ns > 0
     if promotes and why and why.code is ReasonCode.POSTGRESQL:
-        return FailoverCode.NOT_FOLLOWING, legacy.detail(why.text)
+        return Code.NOT_FOLLOWING, legacy.detail(why.text)
     return None
 
 

@@ -25,18 +25,15 @@ from watchdog.child.packets import (
     Warned,
     Welcome,
 )
-from watchdog.core.components import OFF_FAILED, NodeComponents
+from watchdog.conditions.alarms import AlarmName
+from watchdog.core.components import NodeComponents
 from watchdog.core.effects import BLOCKED, SealExitRelease
 from watchdog.core.election.leadership import LeadershipPhase
 from watchdog.core.events import GuardianLost
-from watchdog.core.health.vip_probe import CLAIMED
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
-GUARDIAN_SILENT: Final = "GUARDIAN_SILENT"
 SILENT_TEXT: Final = "the guardian does not answer; is it stopped?"
-NOT_READY: Final = "NOT_READY"
-LEFT_OUT: Final = "VIP_LEFT_OUT"
 SELF_CHECK: Final = 0
 """The request ID of the periodic self-check. Readiness checks for a handover start at 1."""
 SELF_CHECK_GAP_NS: Final = 5 * SECOND
@@ -68,7 +65,7 @@ class GuardianHandler:
     def receive(self, answer: Answer, now: Instant) -> None:
         parts = self._parts
         parts.guardian.answered()
-        parts.out.clear_alarm(GUARDIAN_SILENT)
+        parts.out.clear_alarm(AlarmName.GUARDIAN_SILENT)
         match answer:
             case Welcome():
                 self._guardian_ready(answer)
@@ -122,7 +119,7 @@ class GuardianHandler:
             return
         if parts.guardian.is_connected and parts.guardian.is_off:
             if parts.guardian.unanswered_ns(now) >= SELF_CHECK_GAP_NS:
-                parts.out.alarm(GUARDIAN_SILENT, SILENT_TEXT)
+                parts.out.alarm(AlarmName.GUARDIAN_SILENT, SILENT_TEXT)
             self._checked_ns = now.boot_ns
             parts.guardian.asked(now)
             parts.out.put(CheckReady(SELF_CHECK))
@@ -133,26 +130,26 @@ class GuardianHandler:
             return  # the request was made before this node acquired the VIPs
         if event.reason:
             parts.eligibility.guardian_error = event.reason
-            parts.out.alarm(NOT_READY, event.reason)
+            parts.out.alarm(AlarmName.NOT_READY, event.reason)
         else:
             if parts.eligibility.guardian_error:
-                parts.out.clear_alarm("HOOK_FAILED")  # the hook has been repaired
+                parts.out.clear_alarm(AlarmName.HOOK_FAILED)  # the hook has been repaired
             self._end_escalation_alarms()
 
     def _end_escalation_alarms(self) -> None:
         self._parts.eligibility.guardian_error = ""
-        for name in (NOT_READY, "LEDGER_FAILED", "VIP_FAILED"):
+        for name in (AlarmName.NOT_READY, AlarmName.LEDGER_FAILED, AlarmName.VIP_FAILED):
             self._parts.out.clear_alarm(name)
 
     def _warned(self, name: str, text: str, now: Instant) -> None:
         parts = self._parts
-        if name == LEFT_OUT:
+        if name == AlarmName.VIP_LEFT_OUT:
             parts.eligibility.guardian_error = text  # prefer a node that can hold every VIP
         if not text:
             parts.out.clear_alarm(name)
             return
         parts.out.warned(name, text)
-        if name == CLAIMED:
+        if name == AlarmName.VIP_CLAIMED:
             parts.probe.claimed(now, leads=parts.leadership is not None)
 
     # --- one method per kind
@@ -169,8 +166,10 @@ class GuardianHandler:
         # A report that predates the last request to add the VIPs proves nothing.
         if not parts.guardian.went_off(event.n):
             return
-        parts.out.clear_alarm(OFF_FAILED)
-        parts.out.clear_alarm("HOOK_NOT_REPEATED")  # acquiring the VIPs again reruns the hook
+        parts.out.clear_alarm(AlarmName.OFF_FAILED)
+        parts.out.clear_alarm(
+            AlarmName.HOOK_NOT_REPEATED
+        )  # acquiring the VIPs again reruns the hook
         if leadership is None:
             return
         if leadership.phase is LeadershipPhase.RESIGNING:
@@ -184,7 +183,7 @@ class GuardianHandler:
         parts = self._parts
         if not parts.guardian.failed_to_go_off(event.n, event.why):
             return
-        parts.out.alarm(OFF_FAILED, f"this node cannot de-escalate: {event.why}")
+        parts.out.alarm(AlarmName.OFF_FAILED, f"this node cannot de-escalate: {event.why}")
         if parts.leadership is not None:
             parts.end_without_release(now)
 
@@ -196,9 +195,9 @@ class GuardianHandler:
             return
         if event.ok:
             parts.leadership.is_armed = True
-            parts.out.clear_alarm("HOOK_FAILED")
+            parts.out.clear_alarm(AlarmName.HOOK_FAILED)
         elif parts.leadership.phase is not LeadershipPhase.RESIGNING:
-            parts.out.alarm("HOOK_FAILED", f"the escalation hook failed: {event.detail}")
+            parts.out.alarm(AlarmName.HOOK_FAILED, f"the escalation hook failed: {event.detail}")
             parts.eligibility.start_penalty(now)
             parts.resign(Reason.of(ReasonCode.HOOK_FAILED), now)
 
@@ -228,7 +227,7 @@ class GuardianHandler:
 
     def _guardian_lost(self, now: Instant) -> None:
         parts = self._parts
-        parts.out.alarm("GUARDIAN_LOST", "the guardian is gone; this process exits")
+        parts.out.alarm(AlarmName.GUARDIAN_LOST, "the guardian is gone; this process exits")
         parts.candidacy.abandon(now)
         parts.resign(Reason.of(ReasonCode.GUARDIAN_LOST), now, releases=False)
         parts.guardian.lost()

@@ -8,6 +8,7 @@ two nodes are validated one after the other. Every wait has a timeout.
 from dataclasses import dataclass
 from typing import Final, assert_never
 
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import CommandReply, SaveMaintenance
 from watchdog.core.election.bootstrap import RecoveryState
@@ -52,7 +53,6 @@ Every node stores the schedule. The node that has just taken over would otherwis
 """
 REPLICATION_WAIT_NS: Final = 1 * SECOND
 """How long the reply waits for all reachable nodes to confirm a command."""
-UNPLANNED: Final = "SWITCHOVER_FAILED"
 NO_LEADER: Final = "no coordinator is known here; `quorumdog status` shows why, and what to do"
 
 
@@ -402,7 +402,10 @@ class OperatorHandler:
             return
         if now.boot_ns >= until_ns and parts.preparation.plan is None:
             self._due = None
-            parts.out.alarm(UNPLANNED, f"the planned switchover did not happen: {self._last_error}")
+            parts.out.alarm(
+                AlarmName.SWITCHOVER_FAILED,
+                f"the planned switchover did not happen: {self._last_error}",
+            )
         else:
             reason = Reason(
                 ReasonCode.SCHEDULED_SWITCHOVER, legacy.SCHEDULED_SWITCHOVER + attribution(work)

@@ -9,7 +9,8 @@ from dataclasses import replace
 from typing import Final, assert_never
 
 from watchdog.child.packets import Reannounce
-from watchdog.core.components import PROMISE_REFUSED, SPLIT_BRAIN, NodeComponents
+from watchdog.conditions.alarms import AlarmName
+from watchdog.core.components import NodeComponents
 from watchdog.core.effects import CloseLink
 from watchdog.core.election.handover import TransferOffer
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
@@ -291,11 +292,11 @@ class PeerHandler:
         refusals, roster = leadership.lease.refusals.items(), self._ctx.roster
         refusing = sorted(n for n, w in refusals if w == "promise" and roster.is_reachable(n, now))
         if not refusing:
-            self._ctx.out.clear_alarm(PROMISE_REFUSED)
+            self._ctx.out.clear_alarm(AlarmName.PROMISE_REFUSED)
             return
         names, hard_ms = ", ".join(refusing), self._ctx.timing.hard_ms
         self._ctx.out.alarm(
-            PROMISE_REFUSED,
+            AlarmName.PROMISE_REFUSED,
             f"{names} supports no coordinator with a `hard` of {hard_ms} ms: install this node's "
             f"timing there next, and restart it",
         )
@@ -304,16 +305,18 @@ class PeerHandler:
     def _own_term(leadership: Leadership, nack: Nack) -> int:
         # A SPLIT_BRAIN reply may answer a heartbeat from before a re-election. So compare it with
         # the epoch, which is the term in which this node became leader.
-        return leadership.epoch if nack.reason == SPLIT_BRAIN else leadership.term
+        return leadership.epoch if nack.reason == AlarmName.SPLIT_BRAIN else leadership.term
 
     def _rival_nacked(self, peer: str, nack: Nack, now: Instant) -> None:
         """Resign because a second leader has rejected a heartbeat, and notify that leader once."""
         if self._parts.deciding_vote.mode:
             self._parts.yield_to_peer(peer, nack.term, now)
             return
-        self._ctx.out.alarm(SPLIT_BRAIN, f"{peer} leads too, from term {nack.term}: both resign")
-        if nack.reason != SPLIT_BRAIN:
-            answer = Nack(nack.term + 1, leading=True, reason=SPLIT_BRAIN)
+        self._ctx.out.alarm(
+            AlarmName.SPLIT_BRAIN, f"{peer} leads too, from term {nack.term}: both resign"
+        )
+        if nack.reason != AlarmName.SPLIT_BRAIN:
+            answer = Nack(nack.term + 1, leading=True, reason=AlarmName.SPLIT_BRAIN.value)
             self._ctx.send(peer, answer, now)
         self._parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
@@ -348,8 +351,8 @@ class PeerHandler:
                 parts.yield_to_peer(peer, beacon.term, now)
         elif leadership.phase is not LeadershipPhase.RESIGNING:
             text = f"{peer} leads term {beacon.term} while this node leads {leadership.term}"
-            self._ctx.out.alarm(SPLIT_BRAIN, f"{text}: both resign")
-            nack = Nack(beacon.term + 1, leading=True, reason=SPLIT_BRAIN)
+            self._ctx.out.alarm(AlarmName.SPLIT_BRAIN, f"{text}: both resign")
+            nack = Nack(beacon.term + 1, leading=True, reason=AlarmName.SPLIT_BRAIN.value)
             self._ctx.send(peer, nack, now)
             store.adopt(max(store.term, beacon.term + 1))
             parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
@@ -367,7 +370,7 @@ class PeerHandler:
         is_first = not self._ctx.voter.is_released(release.tenure)
         if is_split and is_first and parts.deciding_vote.mode and parts.guardian.is_on:
             text = f"{release.tenure.node} held the VIPs at the same time, and has released them"
-            parts.out.alarm(SPLIT_BRAIN, text)
+            parts.out.alarm(AlarmName.SPLIT_BRAIN, text)
             parts.out.put(Reannounce())
         was_held = self._ctx.voter.release(release, now)
         if was_held:

@@ -13,6 +13,7 @@ delay.
 from collections import Counter, deque
 from typing import Final
 
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.election.handover import FAILBACK_DELAY_MAX_NS, FAILBACK_HOLDS_NS
 from watchdog.core.messages import Release, Tenure
@@ -20,8 +21,6 @@ from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
-FLAPPING: Final = "VIP_FLAPPING"
-WANDERING: Final = "VERDICTS_WANDER"
 FREE_MOVES_MIN: Final = 4
 """How many moves are never delayed. A larger cluster gets one for each member."""
 HOLD_MIN_NS: Final = 2 * SECOND
@@ -132,8 +131,8 @@ class MoveBackoff:
             text += f" (usual cause: {cause.text})"
         elif is_leading:
             text = self._failbacks.alarm_text(now)
-        self._ctx.out.set_alarm(FLAPPING, "" if by_verdicts else text)
-        self._ctx.out.set_alarm(WANDERING, text if by_verdicts else "")
+        self._ctx.out.set_alarm(AlarmName.VIP_FLAPPING, "" if by_verdicts else text)
+        self._ctx.out.set_alarm(AlarmName.VERDICTS_WANDER, text if by_verdicts else "")
 
     def _common_cause(self) -> Reason:
         """Return the most frequent reason, or else the latest with the most frequent code."""

@@ -12,6 +12,7 @@ from typing import Final
 
 from watchdog.child.packets import Reannounce
 from watchdog.child.resource_api import KEEPER
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.handover import TransferOffer
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
@@ -28,11 +29,9 @@ from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
-TARGETS_SILENT: Final = "TARGETS_SILENT"
 VETO_SETTLES_NS: Final = 3 * SECOND
 """How long another node must be healthier before the coordinator hands over. Nodes that share a
 gateway notice its failure and its recovery at different times."""
-VIP_LINK_DOWN: Final = "VIP_LINK_DOWN"
 LINK_SETTLES_NS: Final = 2 * SECOND
 """How long a VIP interface must be down before a handover. The kernel reports a lost carrier up to
 a second late and some drivers poll once a second, so nodes on a failed switch notice it this far
@@ -294,14 +293,14 @@ class LocalHealth:
         eligibility, out = self._parts.eligibility, self._parts.out
         if eligibility.veto and not has_better_peer and (veto := self._sources.check_veto):
             text = f"{veto}; no eligible node is healthier, so the VIPs stay"
-            out.alarm(TARGETS_SILENT, text)
+            out.alarm(AlarmName.TARGETS_SILENT, text)
         else:
-            out.clear_alarm(TARGETS_SILENT)
+            out.clear_alarm(AlarmName.TARGETS_SILENT)
         links = eligibility.vip_links
         if links.is_down_now and links.lasted_ns(now) >= LINK_SETTLES_NS:
-            out.alarm(VIP_LINK_DOWN, links.why)
+            out.alarm(AlarmName.VIP_LINK_DOWN, links.why)
         elif not links.down:
-            out.clear_alarm(VIP_LINK_DOWN)
+            out.clear_alarm(AlarmName.VIP_LINK_DOWN)
 
     def next_ns(self, now: Instant) -> int | None:
         parts, links = self._parts, self._parts.eligibility.vip_links

@@ -17,6 +17,7 @@ from collections.abc import Collection
 from typing import Final
 
 from watchdog.child.packets import ProbeVip
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.messages import Hello
 from watchdog.timing.instant import MS, SECOND, Instant
@@ -115,8 +116,6 @@ CHECK_INTERVAL_NS: Final = 5 * SECOND
 """How often the VIP holder checks whether another host has the VIP too."""
 RECHECK_INTERVAL_NS: Final = 2 * SECOND
 """The check interval while a conflict alarm is active, to notice the end of the conflict."""
-CONFLICT: Final = "VIP_CONFLICT"
-CLAIMED: Final = "VIP_CLAIMED"
 """The alarm that another host announced the VIP, and that this node re-announced it."""
 
 
@@ -196,7 +195,9 @@ class VipProbe:
         """Repeat the conflict check periodically while this node holds the VIPs."""
         alarms = self._ctx.out.alarms
         gap_ns = (
-            RECHECK_INTERVAL_NS if CONFLICT in alarms or CLAIMED in alarms else CHECK_INTERVAL_NS
+            RECHECK_INTERVAL_NS
+            if AlarmName.VIP_CONFLICT in alarms or AlarmName.VIP_CLAIMED in alarms
+            else CHECK_INTERVAL_NS
         )
         if self._running is None and self._rid and now.boot_ns >= self._due_ns + gap_ns:
             self.follow_up(now)
@@ -209,7 +210,7 @@ class VipProbe:
     def claimed(self, now: Instant, *, leads: bool) -> None:
         """Handle another host's announcement of a VIP: if this node leads, probe for conflicts."""
         if not leads:
-            self._ctx.out.clear_alarm(CLAIMED)
+            self._ctx.out.clear_alarm(AlarmName.VIP_CLAIMED)
         elif self._running is None:
             self.follow_up(now)
 
@@ -237,8 +238,8 @@ class VipProbe:
             self._is_clear = True
             self._answered = 0
             self._may_override = False
-            self._ctx.out.clear_alarm(CONFLICT)
-            self._ctx.out.all_alarms.repaired(CLAIMED)
+            self._ctx.out.clear_alarm(AlarmName.VIP_CONFLICT)
+            self._ctx.out.all_alarms.repaired(AlarmName.VIP_CLAIMED)
         if not was_follow_up and (self._is_long or not answered):
             is_holder = answered and not self._may_override
             self._holder = self._began_ns, (detail or "unknown host") if is_holder else ""
@@ -253,11 +254,11 @@ class VipProbe:
         elif not is_follow_up and not self._ctx.settings.takeover:
             macs = self._vip_conflicts.suspects(claims, self._began_ns)
             text += f"; remove the VIP from {', '.join(macs)}" if macs else ""
-        self._ctx.out.alarm(CONFLICT, text)
+        self._ctx.out.alarm(AlarmName.VIP_CONFLICT, text)
 
     def another_node_leads(self) -> None:
-        self._ctx.out.clear_alarm(CONFLICT)
-        self._ctx.out.clear_alarm(CLAIMED)
+        self._ctx.out.clear_alarm(AlarmName.VIP_CONFLICT)
+        self._ctx.out.clear_alarm(AlarmName.VIP_CLAIMED)
         self._answered = 0
 
     def _start(self, duration_ns: int, now: Instant) -> None:

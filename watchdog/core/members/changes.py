@@ -23,14 +23,14 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.core.components import SPLIT_BRAIN, NodeComponents
+from watchdog.conditions.alarms import AlarmName
+from watchdog.core.components import NodeComponents
 from watchdog.core.effects import CommandReply, Send, UseMembers
 from watchdog.core.election.bootstrap import RecoveryState
 from watchdog.core.election.hello_sender import HelloSender
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
 from watchdog.core.health.local import LocalHealth
 from watchdog.core.members.membership import (
-    FILE_OUTDATED,
     MemberChange,
     MemberEntries,
     MemberRole,
@@ -46,7 +46,6 @@ from watchdog.quorum import Weights
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND, Instant
 
-LEFT_OUT: Final = "LEFT_OUT"
 BACK: Final = "when they run again, `quorumdog node replace NAME=ADDRESS` gives it back"
 NO_VOTE: Final = (
     "this node has no vote itself: run this on one that has; if none is left, see "
@@ -76,9 +75,11 @@ class VoteRemoval:
     def update_alarm(self) -> None:
         out = self._parts.out
         if names := _sorted_names(self._parts.roster.left_out):
-            out.alarm(LEFT_OUT, f"{names}: no vote, since `quorumdog form --without`; {BACK}")
+            out.alarm(
+                AlarmName.LEFT_OUT, f"{names}: no vote, since `quorumdog form --without`; {BACK}"
+            )
         else:
-            out.clear_alarm(LEFT_OUT)
+            out.clear_alarm(AlarmName.LEFT_OUT)
 
     # --- the operator's command
 
@@ -181,7 +182,7 @@ class VoteRemoval:
         parts.eligibility.give_way(peer, now.boot_ns + parts.voter.length_ms(asked.hard_ms) * MS)
         if parts.leadership is not None:
             text = f"{peer} leads although its vote was removed; this node resigns"
-            parts.out.alarm(SPLIT_BRAIN, text)
+            parts.out.alarm(AlarmName.SPLIT_BRAIN, text)
             parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     # --- storing the list and restarting
@@ -229,7 +230,6 @@ def _sorted_names(names: Collection[str]) -> str:
     return ", ".join(sorted(names))
 
 
-NOT_A_MEMBER: Final = "NOT_A_MEMBER"
 REMOVED_TEXT: Final = (
     "this machine is not a cluster member: stop and disable its service, or add it with "
     "`quorumdog node add` on a member"
@@ -338,9 +338,11 @@ class MemberLists:
     def update_alarms(self) -> None:
         parts, roster = self._parts, self._parts.roster
         is_out = roster.role in (MemberRole.LEAVING, MemberRole.REMOVED)
-        parts.out.set_alarm(NOT_A_MEMBER, REMOVED_TEXT if roster.role is MemberRole.REMOVED else "")
+        parts.out.set_alarm(
+            AlarmName.NOT_A_MEMBER, REMOVED_TEXT if roster.role is MemberRole.REMOVED else ""
+        )
         is_current = not roster.membership.is_stored or parts.bootstrap.matches_config_file
-        parts.out.set_alarm(FILE_OUTDATED, "" if is_out or is_current else OUTDATED_TEXT)
+        parts.out.set_alarm(AlarmName.FILE_OUTDATED, "" if is_out or is_current else OUTDATED_TEXT)
         self._vote_removal.update_alarm()
 
 

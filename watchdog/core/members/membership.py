@@ -16,7 +16,6 @@ from watchdog.quorum import Weights
 PAIR_SIZE: Final = 2
 ONLINE_MEMBERS_MAX: Final = 16
 """The maximum number of members for online changes. More do not fit into a state record."""
-FILE_OUTDATED: Final = "FILE_OUTDATED"
 
 
 class MemberRole(Enum):

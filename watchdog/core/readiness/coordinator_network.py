@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from watchdog.conditions import network as conditions
 from watchdog.conditions.codes import Code
-from watchdog.conditions.model import Impact, Problem
+from watchdog.conditions.model import Problem
 from watchdog.conditions.text import Text
 from watchdog.core.readiness import network
 from watchdog.core.readiness.evidence import Evidence
@@ -123,7 +123,7 @@ def _losses(leader: NodeLink, standbys: list[NodeLink]) -> Iterator[Problem]:
             for name in better
         )
         remedies = tuple(moves) if one.impact else ()
-        yield one._replace(impact=Impact.NONE, switchover_remedies=remedies)
+        yield one.without_impact()._replace(switchover_remedies=remedies)
 
 
 def _serious(found: Iterable[Problem]) -> int:

@@ -11,191 +11,27 @@ paths, parameters and the contents of scripts may differ between nodes.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from watchdog.conditions import catalog, checks, configuration, postgresql_failover, services, vips
+from watchdog.conditions import cluster as election
+from watchdog.conditions.alarms import code_of
+from watchdog.conditions.codes import Code, Severity
+from watchdog.conditions.model import Condition, Impact, Problem
 from watchdog.core.members.roster import CALLED_DEAD_RANK
 from watchdog.core.readiness.evidence import Evidence, Workloads, hears
 from watchdog.core.states import State
 from watchdog.core.status import CoreNodeStatus
-from watchdog.status import facts, legacy, symptoms
-from watchdog.status.failover import (
-    ALARM_CODES,
-    FailoverCode,
-    Impact,
-    Problem,
-    Severity,
-)
+from watchdog.status import diagnosis, facts, findings, legacy, symptoms
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.status.role import CHECKS, ROLE, ChecksFact, RoleFact, checks_of
-from watchdog.status.symptoms import SEE_LOG, attributed, split_remedy
-
-_DISK: Final = "check the disk of data_dir on {node} (`dmesg`, `df`, `mount`)"
-_ROUTES: Final = "check the routes and firewalls between them"
-_FENCE: Final = "run `quorumdog fence test` on {node}, and check the device and `fence_params`"
-FINDINGS: Final[dict[str, tuple[Impact, str, str]]] = {
-    FailoverCode.DISK_FAILING: (Impact.VOTE, "{node} cannot write to its disk", _DISK),
-    FailoverCode.DISK_HUNG: (Impact.VOTE, "the disk of {node} does not respond", _DISK),
-    FailoverCode.STORAGE_BAD: (Impact.VOTE, "{node} cannot store its vote", _DISK),
-    FailoverCode.DISK_SLOW: (
-        Impact.NONE,
-        "the disk of {node} is slow, which delays a failover",
-        "reduce the load on that disk, or move data_dir to a faster one",
-    ),
-    FailoverCode.DISK_FULL: (Impact.NONE, "the disk of {node} is full", "free some space there"),
-    FailoverCode.STATE_FILE_UNUSABLE: (
-        Impact.NONE,
-        "the election state of {node} would not survive a restart",
-        "repair data_dir on {node}, then restart quorumdog there while the other nodes are up",
-    ),
-    FailoverCode.GUARDIAN_SILENT: (
-        Impact.LEAD,
-        "{node} cannot take over",
-        "check with `ps` on {node} whether quorumdog is stopped or the machine is overloaded",
-    ),
-    FailoverCode.CANNOT_ESCALATE: (
-        Impact.LEAD,
-        "{node} cannot take over",
-        "fix that on {node}, and verify it with `quorumdog check`",
-    ),
-    FailoverCode.HOOK_FAILED: (
-        Impact.LEAD,
-        "",
-        "repair the hook, then verify it with `quorumdog drill {node}`",
-    ),
-    FailoverCode.VIP_LINK_DOWN: (
-        Impact.LEAD,
-        "{node} cannot serve a VIP",
-        "check `ip link` on {node}, the cable, the switch and the option `interface`",
-    ),
-    FailoverCode.KEEPER_DOWN: (
-        Impact.VOTE,
-        "{node} cannot take part in a PostgreSQL failover",
-        "see quorumdog's log on {node}, or restart quorumdog there",
-    ),
-    FailoverCode.RUNNER_DOWN: (
-        Impact.LEAD,
-        "{node} cannot manage services or fencing",
-        "see quorumdog's log on {node}, or restart quorumdog there",
-    ),
-    FailoverCode.AGENT_UNUSABLE: (
-        Impact.LEAD,
-        "{node} cannot take over",
-        "install or restore that on {node}",
-    ),
-    FailoverCode.FENCE_UNUSABLE: (Impact.LEAD, "{node} cannot fence", _FENCE),
-    FailoverCode.FENCE_DEGRADED: (Impact.NONE, "{node} could not fence a standby", _FENCE),
-    FailoverCode.SERVICE_FAILED: (
-        Impact.LEAD,
-        "",
-        "repair it, then run `quorumdog service reset`",
-    ),
-    FailoverCode.CONFIG_FILE_INVALID: (
-        Impact.NONE,
-        "the configuration file of {node} would not survive a restart",
-        "run `quorumdog check` on {node}, and correct the file",
-    ),
-    FailoverCode.KEY_FILE_OUTDATED: (
-        Impact.NONE,
-        "the key file of {node} would not survive a restart",
-        "run `quorumdog key save` on {node}",
-    ),
-    FailoverCode.NOT_FOLLOWING: (
-        Impact.LEAD,
-        "PostgreSQL on {node} does not follow the primary yet",
-        "wait until it has rejoined, or see its server log",
-    ),
-    FailoverCode.ARP_CACHE: (
-        Impact.FAILOVER,
-        "a switch answers for {vip} from its cache, so no node would take over from {node}",
-        'turn off ARP suppression for it; without two_node, on_conflict = "takeover" also helps',
-    ),
-    FailoverCode.VIP_CONFLICT: (
-        Impact.NONE,
-        "{vip} is also used by {machine}",
-        "remove the address from that machine",
-    ),
-    FailoverCode.GATEWAY_SILENT: (
-        Impact.LEAD,
-        "{node} gets no answer from a gateway",
-        "check cluster.gateway and the network of the VIP on {node}",
-    ),
-    FailoverCode.TAKEOVER_BLOCKED: (
-        Impact.FAILOVER,
-        "{machine} also answers for {vip}, so no node would take over from {node}",
-        "remove the address from that machine, or turn off its proxy ARP or ARP suppression",
-    ),
-    FailoverCode.VIP_UNSEEN: (
-        Impact.NONE,
-        "{node} gets no ARP or NDP answer for the VIP, so a firewall would cause two holders",
-        'connect the nodes at layer 2, or add a witness instead of two_node = "gateway"',
-    ),
-    FailoverCode.STARTING: (
-        Impact.LEAD,
-        "{node} has not checked its services yet",
-        "wait a few seconds, or see quorumdog's log on {node}",
-    ),
-}
-"""The impact, the description and the remedy of each problem that a node reports about itself.
-
-The description is empty if the node's own text is a complete sentence.
-"""
-_NETWORK_MANAGER: Final = "stop NetworkManager, netplan or scripts on {node} from changing the VIPs"
-ALARMS: Final[dict[str, tuple[Impact, str]]] = {
-    "de_escalation_failed": (Impact.NONE, "stop what the hook should have stopped on {node}"),
-    "duplicate_node": (Impact.NONE, "switch off the clone"),
-    "fence_failed": (Impact.NONE, _FENCE),
-    "file_outdated": (Impact.NONE, "run `quorumdog check` on {node}, and correct the file"),
-    "firewall_file_unsafe": (Impact.NONE, "run `quorumdog check` on {node}"),
-    "gate_was_gone": (Impact.NONE, "stop the firewall of {node} from flushing all nftables tables"),
-    "handover_failed": (Impact.NONE, "correct that, then run `quorumdog switchover`"),
-    "hook_not_repeated": (Impact.NONE, "run `quorumdog hook test escalation` on {node}"),
-    "ledger_failed": (Impact.LEAD, _DISK),
-    "members_differ": (Impact.NONE, "give all nodes the same [nodes] table (docs/changes.md)"),
-    "off_failed": (Impact.LEAD, "remove that address or process on {node}"),
-    "peer_link_down": (Impact.NONE, "check the cable and the firewall of that link"),
-    "port_not_gated": (Impact.LEAD, 'correct that on {node}, or set gate = "none" in [cluster]'),
-    "route_failed": (Impact.NONE, "run `quorumdog check` on {node}"),
-    FailoverCode.SERVICE_REPLICATION: (Impact.FAILOVER, "repair the replication on {node}"),
-    "service_stop_failed": (Impact.LEAD, "kill the service on {node}, or reset that machine"),
-    "service_uncontained": (Impact.NONE, "set `fence` or `watchdog_device` in [cluster]"),
-    "split_brain": (Impact.NONE, "run `quorumdog why`, and check the data of both nodes"),
-    "switchover_failed": (Impact.NONE, "correct that, then run `quorumdog switchover`"),
-    "targets_silent": (Impact.NONE, "check the targets of that check, and the gateway"),
-    "two_node_mismatch": (Impact.NONE, "use the same release and `two_node` on both nodes"),
-    "verdicts_wander": (Impact.NONE, "check the external lifechecks"),
-    "vip_claimed": (Impact.NONE, "remove the address from that machine"),
-    "vip_failed": (Impact.LEAD, "run `quorumdog check` on {node}"),
-    "vip_flapping": (Impact.NONE, "run `quorumdog why`, and find out why a takeover causes that"),
-    "vip_left_out": (Impact.LEAD, "run `quorumdog check` on {node}"),
-    "vip_was_gone": (Impact.NONE, _NETWORK_MANAGER),
-    "vip_was_left": (Impact.NONE, _NETWORK_MANAGER),
-    "wall_clocks_differ": (Impact.NONE, "check NTP on both nodes"),
-}
-"""The impact and the default remedy of each alarm that has no entry in FINDINGS."""
-SEVERITIES: Final[dict[str, Severity]] = {
-    FailoverCode.DISK_SLOW: Severity.WARNING,
-    FailoverCode.DISK_FULL: Severity.WARNING,
-    FailoverCode.NOT_FOLLOWING: Severity.WARNING,
-    FailoverCode.STARTING: Severity.NOTE,
-}
-"""The minor findings. They change the exit code of `status` only if they prevent a failover."""
-WITHOUT_DETAIL: Final = (
-    FailoverCode.NOT_FOLLOWING,
-    FailoverCode.ARP_CACHE,
-    FailoverCode.GATEWAY_SILENT,
-    FailoverCode.TAKEOVER_BLOCKED,
-    FailoverCode.VIP_CONFLICT,
-    FailoverCode.VIP_UNSEEN,
-)
-"""The findings whose own text would only repeat the description and the remedy."""
-ONLY_FAILOVER: Final = (FailoverCode.FENCE_UNUSABLE, FailoverCode.GATEWAY_SILENT)
 
 NO_VOTE_STATES: Final = {
-    State.LOADING.value: "it is starting, or recovering its election state",
-    State.IN_NW_TROUBLE.value: "its cluster address or interface is unusable",
+    State.LOADING.value: election.LOADING,
+    State.IN_NW_TROUBLE.value: election.NETWORK_UNUSABLE,
 }
 NO_VOTE_REASONS: Final = (ReasonCode.STORAGE_BAD, ReasonCode.STOP)
 HIDDEN_REASONS: Final[dict[str, ReasonCode]] = {
-    FailoverCode.LAST_RESORT: ReasonCode.VETOED,
-    FailoverCode.INELIGIBLE: ReasonCode.OTHER,
+    Code.LAST_RESORT: ReasonCode.VETOED,
+    Code.INELIGIBLE: ReasonCode.OTHER,
 }
 """The findings that say why a PostgreSQL standby could not lead even without the primary."""
 
@@ -208,28 +44,18 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
         if row is cluster.coordinator:
             continue
         if row["reachable"] and row["rank"][0] == CALLED_DEAD_RANK and row["role"] != "witness":
-            yield _called_dead(name)
+            yield checks.CALLED_DEAD.at(name)
         if row["drained"]:
-            remedy = f"when the work is done, run `quorumdog drain {name} --off`"
-            text = f"{name} is drained"
-            yield Problem(name, FailoverCode.DRAINED, Impact.LEAD, text, remedy, Severity.NOTE)
+            yield election.DRAINED.at(name)
         elif row["reachable"] or any(hears(x, name) for x in cluster.rows if x is not row):
             present.append(row)
         else:
-            remedy = f"start quorumdog on {name}, or repair its network"
-            text = f"{name} is not reachable"
-            yield Problem(name, FailoverCode.UNREACHABLE, Impact.VOTE, text, remedy)
+            yield election.UNREACHABLE.at(name)
     for one, other in ((x, y) for at, x in enumerate(present, 1) for y in present[at:]):
         if False in (hears(one, other["name"]), hears(other, one["name"])):
-            text = f"{one['name']} and {other['name']} cannot reach each other"
-            yield Problem(None, FailoverCode.LINK_DOWN, Impact.LEAD, text, _ROUTES)
+            yield election.STANDBY_LINK_DOWN.at(None, peers=(one["name"], other["name"]))
     if (leader := cluster.coordinator) and leader["reachable"]:
         yield from _of_coordinator(cluster, leader, present)
-
-
-def _called_dead(name: str) -> Problem:
-    text = f"{name} is called dead by a quorum"
-    return Problem(name, FailoverCode.CALLED_DEAD, Impact.LEAD, text, f"repair {name}")
 
 
 def _of_coordinator(
@@ -238,14 +64,11 @@ def _of_coordinator(
     name = leader["name"]
     for row in present:
         if False in (hears(leader, row["name"]), hears(row, name)):
-            text = f"{name} and {row['name']} cannot reach each other"
-            yield Problem(row["name"], FailoverCode.LINK_DOWN, Impact.NONE, text, _ROUTES)
+            yield election.LINK_DOWN.at(row["name"], peers=(name, row["name"]))
     if leader["rank"][0] == CALLED_DEAD_RANK and not cluster.is_paused:
-        yield _called_dead(name)._replace(severity=Severity.OUTAGE)
+        yield checks.COORDINATOR_CALLED_DEAD.at(name)
     if cluster.is_paused and leader["reason_code"] is ReasonCode.POSTGRESQL:
-        text = f"PostgreSQL on {name} is not running as the primary, and the cluster is paused"
-        remedy = "start or promote that server, or allow a failover with `quorumdog resume`"
-        yield Problem(name, FailoverCode.NO_PRIMARY, Impact.FAILOVER, text, remedy, Severity.OUTAGE)
+        yield postgresql_failover.NO_PRIMARY.at(name)
 
 
 def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
@@ -256,29 +79,25 @@ def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
     found = [*_of_findings(row, workloads)]
     yield from found
     impact = max((one.impact for one in found), default=Impact.NONE)
-    remedy = SEE_LOG.format(node=name)
-    why = NO_VOTE_STATES.get(row["state"] or "", reason if code in NO_VOTE_REASONS else "")
-    if why and impact < Impact.VOTE:
-        text = f"{name} cannot vote: {why}"
-        yield Problem(name, FailoverCode.CANNOT_VOTE, Impact.VOTE, text, remedy)
+    no_vote = election.CANNOT_VOTE if code in NO_VOTE_REASONS else None
+    no_vote = NO_VOTE_STATES.get(row["state"] or "", no_vote)
+    if no_vote and impact < Impact.VOTE:
+        yield no_vote.at(name, reason=reason)
     elif impact or row["eligible"] or row["can_succeed"] or row["role"] == "witness":
         # A node that has just returned reports itself eligible until it has learned of the primary.
         if not impact and (service := workloads.stopped_replicas.get(name)):
-            text, note = f"{service} is not running on {name} yet", Severity.NOTE
-            yield Problem(name, FailoverCode.STARTING, Impact.LEAD, text, "", note)
+            yield services.REPLICA_STARTING.at(name, service=service)
     elif code is ReasonCode.VETOED:  # it yields only while a healthier node is alive
-        text = f"{name} would take over only as a last resort: {reason}"
-        yield Problem(name, FailoverCode.LAST_RESORT, Impact.LEAD, text, remedy)
+        yield checks.LAST_RESORT.at(name, error=reason)
     elif code is ReasonCode.ELSEWHERE or (code is ReasonCode.POSTGRESQL and not workloads.promotes):
-        yield Problem(name, FailoverCode.EXTERNAL, Impact.LEAD, reason, "")
+        yield checks.SERVICE_ELSEWHERE.at(name)
     elif code is ReasonCode.NO_QUORUM:
-        text = f"{name} reaches too few members for a quorum"
-        yield Problem(name, FailoverCode.UNSETTLED, Impact.LEAD, text, _ROUTES)
+        yield election.REACHES_NO_QUORUM.at(name)
+    elif reason:
+        unfit = election.JUST_RECOVERED if code is ReasonCode.RECOVERING else election.INELIGIBLE
+        yield unfit.at(name, reason=legacy.clause(reason))
     else:
-        reason = legacy.clause(reason)
-        text = f"{name} is not eligible: {reason or 'it is still releasing the VIPs'}"
-        remedy = "wait a second" if code is ReasonCode.RECOVERING else remedy
-        yield Problem(name, FailoverCode.INELIGIBLE, Impact.LEAD, text, remedy, Severity.WARNING)
+        yield election.STILL_RELEASING.at(name)
 
 
 def _ineligibility(row: CoreNodeStatus) -> Reason:
@@ -294,60 +113,39 @@ def _ineligibility(row: CoreNodeStatus) -> Reason:
 
 
 def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
-    name, findings = row["name"], row["findings"]
-    if findings is None:
-        raised = (alarm for alarm in ALARM_CODES if alarm in row["alarms"])
-        findings = tuple((ALARM_CODES[alarm], f"alarm {alarm}") for alarm in raised)
-    for code, detail in findings:
+    name, reported = row["name"], row["findings"]
+    if reported is None:
+        raised = (alarm for alarm in findings.ALARMS_OF_0_3 if alarm in row["alarms"])
+        reported = tuple((code_of(alarm), f"alarm {alarm}") for alarm in raised)
+    for code, text in reported:
         if code in HIDDEN_REASONS:
             continue
-        if code not in FINDINGS:
-            yield _of_alarm(row, code, detail)
-            continue
-        impact, what, remedy = FINDINGS[code]
-        if code == FailoverCode.RUNNER_DOWN and workloads.has_fence:
-            impact = Impact.VOTE  # a quorum of the runners must store who runs the services
-        elif (code == FailoverCode.SERVICE_FAILED and name in workloads.recovered) or (
-            code == FailoverCode.ARP_CACHE and row["role"] != "coordinator"
-        ):
-            impact = Impact.NONE
-        cause, remedy = detail, remedy.format(node=name)
-        # The self-test also finds a missing interface, but later and in other words.
-        self_test = dict(findings).get(FailoverCode.CANNOT_ESCALATE, "")
-        is_repeated = code == FailoverCode.VIP_LINK_DOWN and self_test.startswith("VIP ")
-        if code in (FailoverCode.CANNOT_ESCALATE, FailoverCode.AGENT_UNUSABLE):
-            cause, advice = split_remedy(detail)
-            remedy = f"on {name}, {advice}" if advice else remedy
-        text = what.format(node=name, **_addresses_in(detail))
-        text += f": {cause}" if cause and code not in WITHOUT_DETAIL else ""
-        yield Problem(
-            name,
-            code,
-            impact,
-            text if what else attributed(name, detail)[0],
-            remedy,
-            SEVERITIES.get(code, Severity.PROBLEM),
-            explains=(FailoverCode.CANNOT_ESCALATE,) if is_repeated else (),
-            allows_switchover=code in ONLY_FAILOVER and (row["eligible"] or row["can_succeed"]),
-        )
+        if condition := _condition_of(code, row, workloads):
+            yield findings.problem(name, condition, text)
+        else:
+            severity = Severity.PROBLEM if code.upper() in row["alarms"] else Severity.WARNING
+            yield findings.verbatim(name, code, text, severity)
 
 
-def _addresses_in(detail: str) -> dict[str, str]:
-    """Extract the VIP and the MAC address of the conflicting machine from an alarm's text."""
-    words = (word.strip("(),;") for word in detail.split())
-    addresses = (word for word in words if word.count(".") == 3 or word.count(":") > 1)
-    vip, mac = next(addresses, "a VIP"), next(addresses, "")
-    machine = f"the machine with MAC address {mac}" if mac else "another machine"
-    return {"vip": vip, "machine": machine}
-
-
-def _of_alarm(row: CoreNodeStatus, code: str, message: str) -> Problem:
-    """Return the problem for an alarm, or for a finding of a newer version."""
-    name, (impact, usual) = row["name"], ALARMS.get(code, (Impact.NONE, SEE_LOG))
-    text, remedy = attributed(name, message)
-    alarm = code.upper()
-    severity = symptoms.severity_of(alarm) if alarm in row["alarms"] else Severity.WARNING
-    return Problem(name, code, impact, text, remedy or usual.format(node=name), severity)
+def _condition_of(code: str, row: CoreNodeStatus, workloads: Workloads) -> Condition | None:
+    """Return the condition of a finding; None if only a newer version sends that code."""
+    is_eligible = row["eligible"] or row["can_succeed"]
+    self_test = dict(row["findings"] or ()).get(Code.CANNOT_ESCALATE, "")
+    match code:
+        case Code.RUNNER_DOWN if workloads.has_fence:
+            return services.RUNNER_DOWN_WITH_FENCE  # a quorum must store who runs the services
+        case Code.SERVICE_FAILED if row["name"] in workloads.recovered:
+            return services.SERVICE_RECOVERED
+        case Code.FENCE_UNUSABLE if is_eligible:
+            return services.FENCE_UNUSABLE_BUT_ELIGIBLE
+        case Code.GATEWAY_SILENT if is_eligible:
+            return vips.GATEWAY_SILENT_BUT_ELIGIBLE
+        case Code.ARP_CACHE if row["role"] != "coordinator":
+            return vips.ARP_CACHE_AFTER_STEP_DOWN
+        case Code.VIP_LINK_DOWN if legacy.is_about_a_vip(self_test):
+            return vips.VIP_INTERFACE_MISSING  # the self-test finds it too, but later
+        case _:
+            return catalog.CONDITIONS.get(code)
 
 
 LISTED_MAX: Final = 3
@@ -367,29 +165,26 @@ def requirement_problems(cluster: Evidence) -> Iterator[Problem]:
 
 
 def _checks(row: CoreNodeStatus, leader: CoreNodeStatus | None) -> Iterator[Problem]:
-    name, checks = row["name"], checks_of(row["facts"])
-    is_undecided = all(check["verdict"] == "unknown" for check in checks)
+    name, own = row["name"], checks_of(row["facts"])
+    is_undecided = all(check["verdict"] == "unknown" for check in own)
     if (
         is_undecided
         and (fact := facts.read(row["facts"], CHECKS, ChecksFact))
         and fact["is_silent"]
     ):
-        yield symptoms.silent_checks(name)
+        yield checks.CHECKS_SILENT.at(name)
         return
-    for check in checks:
+    for check in own:
         if check["when"] == "escalated" and row is not leader:
             continue
         if symptoms.is_failing(check):
-            # A switchover makes nothing worse if the check fails on the coordinator too.
             theirs = checks_of(leader["facts"]) if leader else []
             is_shared = any(x["name"] == check["name"] and symptoms.is_failing(x) for x in theirs)
-            yield symptoms.failed_check(name, check)._replace(allows_switchover=is_shared)
+            yield diagnosis.failed_check(name, check, is_shared=is_shared)
         elif (
             check["verdict"] == "unknown" and check["on_fail"] != "elsewhere" and row is not leader
         ):
-            text = f"the check {check['name']} has no result on {name} yet"
-            code, note = FailoverCode.STARTING, Severity.NOTE
-            yield Problem(name, code, Impact.LEAD, text, "", note, allows_switchover=True)
+            yield services.CHECK_PENDING.at(name, check=check["name"])
 
 
 def _compare(cluster: Evidence, row: CoreNodeStatus, leader: CoreNodeStatus) -> Iterator[Problem]:
@@ -414,20 +209,16 @@ def _compare(cluster: Evidence, row: CoreNodeStatus, leader: CoreNodeStatus) -> 
         missing = [one for one in known.get(other, ()) if one not in known.get(name, [one])]
         if missing and "service" in tables:
             tables.remove("service")
-            yield _lacks(name, FailoverCode.SERVICES_MISSING, _listed("service", missing), other)
+            yield _lacks_services(name, missing, other)
         if any(ROLE in one["facts"] for one in cluster.rows):
             silent = leader if own else row
-            why, remedy = "runs an older version", f"upgrade quorumdog on {silent['name']}"
-            if silent["facts"]:
-                why, remedy = "has too many services to publish them", ""
-            text = f"the readiness of {name} is not fully verified: {silent['name']} {why}"
-            yield Problem(name, FailoverCode.UNVERIFIED, Impact.NONE, text, remedy, Severity.NOTE)
+            why = configuration.TOO_MANY_SERVICES if silent["facts"] else configuration.UNVERIFIED
+            yield why.at(name, peer=silent["name"])
     if tables:
-        words = ", ".join("a hook script" if x == "hook" else f"[{x}]" for x in sorted(tables))
-        text = f"the configuration of {name} differs from that of {other} in {words}"
-        remedy = "unless that is intended, make the files equal and run `quorumdog reload`"
-        severity = Severity.NOTE if tables <= {"check", "hook"} else Severity.WARNING
-        yield Problem(name, FailoverCode.CONFIG_DIFFERS, Impact.NONE, text, remedy, severity)
+        words = ["a hook script" if x == "hook" else f"[{x}]" for x in sorted(tables)]
+        is_minor = tables <= {"check", "hook"}
+        differs = configuration.CHECKS_OR_HOOKS_DIFFER if is_minor else configuration.CONFIG_DIFFERS
+        yield differs.at(name, peer=other, tables=words)
 
 
 def _check_names(row: CoreNodeStatus) -> set[str]:
@@ -443,35 +234,30 @@ def _vips(name: str, own: RoleFact, leader: str, wanted: RoleFact) -> Iterator[P
     else:
         missing = _listed("VIP", [vip for vip in wanted["vips"] if vip not in own["vips"]])
         extra = _listed("VIP", [vip for vip in own["vips"] if vip not in wanted["vips"]])
-    if missing:
-        problem = _lacks(name, FailoverCode.VIPS_MISSING, missing, leader)
-        text = f"{name} is configured with {extra}, but {leader} holds {missing}"
-        yield problem._replace(text=text) if extra else problem
+    if missing and extra:
+        yield configuration.OTHER_VIPS.at(name, vips=missing, extra=extra, peer=leader)
+    elif missing:
+        yield configuration.VIPS_MISSING.at(name, vips=missing, peer=leader)
     elif extra:  # only a warning, so that a VIP can be added to one node after the other
-        problem = _lacks(leader, FailoverCode.VIPS_MISSING, extra, name)
-        text = f"no node holds {extra}, which the configuration of the coordinator {leader} lacks"
-        remedy = f"add that to the file on {leader}, and run `quorumdog reload` there"
-        yield problem._replace(text=text, remedy=remedy, severity=Severity.WARNING)
+        yield configuration.VIPS_NOT_HELD.at(leader, extra=extra)
 
 
 def _workloads(name: str, own: RoleFact, leader: str, wanted: RoleFact) -> Iterator[Problem]:
     if hooks := [hook for hook in wanted["hooks"] if hook not in own["hooks"]]:
-        yield _lacks(name, FailoverCode.HOOKS_MISSING, _listed("hook", hooks), leader)
-    code = FailoverCode.SERVICES_MISSING
+        yield configuration.HOOKS_MISSING.at(name, hooks=_listed("hook", hooks), peer=leader)
     if missing := [one for one in wanted["services"] if one not in own["services"]]:
-        yield _lacks(name, code, _listed("service", missing), leader)
+        yield _lacks_services(name, missing, leader)
     for service, where in wanted["services"].items():
         if own["services"].get(service, where) != where:
-            yield _lacks(name, code, f'the setting where = "{where}" of {service}', leader)
+            yield configuration.SERVICE_PLACED_DIFFERENTLY.at(
+                name, service=service, where=where, peer=leader
+            )
     if wanted["postgresql"] and not own["postgresql"]:
-        remedy = f"add it to the file on {name}, and restart quorumdog there"
-        yield _lacks(name, code, "the [postgresql] table", leader)._replace(remedy=remedy)
+        yield configuration.POSTGRESQL_MISSING.at(name, peer=leader)
 
 
-def _lacks(name: str, code: FailoverCode, what: str, other: str) -> Problem:
-    text = f"the configuration of {name} lacks {what}, which {other} has"
-    remedy = f"copy that setting from {other} to {name}, and run `quorumdog reload` on {name}"
-    return Problem(name, code, Impact.LEAD, text, remedy, wins_anyway=True)
+def _lacks_services(name: str, missing: Sequence[str], peer: str) -> Problem:
+    return configuration.SERVICES_MISSING.at(name, services=_listed("service", missing), peer=peer)
 
 
 def _listed(noun: str, names: Sequence[str]) -> str:

@@ -9,10 +9,11 @@ nothing to verify. Each node then only prints its own warning.
 
 from collections.abc import Collection, Iterator, Mapping
 
+from watchdog.conditions import checks
+from watchdog.conditions.model import Problem
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.quorum import Weights
 from watchdog.status import facts
-from watchdog.status.failover import FailoverCode, Impact, Problem, Severity
 from watchdog.status.monitors import TOPIC, MonitorsFact
 
 Published = Mapping[str, MonitorsFact | None]
@@ -33,18 +34,17 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     if not (names := unwatched()):
         return
     unwatchable = unwatched(restored=members)
-    lacking = ", ".join(
+    lacking = [
         node
         for node in members
         if any(node != name and not _watches(published, node, name) for name in names)
-    )
-    text = f"too few external monitors watch {', '.join(names)} to report a failure by quorum"
-    remedy = f"start or restart the monitor on {lacking}"
+    ]
     if names == unwatchable:
-        remedy = "add a witness with a monitor, or use a [check.NAME] and remove lifecheck.method"
-    is_intended = unwatched(restored=drained) == unwatchable
-    severity = Severity.WARNING if is_intended else Severity.PROBLEM
-    yield Problem(None, FailoverCode.MONITORS_MISSING, Impact.NONE, text, remedy, severity)
+        yield checks.TOO_FEW_NODES_TO_MONITOR.at(None, unwatched=names)
+    elif unwatched(restored=drained) == unwatchable:
+        yield checks.MONITORS_DRAINED.at(None, unwatched=names, peers=lacking)
+    else:
+        yield checks.MONITORS_MISSING.at(None, unwatched=names, peers=lacking)
 
 
 def _is_watched(

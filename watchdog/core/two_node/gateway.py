@@ -46,15 +46,17 @@ from watchdog.child.packets import (
     RivalSeen,
     VipAnswered,
 )
-from watchdog.core.components import SPLIT_BRAIN, NodeComponents
+from watchdog.conditions.alarms import AlarmName
+from watchdog.core.components import NodeComponents
 from watchdog.core.context import NodeContext
 from watchdog.core.election.guardian_state import LeaseRound
 from watchdog.core.election.leadership import Leadership
 from watchdog.core.health.vip_probe import VipConflicts
 from watchdog.core.states import State
 from watchdog.core.two_node.deciding_vote import ABSENCE_MAX_NS, VoteSource
+from watchdog.status.legacy import VIP_ANSWERS
 from watchdog.status.reasons import Reason, ReasonCode
-from watchdog.status.two_node import VIP_ANSWERS
+from watchdog.status.two_node import TakeoverWait
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
 
 ATTEMPTS: Final = 5
@@ -155,9 +157,6 @@ the delay of a handover is longer than that interval, so such a failure does not
 """
 MISSES_MAX: Final = 3
 """How many requests for a VIP in a row may be lost without raising an alarm."""
-GATEWAY_SILENT: Final = "GATEWAY_SILENT"
-TAKEOVER_BLOCKED: Final = "TAKEOVER_BLOCKED"
-VIP_UNSEEN: Final = "VIP_UNSEEN"
 _SILENT_TEXT: Final = (
     "no gateway answers, so this node cannot hold the VIP without its peer: check that "
     "cluster.gateway is a router on the VIP's network"
@@ -185,14 +184,14 @@ class GatewayReadiness:
         peer = parts.roster.peers[parts.roster.pair_peer or ""]
         is_followed = parts.voter.follows() == peer.member.name
         is_expected = is_followed and peer.hello is not None and not peer.hello.hook_runs
-        is_blocked = TAKEOVER_BLOCKED in parts.out.alarms
+        is_blocked = AlarmName.TAKEOVER_BLOCKED in parts.out.alarms
         self._misses = self._misses + 1 if is_expected or is_blocked else 0
         if self._misses <= MISSES_MAX:
             return
-        parts.out.clear_alarm(TAKEOVER_BLOCKED)
+        parts.out.clear_alarm(AlarmName.TAKEOVER_BLOCKED)
         if is_expected and not self._probes.has_failed:
             parts.out.alarm(
-                VIP_UNSEEN,
+                AlarmName.VIP_UNSEEN,
                 f"{peer.member.name} holds the VIP but does not answer this node's ARP or NDP "
                 "requests, so a firewall between the nodes would cause two holders: put both "
                 "on one layer-2 network, without port isolation",
@@ -200,10 +199,10 @@ class GatewayReadiness:
 
     def vip_answered(self, answer: VipAnswered) -> None:
         self._misses = 0
-        self._parts.out.clear_alarm(VIP_UNSEEN)
+        self._parts.out.clear_alarm(AlarmName.VIP_UNSEEN)
         if answer.has_vips:
             self._parts.out.alarm(
-                TAKEOVER_BLOCKED,
+                AlarmName.TAKEOVER_BLOCKED,
                 f"a switch, proxy or host answers for the VIP ({answer.detail}), so the standby "
                 "would not take over: turn off ARP suppression or proxy ARP for the VIP",
             )
@@ -211,17 +210,17 @@ class GatewayReadiness:
     def update_alarms(self, *, is_in_effect: bool) -> None:
         parts = self._parts
         is_silent = is_in_effect and self._probes.has_failed
-        parts.out.set_alarm(GATEWAY_SILENT, _SILENT_TEXT if is_silent else "")
+        parts.out.set_alarm(AlarmName.GATEWAY_SILENT, _SILENT_TEXT if is_silent else "")
         if not (is_in_effect and parts.guardian.is_on):
-            parts.out.clear_alarm(TAKEOVER_BLOCKED)
+            parts.out.clear_alarm(AlarmName.TAKEOVER_BLOCKED)
         if not (is_in_effect and parts.voter.follows()):
-            parts.out.clear_alarm(VIP_UNSEEN)
+            parts.out.clear_alarm(AlarmName.VIP_UNSEEN)
 
     def update_veto(self, now: Instant) -> None:
         parts, roster, peer = self._parts, self._parts.roster, self._parts.roster.pair_peer
         hello = roster.peers[peer].hello if peer and roster.is_reachable(peer, now) else None
-        is_answered_there = hello is not None and GATEWAY_SILENT not in hello.alarms
-        is_worse = is_answered_there and GATEWAY_SILENT in parts.out.alarms
+        is_answered_there = hello is not None and AlarmName.GATEWAY_SILENT not in hello.alarms
+        is_worse = is_answered_there and AlarmName.GATEWAY_SILENT in parts.out.alarms
         since = self._worse_since = (self._worse_since or now) if is_worse else None
         is_vetoed = since is not None and now.boot_ns >= since.boot_ns + VETO_AFTER_NS
         parts.eligibility.gateway_error = "no gateway answers this node" if is_vetoed else ""
@@ -252,7 +251,7 @@ class GatewayTakeover:
         self._peer_hard_ms: int | None = None
         self._sign_ns = 0
         """BOOTTIME of the latest sign of the peer. Only probes sent after it count."""
-        self._sign = ""
+        self._sign = TakeoverWait()
         self._since: Instant | None = None
         self._latest: Instant | None = None
         """When the latest probe that a gateway answered was sent; `_since` is for the first.
@@ -293,7 +292,7 @@ class GatewayTakeover:
         self.is_running = now.boot_ns >= self._start_ns() and self._may_contend(now)
         gap_ns = elapsed_hi(now, self._latest) if self._latest else 0
         if not self.is_running or gap_ns >= self._parts.ctx.timing.soft_ns:
-            self._restart("", now)
+            self._restart(TakeoverWait(), now)
 
     def _start_ns(self) -> int:
         """Return the BOOTTIME at which the peer's next message is overdue by half an interval."""
@@ -313,7 +312,7 @@ class GatewayTakeover:
         is_fit = unfit is None or unfit.code is ReasonCode.NO_QUORUM
         return is_fit and parts.guardian.is_off and parts.ctx.settings.has_vip
 
-    def _restart(self, sign: str, now: Instant) -> None:
+    def _restart(self, sign: TakeoverWait, now: Instant) -> None:
         self._since = self._latest = None
         self._sign, self._sign_ns = sign, now.boot_ns
 
@@ -346,10 +345,10 @@ class GatewayTakeover:
         return elapsed_lo(sent, self._since) >= self._silence_ns
 
     def vip_answered(self, detail: str, now: Instant) -> None:
-        self._restart(f"{VIP_ANSWERS} ({detail})", now)
+        self._restart(TakeoverWait(f"{VIP_ANSWERS} ({detail})", vip_answers=True), now)
 
     def contender_seen(self, rank: int, now: Instant) -> None:
-        self._restart(f"{self._parts.roster.pair_peer} is about to take the VIP", now)
+        self._restart(TakeoverWait(f"{self._parts.roster.pair_peer} is about to take the VIP"), now)
         if rank > self.rank:
             self._yields_until_ns = now.boot_ns + self._parts.ctx.timing.soft_ns
 
@@ -359,16 +358,16 @@ class GatewayTakeover:
         due_ns = self._gateway_due_ns()
         return due_ns if self._since is None else min(due_ns, self._probes.vip_due_ns)
 
-    def waits_for(self, now: Instant) -> str:
-        """Describe what keeps the running test from passing; "" if it is not running."""
+    def waits_for(self, now: Instant) -> TakeoverWait:
+        """Describe what keeps the running test from passing."""
         if not self.is_running:
-            return ""
+            return TakeoverWait()
         if self._probes.has_failed:
-            return "no gateway answers"
-        if self._sign and now.boot_ns < self._sign_ns + self._parts.ctx.timing.soft_ns:
+            return TakeoverWait("no gateway answers")
+        if self._sign.text and now.boot_ns < self._sign_ns + self._parts.ctx.timing.soft_ns:
             return self._sign
         peer, seconds = self._parts.roster.pair_peer, self._silence_ns / SECOND
-        return f"{peer} and the VIP must stay silent for {seconds:.1f} s"
+        return TakeoverWait(f"{peer} and the VIP must stay silent for {seconds:.1f} s")
 
 
 class GatewayMode:
@@ -482,7 +481,9 @@ class GatewayMode:
             parts.yield_to_peer(peer, rival.epoch, now)
         elif rival.epoch != self._rival_epoch:
             self._rival_epoch = rival.epoch
-            parts.out.alarm(SPLIT_BRAIN, f"{peer} holds the VIPs too, and must release them")
+            parts.out.alarm(
+                AlarmName.SPLIT_BRAIN, f"{peer} holds the VIPs too, and must release them"
+            )
             parts.out.put(Reannounce())
 
     def _gateway_answered(self, rid: int, now: Instant) -> None:
@@ -511,9 +512,9 @@ class GatewayMode:
         self._readiness.update_alarms(is_in_effect=self._is_in_effect)
         self._readiness.update_veto(now)
 
-    def waiting(self, now: Instant) -> str:
-        """Describe what the takeover test is waiting for; "" if it is not running."""
-        return self._test.waits_for(now) if self._is_in_effect else ""
+    def waiting(self, now: Instant) -> TakeoverWait:
+        """Describe what the takeover test is waiting for."""
+        return self._test.waits_for(now) if self._is_in_effect else TakeoverWait()
 
     def _act(self, now: Instant) -> None:
         parts = self._parts

@@ -24,14 +24,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from watchdog.child.resource_api import PeerFence
-from watchdog.core.components import OFF_FAILED, NodeComponents
+from watchdog.conditions.alarms import AlarmName
+from watchdog.core.components import NodeComponents
 from watchdog.core.effects import CommandReply
 from watchdog.core.events import PeerFenceReported
 from watchdog.core.health.vip_probe import LONG_PROBE_NS
 from watchdog.core.two_node.deciding_vote import ABSENCE_MAX_NS, VoteSource
-from watchdog.core.two_node.gateway import GATEWAY_SILENT
+from watchdog.status.legacy import VIP_ANSWERS
 from watchdog.status.reasons import ReasonCode
-from watchdog.status.two_node import VIP_ANSWERS
+from watchdog.status.two_node import TakeoverWait
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
 
 GAP_NS: Final = 1 * SECOND
@@ -57,7 +58,7 @@ class FenceTakeover:
     def __init__(self, parts: NodeComponents, now: Instant) -> None:
         self._parts = parts
         self.request = PeerFence()
-        self.waiting = ""
+        self.waiting = TakeoverWait()
         """What the takeover is waiting for, as one line; "" if no takeover is needed."""
         self._stepped_at = now
         self._may_fence = False
@@ -135,7 +136,7 @@ class FenceTakeover:
         self._is_peer_stuck = peer is not None and self._may_fence and self._is_stuck(peer, now)
         if peer is not None and vote.is_mode("fence") and self._is_silent(peer, now):
             self.waiting = self._advance(peer, now)
-        elif self.waiting:
+        elif self.waiting.text:
             self._reset()
         if vote.source in CONFIRMED_OFF:  # a late power-off would change nothing
             self._settled_no, self._is_unanswered, self._busy_until_ns = self.request.no, False, 0
@@ -143,7 +144,7 @@ class FenceTakeover:
         parts.eligibility.is_fencing_peer = is_busy
 
     def next_ns(self, now: Instant) -> int | None:
-        ends = [self._busy_until_ns, self._blocked_until_ns if self.waiting else 0]
+        ends = [self._busy_until_ns, self._blocked_until_ns if self.waiting.text else 0]
         if self._silent_ns is not None:
             due_ns = self._due_ns(self._silent_ns)
             ends += [now.boot_ns + POLL_NS, due_ns - LONG_PROBE_NS, due_ns]
@@ -161,16 +162,22 @@ class FenceTakeover:
     def _is_stuck(self, peer: str, now: Instant) -> bool:
         roster = self._parts.roster
         hello = roster.peers[peer].hello
-        return hello is not None and OFF_FAILED in hello.alarms and roster.is_reachable(peer, now)
+        return (
+            hello is not None
+            and AlarmName.OFF_FAILED in hello.alarms
+            and roster.is_reachable(peer, now)
+        )
 
-    def _advance(self, peer: str, now: Instant) -> str:
+    def _advance(self, peer: str, now: Instant) -> TakeoverWait:
         """Take the next step towards the takeover. Return what it is waiting for."""
         if fault := self._network_fault():
             self._interrupt()
-            return f"this node does not fence {peer}, because its own network has failed: {fault}"
+            return TakeoverWait(
+                f"this node does not fence {peer}, because its own network has failed: {fault}"
+            )
         if self._may_fence and now.boot_ns < self._blocked_until_ns:
             self._interrupt()
-            return (
+            return TakeoverWait(
                 f"this node does not fence {peer} for {PORT_BLOCKED_NS // SECOND} s after its own "
                 "link was down, because its switch port may not forward yet"
             )
@@ -178,18 +185,27 @@ class FenceTakeover:
             self._silent_ns = now.boot_ns
         if obstacle := self._obstacle(peer, now):
             self._withdraw()
-            return obstacle
+            return TakeoverWait(obstacle)
         if not self.request.action and self._is_due(self._silent_ns, now):
             self._ask(now)
         if self._vip_holder:
-            return f"{peer} is not fenced, because {VIP_ANSWERS} ({self._vip_holder})"
+            return TakeoverWait(
+                f"{peer} is not fenced, because {VIP_ANSWERS} ({self._vip_holder})",
+                vip_answers=True,
+            )
         if self.request.action == "off":
-            return f"powering {peer} off" + (self._failure and f" again ({self._failure})")
+            return TakeoverWait(
+                f"powering {peer} off" + (self._failure and f" again ({self._failure})")
+            )
         if not self._may_fence:
             why = self._failure or "waiting until the fence device reports it as off"
-            return f"this node may not fence {peer}, which it has not been following: {why}"
+            return TakeoverWait(
+                f"this node may not fence {peer}, which it has not been following: {why}"
+            )
         how = "stops its workloads" if self._is_peer_stuck else "or the VIP answers"
-        return self._failure or f"{peer} will be powered off after `fence_delay`, unless it {how}"
+        return TakeoverWait(
+            self._failure or f"{peer} will be powered off after `fence_delay`, unless it {how}"
+        )
 
     def _network_fault(self) -> str:
         """Return why the silence of the peer and of the VIPs may be due to this node; or ""."""
@@ -245,7 +261,8 @@ class FenceTakeover:
 
     def _reset(self) -> None:
         self._interrupt()
-        self.waiting = self._vip_holder = self._failure = ""
+        self.waiting = TakeoverWait()
+        self._vip_holder = self._failure = ""
         self._retry_ns, self._pause_ns = 0, PAUSE_MIN_NS
 
 
@@ -285,7 +302,7 @@ class OperatorTakeover:
             return f"this node has no network itself, so {peer} may be running"
         if parts.deciding_vote.is_held:
             return f"this node already runs without {peer}: see `quorumdog status`"
-        if parts.deciding_vote.is_mode("gateway") and GATEWAY_SILENT in parts.out.alarms:
+        if parts.deciding_vote.is_mode("gateway") and AlarmName.GATEWAY_SILENT in parts.out.alarms:
             return (
                 "no gateway answers, so this node could not keep the VIP: correct cluster.gateway, "
                 'or set two_node = "manual", then run `quorumdog reload` and try again'

@@ -45,7 +45,7 @@ from watchdog.resources.postgresql.rules.synchronous import (
     CommitPolicy,
 )
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
-from watchdog.status.postgresql import NOT_PREPARED
+from watchdog.status.legacy import NOT_PREPARED
 from watchdog.system import access
 
 POLL_TIMEOUT_S: Final = 5.0

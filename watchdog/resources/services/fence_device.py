@@ -7,8 +7,9 @@ a node cancels any other.
 
 import asyncio
 from dataclasses import dataclass
-from typing import Final, Literal, assert_never
+from typing import Literal, assert_never
 
+from watchdog.conditions.alarms import AlarmName
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import NodePlan
 from watchdog.resources.agents.calls import AgentContext
@@ -16,10 +17,6 @@ from watchdog.resources.agents.fencing import FenceAgent
 from watchdog.resources.services.rules.fencing import FencePolls, Fencing, PeerFencing
 from watchdog.resources.services.rules.payload import ElectionState
 from watchdog.timing import clock
-
-UNUSABLE: Final = "FENCE_UNUSABLE"
-FAILED: Final = "FENCE_FAILED"
-DEGRADED: Final = "FENCE_DEGRADED"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,9 +73,9 @@ class FenceDevice:
         if self._election.two_node == "fence":
             errors.insert(0, self._agent.power_error)
         found = {
-            FAILED: self.peer.failure,
-            UNUSABLE: next(filter(None, errors), ""),
-            DEGRADED: next(iter(failures.values()), ""),
+            AlarmName.FENCE_FAILED: self.peer.failure,
+            AlarmName.FENCE_UNUSABLE: next(filter(None, errors), ""),
+            AlarmName.FENCE_DEGRADED: next(iter(failures.values()), ""),
         }
         return {name: text for name, text in found.items() if text}
 

@@ -25,6 +25,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
+from watchdog.conditions.alarms import AlarmName
 from watchdog.plan.model import Plan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import calls, running
@@ -234,7 +235,6 @@ def _may_appear(need: Need) -> bool:
 
 # --- the periodic check
 
-ALARM: Final = "AGENT_UNUSABLE"
 PERIOD_S: Final = 5.0
 PROGRAMS_EVERY: Final = 6
 """The output of `systemctl` and `findfs` is cached for this many periods, unless the alarm is
@@ -268,7 +268,7 @@ class InstallationCheck:
             services = self._inactive()
             failure = await self.first_failure(services)
             if services == self._inactive():  # otherwise a disk may just have been unmounted
-                self.alarms = {ALARM: failure} if failure else {}
+                self.alarms = {AlarmName.AGENT_UNUSABLE: failure} if failure else {}
 
     async def first_failure(self, services: Sequence[ServicePlan]) -> str:
         """Return why a takeover that starts `services` would fail; "" if nothing is missing."""

@@ -42,6 +42,7 @@ from ipc.messages import (
     timed_out,
 )
 from ipc.words import DEAD_STATUS, NATIVE_PUSH, OK, STARTED_STATUS
+from watchdog.conditions.codes import Code
 from watchdog.core.events import (
     INFORM,
     LIFECHECK,
@@ -68,7 +69,6 @@ from watchdog.shell.views.status import (
     checks_fact,
 )
 from watchdog.status import facts, monitors
-from watchdog.status.failover import FailoverCode
 from watchdog.status.role import CHECKS
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
@@ -714,11 +714,11 @@ class HealthRegistry:
             return [keeper.reason, *advice] if keeper.reason else advice
         return [NO_KEEPER] if self.resources.keeper else []
 
-    def overdue_managers(self) -> list[FailoverCode]:
+    def overdue_managers(self) -> list[Code]:
         """Return a failover problem for each resource manager whose report is overdue."""
         now_ns, runner = clock.boot_ns(), self.resources.runner
         return [
-            FailoverCode.RUNNER_DOWN if name == runner else FailoverCode.KEEPER_DOWN
+            Code.RUNNER_DOWN if name == runner else Code.KEEPER_DOWN
             for name, due_ns in self._due_ns.items()
             if now_ns >= due_ns
         ]

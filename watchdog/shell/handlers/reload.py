@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from ipc.messages import Client, Reload, Reply, bad, ok
 from watchdog import authkey
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core import key_rotation
 from watchdog.core.events import AlarmReported, Event, HooksSeen, MessageReceived, Reconfigured
 from watchdog.core.key_rotation import Key, KeyRing
@@ -29,10 +30,6 @@ from watchdog.shell.handlers.keys import KeyHandler, KeyStore
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors.hook_digests import HOOK
 from watchdog.timing import clock
-
-CONFIG_FILE_INVALID: Final = "CONFIG_FILE_INVALID"
-KEY_FILE_OUTDATED: Final = "KEY_FILE_OUTDATED"
-FIREWALL_FILE_UNSAFE: Final = "FIREWALL_FILE_UNSAFE"
 
 
 def key_alarm(findings: FileFindings, ring: KeyRing, configured: Key) -> str:
@@ -68,14 +65,14 @@ class RestartFileMonitor:
         if findings.key_id:
             self._keys.file_has(findings.key_id)
         key = key_alarm(findings, self._store.ring, self._store.configured)
-        self._inbox.put_local(AlarmReported(CONFIG_FILE_INVALID, findings.config_error))
-        self._inbox.put_local(AlarmReported(KEY_FILE_OUTDATED, key))
+        self._inbox.put_local(AlarmReported(AlarmName.CONFIG_FILE_INVALID, findings.config_error))
+        self._inbox.put_local(AlarmReported(AlarmName.KEY_FILE_OUTDATED, key))
 
     def _on_firewall(self, alarm: str) -> None:
-        self._inbox.put_local(AlarmReported(FIREWALL_FILE_UNSAFE, alarm))
+        self._inbox.put_local(AlarmReported(AlarmName.FIREWALL_FILE_UNSAFE, alarm))
 
     def _on_key_saved(self, number: int) -> None:
-        self._inbox.put_local(AlarmReported(KEY_FILE_OUTDATED, ""))
+        self._inbox.put_local(AlarmReported(AlarmName.KEY_FILE_OUTDATED, ""))
         self._feed.notify(KEY_SAVED, number)
 
 
@@ -184,7 +181,7 @@ class ReloadHandler:
         if not outcome["ok"]:
             return
         for name, text in self._core()["alarms"]:
-            if name in (CONFIG_FILE_INVALID, KEY_FILE_OUTDATED):
+            if name in (AlarmName.CONFIG_FILE_INVALID, AlarmName.KEY_FILE_OUTDATED):
                 yield text
         if names := self._differing_members(outcome):
             yield (

@@ -6,6 +6,8 @@ from typing import Final, cast, get_args
 
 from ipc.messages import NodeHealth
 from watchdog.child.resource_api import KEEPER, RUNNER, PeerFenceOutcome
+from watchdog.conditions.alarms import AlarmName
+from watchdog.conditions.postgresql import KEEPER_DOWN
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.core.events import (
     AlarmReported,
@@ -26,7 +28,6 @@ from watchdog.wire.record import read_service_commands
 
 KEEPER_RESTART_S: Final = 5.0
 """Time allowed for the PostgreSQL manager to restart before it is reported as missing."""
-POSTGRESQL_RESTORED: Final = "POSTGRESQL_RESTORED"
 OUTCOMES: Final = get_args(PeerFenceOutcome)
 
 
@@ -143,7 +144,9 @@ class ResourceRegistry:
         text = "choose with `quorumdog takeover` or `quorumdog rejoin` which data to keep"
         if is_raised != self._has_restore_alarm:
             self._has_restore_alarm = is_raised
-            self._inbox.put_local(AlarmReported(POSTGRESQL_RESTORED, text if is_raised else ""))
+            self._inbox.put_local(
+                AlarmReported(AlarmName.POSTGRESQL_RESTORED, text if is_raised else "")
+            )
 
     def lost(self, manager: str) -> None:
         if manager == self.keeper:
@@ -161,8 +164,6 @@ class ResourceRegistry:
 
     def _publish_missing_keeper(self) -> None:
         """Republish the PostgreSQL manager's last state to the peers, marking the manager down."""
-        cause = "the keeper process is not running or hangs"
-        remedy = "see quorumdog's log on that node, or restart quorumdog there"
-        self.problems = [NodeProblem(self._node.name, "keeper_down", cause, remedy)]
+        self.problems = [NodeProblem(self._node.name, *KEEPER_DOWN.report())]
         payload = postgresql.replace_in_payload(self._keeper_report.payload, self.problems)
         self._inbox.put_local(replace(self._keeper_report, payload=payload))

@@ -13,6 +13,7 @@ still take effect. The guardian repeats its request in either case, until the pr
 from collections.abc import Callable, Iterable
 
 from watchdog.child.packets import ExternalState
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.events import AlarmReported, FactReported
 from watchdog.core.messages import Hello
 from watchdog.log.writer import LogWriter
@@ -146,10 +147,10 @@ class ExternalMonitor:
         self._set_fact(external.AWAITED, b"" if is_complete else b"{}")
         failed = next((key for key, row in rows.items() if row.failure), "")
         why = failed and f"the provider of {self._addresses[failed]} fails: {rows[failed].detail}"
-        self._set_alarm(AlarmReported("PROVIDER_FAILED", why))
+        self._set_alarm(AlarmReported(AlarmName.PROVIDER_FAILED, why))
         contested = self._listed(key for key, row in rows.items() if row.is_contested)
         why = contested and f"something keeps moving {contested} away from this node"
-        self._set_alarm(AlarmReported("EXTERNAL_CONTESTED", why))
+        self._set_alarm(AlarmReported(AlarmName.EXTERNAL_CONTESTED, why))
 
     def _set_fact(self, topic: str, data: bytes) -> None:
         if self._published.get(topic, b"") != data:

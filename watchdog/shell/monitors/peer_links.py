@@ -22,6 +22,7 @@ import asyncio
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.election.leadership import LeadershipPhase
 from watchdog.core.events import AlarmReported, Stranded
 from watchdog.core.maintenance import PAUSE
@@ -35,7 +36,6 @@ from watchdog.shell.transport.redundancy import RedundantLinks
 from watchdog.timing.instant import MS, SECOND
 from watchdog.timing.intervals import round_trip_warning
 
-DUPLICATE_NODE: Final = "DUPLICATE_NODE"
 CLONE_POLL_S: Final = 0.5
 
 
@@ -80,7 +80,7 @@ class CloneMonitor:
         text = text or next(map(link.peer_problem, cloned), "")
         if text != self._text:
             self._text = text
-            self._inbox.put_local(AlarmReported(DUPLICATE_NODE, text))
+            self._inbox.put_local(AlarmReported(AlarmName.DUPLICATE_NODE, text))
         if link.may_restart(opinions):
             self._restart()
 

@@ -14,10 +14,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from watchdog.conditions.codes import Code
 from watchdog.core.events import SelfTested
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.state_file import FILE_NAME
-from watchdog.status.failover import FailoverCode
 from watchdog.system.slot_file import DISK, Disk
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
@@ -31,8 +31,8 @@ SLOW_MS: Final = 100
 SLOW_SAMPLES: Final = 3
 """How many flushes in a row must be slow for a warning. One slow flush is normal under load."""
 MANAGER_TEXTS: Final = {
-    FailoverCode.KEEPER_DOWN: "the keeper process is not running or hangs",
-    FailoverCode.RUNNER_DOWN: "the service runner is not running or hangs",
+    Code.KEEPER_DOWN: "the keeper process is not running or hangs",
+    Code.RUNNER_DOWN: "the service runner is not running or hangs",
 }
 BLOCK_SIZE: Final = 512
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
@@ -47,7 +47,7 @@ DISK_ERRORS: Final = (errno.EIO, errno.EROFS, errno.EPERM, errno.ESTALE, errno.E
 class DiskSample(NamedTuple):
     """The result of one test of the disk. `flush_ms` is 0 if nothing was written."""
 
-    code: FailoverCode | None = None
+    code: Code | None = None
     text: str = ""
     flush_ms: int = 0
 
@@ -63,17 +63,17 @@ class DiskProbe:
 
     def sample(self, *, writes: bool) -> DiskSample:
         found = self._inspect()
-        if not writes or found.code is FailoverCode.DISK_FAILING:
+        if not writes or found.code is Code.DISK_FAILING:
             return found
         is_new = self._fd is None
         try:
             return found._replace(flush_ms=self._write())
         except OSError as error:
             if error.errno in DISK_ERRORS or not is_new:  # a copy-on-write file system may be full
-                return _failure(FailoverCode.DISK_FAILING, self._directory, error)
+                return _failure(Code.DISK_FAILING, self._directory, error)
             self._close()
             if error.errno in NO_SPACE:
-                return _failure(FailoverCode.DISK_FULL, self._directory, error)
+                return _failure(Code.DISK_FULL, self._directory, error)
             return found
 
     def _inspect(self) -> DiskSample:
@@ -85,12 +85,12 @@ class DiskProbe:
                 self._disk.close(self._disk.open(str(path), create=False))
         except OSError as error:
             if error.errno in BAD_PATH:
-                return _failure(FailoverCode.STATE_FILE_UNUSABLE, path, error)
+                return _failure(Code.STATE_FILE_UNUSABLE, path, error)
             if error.errno in DISK_ERRORS:
-                return _failure(FailoverCode.DISK_FAILING, path, error)
+                return _failure(Code.DISK_FAILING, path, error)
             return DiskSample()
         if space.f_blocks and not space.f_bavail:
-            return DiskSample(FailoverCode.DISK_FULL, f"{self._directory} has no free space")
+            return DiskSample(Code.DISK_FULL, f"{self._directory} has no free space")
         return DiskSample()
 
     def _write(self) -> int:
@@ -122,7 +122,7 @@ def _open_nameless(directory: Path) -> int:
     return fd
 
 
-def _failure(code: FailoverCode, path: Path, error: OSError) -> DiskSample:
+def _failure(code: Code, path: Path, error: OSError) -> DiskSample:
     return DiskSample(code, f"{path}: {(error.strerror or str(error)).lower()}")
 
 
@@ -135,8 +135,8 @@ class SelfTestHistory:
         self._slow: list[int] = []
         """The durations in ms of the latest flushes, as long as all of them were slow."""
         self._shown_ms = 0
-        self._overdue: list[FailoverCode] = []
-        self._missing: list[FailoverCode] = []
+        self._overdue: list[Code] = []
+        self._missing: list[Code] = []
 
     def sampled(self, sample: DiskSample) -> None:
         self._sample = sample
@@ -149,9 +149,9 @@ class SelfTestHistory:
 
     def hung(self) -> None:
         text = f"a write to {self._directory} takes more than {HUNG_RETRIES * RETRY_S:g} s"
-        self.sampled(DiskSample(FailoverCode.DISK_HUNG, text))
+        self.sampled(DiskSample(Code.DISK_HUNG, text))
 
-    def managers_seen(self, overdue: list[FailoverCode]) -> None:
+    def managers_seen(self, overdue: list[Code]) -> None:
         """Record which resource managers are late with their periodic report.
 
         A manager counts as missing only if it is late in two calls in a row. The first time, this
@@ -163,7 +163,7 @@ class SelfTestHistory:
     @property
     def is_settled(self) -> bool:
         """False if the self-test should run again soon, to confirm a problem or see it clear."""
-        is_failing = self._sample.code not in (None, FailoverCode.DISK_FULL)
+        is_failing = self._sample.code not in (None, Code.DISK_FULL)
         return not (is_failing or self._overdue or 0 < len(self._slow) < SLOW_SAMPLES)
 
     @property
@@ -171,7 +171,7 @@ class SelfTestHistory:
         found = [(self._sample.code, self._sample.text)] if self._sample.code else []
         if self._shown_ms:
             text = f"a flush in {self._directory} takes about {self._shown_ms} ms"
-            found.append((FailoverCode.DISK_SLOW, text))
+            found.append((Code.DISK_SLOW, text))
         found += [(code, MANAGER_TEXTS[code]) for code in self._missing]
         return tuple((code.value, text) for code, text in found)
 
@@ -185,7 +185,7 @@ class SelfTest:
         inbox: Inbox,
         *,
         is_coordinator: Callable[[], bool],
-        overdue_managers: Callable[[], list[FailoverCode]],
+        overdue_managers: Callable[[], list[Code]],
         disk: Disk = DISK,
     ) -> None:
         self._probe = DiskProbe(directory, disk)

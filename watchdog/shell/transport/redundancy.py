@@ -14,6 +14,7 @@ import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.events import AlarmReported
 from watchdog.plan.model import Plan
 from watchdog.shell.inbox import Inbox
@@ -26,7 +27,6 @@ from watchdog.shell.transport.sockets import ListenError, covers
 from watchdog.status.reply import LinkStatus
 from watchdog.timing.instant import MS, SECOND
 
-PEER_LINK_DOWN: Final = "PEER_LINK_DOWN"
 NOT_HEARD: Final = "the node is not reachable"
 NAMED_MAX: Final = 3
 
@@ -180,7 +180,7 @@ class RedundantLinks:
         if text != self._alarm_text:
             self._alarm_text = text
             (self.has_fault.set if text else self.has_fault.clear)()
-            self._inbox.put_local(AlarmReported(PEER_LINK_DOWN, text))
+            self._inbox.put_local(AlarmReported(AlarmName.PEER_LINK_DOWN, text))
 
     async def _listen(self) -> None:
         """Listen at this node's second address. If binding fails, report that and keep trying."""

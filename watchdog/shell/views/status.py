@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, cast
 
+from watchdog.conditions import host
+from watchdog.conditions.model import Problem
 from watchdog.core import failover, key_rotation
 from watchdog.core.events import FactReported
 from watchdog.core.key_rotation import Key, KeyRing, PeerKeys
@@ -28,8 +30,9 @@ from watchdog.resources.services.rules import payload as runner_payload
 from watchdog.shell.monitors.hook_digests import HOOK, hooks_of
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.transport.connection import CLOSED_BY_PEER, RESET_BY_PEER
-from watchdog.status import external, facts, legacy, postgresql, role, services, symptoms
-from watchdog.status.failover import FailoverCode, FailoverState, Impact, Problem, encoded
+from watchdog.status import diagnosis, external, facts, legacy, postgresql, role, services
+from watchdog.status.diagnosis import encoded
+from watchdog.status.failover import FailoverState
 from watchdog.status.parse import converted
 from watchdog.status.postgresql import NodeProblem, ServerFact
 from watchdog.status.reasons import ReasonCode
@@ -265,8 +268,10 @@ def view(
     )
     codes = dict.fromkeys(process.keeper_warnings, "postgresql")
     own = [x for x in _own_warnings(plan, core, process) if x not in SILENT_PROCESSES]
-    found = symptoms.of_reply(_validated(body), ((codes.get(x, "other"), x) for x in own))
-    body["failover"] = failover.assess(core, workloads, [*found])
+    found = diagnosis.of_reply(_validated(body), ((codes.get(x, "other"), x) for x in own))
+    body["failover"] = failover.assess(
+        core, workloads, [*found, *key_problems(plan.node.name, process.key)]
+    )
     return body
 
 
@@ -279,15 +284,11 @@ def view_after_error(
     """
     rows: list[CoreNodeStatus] = [row | {"facts": {}} for row in core["nodes"]]
     body, name = _unassessed(plan, core | {"nodes": rows}, process, move), plan.node.name
-    text = f"{name} cannot assess the cluster because of a bug in quorumdog"
-    remedy = f"report it with `event=status_crashed` from the log on {name}"
     body["failover"] = {
         "state": FailoverState.UNKNOWN.value,
         "candidates": [],
         "successors": None,  # clients then judge the reply like that of an older daemon
-        "problems": [
-            encoded(Problem(name, FailoverCode.INTERNAL_ERROR, Impact.NONE, text, remedy))
-        ],
+        "problems": [encoded(host.INTERNAL_ERROR.at(name))],
     }
     return body
 
@@ -399,7 +400,10 @@ def warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
                 f"{row['name']} has a different hook script: {', '.join(hooks)} "
                 f"(copy the file, unless they are meant to differ)"
             )
-    return [*found, *_own_warnings(plan, core, process)]
+    found += _own_warnings(plan, core, process)
+    for one in map(encoded, key_problems(plan.node.name, process.key)):
+        found.append(": ".join(filter(None, (one["text"], one["remedy"]))))
+    return found
 
 
 def _own_warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
@@ -569,16 +573,17 @@ def key_status(
     )
 
 
-def key_warnings(key: KeyStatus) -> Iterator[str]:
+def key_problems(node: str, key: KeyStatus | None) -> Iterator[Problem]:
+    if key is None:
+        return
     if key["waiting_for"]:
-        yield f"the key rotation is waiting: {key_rotation.listed(key['waiting_for'])}"
+        yield host.KEY_ROTATION_WAITING.at(node, awaited=key_rotation.listed(key["waiting_for"]))
     if key["old"]:
-        yield f"the old key {key['old']} is still accepted: run `quorumdog key retire`"
+        yield host.OLD_KEY_ACCEPTED.at(node, fingerprint=key["old"])
     if key["unsaved"]:
-        names = ", ".join(key["unsaved"])
-        yield f"authkey_file has an old key on {names}: run `quorumdog key save` there"
+        yield host.KEY_UNSAVED.at(node, peers=key["unsaved"])
     if key["fault"]:
-        yield f"the file of rotated keys cannot be used: {key['fault']}"
+        yield host.ROTATED_KEYS_UNUSABLE.at(node, detail=key["fault"])
 
 
 def role_fact(plan: Plan) -> FactReported:

@@ -231,7 +231,7 @@ def test_a_bug_in_a_readiness_rule_is_reported_and_the_node_keeps_its_vips(plan,
 @pytest.mark.parametrize(
     "faulty",
     [
-        "watchdog.status.symptoms.of_reply",
+        "watchdog.status.diagnosis.of_reply",
         "watchdog.shell.monitors.serving.ServingMonitor._save",
         "watchdog.shell.probes.prober.Prober._refresh",
     ],

@@ -10,7 +10,8 @@ from watchdog.child.packets import ReadyChecked, Warned
 from watchdog.child.resource_api import KEEPER
 from watchdog.core import events
 from watchdog.core.failover import Workloads, assess, voting_quorum
-from watchdog.status.failover import RESET_REMEDY, headline, main_problem
+from watchdog.status.failover import headline, main_problem
+from watchdog.status.legacy import RESET_REMEDY
 from watchdog.status.postgresql import ConfirmingMembers, NodeProblem
 
 THREE = "nodes 3"

@@ -8,8 +8,8 @@ from tests.unit.watchdog.core.rig import Rig, log_events, phase
 from tests.unit.watchdog.core.support import PROMISE_MS, hello, settings
 from tests.wire.samples import FULL
 from watchdog.child.resource_api import KEEPER, RUNNER
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core import events as ev
-from watchdog.core.election.handover import HANDOVER_FAILED
 from watchdog.core.events import ServicesReported
 from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.messages import Beacon, Hello, MaintenanceEntry, Tenure
@@ -137,14 +137,14 @@ def test_both_managers_resume_if_postgresql_cannot_hand_over():
     rig.step(ev.PreparationReported(is_needed=True, done=1, manager=RUNNER))
     rig.step(ev.PreparationReported(is_needed=True, done=1, failure="no standby"))
     assert (seen(rig, "preparation"), phase(rig)) == ((0, 0), "escalated")
-    assert HANDOVER_FAILED in rig.parts.out.alarms
+    assert AlarmName.HANDOVER_FAILED in rig.parts.out.alarms
 
 
 def test_postgresql_is_not_touched_if_the_runner_dies_during_a_switchover():
     rig = switching_over()
     rig.step(ev.LifecheckLost(RUNNER, "killed"))
     assert seen(rig, "preparation") == (0, 0)
-    assert HANDOVER_FAILED in rig.parts.out.alarms
+    assert AlarmName.HANDOVER_FAILED in rig.parts.out.alarms
 
 
 def test_a_stopping_daemon_shuts_postgresql_down_cleanly_even_without_its_runner():

@@ -12,9 +12,9 @@ from tests.unit.watchdog.core.support import TIMING, beacon, hello, inc_of, memb
 from tests.unit.watchdog.core.two_node.pair import Pair
 from watchdog.child import packets
 from watchdog.child.packets import Escalate
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core import events as ev
 from watchdog.core.messages import Release, Tenure, Vote
-from watchdog.core.status import TWO_NODE_MISMATCH
 from watchdog.status.external import AWAITED
 from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS, Instant
@@ -30,7 +30,7 @@ from watchdog.timing.instant import MS, Instant
 def test_an_older_peer_is_distinguished_from_one_with_another_file(table, advice) -> None:
     rig = Rig(settings(names="ab", two_node="manual"))
     rig.hear("b", hello("b", config_digests=((table, bytes(8)),)))
-    assert advice in alarms(rig)[TWO_NODE_MISMATCH]
+    assert advice in alarms(rig)[AlarmName.TWO_NODE_MISMATCH]
 
 
 @pytest.mark.parametrize(

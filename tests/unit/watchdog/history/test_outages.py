@@ -8,8 +8,8 @@ from watchdog.cli.monitoring.history import lines
 from watchdog.history.causes import explain
 from watchdog.history.moves import CurrentState, NodeHistory, find, joined
 from watchdog.history.reading import all_moves, last_move, nearest_move, run, why_json
+from watchdog.status.legacy import VIP_ANSWERS
 from watchdog.status.reasons import Reason, ReasonCode
-from watchdog.status.two_node import VIP_ANSWERS
 
 UNHEALTHY = "unhealthy: db: refused"
 HOUR_MS = 3_600_000

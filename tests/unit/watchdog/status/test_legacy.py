@@ -69,6 +69,8 @@ def test_the_text_that_older_versions_match_is_unchanged():
         "DRAINED": "drained ",
         "SCHEDULED_SWITCHOVER": "planned switchover ",
         "PRIORITY_LOWERED": "priority lowered",
+        "NOT_PREPARED": "it has been neither prepared nor cloned",
+        "RESET_REMEDY": "; after the repair: quorumdog service reset ",
         "FIRST_SEEN": "first seen",
         "FELL_SILENT": "fell silent",
         "IS_LOST": " is lost: ",

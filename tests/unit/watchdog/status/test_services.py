@@ -4,10 +4,11 @@ import pytest
 
 from tests.unit.watchdog.status.normalizing import normalizing
 from tests.unit.watchdog.web.samples import body
+from watchdog.status import service_problems
 from watchdog.status import services as services_module
-from watchdog.status.health import without_consequences
+from watchdog.status.consequences import without_consequences
 
-problems = normalizing(services_module.problems)
+problems = normalizing(service_problems.problems)
 services = normalizing(services_module.services)
 
 
@@ -41,7 +42,7 @@ def test_only_unplanned_service_states_are_problems(status, found) -> None:
     """A service that has recovered after a restart is not a problem."""
     for problem, (code, detail) in zip(problems(status), found, strict=True):
         assert (problem.node, problem.code) == ("alpha", code)
-        assert detail in problem.text
+        assert detail in str(problem.text)
 
 
 @pytest.mark.parametrize("value", [None, 5, [], {"list": 5}, {"list": [5]}])
@@ -56,4 +57,4 @@ def test_a_service_that_has_failed_on_every_node_is_one_outage() -> None:
     (outage,) = without_consequences(problems(status))
     assert (outage.severity, outage.impact.name) == ("outage", "FAILOVER")
     assert (outage.node, outage.code) == (None, "service_failed")
-    assert outage.text.endswith("(alpha, beta): no port")
+    assert str(outage.text).endswith("(alpha, beta): no port")

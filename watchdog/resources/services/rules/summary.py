@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from watchdog.child.resource_api import ClusterView, HandoverProgress, ResourceReport
+from watchdog.conditions.alarms import AlarmName
 from watchdog.resources.services.rules import durability, recorder
 from watchdog.resources.services.rules.operator_commands import orders_of
 from watchdog.resources.services.rules.payload import (
@@ -19,7 +20,7 @@ from watchdog.resources.services.rules.rank import ranks_after_reboot
 from watchdog.resources.services.rules.record import without_record
 from watchdog.resources.services.rules.recorder import Following, Serving
 from watchdog.resources.services.rules.state import ReplicationSample, ServiceState, has_diverged
-from watchdog.status.failover import RESET_REMEDY
+from watchdog.status.legacy import RESET_REMEDY
 from watchdog.status.workload_roles import InstanceState
 
 STRAY_MS: Final = 60_000
@@ -138,16 +139,18 @@ def _banned_until(planner: ServicePlanner, service: ServiceState) -> int:
 
 def alarms_of(planner: ServicePlanner) -> dict[str, str]:
     """Return this node's service alarms. Each describes the first service that is affected."""
-    found = {"FENCE_FAILED": planner.fencing.failure} if planner.fencing.failure else {}
+    found: dict[str, str] = (
+        {AlarmName.FENCE_FAILED: planner.fencing.failure} if planner.fencing.failure else {}
+    )
     for name, service in reversed([*planner.services.items()]):
         if service.state == "stop_failed":
-            found["SERVICE_STOP_FAILED"] = (
+            found[AlarmName.SERVICE_STOP_FAILED] = (
                 f"{name} may still be running here; stop it manually: {service.why}"
             )
         if service.is_unmanaged:
-            found["SERVICE_FAILED"] = f"{name} has failed during the pause: {service.why}"
+            found[AlarmName.SERVICE_FAILED] = f"{name} has failed during the pause: {service.why}"
         elif planner.now < service.failures.banned_until_ms:
-            found["SERVICE_FAILED"] = (
+            found[AlarmName.SERVICE_FAILED] = (
                 f"{name} has failed here (fail count {service.failures.total}): {service.why}"
                 f"{RESET_REMEDY}{name}"
             )
@@ -157,23 +160,23 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
             and planner.now - service.reading.broken_ms >= grace_ms
         ):
             what = "does not replicate" if service.replication.is_known else "reports no position"
-            found["SERVICE_REPLICATION"] = (
+            found[AlarmName.SERVICE_REPLICATION] = (
                 f"{name} {what} here, which can block a failover: {service.replication.why}"
             )
         phase = kept.phase if (kept := planner.promotion.recorders.get(name)) else None
         if isinstance(phase, Serving) and planner.now - phase.confirmed_ms >= BROKEN_MS:
-            found["SERVICE_REPLICATION"] = (
+            found[AlarmName.SERVICE_REPLICATION] = (
                 f"no quorum has stored which replicas of {name} are complete, which can block "
                 f"a failover; look for `services_not_stored` in the log of each node"
             )
         if service.unsafe_settings:
             risk, remedy = durability.describe([*service.unsafe_settings])
-            found["SERVICE_SETTINGS"] = f"{name} {risk}; {remedy}"
+            found[AlarmName.SERVICE_SETTINGS] = f"{name} {risk}; {remedy}"
         if (
             service.failures.stray_ms is not None
             and planner.now - service.failures.stray_ms < STRAY_MS
         ):
-            found["SERVICE_STRAY"] = (
+            found[AlarmName.SERVICE_STRAY] = (
                 f"{name} was active here, but quorumdog had not started it, and is stopping it; "
                 f"make sure that nothing else starts it, not even at boot"
             )
@@ -189,7 +192,7 @@ def containment_alarm(reasons: Mapping[str, str], *, has_fencing: bool) -> dict[
     for name, why in () if has_fencing else reasons.items():
         if why:
             return {
-                "SERVICE_UNCONTAINED": (
+                AlarmName.SERVICE_UNCONTAINED: (
                     f"{name} could run on two nodes after a failover, because a kill may not stop "
                     f"it: {why}; set `fence` or `watchdog_device` in [cluster]"
                 )

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from tests.integration.watchdog.shell.support import wait_for_event
+from watchdog.conditions.codes import Code
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors import self_test
 from watchdog.shell.monitors.self_test import DiskProbe, DiskSample, SelfTest, SelfTestHistory
-from watchdog.status.failover import FailoverCode
 from watchdog.system.slot_file import Disk
 
 
@@ -94,10 +94,10 @@ def test_only_a_lasting_slowness_is_reported_and_its_figure_is_steady() -> None:
 
 def test_a_manager_that_is_missed_once_is_not_reported() -> None:
     history = SelfTestHistory(Path("/data"))
-    for overdue in ([FailoverCode.RUNNER_DOWN], [], [FailoverCode.RUNNER_DOWN]):
+    for overdue in ([Code.RUNNER_DOWN], [], [Code.RUNNER_DOWN]):
         history.managers_seen(overdue)
     assert (history.findings, history.is_settled) == ((), False)
-    history.managers_seen([FailoverCode.KEEPER_DOWN, FailoverCode.RUNNER_DOWN])
+    history.managers_seen([Code.KEEPER_DOWN, Code.RUNNER_DOWN])
     assert [code for code, _ in history.findings] == ["runner_down"]
 
 

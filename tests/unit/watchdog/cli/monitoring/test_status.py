@@ -169,7 +169,12 @@ def lone_node_of_a_pair(pair: dict[str, Any], **core: Any) -> str:
     nodes = core_status()["nodes"]
     nodes[1] |= {"reachable": False, "state": None}
     pair = {"configured": "gateway", "mode": "gateway", "reason": "", "peer": "beta"} | pair
-    pair = {"deciding_vote": None, "waiting": "", "takeover_command": None} | pair
+    pair = {
+        "deciding_vote": None,
+        "waiting": "",
+        "vip_answers": False,
+        "takeover_command": None,
+    } | pair
     quorum = {"have": 1, "need": 2, "ok": False}
     return piped(body(two_node=pair, nodes=nodes, quorum=quorum, coordinator=None, **core))
 

@@ -24,9 +24,10 @@ from tests.unit.watchdog.core.support import (
     state_reply,
 )
 from watchdog.child.packets import Welcome
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import BLOCKED
-from watchdog.core.election.bootstrap import CLOCKS, OTHER_LIST, ROLLED_BACK, RecoveryState
+from watchdog.core.election.bootstrap import RecoveryState
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import StateReply, StateRequest
 from watchdog.core.settings import LENT_MAX_MS
@@ -285,10 +286,10 @@ def test_a_member_with_another_list_is_waited_for() -> None:
     parts = blank()
     receive_reply(parts, "c", digest=OTHER_DIGEST)
     assert receive_reply(parts, "b", term=9) is RecoveryState.AMNESIAC
-    assert OTHER_LIST in parts.out.alarms
+    assert AlarmName.MEMBERS_DIFFER in parts.out.alarms
     assert parts.bootstrap.waiting_for() == ["c"]
     assert receive_reply(parts, "c", term=9) is RecoveryState.INTACT
-    assert OTHER_LIST not in parts.out.alarms
+    assert AlarmName.MEMBERS_DIFFER not in parts.out.alarms
 
 
 def test_a_blank_member_with_another_list_does_not_matter() -> None:
@@ -303,14 +304,14 @@ def test_wall_clocks_far_apart_are_an_alarm(spread_ms: int, alarm: bool) -> None
     """The first term comes from them. The reply may be 200 ms old."""
     parts = blank()
     receive_reply(parts, "b", wall_ms=WALL_MS + round(LATE_MS) + spread_ms)
-    assert (CLOCKS in parts.out.alarms) is alarm
+    assert (AlarmName.WALL_CLOCKS_DIFFER in parts.out.alarms) is alarm
 
 
 @pytest.mark.parametrize(("behind_ms", "alarm"), [(2000, False), (2001, True)])
 def test_an_immediate_reply_shows_a_clock_that_is_behind(behind_ms: int, alarm: bool) -> None:
     parts = blank()
     receive_reply(parts, "b", OVER_MS, wall_ms=WALL_MS + round(OVER_MS) - behind_ms)
-    assert (CLOCKS in parts.out.alarms) is alarm
+    assert (AlarmName.WALL_CLOCKS_DIFFER in parts.out.alarms) is alarm
 
 
 @pytest.mark.parametrize("has_reconnected", [False, True])
@@ -322,7 +323,7 @@ def test_a_delayed_reply_is_not_taken_for_a_wrong_clock(has_reconnected: bool) -
     parts.roster.peers["b"].is_linked = True
     parts.bootstrap.tick(after(OVER_MS + 5000))
     receive_reply(parts, "b", OVER_MS + 5001, wall_ms=WALL_MS + round(OVER_MS))
-    assert (CLOCKS in parts.out.alarms) is has_reconnected
+    assert (AlarmName.WALL_CLOCKS_DIFFER in parts.out.alarms) is has_reconnected
 
 
 # --- intact state
@@ -355,7 +356,7 @@ def test_a_restored_old_copy_counts_as_lost_state_during_the_sit_out() -> None:
     parts = intact()
     assert receive_reply(parts, "b", ms=1, remembered_seq=6) is RecoveryState.AMNESIAC
     assert parts.voter.is_amnesiac
-    assert ROLLED_BACK in parts.out.alarms
+    assert AlarmName.STATE_ROLLED_BACK in parts.out.alarms
     hear_all(parts, after(OVER_MS))
     parts.bootstrap.tick(after(OVER_MS))
     receive_reply(parts, "b", remembered_seq=6, term=9)
@@ -370,7 +371,7 @@ def test_a_higher_answer_after_the_sit_out_only_raises_the_seq_and_alarms() -> N
     """The node may have voted by then."""
     parts = intact()
     assert receive_reply(parts, "b", ms=OVER_MS, remembered_seq=60) is RecoveryState.INTACT
-    assert ROLLED_BACK in parts.out.alarms
+    assert AlarmName.STATE_ROLLED_BACK in parts.out.alarms
     assert parts.store.seq == 60
 
 
@@ -455,7 +456,7 @@ def test_a_member_that_still_uses_the_old_list_is_not_counted() -> None:
     assert receive_reply(parts, "b", digest=OTHER_DIGEST) is RecoveryState.ACCEPTING
     parts.bootstrap.tick(after(OVER_MS + 3 * PROMISE_MS))
     assert parts.bootstrap.recovery is RecoveryState.ACCEPTING
-    assert OTHER_LIST in parts.out.alarms
+    assert AlarmName.MEMBERS_DIFFER in parts.out.alarms
 
 
 def test_an_unfinished_switch_is_finished_by_the_next_process() -> None:
@@ -492,5 +493,5 @@ def test_after_an_online_change_an_answer_with_another_list_is_ignored_silently(
     parts.roster.use(Membership(0, 7, 1, parts.roster.membership.entries))
     for name in "bc":
         assert receive_reply(parts, name, digest=OTHER_DIGEST) is RecoveryState.AMNESIAC
-    assert OTHER_LIST not in parts.out.alarms
+    assert AlarmName.MEMBERS_DIFFER not in parts.out.alarms
     assert receive_reply(parts, "c", digest=parts.roster.digest) is RecoveryState.INTACT

@@ -34,11 +34,11 @@ from tests.unit.watchdog.core.support import (
     unchanged,
 )
 from watchdog.child import packets
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
 from watchdog.core.election.handover import (
     FAILBACK_DELAY_MAX_NS,
-    HANDOVER_FAILED,
     PAUSE_MIN_NS,
     RELEASE_COPIES,
     RELEASE_GAP_NS,
@@ -130,10 +130,10 @@ def test_a_failed_preparation_keeps_the_coordinator_and_raises_an_alarm() -> Non
     report(rig, failure="b lacks 12 MiB")
     assert phase(rig) == "escalated"
     assert rig.node.cluster_view().preparation == 0
-    assert "the switchover was cancelled" in alarms(rig)[HANDOVER_FAILED]
-    assert alarms(rig)[HANDOVER_FAILED].endswith("b lacks 12 MiB")
+    assert "the switchover was cancelled" in alarms(rig)[AlarmName.HANDOVER_FAILED]
+    assert alarms(rig)[AlarmName.HANDOVER_FAILED].endswith("b lacks 12 MiB")
     request_switchover(rig)
-    assert HANDOVER_FAILED not in alarms(rig), "a new attempt ends the alarm"
+    assert AlarmName.HANDOVER_FAILED not in alarms(rig), "a new attempt ends the alarm"
     assert rig.node.cluster_view().preparation == 2
 
 
@@ -144,7 +144,7 @@ def test_the_alarm_ends_when_the_node_stops_being_the_coordinator() -> None:
     rig.step(ev.UplinkChanged(up=False, why="eth0 has no carrier"))
     rig.advance(2000)
     assert phase(rig) != "escalated"
-    assert HANDOVER_FAILED not in alarms(rig)
+    assert AlarmName.HANDOVER_FAILED not in alarms(rig)
 
 
 def test_a_preparation_has_a_time_limit() -> None:
@@ -153,10 +153,10 @@ def test_a_preparation_has_a_time_limit() -> None:
     request_switchover(rig)
     report(rig, successor="b")
     rig.advance(4900)
-    assert HANDOVER_FAILED not in alarms(rig)
+    assert AlarmName.HANDOVER_FAILED not in alarms(rig)
     rig.advance(200)
     assert phase(rig) == "escalated"
-    assert "not done within 5 s" in alarms(rig)[HANDOVER_FAILED]
+    assert "not done within 5 s" in alarms(rig)[AlarmName.HANDOVER_FAILED]
 
 
 def test_a_report_about_an_earlier_handover_does_not_complete_the_current_one() -> None:
@@ -253,7 +253,7 @@ def test_without_a_resource_manager_nothing_is_prepared() -> None:
     rig.step(ev.LifecheckLost("keeper", "gone"))
     request_switchover(rig)
     assert phase(rig) == "escalated"
-    assert "its keeper does not answer" in alarms(rig)[HANDOVER_FAILED]
+    assert "its keeper does not answer" in alarms(rig)[AlarmName.HANDOVER_FAILED]
     rig.step(ev.CommandReceived(2, ev.Command.STOP))
     assert all_of(rig.log, fx.Exit)
 
@@ -263,7 +263,7 @@ def test_a_manager_that_dies_while_preparing_is_not_waited_for() -> None:
     rig = working()
     request_switchover(rig)
     rig.step(ev.LifecheckLost("keeper", "gone"))
-    assert "its keeper has ended" in alarms(rig)[HANDOVER_FAILED]
+    assert "its keeper has ended" in alarms(rig)[AlarmName.HANDOVER_FAILED]
 
 
 # --- the successor
@@ -331,9 +331,9 @@ def test_a_reload_with_a_longer_limit_gives_a_pending_handover_more_time() -> No
     request_switchover(rig)
     rig.step(replace(unchanged(rig.settings), preparation_ns=3 * SECOND))
     rig.advance(2999)
-    assert HANDOVER_FAILED not in alarms(rig)
+    assert AlarmName.HANDOVER_FAILED not in alarms(rig)
     rig.advance(1)
-    assert alarms(rig)[HANDOVER_FAILED].endswith("not done within 3 s")
+    assert alarms(rig)[AlarmName.HANDOVER_FAILED].endswith("not done within 3 s")
 
 
 def ask(rig: Rig, target: str | None = "b", rid: int = 1) -> list[fx.Effect]:

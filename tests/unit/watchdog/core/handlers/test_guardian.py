@@ -13,10 +13,11 @@ from tests.unit.watchdog.core.support import (
     settings,
 )
 from watchdog.child import packets
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
 from watchdog.core.effects import BLOCKED, REPAIRED_NS, SELF_CLEARING_NS
-from watchdog.core.handlers.guardian import GUARDIAN_SILENT, SELF_CHECK_GAP_NS
+from watchdog.core.handlers.guardian import SELF_CHECK_GAP_NS
 from watchdog.core.messages import Beacon, Hello, PreVote, Release, Transfer
 from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS
@@ -357,7 +358,7 @@ def test_a_standby_whose_guardian_is_stopped_is_ineligible_until_it_answers() ->
     rig.advance(SELF_CHECK_GAP_NS / MS + SOFT_MS + BEACON_MS)
     assert rig.node.status()["unfit_code"] is ReasonCode.GUARDIAN_SILENT
     rig.advance(SELF_CHECK_GAP_NS / MS)
-    assert set(alarms(rig)) == {GUARDIAN_SILENT}
+    assert set(alarms(rig)) == {AlarmName.GUARDIAN_SILENT}
     rig.step(packets.ReadyChecked(0, ok=True, reason=""))
     assert rig.node.status()["unfit"] == ""
     assert alarms(rig) == {}

@@ -24,9 +24,9 @@ from tests.unit.watchdog.core.support import (
     vote,
 )
 from watchdog.child import packets
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
-from watchdog.core.components import SPLIT_BRAIN
 from watchdog.core.handlers.peers import PLAUSIBLE_MAX
 from watchdog.core.messages import (
     GONE_NO,
@@ -452,9 +452,9 @@ def test_two_leaders_of_one_or_a_higher_term_both_resign_with_an_alarm(term: int
     """Correct leases exclude this: a clock is wrong, or the state was copied."""
     rig = leader()
     effects = meet(rig, term)
-    assert SPLIT_BRAIN in dict(rig.node.status()["alarms"])
+    assert AlarmName.SPLIT_BRAIN in dict(rig.node.status()["alarms"])
     assert len(all_of(effects, packets.Deescalate)) == 1
-    answer = Nack(term + 1, leading=True, reason=SPLIT_BRAIN)
+    answer = Nack(term + 1, leading=True, reason=AlarmName.SPLIT_BRAIN)
     assert sent(effects, Nack) == [("b", answer)]
     assert rig.parts.store.term == term + 1
     assert rig.parts.leadership is None
@@ -479,14 +479,14 @@ def test_a_nack_from_a_higher_leader_causes_resignation_and_gets_one_reply() -> 
     rig = leader()
     effects = rig.hear("b", Nack(20, leading=True, reason="term"))
     assert len(all_of(effects, packets.Deescalate)) == 1
-    assert sent(effects, Nack) == [("b", Nack(21, leading=True, reason=SPLIT_BRAIN))]
-    assert SPLIT_BRAIN in dict(rig.node.status()["alarms"])
+    assert sent(effects, Nack) == [("b", Nack(21, leading=True, reason=AlarmName.SPLIT_BRAIN))]
+    assert AlarmName.SPLIT_BRAIN in dict(rig.node.status()["alarms"])
 
 
 def test_a_nack_because_of_split_brain_gets_no_answer() -> None:
     """Otherwise two nodes would answer each other forever."""
     rig = leader()
-    effects = rig.hear("b", Nack(20, leading=True, reason=SPLIT_BRAIN))
+    effects = rig.hear("b", Nack(20, leading=True, reason=AlarmName.SPLIT_BRAIN))
     assert len(all_of(effects, packets.Deescalate)) == 1
     assert nacks(effects) == []
 
@@ -500,7 +500,7 @@ def test_a_split_brain_nack_counts_from_the_epoch_of_the_tenure() -> None:
     assert rig.parts.leadership.term == 21
     rig.hear("b", Nack(15, leading=True, reason="term"))
     assert rig.node.status()["phase"] == "escalated"
-    rig.hear("b", Nack(9, leading=True, reason=SPLIT_BRAIN))
+    rig.hear("b", Nack(9, leading=True, reason=AlarmName.SPLIT_BRAIN))
     assert rig.parts.leadership is None
 
 

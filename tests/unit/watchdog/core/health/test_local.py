@@ -24,6 +24,7 @@ from tests.unit.watchdog.core.support import (
     tenure,
 )
 from watchdog.child import packets
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core import effects as fx
 from watchdog.core import events as ev
 from watchdog.core.events import VipLinksChanged
@@ -32,9 +33,7 @@ from watchdog.core.health.local import (
     LINK_SETTLES_NS,
     LOST,
     OFFER_GAP_NS,
-    TARGETS_SILENT,
     VETO_SETTLES_NS,
-    VIP_LINK_DOWN,
 )
 from watchdog.core.messages import Beacon, Hello, Ready, Release, ResignRequest, Transfer
 from watchdog.status.reasons import Reason, ReasonCode
@@ -226,9 +225,9 @@ def test_a_veto_counts_for_nothing_while_all_have_one() -> None:
     rig.advance(2 * BEACON_MS)
     effects = veto(rig)
     assert phase(rig) == "escalated"
-    assert TARGETS_SILENT in [alarm.name for alarm in all_of(effects, fx.Alarm)]
+    assert AlarmName.TARGETS_SILENT in [alarm.name for alarm in all_of(effects, fx.Alarm)]
     veto(rig, "")
-    assert TARGETS_SILENT not in rig.parts.out.alarms
+    assert AlarmName.TARGETS_SILENT not in rig.parts.out.alarms
 
 
 def test_a_veto_begins_to_count_when_another_node_recovers() -> None:
@@ -386,20 +385,20 @@ def test_a_coordinator_whose_vip_interface_is_dead_hands_over() -> None:
     effects = rig.advance(BEACON_MS)
     assert {message.successor for _, message in sent(effects, Release)} == {"b"}
     assert rig.parts.last_end == ("a", Reason.of(ReasonCode.VIP_LINK_DOWN, CUT.why))
-    assert rig.parts.out.alarms[VIP_LINK_DOWN] == CUT.why
+    assert rig.parts.out.alarms[AlarmName.VIP_LINK_DOWN] == CUT.why
 
 
 def test_a_dead_vip_interface_of_a_standby_is_an_alarm_until_it_is_repaired() -> None:
     """It would matter at the next failover."""
     rig = standby()
     rig.step(CUT)
-    assert VIP_LINK_DOWN not in rig.parts.out.alarms
+    assert AlarmName.VIP_LINK_DOWN not in rig.parts.out.alarms
     rig.advance(SETTLES_MS)
-    assert rig.parts.out.alarms[VIP_LINK_DOWN] == CUT.why
+    assert rig.parts.out.alarms[AlarmName.VIP_LINK_DOWN] == CUT.why
     assert rig.node.status()["unfit"] == CUT.why
     rig.step(FINE)
     rig.advance(BACK_NS / MS)
-    assert VIP_LINK_DOWN not in rig.parts.out.alarms
+    assert AlarmName.VIP_LINK_DOWN not in rig.parts.out.alarms
     assert rig.node.status()["unfit"] == ""
 
 

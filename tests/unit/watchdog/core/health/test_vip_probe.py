@@ -17,11 +17,11 @@ from tests.unit.watchdog.core.support import (
     settings,
 )
 from watchdog.child.packets import ProbeVip
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import LogEvent
 from watchdog.core.health.vip_probe import (
     CLAIMS_MAX,
-    CONFLICT,
     KEPT_NS,
     LONG_PROBE_NS,
     RECHECK_INTERVAL_NS,
@@ -204,7 +204,7 @@ def test_a_vip_that_answers_three_probes_is_a_conflict() -> None:
             durations += [p.duration_ms for p in probes(parts)]
     assert durations == [PROBE_MS, LONG_PROBE_NS // MS, LONG_PROBE_NS // MS]
     assert parts.probe.is_lost()
-    assert CONFLICT in parts.out.alarms
+    assert AlarmName.VIP_CONFLICT in parts.out.alarms
 
 
 def test_a_conflict_is_cleared_when_the_other_host_stops_answering() -> None:
@@ -216,7 +216,7 @@ def test_a_conflict_is_cleared_when_the_other_host_stops_answering() -> None:
     parts.probe.finished(2, answered=False, detail="")
     assert parts.probe.allows_escalation(READY)
     assert not parts.probe.is_answered()
-    assert CONFLICT not in parts.out.alarms
+    assert AlarmName.VIP_CONFLICT not in parts.out.alarms
 
 
 def test_takeover_escalates_with_an_alarm() -> None:
@@ -228,7 +228,7 @@ def test_takeover_escalates_with_an_alarm() -> None:
         parts.probe.finished(rid, answered=True, detail="02:00")
     assert parts.probe.allows_escalation(READY)
     assert not parts.probe.is_lost()
-    assert CONFLICT in parts.out.alarms
+    assert AlarmName.VIP_CONFLICT in parts.out.alarms
 
 
 def test_the_probe_after_the_vip_is_up_only_alarms() -> None:
@@ -237,7 +237,7 @@ def test_the_probe_after_the_vip_is_up_only_alarms() -> None:
     parts.probe.follow_up(READY)
     assert len(probes(parts)) == 1
     assert not parts.probe.finished(1, answered=True, detail="02:00")
-    assert CONFLICT in parts.out.alarms
+    assert AlarmName.VIP_CONFLICT in parts.out.alarms
     assert not parts.probe.is_answered()
     assert not parts.probe.is_lost()
 
@@ -269,7 +269,7 @@ def test_a_node_that_does_not_lead_raises_no_alarm_about_the_holder() -> None:
     parts = parts_with_vip()
     parts.probe.holder_fell_silent(READY)
     assert parts.probe.finished(1, answered=True, detail="02:00", leads=False)
-    assert CONFLICT not in parts.out.alarms
+    assert AlarmName.VIP_CONFLICT not in parts.out.alarms
 
 
 def test_only_the_leader_has_the_alarm_about_a_conflict() -> None:
@@ -277,9 +277,9 @@ def test_only_the_leader_has_the_alarm_about_a_conflict() -> None:
     parts = parts_with_vip()
     parts.probe.holder_fell_silent(READY)
     parts.probe.finished(1, answered=True, detail="02:00")
-    assert CONFLICT in parts.out.alarms
+    assert AlarmName.VIP_CONFLICT in parts.out.alarms
     parts.probe.another_node_leads()
-    assert CONFLICT not in parts.out.alarms
+    assert AlarmName.VIP_CONFLICT not in parts.out.alarms
 
 
 def test_a_leader_with_a_conflict_probes_again_until_it_is_resolved() -> None:
@@ -296,7 +296,7 @@ def test_a_leader_with_a_conflict_probes_again_until_it_is_resolved() -> None:
     parts.probe.recheck(late)
     assert len(probes(parts)) == 1
     assert not parts.probe.finished(2, answered=False, detail="")
-    assert CONFLICT not in parts.out.alarms
+    assert AlarmName.VIP_CONFLICT not in parts.out.alarms
 
 
 # --- a machine outside of the cluster
@@ -319,7 +319,7 @@ def test_a_host_that_answered_under_the_last_holder_does_not_block_escalation() 
     parts = besieged((STRANGER,))
     assert parts.probe.allows_escalation(READY)
     assert not parts.probe.is_lost()
-    assert CONFLICT in parts.out.alarms
+    assert AlarmName.VIP_CONFLICT in parts.out.alarms
     assert "vip_contested" in [e.name for e in parts.out.drain() if isinstance(e, LogEvent)]
 
 
@@ -327,7 +327,9 @@ def test_a_new_machine_stops_the_escalation_and_the_alarm_names_it() -> None:
     """It may be the old holder."""
     parts = besieged((STRANGER, bytes(22)))
     assert not parts.probe.allows_escalation(READY)
-    assert parts.out.alarms[CONFLICT].endswith("remove the VIP from 00:00:00:00:00:00")
+    assert parts.out.alarms[AlarmName.VIP_CONFLICT].endswith(
+        "remove the VIP from 00:00:00:00:00:00"
+    )
 
 
 def test_each_probe_reports_again_which_machines_answer() -> None:
@@ -351,5 +353,7 @@ def test_a_leader_checks_whether_another_host_has_the_vip() -> None:
         assert len(probes(parts)) == 1
         parts.probe.answered_by(parts.probe._rid, claims)
         parts.probe.finished(parts.probe._rid, answered=True, detail="02:00")
-        assert (CONFLICT in parts.out.alarms) is is_conflict, "an own interface is no conflict"
+        assert (AlarmName.VIP_CONFLICT in parts.out.alarms) is is_conflict, (
+            "an own interface is no conflict"
+        )
     assert parts.vip_conflicts.others == (STRANGER,)

@@ -8,13 +8,15 @@ from typing import get_args, get_origin, get_type_hints, is_typeddict
 
 import pytest
 
+from tests.compatibility import codes
 from tests.integration.plans import changed, plan_for
 from tests.unit.watchdog.core.test_failover import FIVE, THREE, WITNESSED, SelfTestedCluster
 from watchdog.cli.monitoring.status import why_unhealthy
+from watchdog.conditions.alarms import AlarmName, code_of
+from watchdog.conditions.codes import Code
 from watchdog.core import events
 from watchdog.core.readiness import drill, network
 from watchdog.core.readiness import probes as probe_facts
-from watchdog.core.readiness.members import ALARMS, FINDINGS
 from watchdog.plan.model import HookPlan, PostgresqlPlan, VipPlan
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.postgresql.rules import payload
@@ -259,6 +261,7 @@ def test_a_promotable_service_ranks_by_its_scores(score, order):
     assert body["failover"]["candidates"] == [*order]
 
 
+SELF_REPORTED = {*map(code_of, AlarmName), *codes.self_test(), Code.STARTING, Code.NOT_FOLLOWING}
 FATAL = {
     "service_failed", "service_replication", "service_stop_failed", "hook_failed", "vip_failed",
     "cannot_escalate", "vip_link_down", "disk_hung", "agent_unusable", "runner_down",
@@ -273,7 +276,7 @@ def test_a_ready_verdict_never_contradicts_a_listed_problem(shape):
     for _ in range(120):
         core, broken = copy.deepcopy(healthy), set()
         for row in dice.choices(core["nodes"], k=dice.randint(1, 4)):
-            fault = dice.choice(sorted(dice.choice((FATAL, {*FINDINGS, *ALARMS}))))
+            fault = dice.choice(sorted(dice.choice((FATAL, SELF_REPORTED))))
             broken |= {row["name"]} if fault in FATAL else set()
             if fault in facts:
                 if row["name"] != "a" or fault == "check":
@@ -282,7 +285,7 @@ def test_a_ready_verdict_never_contradicts_a_listed_problem(shape):
                 row.update(healthy=False, eligible=False)
             else:
                 row["findings"] += ((fault, "why"),)
-                row["alarms"] += [fault.upper()] if fault in ALARMS else []
+                row["alarms"] += [fault.upper()] if fault.upper() in AlarmName.__members__ else []
         body = reply_of(core)
         verdict, found = body["failover"], health.problems(body)
         states.add(verdict["state"])

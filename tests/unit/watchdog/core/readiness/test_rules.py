@@ -3,12 +3,16 @@
 import pytest
 
 from tests.unit.watchdog.shell.samples import core_status
+from watchdog.conditions.catalog import received
+from watchdog.conditions.codes import Code, Severity
+from watchdog.conditions.configuration import REMOVED
+from watchdog.conditions.model import Impact
 from watchdog.core import failover
 from watchdog.core.readiness import external, network, probes, workloads
 from watchdog.core.readiness.evidence import Evidence, Workloads
 from watchdog.status import facts
+from watchdog.status.diagnosis import encoded
 from watchdog.status.external import TOPIC, AddressRow, Holder, encode
-from watchdog.status.failover import FailoverCode, Impact, Problem, Severity, encoded
 from watchdog.status.postgresql import NodeProblem
 
 
@@ -29,13 +33,13 @@ def probed(vips, results):
 def test_a_failing_provider_suggests_a_return_only_to_another_last_holder(last) -> None:
     row = AddressRow(failure="misconfigured", is_leading=True, holder=Holder(1, last))
     found = next(external.problems(evidence({TOPIC: encode({"ip": row})})))
-    assert (found.code, found.severity) == (FailoverCode.EXTERNAL_ABSENT, Severity.OUTAGE)
-    assert (f"quorumdog switchover {last}" in found.remedy) is (last == "beta")
+    assert (found.code, found.severity) == (Code.EXTERNAL_ABSENT, Severity.OUTAGE)
+    assert (f"quorumdog switchover {last}" in str(found.remedy)) is (last == "beta")
 
 
 def test_only_a_reachable_coordinator_defines_the_addresses_that_a_standby_needs() -> None:
     cluster = evidence({TOPIC: encode({"ip": AddressRow()})})
-    assert [x[:2] for x in external.problems(cluster)] == [("beta", FailoverCode.VIPS_MISSING)]
+    assert [x[:2] for x in external.problems(cluster)] == [("beta", Code.VIPS_MISSING)]
     cluster.coordinator["reachable"] = False
     assert not [*external.problems(cluster)]
 
@@ -47,7 +51,7 @@ def test_a_silent_router_is_blamed_on_the_routes_if_they_differ(router, remedy) 
         {"vip": "10.0.0.100", "routers": [router], "silent": [router]},
     )
     (found,) = network.problems(evidence(*(network.encode([x], is_partial=False) for x in links)))
-    assert found[:2] == ("beta", FailoverCode.ROUTER_SILENT)
+    assert found[:2] == ("beta", Code.ROUTER_SILENT)
     assert remedy in str(found.remedy)
 
 
@@ -75,10 +79,10 @@ def test_a_restored_server_blocks_every_failover_only_on_the_coordinator(node, i
 
 def test_an_outage_survives_the_truncation_of_a_long_list_of_problems() -> None:
     notes = [
-        Problem(None, f"code_{x}", Impact.NONE, str(x), "", Severity.NOTE)
+        received(None, f"code_{x}", (str(x), ""), Severity.NOTE, Impact.NONE)
         for x in range(failover.PROBLEMS_MAX)
     ]
-    outage = Problem(None, "last", Impact.NONE, "down", "", Severity.OUTAGE)
+    outage = received(None, "last", ("down", ""), Severity.OUTAGE, Impact.NONE)
     listed = failover.assess(core_status(), Workloads(), [*notes, outage])["problems"]
     assert len(listed) == failover.PROBLEMS_MAX
     assert encoded(outage) in listed
@@ -87,7 +91,7 @@ def test_an_outage_survives_the_truncation_of_a_long_list_of_problems() -> None:
 def test_a_removed_node_does_not_judge_the_members() -> None:
     core = core_status() | {"coordinator": None}
     core["nodes"][1]["reachable"] = False
-    removed = Problem("alpha", FailoverCode.NOT_A_MEMBER, Impact.FAILOVER, "removed", "")
+    removed = REMOVED.at("alpha")
     verdict = failover.assess(core, Workloads(), [removed])
     assert (verdict["state"], verdict["problems"]) == ("unknown", [encoded(removed)])
 
@@ -95,7 +99,7 @@ def test_a_removed_node_does_not_judge_the_members() -> None:
 def test_three_nodes_with_an_indispensable_coordinator_are_not_sent_to_two_node() -> None:
     core = core_status() | {"votes": [{"alpha": 3, "beta": 1, "gamma": 1}]}
     (found,) = failover.assess(core, Workloads())["problems"]
-    assert found["code"] == FailoverCode.NO_QUORUM
+    assert found["code"] == Code.NO_QUORUM
     assert "two_node" not in found["remedy"]
 
 
@@ -107,7 +111,7 @@ def test_three_nodes_with_an_indispensable_coordinator_are_not_sent_to_two_node(
         (
             {"routes": {"10.0.0.0/24": "direct"}, "silent": ["b"], "answering": ["c"]},
             {"address": "b", "rp_filter": True, "detours": {"10.0.0.0/24": "eth1"}},
-            [FailoverCode.ROUTE_DIFFERS],
+            [Code.ROUTE_DIFFERS],
         ),
     ],
 )
@@ -121,7 +125,7 @@ def test_only_the_cause_of_a_difference_on_the_same_link_is_reported(
 
 def test_an_incomplete_comparison_is_noted_only_while_there_is_a_coordinator() -> None:
     cluster = evidence({}, network.encode([{"vip": "10.0.0.100"}], is_partial=True))
-    assert [x[:2] for x in network.problems(cluster)] == [("beta", FailoverCode.NETWORK_UNVERIFIED)]
+    assert [x[:2] for x in network.problems(cluster)] == [("beta", Code.NETWORK_UNVERIFIED)]
     cluster.core["coordinator"] = None
     assert not [*network.problems(cluster)]
 
@@ -132,7 +136,7 @@ def test_strict_rp_filter_with_a_default_route_elsewhere_is_reported_once(detour
     standby = leader | {"rp_filter": True, "routes": {"0.0.0.0/0": "elsewhere"}, "detours": detours}
     cluster = evidence(*(network.encode([x], is_partial=False) for x in (leader, standby)))
     (found,) = network.problems(cluster)
-    assert (found.code, bool(found.impact)) == (FailoverCode.ROUTE_DIFFERS, bool(detours))
+    assert (found.code, bool(found.impact)) == (Code.ROUTE_DIFFERS, bool(detours))
 
 
 def test_links_that_exceed_one_topic_continue_in_the_next() -> None:

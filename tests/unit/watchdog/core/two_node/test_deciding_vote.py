@@ -7,7 +7,7 @@ import pytest
 from tests.unit.watchdog.core.rig import alarms, log_events, phase
 from tests.unit.watchdog.core.support import beacon, grant_to, sent
 from tests.unit.watchdog.core.two_node.pair import pair_leader
-from watchdog.core.components import SPLIT_BRAIN
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.messages import Beacon, Nack
 
 
@@ -29,7 +29,7 @@ def test_a_grant_passes_on_the_vote_only_if_both_nodes_use_one_mode(own, theirs,
 def test_a_coordinator_yields_to_a_later_one_without_making_it_resign_too() -> None:
     rig = granted("manual", "manual")
     effects = rig.hear("b", Nack(1008, leading=True, reason="term"))
-    assert alarms(rig)[SPLIT_BRAIN] == "b leads too, from term 1008: this node resigns"
+    assert alarms(rig)[AlarmName.SPLIT_BRAIN] == "b leads too, from term 1008: this node resigns"
     assert (rig.node.coordinator(), rig.parts.deciding_vote.is_held) == (None, False)
     assert sent(effects, Nack) == []
 

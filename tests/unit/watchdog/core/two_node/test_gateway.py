@@ -11,12 +11,10 @@ from watchdog.child.packets import (
     RivalSeen,
     VipAnswered,
 )
-from watchdog.core.components import SPLIT_BRAIN
+from watchdog.conditions.alarms import AlarmName
 from watchdog.core.two_node.gateway import (
-    GATEWAY_SILENT,
     HAS_FIRST_NAME,
     HAS_PASSED,
-    VIP_UNSEEN,
     GatewayProbes,
 )
 from watchdog.timing.instant import MS, Instant
@@ -72,7 +70,7 @@ def test_a_coordinator_yields_only_to_a_frame_with_the_rank_of_its_peer() -> Non
     pair, epoch = alone()
     pair.post("a", RivalSeen(epoch + 1, RANK_OF_A))
     pair.do("expect-deciding a")
-    assert SPLIT_BRAIN not in pair.alarms("a")
+    assert AlarmName.SPLIT_BRAIN not in pair.alarms("a")
     pair.post("a", RivalSeen(epoch + 1, RANK_OF_B))
     pair.do("expect-deciding; expect-alarm a SPLIT_BRAIN; tick 100ms; expect-no-coordinator")
 
@@ -128,7 +126,7 @@ def test_the_results_of_probes_are_ignored_in_another_mode() -> None:
 def test_leaving_the_mode_clears_the_gateway_alarm() -> None:
     pair = Pair("gateway")
     pair.do("gateway down; tick 5s; expect-alarm b GATEWAY_SILENT; two-node off; tick 1s")
-    assert GATEWAY_SILENT not in {**pair.alarms("a"), **pair.alarms("b")}
+    assert AlarmName.GATEWAY_SILENT not in {**pair.alarms("a"), **pair.alarms("b")}
     pair.do("expect-one-coordinator a")
 
 
@@ -138,6 +136,6 @@ def test_a_standby_raises_an_alarm_while_the_vip_does_not_answer_it() -> None:
     pair.do("tick 6s")
     assert pair.alarms("b") == {}
     pair.do("tick 9s")
-    assert pair.alarms("b")[VIP_UNSEEN].startswith("a ")
+    assert pair.alarms("b")[AlarmName.VIP_UNSEEN].startswith("a ")
     pair.do("join-layer2; tick 3s")
     assert pair.alarms("b") == {}

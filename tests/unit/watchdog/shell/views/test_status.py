@@ -288,7 +288,7 @@ def rotation_warnings(ring: KeyRing, unsaved: list[str], fault: str) -> list[str
     key = status.key_status(
         ring, [AWAY], lambda key: key and key.mark.hex(), unsaved=unsaved, fault=fault, pki=False
     )
-    return list(status.key_warnings(key))
+    return [f"{x.text}: {x.remedy}".removesuffix(": ") for x in status.key_problems("alpha", key)]
 
 
 def test_a_finished_rotation_leaves_no_warning() -> None:
