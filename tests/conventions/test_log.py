@@ -9,6 +9,7 @@ import pytest
 from tests.compatibility.surface import literals
 from tests.conventions.log_reference import CATALOGUE, PAGE, TABLE, render
 from tests.conventions.sources import product
+from watchdog.history.resignations import REASONS
 from watchdog.log.events import AlarmEvent, ErrorEvent, InfoEvent, WarningEvent
 from watchdog.shell.transport.refusals import RefusalKind
 
@@ -47,6 +48,11 @@ def test_an_event_has_one_level():
 
 def test_no_event_is_unused():
     assert not set(EVENTS) - literals(one for one in product() if one.path != CATALOGUE)
+
+
+def test_the_events_that_explain_a_step_down_exist():
+    """mypy does not check these, because `status` would then have to load the catalogue."""
+    assert {event for reason in REASONS.values() for event in reason.events} <= set(EVENTS)
 
 
 def test_each_kind_of_refusal_is_explained():

@@ -3,7 +3,6 @@
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from watchdog.log.events import EventName
 from watchdog.status.reasons import ReasonCode
 
 KILLED: Final = "the guardian of {former} was killed or crashed; the machine kept running"
@@ -11,7 +10,7 @@ KILLED_HINT: Final = "what killed it: `journalctl -k` and the unit's log on {for
 
 
 class ResignationReason(NamedTuple):
-    events: tuple[EventName, ...]
+    events: tuple[str, ...]
     """The names of the log events that can explain this step-down, in order of preference."""
     text: str
     """The template of the explanation to use if no matching log event was recorded."""

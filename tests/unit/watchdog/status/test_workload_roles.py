@@ -4,7 +4,7 @@ from typing import get_args
 
 import pytest
 
-from watchdog.resources.services.rules.state import TRANSITIONS, State
+from watchdog.resources.services.rules.phases import Phase
 from watchdog.status import facts
 from watchdog.status.postgresql import TOPIC, ServerFact, node_status
 from watchdog.status.workload_roles import InstanceState, RoleCode
@@ -27,4 +27,4 @@ def test_the_role_of_an_older_peer_is_derived_from_its_words(words, code):
 
 
 def test_every_state_that_the_service_runner_reports_has_a_code():
-    assert {*get_args(State), *TRANSITIONS.values()} == set(InstanceState)
+    assert {phase.status for phase in get_args(Phase)} == set(InstanceState)
