@@ -10,7 +10,8 @@ from tests.simulation.postgresql.event_loop import local_machine
 from tests.simulation.services.worker import SimulatedWorker
 from watchdog.resources import process
 from watchdog.resources.services import ocf_environment, runner, stamp_file
-from watchdog.resources.services.replication_watch import MariadbServer, RedisServer
+from watchdog.resources.services.mariadb import MariadbServer
+from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.rules.state import DataStamp, FileExtent
 from watchdog.timing import clock
 from watchdog.timing.instant import MS

@@ -8,7 +8,7 @@ from typing import Final
 
 from tests.simulation.services.data import History, is_prefix
 from tests.simulation.services.server import Server
-from watchdog.resources.services import replication_watch as client
+from watchdog.resources.services import mariadb as client
 
 CLIENTS: Final = 3
 DIVERGED: Final = 1236

@@ -16,7 +16,8 @@ from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents.agent_files import provide_tools
 from watchdog.resources.agents.calls import AgentContext, CloneEvent, call_for
 from watchdog.resources.services.installation import local_only
-from watchdog.resources.services.replication_watch import MariadbServer, RedisServer
+from watchdog.resources.services.mariadb import MariadbServer
+from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.rules.durability import MARIADB_SETTINGS, SEMI_SYNC_AT_START
 from watchdog.resources.services.stamp_file import extent_of
 

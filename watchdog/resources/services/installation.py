@@ -31,7 +31,7 @@ from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import calls, running
 from watchdog.resources.agents.calls import PATH, CallExit
 from watchdog.resources.agents.systemd import unit_names, unit_properties
-from watchdog.resources.services.replication_watch import RedisServer
+from watchdog.resources.services.redis import RedisServer
 from watchdog.system import executables, tcp_sockets
 
 Kind = Literal["program", "file", "directory", "device", "user", "group", "unit"]

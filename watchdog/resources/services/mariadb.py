@@ -1,0 +1,337 @@
+"""Reads MariaDB's GTIDs, blocks its writes for a handover, and has its relay log applied.
+
+The server is reached with the socket and the account that its OCF agent uses.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+import os
+import re
+from asyncio.subprocess import PIPE, Process
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Final
+
+from lifecheck.probes import outcomes
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents.calls import ENVIRONMENT
+from watchdog.resources.services.rules import durability
+from watchdog.resources.services.rules.state import (
+    FileExtent,
+    Position,
+    ReplicationSample,
+    missing,
+    written_by,
+)
+from watchdog.timing import clock
+
+DETACHED: Final = "it is not connected to the primary"
+LOCK_WAIT_S: Final = 4
+COMMIT_WAIT_S: Final = 2
+RETRY_MS: Final = 5_000
+"""The interval at which an SQL thread that stops with an error is started again."""
+MARIADB_REPLY_SIZE_MAX: Final = 1 << 20
+END: Final = b"end_of_reply\n1\n"
+GTID: Final = re.compile(r"(\d{1,10}-\d{1,10})-(\d{1,20})")
+THREADS: Final = "FROM information_schema.processlist WHERE"
+APPLIERS: Final = "command IN ('Slave_SQL', 'Slave_worker')"
+CLIENTS: Final = "user NOT IN ('system user', 'event_scheduler') AND command <> 'Binlog Dump'"
+STATUS: Final = f"""SHOW SLAVE STATUS;
+SELECT @@gtid_binlog_pos AS written, CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied,
+  @@read_only IN ('0', 'OFF') AS is_writable, @@gtid_binlog_state AS logged,
+  @@server_id /*M!100600 * 0 */ AS skipped_id;
+SELECT COUNT(*) AS busy {THREADS} {APPLIERS} AND state NOT RLIKE 'read all relay|for work from';
+SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT 1"""
+USER_TABLES: Final = """FROM information_schema.tables
+  WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')"""
+TABLES: Final = f"SELECT COUNT(*) AS count {USER_TABLES}"
+NEXT_TABLES: Final = f"""SET group_concat_max_len = 1000000;
+SELECT IFNULL(GROUP_CONCAT(name), '') AS names FROM (
+  SELECT CONCAT(HEX(table_schema), '.', HEX(table_name)) AS name {USER_TABLES}
+  AND table_type <> 'VIEW' HAVING name > '{{}}' ORDER BY name LIMIT 1000
+) AS page"""  # noqa: S608 only hexadecimal digits are inserted
+AT_START: Final = """SELECT 1 AS one /*M! , (
+  SELECT global_value FROM information_schema.system_variables
+  WHERE variable_name = 'RPL_SEMI_SYNC_SLAVE_ENABLED' AND global_value_origin <> 'SQL'
+) AS Value */"""
+FLUSHED: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_lsn_flushed'"
+WAITING: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'"
+CONFIRMED: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_yes_tx'"
+CONNECTED: Final = "SELECT @@max_connections AS most; SHOW GLOBAL STATUS LIKE 'Threads_connected'"
+TABLES_PERIOD_MS: Final = 10_000
+FEW_TABLES: Final = 100
+"""From this number on, the tables are counted only every `TABLES_PERIOD_MS`."""
+KILL: Final = f"""BEGIN NOT ATOMIC
+  DECLARE CONTINUE HANDLER FOR 1094 BEGIN END;
+  FOR one IN (SELECT id {THREADS} id <> CONNECTION_ID() AND {{}}) DO KILL one.id; END FOR;
+END"""
+"""An SQL template that kills all server threads that match a condition. It ignores error 1094,
+which means that a thread has already exited."""
+
+
+class MariadbServer:
+    """A client of the local MariaDB. All methods raise OSError; the caller limits their time."""
+
+    def __init__(self, plan: ServicePlan) -> None:
+        self.acknowledged: dict[str, Position] = {}
+        """The positions that the replicas have acknowledged. This stays empty, because a MariaDB
+        primary does not report them; it exists to match `RedisServer`."""
+        self._params = plan.params
+        self._client: Process | None = None
+        self._has_lock = False
+        self._retry_ms = self._count_ms = self._tables = 0
+        self._usual_connections = 0
+        """The value of `max_connections` to restore; 0 unless `admit_replica` has raised it."""
+
+    async def sample(self) -> ReplicationSample:
+        sample = sample_of(await self._read(STATUS))
+        if self._usual_connections and not await self.has_waiting_commits():
+            await self._query(f"SET GLOBAL max_connections = {self._usual_connections}")
+            self._usual_connections = 0
+        if self._tables < FEW_TABLES or clock.now_ms() >= self._count_ms:
+            self._tables = int((await self._query(TABLES))["count"])
+            self._count_ms = clock.now_ms() + TABLES_PERIOD_MS
+        return sample._replace(tables=self._tables, is_empty=not self._tables)
+
+    async def has_waiting_commits(self) -> bool:
+        return (await self._read(WAITING)).get("Value", "0") != "0"
+
+    async def admit_replica(self, hosts: Collection[str]) -> None:
+        """Prepare this primary for a replica that starts, whose name and address are `hosts`.
+
+        A replica that lost its power has left a connection behind. If the server itself ends that
+        when the replica returns, it waits for its ACK thread, which sleeps on the silent socket,
+        and no client can connect any more (10.11.19). KILL closes the socket first.
+
+        Commits that wait for a replica can occupy all connections. They must not be killed: the
+        others of their group could then return without a replica.
+        """
+        names = "|".join(map(re.escape, hosts))
+        pattern = f"^({names})[.:]".encode().hex()
+        stale = f"command = 'Binlog Dump' AND host RLIKE _utf8 x'{pattern}'"
+        await self._read(KILL.format(stale))
+        if await self.has_waiting_commits():
+            row = await self._query(CONNECTED)
+            usual = self._usual_connections = self._usual_connections or int(row["most"])
+            await self._query(f"SET GLOBAL max_connections = {usual + int(row['Value'])}")
+
+    async def is_held_by_commits(self) -> bool:
+        """Return True if commits that wait for a replica keep the server from turning read-only."""
+        if self._has_lock:
+            return False
+        confirmed = await self._read(CONFIRMED)
+        try:
+            await self._query(f"SET lock_wait_timeout = {COMMIT_WAIT_S}; SET GLOBAL read_only = ON")
+        except OSError:
+            return await self.has_waiting_commits() and await self._query(CONFIRMED) == confirmed
+        return False
+
+    async def checksum(self) -> str:
+        """Return a digest of the names and rows of all tables. This reads all data."""
+        digest, last = hashlib.sha256(), ""
+        while names := (await self._query(NEXT_TABLES.format(last)))["names"]:
+            for last in sorted(names.split(",")):
+                parts = (bytes.fromhex(x).replace(b"`", b"``") for x in last.split("."))
+                text = (b"CHECKSUM TABLE `%b`.`%b` EXTENDED" % tuple(parts)).hex()
+                row = await self._query(f"SET NAMES utf8mb4; EXECUTE IMMEDIATE _utf8mb4 x'{text}'")
+                if not row["Checksum"].isdecimal():
+                    raise OSError("a table cannot be read")
+                digest.update(f"{last} {row['Checksum']}\n".encode())
+        return digest.hexdigest()[:16]
+
+    async def has_position(self) -> bool:
+        """Return False for Oracle's MySQL, which ignores the comment, and has other GTIDs."""
+        return (await self._query("SELECT 0 /*M! + 1 */ AS is_mariadb")).get("is_mariadb") != "0"
+
+    async def stamp_path(self) -> Path:
+        directory = (await self._query("SELECT HEX(@@datadir) AS path"))["path"]
+        return Path(os.fsdecode(bytes.fromhex(directory)), "quorumdog.stamp")
+
+    async def extent(self) -> FileExtent:
+        """Return the durable end of InnoDB's log. Unlike a GTID, crash recovery never lowers it."""
+        value = (await self._read(FLUSHED)).get("Value", "")
+        return FileExtent(1, int(value)) if value.isdecimal() else FileExtent()
+
+    async def settings(self) -> dict[str, str]:
+        kinds = dict.fromkeys(durability.MARIADB_SETTINGS, "VARIABLES") | {"Rpl_status": "STATUS"}
+        rows = {x: await self._query(f"SHOW GLOBAL {kind} LIKE '{x}'") for x, kind in kinds.items()}
+        rows[durability.SEMI_SYNC_AT_START] = await self._query(AT_START)
+        return {name: row["Value"] for name, row in rows.items() if "Value" in row}
+
+    async def block_writes(self) -> None:
+        """Block all commits with a global read lock, which lasts until our session ends.
+
+        Unlike `read_only`, the lock also holds up privileged accounts, and changes no role.
+        """
+        if not self._has_lock:
+            await self._query(
+                f"SET lock_wait_timeout = {LOCK_WAIT_S}; FLUSH LOCAL TABLES WITH READ LOCK"
+            )
+            self._has_lock = True
+
+    async def reject_writes(self) -> None:
+        """Make the server read-only, and disconnect the clients, so that blocked commits fail."""
+        await self._query(f"SET GLOBAL read_only = ON; {KILL.format(CLIENTS)}")
+
+    async def unblock_writes(self) -> None:
+        self.close()
+
+    async def apply_relay_log(self) -> None:
+        """Stop receiving, and end replication once the relay log is applied. Call repeatedly.
+
+        This cannot be left to the OCF agent, which ignores a stopped SQL thread, and does not wait
+        for parallel workers.
+        """
+        status = await self._read(STATUS)
+        if not sample_of(status).has_relay_log:
+            return
+        is_stopped = status["Slave_SQL_Running"] == "No"
+        if is_stopped and clock.now_ms() >= self._retry_ms:
+            self._retry_ms = clock.now_ms() + RETRY_MS
+            if status["Slave_IO_Running"] == "No":
+                # In GTID mode, the first thread to start deletes the relay log (MDEV-4698).
+                await self._query(f"CHANGE MASTER TO MASTER_USE_GTID = no, {relay_options(status)}")
+            await self._query("START SLAVE SQL_THREAD")
+        await self._query("STOP SLAVE IO_THREAD")
+        if not (await self.sample()).backlog:
+            await self._query("STOP SLAVE; RESET SLAVE ALL")
+
+    async def discard_relay_log(self) -> None:
+        """End the replication at once, even if it waits for a lock."""
+        await self._query(f"{KILL.format(APPLIERS)}; STOP SLAVE; RESET SLAVE ALL")
+
+    def close(self) -> None:
+        client, self._client, self._has_lock = self._client, None, False
+        self._count_ms = 0
+        if client is not None and client.stdin is not None:
+            client.stdin.close()
+            with contextlib.suppress(ProcessLookupError):
+                client.terminate()
+
+    async def _read(self, statements: str) -> dict[str, str]:
+        if self._client is not None and not self._has_lock:
+            with contextlib.suppress(OSError):  # the agent kills all sessions before a demotion
+                return await self._query(statements)
+        return await self._query(statements)
+
+    async def _query(self, statements: str) -> dict[str, str]:
+        """Run SQL `statements`, and return the values of all result columns by name.
+
+        Each statement may return one row. An error or a cancellation closes the session, which also
+        releases its read lock.
+        """
+        client = self._client = self._client or await self._connect()
+        assert client.stdin is not None, "no input pipe"
+        assert client.stdout is not None, "no output pipe"
+        assert client.stderr is not None, "no error pipe"
+        reply = b""
+        try:
+            client.stdin.write(f"{statements}; SELECT 1 AS end_of_reply//\n".encode())
+            reply = await client.stdout.readuntil(END)
+        except asyncio.IncompleteReadError:
+            errors = await client.stderr.read(MARIADB_REPLY_SIZE_MAX)
+            line = outcomes.last_line(outcomes.decoded(errors))
+            raise OSError(line.partition(": ")[2] or line or "its client has exited") from None
+        except asyncio.LimitOverrunError:
+            raise OSError("its reply is too long") from None
+        finally:
+            if not reply:
+                self.close()
+        return columns_of(reply.removesuffix(END))
+
+    async def _connect(self) -> Process:
+        params = self._params
+        return await asyncio.create_subprocess_exec(
+            *params.get("client_binary", "mysql").split()[:1],
+            *("--no-defaults", "--batch", "--unbuffered", "--skip-reconnect"),
+            "--binary-mode",  # disables client commands such as `system`
+            "--delimiter=//",
+            "--init-command=SET sql_mode = '', autocommit = 1",
+            f"--socket={params.get('socket') or await asyncio.to_thread(_default_socket)}",
+            f"--user={params.get('replication_user', 'root')}",
+            env=ENVIRONMENT | {"MYSQL_PWD": params.get("replication_passwd", "")},
+            stdin=PIPE,
+            stdout=PIPE,
+            stderr=PIPE,
+            limit=MARIADB_REPLY_SIZE_MAX,
+        )
+
+
+def _default_socket() -> str:
+    """Return the MariaDB socket that the OCF agent uses by default. The path differs on Debian."""
+    debian = "/var/run/mysqld/mysqld.sock"
+    return debian if Path(debian).exists() else "/var/lib/mysql/mysql.sock"
+
+
+def columns_of(output: bytes) -> dict[str, str]:
+    """Parse results of one row each, as `mariadb --batch` prints them. Raises OSError.
+
+    SHOW SLAVE STATUS quotes the statements of applications. In this format they cannot forge a
+    column, because the client escapes tabs, newlines and backslashes, which `--vertical` does not.
+    The escapes are those of an SQL string, and are left in the values.
+    """
+    lines = [line.split("\t") for line in outcomes.decoded(output).split("\n")[:-1]]
+    found: dict[str, str] = {}
+    try:
+        for names, values in zip(lines[::2], lines[1::2], strict=True):
+            found.update(zip(names, values, strict=True))
+    except ValueError:
+        raise OSError("its reply is not a table") from None
+    return found
+
+
+def relay_options(status: Mapping[str, str]) -> str:
+    """Return the options of CHANGE MASTER that keep the relay log's position. Raises OSError."""
+    file, offset = status["Relay_Log_File"].replace("'", "''"), status["Relay_Log_Pos"]
+    if not offset.isdecimal():
+        raise OSError("its relay log position is not a number")
+    return f"RELAY_LOG_FILE = '{file}', RELAY_LOG_POS = {int(offset)}"
+
+
+def sample_of(status: Mapping[str, str]) -> ReplicationSample:
+    """Convert the result of the `STATUS` query into MariaDB's replication position and state."""
+    is_replica = status.get("is_writable") == "0" and "Slave_SQL_Running" in status
+    relayed = status.get("Gtid_IO_Pos", "") if is_replica else ""
+    received = _position(f"{status.get('written')},{relayed}")
+    applied = _position(status.get("applied", ""))
+    if not is_replica:
+        is_detached = status.get("is_writable") == "0"
+        why = DETACHED if is_detached else ""
+        return ReplicationSample(received, applied, is_known=True, why=why, is_detached=is_detached)
+    io, sql = status.get("Slave_IO_Running"), status["Slave_SQL_Running"]
+    why = status.get("obstacle", "")
+    if sql == "No":  # the text of an error would show the data of a row
+        code = status.get("Last_SQL_Errno", "0")
+        why = (
+            "its SQL thread is stopped"
+            if code == "0"
+            else f"its SQL thread fails with error {code}; see SHOW SLAVE STATUS"
+        )
+    elif io != "Yes" and not missing(received, applied):
+        code = status.get("Last_IO_Errno", "0")
+        why = DETACHED if code == "0" else f"{DETACHED}: error {code}; see SHOW SLAVE STATUS"
+    read = status.get("Master_Log_File"), status.get("Read_Master_Log_Pos")
+    executed = status.get("Relay_Master_Log_File"), status.get("Exec_Master_Log_Pos")
+    is_idle = sql == "Yes" and status.get("busy") == "0"  # the rest is a partial transaction
+    has_uncounted = status.get("Using_Gtid") == "No" and read != executed and not is_idle
+    skipped_id = int(status.get("skipped_id", "0"))
+    has_relay_log = (io, sql) != ("No", "No") or missing(received, applied) > 0 or has_uncounted
+    return ReplicationSample(
+        received,
+        applied,
+        is_known=True,
+        why=why,
+        is_receiving=io != "No",
+        has_relay_log=has_relay_log,
+        is_stopped=sql == "No",
+        is_detached=io != "Yes",
+        has_uncounted=has_uncounted,
+        skipped_id=skipped_id,
+        own_logged=written_by(skipped_id, _position(status.get("logged", ""))),
+    )
+
+
+def _position(gtids: str) -> Position:
+    found = ((stream, int(number)) for stream, number in GTID.findall(gtids))
+    return dict(sorted(found))  # the highest number of each stream comes last
