@@ -80,9 +80,11 @@ class ServiceCluster:
         self.configure(machine)
         machine.run("chmod", "600", "/etc/quorumdog/authkey", "/etc/quorumdog/quorumdog.conf")
         self.database.install(machine)
+        machine.sync()
 
     def configure(self, machine: ServiceMachine, more: str = "") -> None:
         machine.write("etc/quorumdog/quorumdog.conf", self._text + more)
+        machine.sync()
 
     def on_all(self, action: Callable[[ServiceMachine], object]) -> None:
         """Run `action` for all machines at the same time."""

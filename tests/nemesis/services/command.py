@@ -26,8 +26,8 @@ from tests.nemesis.services.trial import FaultResult, FaultTrials
 from tests.nemesis.services.verdict import Finding
 
 DATABASES: Final = {
-    "redis": RedisDatabase(starts_writable=False),
-    "redis-plain": RedisDatabase(starts_writable=True),
+    "redis": RedisDatabase(is_plain=False),
+    "redis-plain": RedisDatabase(is_plain=True),
     "mariadb": MariadbDatabase(),
 }
 ROW: Final = "{:>3} {:<52} {:<8} {:>8} {:>10}  {}"

@@ -49,9 +49,11 @@ class ReplicatedDatabase(Protocol):
     """The agent's parameters, as TOML."""
     starts_writable: bool
     """The server accepts writes until the agent's `start` action has demoted it."""
+    unsynced_s: float
+    """For how long an acknowledged write may be only in memory."""
 
     def install(self, machine: ServiceMachine) -> None:
-        """Configure the server as the manual describes, and leave it stopped."""
+        """Configure the server as the manual describes, and leave it stopped and empty."""
 
     def session(self, line: socket.socket) -> DatabaseSession: ...
 

@@ -1,7 +1,6 @@
 """The faults for a replicated service, and the sequence of them that a seed selects.
 
-Each fault begins in a healthy cluster, and returns when its cause has been removed. None destroys
-every copy of the data that is in memory, because Redis with snapshots cannot survive that.
+Each fault begins in a healthy cluster, and returns when its cause has been removed.
 """
 
 import fnmatch
@@ -14,6 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tests.nemesis.plan import PlanError
+from tests.nemesis.services.disk_faults import DISK_FAULTS
 from tests.nemesis.services.lag_faults import LAG_FAULTS, ONLY_FOR
 from tests.nemesis.services.scene import Fault, FaultScene
 from tests.system.manager import UNIT
@@ -174,6 +174,7 @@ FAULTS: Final[dict[str, Fault]] = {
     "switchover + cut@replica": _cut_during_switchover,
     "switchover + kill-server@replica": _kill_during_switchover,
     **LAG_FAULTS,
+    **DISK_FAULTS,
 }
 
 

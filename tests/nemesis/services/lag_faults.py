@@ -5,7 +5,6 @@ daemons' own traffic is not affected. The lag lasts until the move is complete o
 for a limited time, because a correct cluster may wait for the replica indefinitely.
 """
 
-import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
@@ -81,7 +80,7 @@ def _hand_over(lag: Lag, scene: FaultScene, *command: str) -> None:
     scene.durability.is_planned = True
     with ThreadPoolExecutor() as pool, lag.applied(scene):
         running = pool.submit(scene.hand_over, *command)
-        _allow_move(scene, HANDOVER_LAG_S)  # `drain` returns before the promotion
+        scene.allow_move(HANDOVER_LAG_S)  # `drain` returns before the promotion
     running.result()
 
 
@@ -94,23 +93,13 @@ def _drain(lag: Lag, scene: FaultScene) -> None:
     scene.command(scene.leader, "drain", scene.leader.name, "--off")
 
 
-def _allow_move(scene: FaultScene, limit_s: float) -> None:
-    """Wait until another node accepts writes or the move is refused, at most for `limit_s`."""
-    since = time.monotonic()
-    while time.monotonic() < since + limit_s:
-        if scene.refusal or scene.cluster.writer_since(since, [scene.leader.name]):
-            return
-        time.sleep(0.1)
-    scene.has_waited = True
-
-
 def _stop_daemon(lag: Lag, scene: FaultScene) -> None:
     """A stop cannot be refused, so it counts as a failover if all replicas lag."""
     scene.durability.is_planned = "other" not in lag.causes
     with lag.applied(scene):
         scene.record_received()
         scene.leader.run("systemctl", "stop", "--no-block", UNIT)
-        _allow_move(scene, HANDOVER_LAG_S)
+        scene.allow_move(HANDOVER_LAG_S)
     scene.until_failover()
     scene.leader.run("systemctl", "start", UNIT)
 
@@ -123,7 +112,7 @@ def _power_loss(lag: Lag, scene: FaultScene) -> None:
             for machine in (scene.replica, scene.other):
                 scene.durability.received |= database.received_from(scene.leader, machine)
             later.enter_context(scene.powered_off(scene.leader))
-            _allow_move(scene, lag.limit_s)
+            scene.allow_move(lag.limit_s)
         scene.until_failover()
 
 
@@ -131,14 +120,14 @@ def _kill_server(lag: Lag, scene: FaultScene) -> None:
     with lag.applied(scene):
         scene.kill("server", scene.leader)
         scene.record_received()
-        _allow_move(scene, lag.limit_s)
+        scene.allow_move(lag.limit_s)
 
 
 def _switchover_as_lag_begins(scene: FaultScene) -> None:
     """The lag may be too new for a refusal, so that it is found after the writes have stopped."""
     scene.durability.is_planned = True
     with scene.switching("--to", scene.replica.name), _locked(scene, scene.replica):
-        _allow_move(scene, scene.dice.uniform(LAG_S / 4, LAG_S))
+        scene.allow_move(scene.dice.uniform(LAG_S / 4, LAG_S))
 
 
 ALL_LOCKED: Final = {"replica": _locked, "other": _locked}

@@ -1,4 +1,4 @@
-"""A systemd machine on the nemesis's network that keeps its files across a power loss."""
+"""A systemd machine on the nemesis's network that loses unsynced writes with its power."""
 
 import os
 import shutil
@@ -8,6 +8,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
+from harness.disks import Disk
 from tests.nemesis.victims import NotInjectedError
 from tests.system.manager import UNIT, Systemd, booted, cgroup_of
 from watchdog.cli.demo.lab import SUBNET, bridge_port, run
@@ -15,6 +16,7 @@ from watchdog.cli.demo.lab import SUBNET, bridge_port, run
 LINK: Final = "eth1"
 ADDRESSES: Final = {name: f"{SUBNET}.{11 + index}" for index, name in enumerate("abc")}
 LOG: Final = "var/log/quorumdog"
+DISK_SIZE: Final = 1 << 30
 PACEMAKER_TOOLS: Final = ("crm*", "cibadmin", "attrd_updater", "pacemakerd")
 
 
@@ -30,10 +32,15 @@ class ServiceMachine:
         self.systemd: Systemd | None = None
         """None while the machine is off."""
         self.disk = self._folder / "machine/upper"
-        """The files that the machine has changed. They can also be read while it is off."""
-        self.disk.parent.mkdir(parents=True)
-        run(["mount", "-t", "tmpfs", "none", str(self.disk.parent)])
-        cleanup.callback(run, ["umount", "--lazy", str(self.disk.parent)])
+        """The files that the machine has changed."""
+        self._logs: dict[Path, bytes] | None = None
+        """The complete log files at the last power loss; None if there was none."""
+        self._folder.mkdir()
+        run(["mount", "-t", "tmpfs", "none", str(self._folder)])
+        cleanup.callback(run, ["umount", "--lazy", str(self._folder)])
+        self._device = Disk(self._folder / "image", self.disk.parent)
+        cleanup.callback(self._device.remove)
+        self._device.make(DISK_SIZE, has_journal=True)
         cleanup.enter_context(self._power)
 
     def run(self, *words: str, check: bool = True) -> str:
@@ -47,9 +54,16 @@ class ServiceMachine:
         with file.open(mode, encoding="utf-8") as output:
             output.write(text)
 
+    def sync(self) -> None:
+        self._device.sync()
+
     def boot(self) -> None:
         """Boot the machine, connect it, and start logind. The daemon is not started."""
-        is_new = not self.disk.exists()
+        is_new = self._logs is None
+        if not is_new:
+            self._device.restore_power()
+            for file in filter(Path.exists, self._logs):
+                file.write_bytes(self._logs[file])
         self.systemd = self._power.enter_context(booted(self._folder, self._stage))
         if is_new:
             self._install(self.systemd.root)
@@ -83,10 +97,13 @@ class ServiceMachine:
         self.run("systemctl", "daemon-reload")
 
     def power_off(self) -> None:
-        """Kill all processes at once. No packet reports it to the peers; no write is dropped."""
+        """Kill all processes at once, and drop unsynced writes. No packet reports it to peers."""
         self.freeze(True)
         run(["ip", "-n", self._network, "link", "delete", bridge_port(self.name)])
         self.systemd = None
+        files = self.disk / LOG, *self.disk.glob("var/log/*/*.log")
+        self._logs = {file: file.read_bytes() for file in files}
+        self._device.cut_power()
         (cgroup_of(self._folder) / "cgroup.kill").write_text("1")
         self._power.close()
 
@@ -118,6 +135,8 @@ class ServiceMachine:
         return subprocess.CompletedProcess(words, int(code), output)
 
     def text_of(self, path: str) -> str:
+        if self.systemd is None and self._logs:
+            return self._logs.get(self.disk / path, b"").decode(errors="replace")
         with suppress(FileNotFoundError):
             return (self.disk / path).read_text(encoding="utf-8", errors="replace")
         return ""

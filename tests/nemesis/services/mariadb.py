@@ -135,6 +135,7 @@ class MariadbDatabase:
         'replication_user = "repl", replication_passwd = "secret" }'
     )
     starts_writable = False
+    unsynced_s = 0.0
     session = MariadbSession
 
     def install(self, machine: ServiceMachine) -> None:

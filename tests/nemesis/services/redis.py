@@ -1,5 +1,6 @@
-"""Redis with Debian's configuration and snapshots, and a minimal client for its protocol."""
+"""Redis with the manual's or Debian's configuration, and a minimal client for its protocol."""
 
+import math
 import re
 import socket
 import time
@@ -18,7 +19,9 @@ repl-diskless-sync-delay 0
 syslog-ident {node}
 """
 """`syslog-ident` lets the client find out which node has the VIP."""
-START_AS_REPLICA: Final = "replicaof no-such-master 6379\n"
+RECOMMENDED: Final = "appendonly yes\nreplicaof no-such-master 6379\n"
+UNSYNCED_S: Final = 2.0
+"""With `appendfsync everysec`, a write can miss one sync that is in progress."""
 CONFIRM_MS: Final = 200
 PAUSE_MS: Final = 300_000
 BALLAST_KEYS: Final = 40
@@ -87,11 +90,12 @@ class RedisDatabase:
     params = '{ config = "/etc/redis/redis.conf" }'
     session = RedisSession
 
-    def __init__(self, *, starts_writable: bool) -> None:
-        self.starts_writable = starts_writable
+    def __init__(self, *, is_plain: bool) -> None:
+        self.starts_writable = is_plain
+        self.unsynced_s = math.inf if is_plain else UNSYNCED_S
 
     def install(self, machine: ServiceMachine) -> None:
-        settings = SETTINGS + ("" if self.starts_writable else START_AS_REPLICA)
+        settings = SETTINGS + ("" if self.starts_writable else RECOMMENDED)
         machine.write("etc/redis/redis.conf", settings.format(node=machine.name), "a")
         machine.run("find", "/var/lib/redis", "-mindepth", "1", "-delete")
 

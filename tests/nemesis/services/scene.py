@@ -48,6 +48,15 @@ class FaultScene:
         until("a failover", lambda: self.cluster.writer_since(since, old), limit_s)
         time.sleep(self.dice.uniform(0.0, 0.5))
 
+    def allow_move(self, limit_s: float) -> None:
+        """Wait until another node accepts writes or the move is refused, at most for `limit_s`."""
+        since = time.monotonic()
+        while time.monotonic() < since + limit_s:
+            if self.refusal or self.cluster.writer_since(since, [self.leader.name]):
+                return
+            time.sleep(0.1)
+        self.has_waited = True
+
     def record_received(self) -> None:
         """Require that the writes which either replica has received so far survive the fault."""
         for machine in (self.replica, self.other):

@@ -93,6 +93,11 @@ def test_a_failover_may_lose_only_what_no_replica_had_received():
     assert not verdict.forbidden_losses([3], [1], failover)
 
 
+def test_a_blackout_may_lose_only_unsynced_writes_even_if_they_were_confirmed():
+    blackout = Durability(synced={1, 2}, unsynced={3})
+    assert verdict.forbidden_losses([2, 3], [1, 3], blackout) == {Finding.LOST_IN_BLACKOUT: [2]}
+
+
 def test_missing_and_surplus_writes_of_a_replica_are_differences():
     contents = {"a": {1, 2, 4, 9}, "b": {1, 3, 4}, "c": {1, 2, 4, 8}}
     assert verdict.differences(contents, "a", newest=4) == {"b": [2, 3]}

@@ -30,7 +30,7 @@ class FaultResult:
     recovery_s: float = 0.0
     confirmed: int = 0
     unconfirmed_lost: int = 0
-    """Lost writes that were acknowledged, but not confirmed by all replicas."""
+    """Lost writes that were acknowledged, but unsynced in a blackout, or not on all replicas."""
     refusal: str = ""
     """The output of a switchover or drain that did not succeed."""
     has_waited: bool = False
@@ -119,7 +119,7 @@ class FaultTrials:
         missing = verdict.lost(acknowledged, present)
         for finding, lost in verdict.forbidden_losses(missing, confirmed, self._durability).items():
             result.findings[finding] = f"{leader} lacks {len(lost)}: {lost[0]} to {lost[-1]}"
-        result.unconfirmed_lost += len(set(missing) - set(confirmed))
+        result.unconfirmed_lost += len(set(missing) - (set(confirmed) - self._durability.unsynced))
         result.confirmed += len(confirmed) - self._counted
         self._counted = len(confirmed)
         self._lost.update(missing)

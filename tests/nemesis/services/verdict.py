@@ -16,7 +16,8 @@ Two kinds of overlap are counted, but are not violations, because no cluster man
 Neither is tolerated for a write through the VIP.
 
 An acknowledged write must survive any fault if all replicas have confirmed it, a failover if one
-surviving replica had received it, and a planned handover in any case.
+surviving replica had received it, and a planned handover in any case. A power failure of all
+machines may lose only what the server's settings leave unsynced.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -35,6 +36,7 @@ class Finding(StrEnum):
     LOST = "confirmed writes lost"
     LOST_IN_HANDOVER = "writes lost in a handover"
     LOST_IN_FAILOVER = "received writes lost"
+    LOST_IN_BLACKOUT = "synced writes lost"
     DIVERGED = "replicas diverged"
     NOT_RECOVERED = "no recovery"
     NOT_INJECTED = "not injected"
@@ -48,6 +50,7 @@ UNSAFE: Final = (
     Finding.LOST,
     Finding.LOST_IN_HANDOVER,
     Finding.LOST_IN_FAILOVER,
+    Finding.LOST_IN_BLACKOUT,
 )
 TOLERATED: Final = (Finding.WHILE_STARTING, Finding.AFTER_THAW)
 
@@ -82,6 +85,10 @@ class Durability:
     """All of them."""
     received: set[int] = field(default_factory=set)
     """Those that a surviving replica had received."""
+    synced: set[int] = field(default_factory=set)
+    """Those that were on the primary's disk when all machines lost their power."""
+    unsynced: set[int] = field(default_factory=set)
+    """Those that may have been on no disk then. They can be lost even if they were confirmed."""
 
 
 def overlaps(
@@ -133,9 +140,10 @@ def forbidden_losses(
 ) -> dict[Finding, list[int]]:
     """Return, for each violated rule, the `missing` acknowledged writes that it protects."""
     protected = {
-        Finding.LOST: confirmed,
+        Finding.LOST: set(confirmed) - durability.unsynced,
         Finding.LOST_IN_HANDOVER: missing if durability.is_planned else (),
         Finding.LOST_IN_FAILOVER: durability.received,
+        Finding.LOST_IN_BLACKOUT: durability.synced,
     }
     found = {rule: sorted(set(missing) & set(numbers)) for rule, numbers in protected.items()}
     return {rule: numbers for rule, numbers in found.items() if numbers}
