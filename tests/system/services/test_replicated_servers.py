@@ -55,7 +55,9 @@ class Mariadb:
         self.client = "mariadb", "--no-defaults", f"--socket={path}", "-Ne"
         self.sql("SET sql_log_bin = 0; GRANT ALL ON *.* TO r@localhost IDENTIFIED BY 'a $b'")
         params = {"socket": self.socket, "replication_user": "r", "replication_passwd": "a $b"}
-        self.server = MariadbServer(ServicePlan("db", "", "ocf", "/mariadb", params))
+        plan = ServicePlan("db", "", "ocf", "/mariadb", params)
+        self.new_client = partial(MariadbServer, plan, directory.with_suffix(".limit"))
+        self.server = self.new_client()
         self.params = {"socket": self.socket, "config": __file__, "node_list": "b"}
         self.params |= {"datadir": str(directory), "pid": f"{directory}/pid"}
 
@@ -315,23 +317,54 @@ def test_only_the_connection_of_the_starting_replica_is_ended(pair):
     until("its end", lambda: dumps() != before, WAIT_S)
 
 
-def test_a_commit_that_waits_for_a_replica_is_found_and_gets_no_answer(pair):
-    (primary, replica), run, server = pair, pair[0].run, pair[0].server
+def test_a_starting_replica_does_not_disconnect_a_backup_of_the_binary_log(pair):
+    primary = pair[0]
+    backups = partial(primary.sql, f"{WAITING.format('Master has sent all%')} AND user = 'backup'")
+    primary.sql("SET sql_log_bin = 0; GRANT ALL ON *.* TO backup@localhost IDENTIFIED BY 'b'")
+    options = f"--no-defaults -R --stop-never -h127.0.0.1 -P{primary.port} -ubackup -pb"
+    with running("mariadb-binlog", *options.split(), "binlog.000001", stdout=subprocess.DEVNULL):
+        before = until("the backup", backups, WAIT_S)
+        primary.run(primary.server.admit_replica(["localhost", "127.0.0.1"]))
+        assert backups() == before
+
+
+@contextmanager
+def waiting_commit(primary, replica):
     replica.sql("STOP SLAVE")
     semi_sync = "SET GLOBAL rpl_semi_sync_master"
     primary.sql(
         f"{semi_sync}_timeout = 600000; {semi_sync}_wait_point = AFTER_SYNC;{semi_sync}_enabled = 1"
     )
-    limit = partial(primary.sql, "SELECT @@max_connections")
-    usual = limit()
     with primary.session("INSERT INTO test.t VALUES (1)", "%semi-sync ACK%") as client:
-        run(server.admit_replica(["other"]))
-        assert int(limit()) > int(usual)
-        assert (run(server.is_held_by_commits()), client.poll()) == (True, None)
+        yield client
         primary.sql(f"{semi_sync}_enabled = OFF")
+
+
+def test_a_commit_that_waits_for_a_replica_is_found_and_gets_no_answer(pair):
+    run, server = pair[0].run, pair[0].server
+    with waiting_commit(*pair) as client:
+        assert (run(server.is_held_by_commits()), client.poll()) == (True, None)
     assert not run(server.is_held_by_commits())
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "runner restarts", "operator sets it"])
+def test_max_connections_is_raised_only_while_commits_wait(pair, meanwhile):
+    primary = pair[0]
+    limit = partial(primary.sql, "SELECT @@max_connections")
+    wanted = limit()
+    with waiting_commit(*pair):
+        for _ in range(2):
+            primary.run(primary.server.admit_replica(["other"]))
+            if meanwhile == "runner restarts":
+                primary.server.close()
+                primary.server = primary.new_client()
+        primary.sample()
+        assert int(limit()) > int(wanted)
+        if meanwhile == "operator sets it":
+            primary.sql(f"SET GLOBAL max_connections = {(wanted := '99')}")
+    until("the commit", lambda: not primary.run(primary.server.has_waiting_commits()), WAIT_S)
     primary.sample()
-    assert limit() == usual
+    assert limit() == wanted
 
 
 def test_a_commit_advances_the_extent_of_mariadb(pair):

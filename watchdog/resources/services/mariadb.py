@@ -58,7 +58,10 @@ AT_START: Final = """SELECT 1 AS one /*M! , (
 FLUSHED: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_lsn_flushed'"
 WAITING: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'"
 CONFIRMED: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_yes_tx'"
-CONNECTED: Final = "SELECT @@max_connections AS most; SHOW GLOBAL STATUS LIKE 'Threads_connected'"
+CONNECTED: Final = "SHOW GLOBAL STATUS LIKE 'Threads_connected'"
+CONNECTIONS_MAX: Final = 100_000
+REPLICAS: Final = "command = 'Binlog Dump' AND user = SUBSTRING_INDEX(USER(), '@', 1)"
+"""The process list has no server IDs, so only the account tells replicas from other readers."""
 TABLES_PERIOD_MS: Final = 10_000
 FEW_TABLES: Final = 100
 """From this number on, the tables are counted only every `TABLES_PERIOD_MS`."""
@@ -70,10 +73,30 @@ END"""
 which means that a thread has already exited."""
 
 
+class RaisedLimit:
+    """The `usual` and the `raised` value of `max_connections`; both are 0 unless it is raised.
+
+    They are kept in the file `path`, because the server outlives a restart of this process.
+    """
+
+    def __init__(self, path: Path | None) -> None:
+        self.usual = self.raised = 0
+        self._path = path
+        if path:
+            with contextlib.suppress(OSError, ValueError):
+                self.usual, self.raised = map(int, path.read_text().split())
+
+    def store(self, usual: int, raised: int) -> None:
+        self.usual, self.raised = usual, raised
+        if self._path:
+            with contextlib.suppress(OSError):  # a full /run must not lock out the replica
+                self._path.write_text(f"{usual} {raised}\n")
+
+
 class MariadbServer:
     """A client of the local MariaDB. All methods raise OSError; the caller limits their time."""
 
-    def __init__(self, plan: ServicePlan) -> None:
+    def __init__(self, plan: ServicePlan, limit_file: Path | None = None) -> None:
         self.acknowledged: dict[str, Position] = {}
         """The positions that the replicas have acknowledged. This stays empty, because a MariaDB
         primary does not report them; it exists to match `RedisServer`."""
@@ -81,14 +104,13 @@ class MariadbServer:
         self._client: Process | None = None
         self._has_lock = False
         self._retry_ms = self._count_ms = self._tables = 0
-        self._usual_connections = 0
-        """The value of `max_connections` to restore; 0 unless `admit_replica` has raised it."""
+        self._limit = RaisedLimit(limit_file)
 
     async def sample(self) -> ReplicationSample:
         sample = sample_of(await self._read(STATUS))
-        if self._usual_connections and not await self.has_waiting_commits():
-            await self._query(f"SET GLOBAL max_connections = {self._usual_connections}")
-            self._usual_connections = 0
+        if self._limit.raised and not await self.has_waiting_commits():
+            await self._query(f"SET GLOBAL max_connections = {await self._usual_limit()}")
+            self._limit.store(0, 0)
         if self._tables < FEW_TABLES or clock.now_ms() >= self._count_ms:
             self._tables = int((await self._query(TABLES))["count"])
             self._count_ms = clock.now_ms() + TABLES_PERIOD_MS
@@ -109,12 +131,17 @@ class MariadbServer:
         """
         names = "|".join(map(re.escape, hosts))
         pattern = f"^({names})[.:]".encode().hex()
-        stale = f"command = 'Binlog Dump' AND host RLIKE _utf8 x'{pattern}'"
+        stale = f"{REPLICAS} AND host RLIKE _utf8 x'{pattern}'"
         await self._read(KILL.format(stale))
         if await self.has_waiting_commits():
-            row = await self._query(CONNECTED)
-            usual = self._usual_connections = self._usual_connections or int(row["most"])
-            await self._query(f"SET GLOBAL max_connections = {usual + int(row['Value'])}")
+            usual, connected = await self._usual_limit(), await self._query(CONNECTED)
+            self._limit.store(usual, min(usual + int(connected["Value"]), CONNECTIONS_MAX))
+            await self._query(f"SET GLOBAL max_connections = {self._limit.raised}")
+
+    async def _usual_limit(self) -> int:
+        """Return `max_connections` without our increase. An operator may have set it since."""
+        current = int((await self._query("SELECT @@max_connections AS most"))["most"])
+        return self._limit.usual if current == self._limit.raised else current
 
     async def is_held_by_commits(self) -> bool:
         """Return True if commits that wait for a replica keep the server from turning read-only."""

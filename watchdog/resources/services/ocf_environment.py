@@ -60,7 +60,8 @@ class OcfEnvironment:
         self._owner = f"{planner.me}@{cluster_id.hex()}"
         self._planner, self._services, self._workers = planner, planner.services, workers
         self._log, self._tasks, self._wake = log, tasks, wake
-        self._files = ToolFiles(Path(directory))
+        self._directory = Path(directory)
+        self._files = ToolFiles(self._directory)
         kept: Attributes = {}
         with contextlib.suppress(ValueError):
             kept = decode_attributes(json.loads(self._files.last_sent()))
@@ -116,7 +117,7 @@ class OcfEnvironment:
             if name in self._watches or name in self._stamps:
                 continue
             if service.plan.lag_unit:
-                watch = ReplicationWatch(service, *shared)
+                watch = ReplicationWatch(service, *shared, self._directory / f"{name}.connections")
                 self._watches[name] = watch, self._tasks.create_task(watch.run())
             elif service.plan.has_stamp:
                 stamps = StampKeeper(service, *shared, ConfiguredFiles(service.plan.stamp_dir))

@@ -50,6 +50,7 @@ URGENT_MS: Final = 10_000
 TIMEOUT_S: Final = 10
 WHY_SIZE_MAX: Final = 100
 SETTINGS_PERIOD_MS: Final = 10_000
+LAST_SAMPLE_S: Final = 1
 HUNG_STOP_MS: Final = 5_000
 CHECKSUM_RETRY_S: Final = 30
 
@@ -62,7 +63,7 @@ class ReplicationWatch:
     """Polls the replication state of a Redis or MariaDB server into `service.replication`.
 
     It calls `wake` after a change, so that the main loop reacts at once. `owner` identifies this
-    node and its cluster in the stamp.
+    node and its cluster in the stamp. `limit_file` is for `MariadbServer`.
     """
 
     def __init__(
@@ -72,13 +73,14 @@ class ReplicationWatch:
         log: LogWriter,
         wake: Callable[[], None],
         owner: str,
+        limit_file: Path | None = None,
     ) -> None:
         self._name, self._planner, self._log, self._wake = service.plan.name, planner, log, wake
         self._removed = ServiceState(service.plan)
         """What a task sees between the removal of the service and its own cancellation."""
         self._apply: Callable[[events.Event], None] = partial(planner.apply, self._name)
         plan = service.plan
-        self._server = RedisServer(plan) if plan.is_redis else MariadbServer(plan)
+        self._server = RedisServer(plan) if plan.is_redis else MariadbServer(plan, limit_file)
         self._settings_ms = 0
         self._index_path: Path | None = None
         self._stamps = StampKeeper(service, planner, log, wake, owner, self)
@@ -203,10 +205,11 @@ class ReplicationWatch:
         loss = await self._prepare_promotion() if job.verb == "promote" else ""
         state, why = await run()
         await self._stamps.after(state)
-        if state in ("running", "promoted") or (job.verb, state) == ("monitor", "failed"):
+        if (self._service.state, state) == ("promoted", "failed"):
+            if await self._is_silent() and self._has_other_copy:
+                self._apply(events.StopLimited(HUNG_STOP_MS))
+        elif state in ("running", "promoted") or (job.verb, state) == ("monitor", "failed"):
             await self._sample()
-        if state == "failed" and self._is_hung_primary:
-            self._apply(events.StopLimited(HUNG_STOP_MS))
         if state == "promoted" and loss:
             self._apply(events.Explained(loss))
             self._log.error("service_writes_lost", service=self._name, why=loss)
@@ -240,13 +243,20 @@ class ReplicationWatch:
                 return await self._ask(self._server.is_held_by_commits)
         return False
 
+    async def _is_silent(self) -> bool:
+        """Try to read the position of a failed primary, only briefly: its successor is waiting."""
+        try:
+            await asyncio.wait_for(self._sample(), LAST_SAMPLE_S)
+        except TimeoutError:
+            return True
+        return self._service.is_measured and not self._service.replication.is_known
+
     @property
-    def _is_hung_primary(self) -> bool:
-        """True if the primary does not answer, and its memory is not the only copy of its data."""
-        service, instances = self._service, self._choice.instances if self._choice else {}
+    def _has_other_copy(self) -> bool:
+        """True unless the primary's memory is the only copy of its data."""
+        instances = self._choice.instances if self._choice else {}
         has_copy = any(x.rank.is_live and x.row.state == "running" for x in instances.values())
-        is_silent = service.is_measured and not service.replication.is_known
-        return service.state == "promoted" and is_silent and (has_copy or not self._is_volatile)
+        return has_copy or not self._is_volatile
 
     async def admit_replica(self, node: str) -> None:
         """Make sure that the replica which starts on `node` can connect to a local MariaDB."""

@@ -8,15 +8,20 @@ from harness.processes import put_script
 from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.services import stamp_file
-from watchdog.resources.services.replication_watch import ReplicationWatch
+from watchdog.resources.services.mariadb import MariadbServer
+from watchdog.resources.services.replication_watch import HUNG_STOP_MS, ReplicationWatch
 from watchdog.resources.services.rules import events, phases
 from watchdog.resources.services.rules.payload import ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import (
     AgentJob,
     DataStamp,
+    ReplicationSample,
+    ServerReading,
     ServiceState,
 )
+
+MARIADB = ServicePlan("db", "", "ocf", "/mariadb", where="promoted")
 
 
 def followed_after(folder, links, *, password=b"", agent="redis"):
@@ -67,6 +72,26 @@ def test_a_link_that_drops_for_one_poll_or_a_silent_server_changes_nothing(tmp_p
 
 def test_the_replication_link_is_checked_only_for_redis(tmp_path):
     assert followed_after(tmp_path, [b"down", b"down"], agent="mariadb") == "beta"
+
+
+def test_the_failure_of_a_frozen_primary_does_not_wait_for_a_query(monkeypatch):
+    monkeypatch.setattr("watchdog.resources.services.replication_watch.TIMEOUT_S", 3600)
+    monkeypatch.setattr(MariadbServer, "sample", lambda _: asyncio.Future())
+    service = ServiceState(MARIADB, phase=phases.Promoted())
+    planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
+    planner.apply("db", ServerReading(ReplicationSample(is_known=True)))
+
+    async def monitor():
+        return "failed", "timed out"
+
+    async def story():
+        log = LogWriter("alpha", "runner")
+        watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
+        await asyncio.wait_for(watch.execute(AgentJob("monitor"), monitor), 30)
+        log.close()
+
+    asyncio.run(story())
+    assert planner.services["db"].kill_after_ms == HUNG_STOP_MS
 
 
 ORACLE = r"""
