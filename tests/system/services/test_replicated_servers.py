@@ -1,6 +1,7 @@
 """What a handover and a failover rely on in real Redis and MariaDB servers, without a cluster."""
 
 import asyncio
+import re
 import shutil
 import socket
 import subprocess
@@ -18,7 +19,11 @@ from watchdog.resources.agents.calls import AgentContext, CloneEvent, call_for
 from watchdog.resources.services.installation import local_only
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
-from watchdog.resources.services.rules.durability import MARIADB_SETTINGS, SEMI_SYNC_AT_START
+from watchdog.resources.services.rules.durability import (
+    MARIADB_SETTINGS,
+    SEMI_SYNC_AT_START,
+    unsafe_settings,
+)
 from watchdog.resources.services.stamp_file import extent_of
 
 WAIT_S = 60
@@ -50,8 +55,8 @@ class Mariadb:
         self.socket = str(path)
         own = f"--datadir={directory} --socket={path} --server-id={number} --port={self.port}"
         options = f"{SMALL} {REPLICATED} {own} --bind-address=127.0.0.1 --pid-file=pid"
-        stack.enter_context(running("/usr/sbin/mariadbd", *options.split()))
-        until("the server", path.exists, WAIT_S)
+        self.directory, self._options, self._stack = directory, options.split(), stack
+        self._start()
         self.client = "mariadb", "--no-defaults", f"--socket={path}", "-Ne"
         self.sql("SET sql_log_bin = 0; GRANT ALL ON *.* TO r@localhost IDENTIFIED BY 'a $b'")
         params = {"socket": self.socket, "replication_user": "r", "replication_passwd": "a $b"}
@@ -60,6 +65,29 @@ class Mariadb:
         self.server = self.new_client()
         self.params = {"socket": self.socket, "config": __file__, "node_list": "b"}
         self.params |= {"datadir": str(directory), "pid": f"{directory}/pid"}
+
+    def _start(self, *more):
+        command = "/usr/sbin/mariadbd", *self._options, *more
+        self._process = self._stack.enter_context(running(*command))
+        until("the server", Path(self.socket).exists, WAIT_S)
+
+    @contextmanager
+    def crashed(self, *options):
+        self._process.kill()
+        self._process.wait()
+        self.server.close()
+        Path(self.socket).unlink()
+        yield
+        self._start("--skip-slave-start", *options)
+
+    def sql_as_agent(self, text):
+        with tempfile.TemporaryDirectory() as home:
+            provide_tools(Path(home))
+            plan = ServicePlan("db", "", "ocf", "/mysql", where="promoted")
+            env = call_for(plan, AgentContext("b", {"b": "127.0.0.1"}, home), "start").env
+            subprocess.check_call(
+                (env["OCF_RESKEY_client_binary"], *self.client[1:], text), env=env
+            )
 
     @contextmanager
     def agent(self, name, action, event=None):
@@ -276,20 +304,67 @@ def test_mariadb_keeps_a_relay_log_that_it_has_fetched_without_gtids(pair, worke
 
 
 @pytest.mark.parametrize("author", [1, 2], ids=["by the primary", "by the replica before a loss"])
-def test_the_mysql_agent_does_not_skip_a_write_from_before_the_promotion(pair, author, tmp_path):
+def test_the_mysql_agent_does_not_skip_a_write_from_before_the_promotion(pair, author):
     primary, replica = pair
     replica.sql("STOP SLAVE; SET GLOBAL gtid_strict_mode = OFF, rpl_semi_sync_slave_enabled = OFF")
     assert replica.sample().is_detached
     primary.sql(f"SET server_id = {author}; " + "INSERT INTO test.t VALUES (1)")
     file, offset = primary.sql("SHOW MASTER STATUS").split()
-    provide_tools(tmp_path)
-    plan = ServicePlan("db", "", "ocf", "/mysql", where="promoted")
-    env = call_for(plan, AgentContext("b", {"b": "127.0.0.1"}, str(tmp_path)), "start").env
     change = f"CHANGE MASTER TO MASTER_LOG_FILE='{file}', MASTER_LOG_POS={offset} "
     for text in (change, "START SLAVE"):
-        subprocess.check_call((env["OCF_RESKEY_client_binary"], *replica.client[1:], text), env=env)
+        replica.sql_as_agent(text)
     until("the row", lambda: replica.sql(ROWS) == "1", WAIT_S)
     assert replica.run(replica.server.settings())[SEMI_SYNC_AT_START] != "ON"
+
+
+def test_crash_recovery_keeps_the_last_commit_with_the_settings_of_the_mariadb_agent(pair):
+    primary = pair[0]
+    agent = Path("/usr/lib/ocf/resource.d/heartbeat/mariadb").read_text()
+    setting = re.search(r'(innodb_flush_log_at_trx_commit.*)"', agent)[1]
+    primary.sql_as_agent(f"SET GLOBAL {setting}")
+    primary.sql("INSERT INTO test.t VALUES (1)")
+    with primary.crashed("--init-rpl-role=SLAVE"):
+        pass
+    assert primary.sql(ROWS) == "1"
+
+
+@pytest.mark.parametrize("first", ["DO 0", "CHANGE MASTER TO MASTER_HOST='127.0.0.1'"])
+@pytest.mark.parametrize("damaged", ["relay-log.info", "re'lay.0*"])
+def test_an_agent_resumes_replication_after_the_loss_of_unsynced_files(pair, first, damaged):
+    primary, replica = pair
+    with replica.crashed():
+        for file in replica.directory.glob(damaged):
+            file.write_text("")
+    primary.sql("INSERT INTO test.t VALUES (1)")
+    for text in (first, "START SLAVE"):
+        replica.sql_as_agent(text)
+    until("the row", lambda: replica.sql(ROWS) == "1", WAIT_S)
+
+
+def test_an_agent_gets_any_other_error_and_the_replica_keeps_running(pair):
+    with pytest.raises(subprocess.CalledProcessError):
+        pair[1].sql_as_agent("CHANGE MASTER TO MASTER_HOST='127.0.0.1'")
+    assert pair[1].sample().is_receiving
+
+
+def test_mariadb_tells_its_own_transactions_from_replicated_ones(pair):
+    for one in pair:
+        one.sample()
+    assert ["0-1" in one.server.own_writes for one in pair] == [True, False]
+
+
+@pytest.mark.parametrize(("definer", "is_unsafe"), [("r", True), ("app", False)])
+def test_an_event_that_would_write_on_a_demoted_server_is_reported(pair, definer, is_unsafe):
+    primary = pair[0]
+    primary.sql(
+        "SET sql_log_bin = 0; CREATE OR REPLACE USER app@localhost; SET GLOBAL event_scheduler = 1;"
+        f"CREATE OR REPLACE DEFINER = {definer}@localhost EVENT test.e "
+        "ON SCHEDULE EVERY 1 DAY DO DO 0"
+    )
+    settings = primary.run(primary.server.settings())
+    primary.sql("SET GLOBAL event_scheduler = OFF")
+    found = unsafe_settings(ServicePlan("db", "", "ocf", "/mariadb"), settings)
+    assert ("event_scheduler = OFF" in [one.correction for one in found]) == is_unsafe
 
 
 def test_the_checksum_of_mariadb_finds_a_row_that_the_binary_log_lacks(pair):

@@ -228,11 +228,16 @@ locate() {
 # the replica lacked then, so it is made to use its GTID. A restored server would also skip the
 # transactions that it once wrote itself, unless it has two settings that only the agent mariadb
 # makes. Oracle's MySQL ignores both comments.
+#
+# With `init_rpl_role = SLAVE`, crash recovery rolls back every transaction that is only prepared
+# on disk. The setting that the agent mariadb makes acknowledges a commit in that state; 3 syncs it.
 sql_client() {
-    is_status=''
+    is_status='' opens_relay_log=''
     for word; do
         shift
+        case $word in 'CHANGE MASTER TO '* | 'START SLAVE') opens_relay_log=yes ;; esac
         case $word in
+        'SET GLOBAL '*'innodb_flush_log_at_trx_commit=1;') word="${word%??}3" ;;
         'SHOW PROCESSLIST\G')
             word="SELECT user, state FROM information_schema.processlist WHERE user = 'system user'"
             ;;
@@ -250,12 +255,31 @@ sql_client() {
         esac
         set -- "$@" "$word"
     done
+    if [ -n "$opens_relay_log" ]; then
+        with_relay_log_repair "$@"
+        return
+    fi
     # shellcheck disable=SC2086 # `client_binary` may include options
     [ -n "$is_status" ] || exec $QUORUMDOG_SQL_CLIENT "$@"
     # shellcheck disable=SC2086
     $QUORUMDOG_SQL_CLIENT "$@" --batch --skip-raw --column-names | awk -F '\t' '
         NR == 1 { split($0, names); next }
         { gsub(/: /, ":_"); for (i = 1; i <= NF; i++) print " " names[i] ": " $i }'
+}
+
+# MariaDB does not sync its relay log or relay-log.info. If a power failure has damaged them, it
+# refuses to replicate until they are reset. Its GTID position is in InnoDB, and is not affected.
+# shellcheck disable=SC2086
+with_relay_log_repair() {
+    errors=$($QUORUMDOG_SQL_CLIENT "$@" 2>&1) && return
+    case $errors in
+    *'ERROR 29 '* | *'ERROR 1201 '* | *'ERROR 1371 '* | *'ERROR 1380 '*)
+        reset='/*M! RESET SLAVE */; /*M! CHANGE MASTER TO MASTER_USE_GTID=current_pos */'
+        exec $QUORUMDOG_SQL_CLIENT "$@" --init-command="$reset"
+        ;;
+    esac
+    printf '%s\n' "$errors" >&2
+    return 1
 }
 
 case "$tool $* " in

@@ -40,7 +40,7 @@ CLIENTS: Final = "user NOT IN ('system user', 'event_scheduler') AND command <> 
 STATUS: Final = f"""SHOW SLAVE STATUS;
 SELECT @@gtid_binlog_pos AS written, CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied,
   @@read_only IN ('0', 'OFF') AS is_writable, @@gtid_binlog_state AS logged,
-  @@server_id /*M!100600 * 0 */ AS skipped_id;
+  @@server_id AS server_id, @@server_id /*M!100600 * 0 */ AS skipped_id;
 SELECT COUNT(*) AS busy {THREADS} {APPLIERS} AND state NOT RLIKE 'read all relay|for work from';
 SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT 1"""
 USER_TABLES: Final = """FROM information_schema.tables
@@ -55,6 +55,11 @@ AT_START: Final = """SELECT 1 AS one /*M! , (
   SELECT global_value FROM information_schema.system_variables
   WHERE variable_name = 'RPL_SEMI_SYNC_SLAVE_ENABLED' AND global_value_origin <> 'SQL'
 ) AS Value */"""
+PRIVILEGED_EVENTS: Final = """SELECT COUNT(*) AS Value FROM information_schema.events
+  WHERE status = 'ENABLED' AND definer IN (
+    SELECT REPLACE(grantee, '''', '') FROM information_schema.user_privileges
+    WHERE privilege_type IN ('SUPER', 'READ_ONLY ADMIN')
+  )"""
 FLUSHED: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_lsn_flushed'"
 WAITING: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'"
 CONFIRMED: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_yes_tx'"
@@ -100,6 +105,8 @@ class MariadbServer:
         self.acknowledged: dict[str, Position] = {}
         """The positions that the replicas have acknowledged. This stays empty, because a MariaDB
         primary does not report them; it exists to match `RedisServer`."""
+        self.own_writes: Position = {}
+        """The last transaction of each domain at the last sample, if this server is its author."""
         self._params = plan.params
         self._client: Process | None = None
         self._has_lock = False
@@ -107,7 +114,10 @@ class MariadbServer:
         self._limit = RaisedLimit(limit_file)
 
     async def sample(self) -> ReplicationSample:
-        sample = sample_of(await self._read(STATUS))
+        status = await self._read(STATUS)
+        sample = sample_of(status)
+        latest, suffix = _position(status.get("written", "")), f"-{status.get('server_id')}"
+        self.own_writes = {key: n for key, n in latest.items() if key.endswith(suffix)}
         if self._limit.raised and not await self.has_waiting_commits():
             await self._query(f"SET GLOBAL max_connections = {await self._usual_limit()}")
             self._limit.store(0, 0)
@@ -184,6 +194,8 @@ class MariadbServer:
         kinds = dict.fromkeys(durability.MARIADB_SETTINGS, "VARIABLES") | {"Rpl_status": "STATUS"}
         rows = {x: await self._query(f"SHOW GLOBAL {kind} LIKE '{x}'") for x, kind in kinds.items()}
         rows[durability.SEMI_SYNC_AT_START] = await self._query(AT_START)
+        if rows["event_scheduler"].get("Value") == "ON":
+            rows[durability.PRIVILEGED_EVENTS] = await self._query(PRIVILEGED_EVENTS)
         return {name: row["Value"] for name, row in rows.items() if "Value" in row}
 
     async def block_writes(self) -> None:

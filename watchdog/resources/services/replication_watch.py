@@ -30,6 +30,7 @@ from watchdog.resources.services.rules.state import (
     AgentJob,
     FileExtent,
     LagMeter,
+    Position,
     ReplicationSample,
     ServerReading,
     ServiceState,
@@ -52,6 +53,9 @@ WHY_SIZE_MAX: Final = 100
 SETTINGS_PERIOD_MS: Final = 10_000
 LAST_SAMPLE_S: Final = 1
 HUNG_STOP_MS: Final = 5_000
+HELD_UP_S: Final = 30
+"""A lock or MASTER_DELAY that has held up a replica for this long would also hold up a failover."""
+ERRANT: Final = "it has written transactions that the primary lacks; save them, and rebuild it"
 CHECKSUM_RETRY_S: Final = 30
 
 
@@ -346,9 +350,8 @@ class ReplicationWatch:
             except OSError as error:  # includes TimeoutError
                 sample = ReplicationSample(why=str(error) or f"no answer within {TIMEOUT_S} s")
             self._is_volatile = sample.is_volatile if sample.is_known else self._is_volatile
-            is_redis = isinstance(server, RedisServer)
-            if sample.is_known and has_diverged(source, sample.applied, is_redis=is_redis):
-                sample = sample._replace(is_diverged=True, why=sample.why or DIVERGED)
+            if sample.is_known and (divergence := self._divergence(source, sample)):
+                sample = sample._replace(is_diverged=True, why=sample.why or divergence)
             sample = sample._replace(why=sample.why or self._missing_data(sample))
             why = sample.why and cut(outcomes.clean(sample.why), WHY_SIZE_MAX)
             sample = sample._replace(is_final=is_final, why=why, checksum=self._checksum)
@@ -356,10 +359,22 @@ class ReplicationWatch:
                 self._wake()
             is_broken = not sample.is_known or (sample.is_stopped and sample.lag > 0)
             is_broken |= sample.is_diverged and sample.is_receiving  # else it may be re-copying
+            is_broken |= bool(sample.backlog and why) and sample.lag_s >= HELD_UP_S
             is_broken |= sample.is_detached and bool(self._service.followed)
             broken_ms = (self._service.reading.broken_ms or now) if is_broken else None
             is_blocked = blocks and sample.is_known
             self._apply(ServerReading(sample, now, broken_ms, is_blocked, server.acknowledged))
+
+    def _divergence(self, source: Position, own: ReplicationSample) -> str:
+        """Explain how this replica has left the history of its primary; "" if it has not."""
+        server, choice = self._server, self._choice
+        if has_diverged(source, own.applied, is_redis=isinstance(server, RedisServer)):
+            return DIVERGED
+        if not (isinstance(server, MariadbServer) and choice and choice.promoted):
+            return ""
+        primary = choice.instances[choice.promoted].sample
+        is_ahead = primary and primary.is_known and primary.lacks(server.own_writes)
+        return ERRANT if is_ahead and own.is_receiving else ""
 
     def _missing_data(self, own: ReplicationSample) -> str:
         """Explain why a new MariaDB replica stays incomplete although it has no lag."""

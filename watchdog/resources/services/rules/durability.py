@@ -11,11 +11,14 @@ MARIADB_SETTINGS: Final = (
     "innodb_flush_log_at_trx_commit",
     "log_slave_updates",
     "slave_skip_errors",
+    "event_scheduler",
     "rpl_semi_sync_master_enabled",
     "rpl_semi_sync_master_timeout",
 )
 SEMI_SYNC_AT_START: Final = "rpl_semi_sync_slave_enabled at the start"
 """Older versions of MariaDB treat this like `init_rpl_role = SLAVE`."""
+PRIVILEGED_EVENTS: Final = "scheduled events that ignore read_only"
+"""They go on writing on a demoted server."""
 FOREVER_MS: Final = 4_294_967_295
 LONG_MS: Final = 86_400_000
 """A semi-synchronous timeout from which an operator is assumed to react first."""
@@ -53,13 +56,17 @@ def _of_redis(values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
 def _of_mariadb(plan: ServicePlan, values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
     if values.get("sync_binlog", "1") != "1":
         yield UnsafeSetting(POWER, "sync_binlog = 1")
-    if values.get("innodb_flush_log_at_trx_commit") in ("0", "2"):
-        yield UnsafeSetting(POWER, "innodb_flush_log_at_trx_commit = 1")
+    is_semi_sync = plan.target.endswith("/mariadb")
+    flush = "3" if is_semi_sync else "1"  # its crash recovery rolls back what is only prepared
+    if values.get("innodb_flush_log_at_trx_commit", flush) not in (flush, "3"):
+        yield UnsafeSetting(POWER, f"innodb_flush_log_at_trx_commit = {flush}")
+    if values.get(PRIVILEGED_EVENTS, "0") != "0":
+        yield UnsafeSetting("a switchover", "event_scheduler = OFF")
     if values.get("log_slave_updates") == "OFF":
         yield UnsafeSetting("a failover", "log_slave_updates = ON")
     if values.get("slave_skip_errors", "OFF") != "OFF":
         yield UnsafeSetting("a failover", "slave_skip_errors = OFF")
-    if not plan.target.endswith("/mariadb"):
+    if not is_semi_sync:
         # `init_rpl_role` is not a variable. It shows only in this status.
         if values.get("Rpl_status", "").endswith("SLAVE"):
             yield UnsafeSetting("a crash", "init_rpl_role = MASTER")

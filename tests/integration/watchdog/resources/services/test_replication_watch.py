@@ -1,6 +1,7 @@
 """What the watch reads from a fake Redis on a Unix socket, and from a fake SQL client."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,7 +12,7 @@ from watchdog.resources.services import stamp_file
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.replication_watch import HUNG_STOP_MS, ReplicationWatch
 from watchdog.resources.services.rules import events, phases
-from watchdog.resources.services.rules.payload import ServicesPayload
+from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import (
     AgentJob,
@@ -92,6 +93,49 @@ def test_the_failure_of_a_frozen_primary_does_not_wait_for_a_query(monkeypatch):
 
     asyncio.run(story())
     assert planner.services["db"].kill_after_ms == HUNG_STOP_MS
+
+
+@pytest.mark.parametrize(
+    ("status", "seconds", "cause"),
+    [
+        ({}, 60, ""),
+        ({"written": "0-1-12", "applied": "0-2-5,0-1-12"}, 60, ""),
+        ({"written": "0-2-5", "applied": "0-2-5"}, 60, ""),
+        ({"written": "0-2-10", "applied": "0-1-9,0-2-10"}, 1, "that the primary lacks"),
+        ({"applied": "0-1-8", "obstacle": "MASTER_DELAY"}, 29, ""),
+        ({"applied": "0-1-8", "obstacle": "MASTER_DELAY"}, 30, "MASTER_DELAY"),
+    ],
+    ids=["current", "read later", "former primary", "own write", "briefly held up", "held up"],
+)
+def test_a_mariadb_replica_that_would_block_a_failover_counts_as_broken(
+    monkeypatch, status, seconds, cause
+):
+    row = {"server_id": "2", "is_writable": "0", "count": "1"}
+    row |= dict.fromkeys(("written", "applied", "Gtid_IO_Pos"), "0-1-9")
+    row |= dict.fromkeys(("Slave_IO_Running", "Slave_SQL_Running"), "Yes")
+    monkeypatch.setattr(MariadbServer, "_query", lambda *_: asyncio.sleep(0, row | status))
+    service = ServiceState(MARIADB, phase=phases.Running("beta"))
+    planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
+    primary = ReplicationSample({"0-1": 9}, {"0-2": 5, "0-1": 9}, is_known=True)
+    planner.promotion.choices["db"] = SimpleNamespace(
+        promoted="beta",
+        source_position=primary.received,
+        instances={"beta": SimpleNamespace(sample=primary)},
+        rank=DataRank(1),
+    )
+
+    async def story():
+        log = LogWriter("alpha", "runner")
+        watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
+        for now in (1, 1 + seconds * 1000):
+            monkeypatch.setattr("watchdog.timing.clock.now_ms", lambda now=now: now)
+            await watch.poll()
+        log.close()
+
+    asyncio.run(story())
+    db = planner.services["db"]
+    assert (db.reading.broken_ms is not None) == bool(cause)
+    assert cause in db.replication.why
 
 
 ORACLE = r"""

@@ -15,6 +15,7 @@ from watchdog.resources.services.rules.durability import SEMI_SYNC_AT_START, uns
         ("redis", "no-appendfsync-on-rewrite", "yes", "no"),
         ("mysql", "sync_binlog", "100", "1"),
         ("mysql", "innodb_flush_log_at_trx_commit", "2", "1"),
+        ("mariadb", "innodb_flush_log_at_trx_commit", "1", "3"),
         ("mysql", "log_slave_updates", "OFF", "ON"),
         ("mariadb", "slave_skip_errors", "1062", "OFF"),
         ("mariadb", "rpl_semi_sync_master_enabled", "OFF", "ON"),
