@@ -1,0 +1,288 @@
+"""Each condition under which the local data gains or loses its rank, one at a time."""
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.guards.support import (
+    EARLIER,
+    LATER,
+    MYSQL,
+    NOW,
+    PLAIN,
+    RECORD,
+    REDIS,
+    UNREAD,
+    G,
+    at,
+    live,
+    local,
+    primary,
+    restarted,
+)
+from watchdog.observation import Unknown
+from watchdog.plan.services import CATCH_UP_MS
+from watchdog.resources.services.rules import phases
+from watchdog.resources.services.rules.evidence import (
+    BEHIND_MS,
+    LAG_MAX_MS,
+    LagLimit,
+    Mark,
+    ReceiptTimes,
+    ReplicaProgress,
+    verified,
+)
+from watchdog.resources.services.rules.payload import (
+    DataRank,
+    ServiceRow,
+)
+from watchdog.resources.services.rules.rank import (
+    LOGGED_AFTER_MS,
+    SAVED_AFTER_MS,
+    STALL_MS,
+    DataFacts,
+    Idle,
+    LocalData,
+    Replicating,
+    Writing,
+    forced,
+    promotion_of,
+    ranks_after_reboot,
+    tracked,
+    unverified,
+)
+from watchdog.resources.services.rules.state import AgentVerdict, DataStamp
+
+FOLLOWING = Replicating(("b", promotion_of(live().rank)), ReplicaProgress(is_redis=False))
+PROMOTED = local(phase=phases.Promoted(), epoch=3)
+UNREADABLE = Unknown("the stamp", "I/O error")
+STEADY = Writing(frozenset())
+
+
+def after(own, other=None, service=None, role=FOLLOWING, passed_ms=1, **changes):
+    leader = "b" if other and other.row.state == "promoted" else ""
+    facts = DataFacts(
+        "a", service or local(), {"b": other} if other else {}, leader, RECORD, NOW, False
+    )
+    return tracked(LocalData(own.rank, role, NOW - passed_ms), facts._replace(**changes))
+
+
+def test_a_reboot_ends_what_was_only_in_memory():
+    rank = live(is_syncing=True, is_forced=True).rank
+    assert ranks_after_reboot({"db": rank}) == {"db": restarted().rank}
+
+
+def test_an_operators_choice_outranks_every_known_generation():
+    rank = forced(LocalData(live(is_syncing=True).rank, recorded=LATER), 1).rank
+    assert rank.generation > LATER
+    assert rank == live(rank.generation, saved=rank.generation, is_source=True, is_forced=True).rank
+
+
+def test_an_operators_choice_lapses_when_another_node_is_promoted():
+    own, stopped = live(is_forced=True), local(phase=phases.Stopped())
+    assert after(own, service=stopped).rank.is_forced
+    assert not after(own, primary(), stopped).rank.is_forced
+    assert not after(own, primary()).rank.is_forced
+
+
+def test_an_unreadable_stamp_matters_only_for_a_server_that_has_restarted():
+    service = local(stamp=UNREADABLE)
+    assert unverified(service, restarted().rank)
+    assert unverified(local(sample=at(1), stamp=UNREADABLE), DataRank())
+    assert not unverified(service, DataRank())
+    assert not unverified(service, live().rank)
+    assert not unverified(service._replace(phase=phases.Stopped()), restarted().rank)
+
+
+def test_the_newest_generation_is_learned_from_peers_and_records_but_not_from_a_claim():
+    assert after(live(), live(LATER, saved=LATER)).rank[1:3] == (LATER, LATER)
+    newer = RECORD._replace(generation=LATER)
+    assert after(live(), record=newer).rank.newest == LATER
+    assert after(live(), record=newer._replace(is_claim=True)).rank.newest == G
+
+
+def test_an_agent_counts_as_scoring_until_a_primary_runs_without_any_score():
+    assert after(live(), live(score=0)).rank.has_scores
+    assert after(live(), service=local(agent=AgentVerdict(0))).rank.has_scores
+    assert after(live(), live(has_scores=True)).rank.has_scores
+    assert not after(live(has_scores=True), primary()).rank.has_scores
+    assert not after(live(has_scores=True), service=PROMOTED).rank.has_scores
+
+
+def test_a_replica_may_have_copied_the_disk_of_its_restarted_primary():
+    former = restarted(is_source=True)
+    assert not after(live(), former, role=Idle()).rank.is_live
+    assert not after(live(is_syncing=True), former).rank.is_live
+    assert after(live(), former).rank.is_live
+    for own in (live(is_source=True), live(LATER)):
+        assert after(own, former, role=Idle()).rank.is_live
+    for other in (restarted(), live(is_source=True), restarted(is_source=True, state="stopped")):
+        assert after(live(), other, role=Idle()).rank.is_live
+
+
+def test_only_a_live_server_that_answers_shows_that_it_is_meant_to_be_empty():
+    empty = local(sample=at(0, is_empty=True))
+    assert after(live(), service=empty).rank.was_empty
+    assert not after(restarted(), service=empty).rank.was_empty
+    assert after(live(was_empty=True)).rank.was_empty
+
+
+def test_a_primary_must_show_the_last_stamp_that_its_replicas_have_seen():
+    own, service = restarted(is_source=True), local(stamp=DataStamp(5, G))
+    assert not after(own, live(source_stamp=6), service).rank.generation
+    assert after(own, live(EARLIER, source_stamp=6), service).rank.generation
+    assert after(restarted(stamp=6, is_forced=True), service=service).rank.generation
+    assert after(
+        restarted(stamp=6), service=service._replace(phase=phases.Stopped())
+    ).rank.generation
+    assert after(live(stamp=6), service=service).rank == live(stamp=6).rank
+
+
+def test_a_stamp_voids_confirms_or_restores_a_rank():
+    rank = DataRank(7, 7, is_source=True, stamp=5)
+    assert verified(rank, DataStamp(4, 7)) == DataRank(0, 7, stamp=5)
+    assert verified(rank, DataStamp(6, 7)) == rank._replace(stamp=6)
+    assert verified(rank, DataStamp(6, 8)) == DataRank(8, 8, stamp=6)
+    assert verified(DataRank(7), DataStamp(1)) == DataRank(7)
+    assert verified(DataRank(7), DataStamp(2, 7)) == DataRank(7, stamp=2)
+    recovered = DataRank(7, 7, is_source=True, source_stamp=6)
+    assert verified(DataRank(), DataStamp(6, 8, is_source=True)) == recovered
+
+
+def test_a_promotion_begins_a_generation_once():
+    for own in (primary(G - 1), primary(is_forced=True), primary(is_live=False), live()):
+        assert after(own, service=PROMOTED).rank == primary(LATER).rank
+    assert after(primary(), service=PROMOTED, role=STEADY).rank == primary().rank
+    assert after(live(), service=PROMOTED._replace(epoch=0)).rank == live().rank
+    assert after(live(), service=PROMOTED._replace(phase=phases.Promoting())).rank == live().rank
+
+
+def test_a_primary_begins_a_generation_when_it_may_have_lost_a_replica():
+    def advance(other, role, **changes):
+        return after(primary(), other, PROMOTED, role, **changes).rank.generation - G
+
+    both = after(primary(), live(), PROMOTED).role
+    assert both.receipts.reached_ms == {"b": NOW}
+    assert advance(live(), both) == advance(None, both, is_disabled=True) == 0
+    assert advance(live(), Idle()) == advance(live(is_syncing=True), both) == 1
+    assert advance(live(state="stopped"), both._replace(replicas=frozenset())) == 1
+
+
+def test_a_stall_of_the_primarys_runner_does_not_count_as_lag():
+    service = local(MYSQL, phases.Promoted(), at(9), epoch=3)
+    for passed_ms, counted_ms in ((7, 7), (LAG_MAX_MS, STALL_MS)):
+        assert after(primary(), None, service, STEADY, passed_ms).role.limit.clock_ms == counted_ms
+
+
+def test_a_complete_replica_keeps_up_only_while_it_is_in_contact():
+    ahead, measured = primary(G + 1, at(9)), local(MYSQL)
+    assert after(live(), ahead).rank == live(G + 1, source_stamp=5).rank
+    for own in (restarted(), live(is_syncing=True)):
+        assert after(own, ahead, measured).rank.generation == G
+    assert after(live(), ahead, passed_ms=STALL_MS).has_new_source
+    assert not after(live(), primary(), passed_ms=STALL_MS).has_new_source
+    assert after(live(), primary(LATER)).rank == live(newest=LATER, is_syncing=True).rank
+    assert after(live(), primary(), local(phase=phases.Running())).rank.is_syncing
+
+
+@pytest.mark.parametrize("plan", [PLAIN, MYSQL], ids=["unmeasured", "measured"])
+def test_a_replica_becomes_complete_only_with_a_readable_stamp(plan):
+    own, source = restarted(EARLIER, is_syncing=True, is_source=True), primary(G, at(9))
+    assert after(own, source, local(plan, sample=at(9))).rank == live().rank
+    assert after(own, source, local(plan, sample=at(9), stamp=UNREADABLE)).rank == own.rank
+    assert not after(restarted(), source, local(plan, sample=at(9))).rank.is_live
+
+
+def test_a_replica_with_foreign_rows_or_too_much_lag_is_not_complete():
+    source, service = primary(G, at(9)), local(MYSQL, sample=at(9))
+    foreign = service._replace(stamp=DataStamp(1, is_foreign=True))
+    assert after(live(is_syncing=True), source, foreign).rank.is_syncing
+    source = source._replace(row=ServiceRow("promoted", lagging="a"))
+    assert after(live(), source, service).rank.is_syncing
+
+
+def test_a_replica_that_is_left_behind_loses_its_standing():
+    role = FOLLOWING._replace(progress=ReplicaProgress(False, behind_ms=NOW - BEHIND_MS))
+    found = after(live(), primary(G, at(9)), local(MYSQL, sample=at(8, is_detached=True)), role)
+    assert (found.rank.is_live, found.rank.is_syncing) == (False, True)
+
+
+def test_only_a_mariadb_that_lacks_writes_and_does_not_follow_is_left_behind():
+    def is_left(own, source, *, is_redis=False, is_syncing=True):
+        progress = ReplicaProgress(is_redis).after(own, Mark(G, source, NOW), is_syncing=is_syncing)
+        assert not progress.is_left_behind(NOW + BEHIND_MS - 1)
+        return progress.is_left_behind(NOW + BEHIND_MS)
+
+    assert is_left(at(8), at(9))
+    assert not is_left(at(8), at(9), is_redis=True)
+    assert not is_left(at(8), at(9), is_syncing=False)
+    for own, source in ((UNREAD, at(9)), (at(8), None), (at(9), at(9))):
+        assert not is_left(own, source)
+
+
+def test_a_replica_needs_a_position_of_the_primary_and_a_new_one_must_have_applied_it():
+    def has(own, mark, instance=None):
+        return ReplicaProgress(False, (Mark(G, mark, NOW),)).reached(own, (instance or live()).rank)
+
+    assert has(at(1), None)
+    for own in (UNREAD, at(1, is_stopped=True)):
+        assert not has(own, None)
+    for own, mark in ((UNREAD, at(0)), (at(9), UNREAD), (at(9, applied={"0-2": 9}), at(9))):
+        assert not has(own, mark)
+    for proven, unproven in ((restarted(), restarted(0)), (live(stamp=0), restarted(stamp=0))):
+        assert has(at(9, applied={}), at(9), proven)
+        assert not has(at(9, applied={}), at(9), unproven)
+
+
+def test_a_position_is_a_target_for_a_limited_time():
+    progress = ReplicaProgress(False, (Mark(G, at(8), 0),))
+    for now, own, reached in ((CATCH_UP_MS - 1, 8, G), (CATCH_UP_MS, 8, 0), (1, 9, G + 1)):
+        later = progress.after(at(own), Mark(G + 1, at(9), now), is_syncing=True)
+        assert later.reached(at(own), live().rank) == reached
+
+
+def test_a_replica_that_has_the_new_replication_id_does_not_lag():
+    renamed = at(0, received={"0-2": 9})
+    limit = LagLimit().after(at(9), {}, 0).after(renamed, {"b": renamed, "c": UNREAD}, LAG_MAX_MS)
+    assert limit.lagging == {"c"}
+
+
+def test_only_the_clean_stop_of_a_live_instance_saves_its_generation():
+    def is_saved(own, *course):
+        role = Idle()
+        for phase in course:
+            data = after(own, service=local(phase=phase), role=role)
+            own, role = own._replace(rank=data.rank), data.role
+        assert (own.rank.is_live, own.rank.is_syncing) == (False, False)
+        return own.rank.saved == G + 1
+
+    clean, stopped = phases.Stopping("running"), phases.Stopped()
+    assert is_saved(live(G + 1), clean, clean, stopped)
+    assert not is_saved(restarted(G + 1), clean, stopped)
+    assert not is_saved(live(G + 1), phases.Stopping("failed"), stopped)
+    assert not is_saved(live(G + 1), clean, phases.StopFailed(), stopped)
+
+
+@pytest.mark.parametrize(
+    ("service", "is_quiet", "needed_ms"),
+    [
+        (local(), False, SAVED_AFTER_MS),
+        (local(MYSQL), False, LOGGED_AFTER_MS),
+        (local(REDIS, sample=at(1)), False, LOGGED_AFTER_MS),
+        (local(REDIS, sample=at(1, is_volatile=True)), False, SAVED_AFTER_MS),
+        (local(REDIS), False, SAVED_AFTER_MS),
+        (PROMOTED._replace(plan=REDIS), False, LOGGED_AFTER_MS),
+        (PROMOTED._replace(plan=REDIS), True, SAVED_AFTER_MS),
+    ],
+)
+def test_a_generation_is_saved_sooner_by_a_server_that_logs_its_writes(
+    service, is_quiet, needed_ms
+):
+    role = STEADY._replace(receipts=ReceiptTimes(is_quiet=is_quiet))
+    data, saved = LocalData(primary(G + 1).rank, role, has_aof=True), []
+    for now in (NOW, NOW + needed_ms - 1, NOW + needed_ms):
+        data = tracked(data, DataFacts("a", service, {}, "", RECORD, now, False))
+        saved.append(data.rank.saved)
+    assert saved == [G, G, G + 1]
+
+
+def test_time_saves_nothing_that_is_already_saved_or_no_longer_in_memory():
+    assert after(live()).unsaved is after(restarted(G + 1)).unsaved is None

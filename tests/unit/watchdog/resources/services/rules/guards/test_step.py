@@ -1,0 +1,223 @@
+"""What one step of the promotion rules concludes from the peers' reports."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.guards.support import (
+    MYSQL,
+    NOW,
+    PLAIN,
+    RECORD,
+    REDIS,
+    UNREAD,
+    G,
+    at,
+    cause,
+    choice,
+    election,
+    live,
+    local,
+    peer,
+    primary,
+    restarted,
+)
+from watchdog.resources.services.rules import phases, promotion
+from watchdog.resources.services.rules.choice import (
+    SETTLE_MS,
+)
+from watchdog.resources.services.rules.payload import (
+    RecordCopy,
+    RunnerPeer,
+    ServicesPayload,
+)
+from watchdog.resources.services.rules.record import Certainty
+from watchdog.resources.services.rules.recorder import (
+    Claiming,
+    Following,
+    Relaying,
+)
+from watchdog.resources.services.rules.state import AgentVerdict
+
+STOPPED = local(phase=phases.Stopped())
+
+
+def stepped(state, *peers, service=None, now=NOW, wanted=("db",), **changes):
+    view = election(*peers, **changes)
+    return promotion.step(state, promotion.Observed({"db": service or local()}, wanted, view, now))
+
+
+def first(own, *peers, last=RECORD, **changes):
+    stored = ServicesPayload(ranks={"db": own.rank}, records={"db": RecordCopy(last)})
+    return stepped(promotion.restored("a", stored), *peers, **changes)
+
+
+def seen(*arguments, **changes):
+    return first(*arguments, **changes).choices["db"]
+
+
+def sending(other, **changes):
+    return other._replace(payload=other.payload._replace(**changes))
+
+
+def test_waiting_time_counts_only_with_a_quorum_and_while_nothing_changes():
+    def waited(*peers, **changes):
+        found = stepped(first(live()), *peers, now=NOW + 7, **changes)
+        return found.choices["db"].age_ms, found.absent
+
+    assert seen(live(), peer("c")).age_ms == 0
+    assert waited(RunnerPeer("b", None), RunnerPeer("c", None, is_witness=True)) == (7, {"b": 7})
+    assert waited() == (0, {"b": 0, "c": 0})
+    assert waited(peer("c"), wanted=()) == (0, {"b": 7})
+    assert waited(peer("b", primary()), coordinator="b") == (0, {"c": 7})
+
+
+def test_a_pair_node_that_may_have_missed_writes_does_not_take_over():
+    def objects(own, last=RECORD, **changes):
+        state = first(own, peer("b", live(), last), last=last, pair_peer="b")
+        assert not state.takeover_objection
+        return stepped(state, pair_peer="b", **changes).takeover_objection
+
+    assert not objects(live())
+    assert objects(live(G - 1))
+    assert objects(live(), was_away=True)
+    assert objects(live(), has_stalled=True)
+    assert not objects(live(), RECORD._replace(primary="a"), has_stalled=True)
+    assert not objects(live(is_forced=True), was_away=True)
+
+
+def test_without_a_quorum_of_copies_only_a_pair_or_the_primary_of_this_epoch_is_certain():
+    for change in ({"pair_peer": "b"}, {"epoch": 2}):
+        assert seen(live(), **change).certainty is Certainty.CERTAIN
+    for epoch in (0, 3):
+        assert seen(live(), epoch=epoch).certainty is Certainty.UNKNOWN
+    assert seen(live(), peer("b", live(), None)).certainty is Certainty.CERTAIN
+
+
+def test_a_primary_with_a_gap_narrows_the_choice_only_where_it_can_prove_its_data():
+    def admitted(plan, last=RECORD):
+        former = peer("b", restarted(state="stopped"), last, has_gap=True)
+        return "".join(sorted(seen(live(), former, service=local(plan), last=last).admitted))
+
+    assert [admitted(x) for x in (MYSQL, REDIS, PLAIN)] == ["b", "", "ab"]
+    assert admitted(PLAIN, RECORD._replace(replicas=("a", "c"))) == ""
+    assert admitted(REDIS, RECORD._replace(serial=0)) == "ab"
+    assert admitted(MYSQL, RECORD._replace(generation=G + 1, replicas=())) == ""
+    assert seen(live(), peer("b", live()), service=local(MYSQL)).admitted == {"a", "b"}
+
+
+def test_ranks_admit_outdated_data_only_without_a_stamp_and_after_a_released_version():
+    own, witness, inferred = restarted(G - 1), peer("c", record=None), RECORD._replace(serial=0)
+    other = peer("b", own, None)
+    assert not seen(own, other, witness).admitted
+    assert seen(own, other, witness, last=inferred).admitted
+    assert seen(own, sending(other, ranks={}), witness).admitted
+    assert not seen(own, other, last=inferred).admitted
+    assert not seen(own, other, witness, last=inferred, service=local(MYSQL)).admitted
+
+
+def test_a_server_is_unread_if_it_is_absent_or_reports_that_it_does_not_answer():
+    assert seen(live(), peer("b", live(G, UNREAD))).unread == ["b", "c"]
+    for sample in (None, at(1)):
+        assert not seen(live(), peer("b", live(G, sample)), peer("c")).unread
+
+
+def test_only_an_instance_under_a_lease_counts_as_the_primary():
+    stray = local(phase=phases.Promoted())
+    assert not seen(live(), service=stray, coordinator="a").promoted
+    assert seen(live(), service=stray._replace(epoch=3)).promoted == "a"
+    assert not seen(live(), service=local(phase=phases.Demoting(), epoch=3)).promoted
+
+
+def test_a_planned_demotion_is_remembered_after_that_node_has_left():
+    assert stepped(first(live(), peer("b", live(is_source=True)))).choices["db"].was_demoted
+    for other in (live(), restarted(is_source=True), live(is_source=True, state="unknown")):
+        assert not seen(live(), peer("b", other)).was_demoted
+
+
+def test_a_replica_remembers_the_last_position_of_its_primary_until_it_stops():
+    state = first(live(), peer("b", primary(G, at(9))), coordinator="b")
+    state = stepped(stepped(state, peer("b", primary(G, UNREAD)), coordinator="b"))
+    assert state.choices["db"].source_position == at(9).received
+    assert not stepped(state, service=STOPPED).choices["db"].source_position
+
+
+def test_a_node_with_older_data_gives_way_but_not_for_long_to_one_that_is_ineligible():
+    better = peer("b", live(G + 1))
+    drained = better._replace(is_eligible=False)
+    state = first(live(), drained)
+    assert cause(state.ineligible) == "OLDER_DATA"
+    assert stepped(state, better, epoch=3).ineligible
+    assert not stepped(state, drained, epoch=3).ineligible
+    assert not stepped(state, drained, now=NOW + SETTLE_MS).ineligible
+    assert not stepped(state, peer("b", live(G + 1, state="starting")), epoch=3).ineligible
+    assert not first(live(), service=local(agent=AgentVerdict(-1))).ineligible
+    assert first(restarted(), peer("b", primary()), coordinator="b").ineligible
+
+
+def test_a_higher_score_attracts_the_service_only_to_a_healthy_node():
+    def defers(other, **changes):
+        service = local(MYSQL, sample=at(9), agent=AgentVerdict(1))
+        return cause(first(live(**changes), other, service=service).ineligible)
+
+    best = peer("b", live(G, at(9), score=2))
+    assert defers(best) == "PEER_SCORES_HIGHER"
+    assert not defers(best, is_forced=True)
+    assert not defers(sending(best, is_barred=True))
+    assert not defers(sending(best, failed={"db": ""}))
+    assert not defers(best._replace(is_called_dead=True))
+    assert defers(sending(best, replication={})._replace(is_called_dead=True))
+
+
+def test_a_successor_is_named_only_if_it_is_ready_and_has_the_single_highest_score():
+    def successor(other, eligible="bc", **changes):
+        return first(live(), peer("b", live(score=1)), peer("c", other), **changes).successor(
+            eligible
+        )
+
+    assert [successor(live(score=x)) for x in (0, 1, 2)] == ["b", "", "c"]
+    assert successor(live(G - 1, score=2)) == successor(None) == "b"
+    assert not successor(None, "b", wanted=())
+
+
+def test_a_claim_lasts_while_its_epoch_and_its_instance_do():
+    other, view = peer("b", live()), election(epoch=3)
+    state = promotion.step(first(live(), other, epoch=3), promotion.Claimed("db", view))
+    assert not state.may_promote("db", view, ())
+    assert promotion.step(state, promotion.Forced("db", 3)).may_promote("db", view, ())
+
+    def phase(*peers, epoch=3, **changes):
+        return stepped(state, *peers, epoch=epoch, **changes).recorders["db"].phase
+
+    assert phase(other) == Claiming(3)
+    assert phase(other, epoch=4) == phase(other, service=STOPPED) == Relaying()
+    assert phase(other, epoch=0) == phase(epoch=4) == Following()
+
+
+@pytest.mark.parametrize(("generation", "epoch", "error"), [(G, 0, "lease"), (G - 1, 3, "record")])
+def test_a_claim_needs_the_lease_and_admitted_data(generation, epoch, error):
+    with pytest.raises(AssertionError, match=error):
+        promotion.step(first(live(generation)), promotion.Claimed("db", election(epoch=epoch)))
+
+
+def test_only_the_primary_of_an_epoch_has_promoted_in_it():
+    assert [first(primary()).has_promoted(epoch) for epoch in (2, 3)] == [True, False]
+    assert not first(live()).has_promoted(2)
+
+
+def test_a_new_service_inherits_a_rank_only_from_one_that_it_replaces():
+    def generation(*others, **changes):
+        services = {x.name: local(x) for x in (replace(PLAIN, name="new", **changes), *others)}
+        event = promotion.Observed(services, services, election(), NOW)
+        return promotion.step(first(live()), event).ranks["new"].generation
+
+    assert generation() == generation(MYSQL) == G
+    assert generation(PLAIN) == generation(target="/other") == 0
+
+
+def test_one_of_several_services_is_enough_to_hold_back_a_node():
+    ready, late = choice(live(), live()), choice(live(), live(state="starting"), service=STOPPED)
+    state = first(live())._replace(choices={"db": ready, "cache": late})
+    assert state.is_starting
+    assert not state.is_ready("b")
+    assert not state._replace(choices={"db": ready, "cache": choice(live(score=-1))}).accepts("a")
