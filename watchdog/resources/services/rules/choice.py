@@ -83,7 +83,7 @@ class PromotionChoice(NamedTuple):
     """The last primary is reachable, and may have gone on without its listed replicas."""
     admitted: Collection[str] = ()
     complete: Collection[str] = ()
-    """The admitted nodes that have the current data, and are not merely the best that is left."""
+    """The admitted nodes that match the record, which an operator's choice need not."""
 
     @property
     def name(self) -> str:
@@ -130,8 +130,6 @@ class PromotionChoice(NamedTuple):
                 return Blocker(Cause.SYNCING, name, node, note=one.sample.why if one.sample else "")
         elif better := self.better_than(node) or self._ahead_of(node):
             return Blocker(Cause.OLDER_DATA, name, node, better)
-        elif self.service.plan.has_stamp and one.rank.newest and not one.rank.generation:
-            return Blocker(Cause.NO_DATA, name, node)
         elif self._is_excluded(node):
             return self._mismatch(node)
         if (score := one.row.score) is not None and score < 0 and not one.rank.is_forced:
@@ -149,6 +147,8 @@ class PromotionChoice(NamedTuple):
             is_pending = any(not x.has_rows_of(x) for x in samples)
             cause = Cause.ROWS_NOT_COMPARED if is_pending else Cause.EXISTING_DATA
             return Blocker(cause, name, node, ", ".join(rivals))
+        if self._has_lost_stamp(node):
+            return Blocker(Cause.NO_DATA, name, node)
         if self.admitted:
             cause = Cause.POSSIBLY_OLDER_DATA if self.is_uncovered else Cause.OLDER_DATA
             return Blocker(cause, name, node, min(self.admitted))
@@ -183,7 +183,11 @@ class PromotionChoice(NamedTuple):
         """Without a stamp, an empty server may have an unmounted disk, even if all are empty."""
         rank = self.instances[node].rank
         is_unproven = bool(rank.generation) and not rank.stamp and self._may_lack_data(node)
-        return is_unproven or bool(self._has_data_unlike(node))
+        return is_unproven or self._has_lost_stamp(node) or bool(self._has_data_unlike(node))
+
+    def _has_lost_stamp(self, node: str) -> bool:
+        rank = self.instances[node].rank
+        return self.service.plan.has_stamp and bool(rank.newest) and not rank.generation
 
     def _has_data_unlike(self, node: str) -> str:
         """Return a node with data that the promotion of an empty `node` would discard, or ""."""

@@ -212,6 +212,17 @@ def test_data_that_is_known_to_be_outdated_is_promoted_only_by_an_operator():
     assert not cluster.order("b", "promote", "db")[0]
 
 
+def test_outdated_data_without_a_stamp_does_not_replace_a_reinstalled_primary():
+    cluster = filled()
+    make_syncing(cluster, "c")
+    make_syncing(cluster, "b")
+    cluster.payloads["a"] = None
+    cluster.reboot("a")
+    assert promoted(cluster) == promoted(cluster, 10 * ABSENT_MS) == ""
+    assert cluster.order("b", "promote", "db")[0]
+    assert "b promote db" in cluster.run_elections()
+
+
 def test_the_coordinator_waits_if_the_only_complete_replica_is_drained():
     cluster = filled()
     make_syncing(cluster, "b")
