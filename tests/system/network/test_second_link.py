@@ -178,6 +178,12 @@ def test_a_coordinator_without_the_network_of_the_vip_hands_over(
     reason = cluster.status(standby)["last_move"]["reason_code"]
     assert reason == ("unhealthy" if is_silent else "vip_link_down")
     assert cluster.status(leader)["state"] == "STANDBY"
+
+    def away_ms() -> int:
+        return json.loads(quorumdog(cluster, leader, "why", "--json").stdout)["away_ms"] or 0
+
+    if not is_silent:  # the handover waits 2 s for the carrier to return
+        cluster.wait("an outage from the loss of the carrier", lambda: away_ms() > 1000, 30)
     cluster.heal(leader) if is_silent else cluster.lab.set_carrier(leader, up=True)
     cluster.expect_one_holder()
 
