@@ -148,6 +148,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.resources.agents",  # for `service test`
             "watchdog.resources.postgresql",  # for `quorumdog postgresql`
             "watchdog.scripts.checks",  # for `check test`
+            "watchdog.scripts.inspection",  # for the check of the files on disk
             "watchdog.shell.transport.identity",  # the preflight loads the certificates
             "watchdog.wire",
             "ipc",

@@ -465,6 +465,15 @@ class StateEntered(NamedTuple):
     priority: int
 
 
+# --- script runner -> guardian
+
+
+class MasterScriptsRan(NamedTuple):
+    """Why a script failed at the latest change to MASTER, or "". Older guardians reject it."""
+
+    error: str
+
+
 Command = Extend | Escalate | Deescalate
 """The commands that carry a sequence number `n`."""
 ConnectionBatch = TickleConnections | AbortConnections
@@ -507,6 +516,7 @@ FromKeeper = ServerFound | ServerWanted | VipsWanted | PromotionWanted
 
 Packet = (
     StateEntered
+    | MasterScriptsRan
     | ToGuardian
     | ToNode
     | AddressResolved
@@ -559,6 +569,7 @@ _LAYOUT: Final[tuple[tuple[int, type[Packet], str], ...]] = (
     (162, ServerWanted, "qtt"),
     (163, VipsWanted, "qq"),
     (164, PromotionWanted, "qq"),
+    (193, MasterScriptsRan, "r"),
     (225, RequestEnded, "q?r"),
 )
 """The kind byte and the field formats of each packet class. `_FORMATS` defines the letters."""
@@ -580,7 +591,7 @@ w: exit release, b: connection records, a: addresses, c: VIP claims."""
 
 _DIRECTION: Final = 0b1110_0000
 _BY_NODE, _BY_LIFECHECK, _TO_NODE, _TO_LIFECHECK, _BY_KEEPER, _TO_KEEPER = 0, 32, 64, 96, 160, 224
-_TO_SCRIPTS: Final = 128
+_TO_SCRIPTS, _BY_SCRIPTS = 128, 192
 _OF_HELPER: Final = 32
 """The bit that is set in the kind byte of packets to or from the health-check process or a resource
 manager. These packets have no reserved byte."""
@@ -649,6 +660,13 @@ def unpack_to_keeper(data: bytes) -> RequestEnded:
 def unpack_to_scripts(data: bytes) -> StateEntered:
     """Decode a packet from the guardian to a script runner. Raises PacketError."""
     return cast("StateEntered", _unpack(data, _TO_SCRIPTS, "the script runner"))
+
+
+def unpack_from_scripts(data: bytes) -> MasterScriptsRan:
+    """Decode a packet from a script runner to the guardian. Raises PacketError."""
+    return cast(
+        "MasterScriptsRan", _unpack(data, _BY_SCRIPTS, "the guardian from the script runner")
+    )
 
 
 def _unpack(data: bytes, direction: int, receiver: str) -> Packet:

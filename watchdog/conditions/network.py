@@ -24,6 +24,8 @@ SAMPLES: Final = {
     "via": " via 10.0.0.1",
     "network": "172.18.0.0/16",
     "networks": ["172.18.0.0/16"],
+    "url": "https://www.example.com/",
+    "ends_at": "2027-03-01 12:00 UTC",
     "ip": "ip",
     "version": 4,
     "mtu": 1400,
@@ -142,6 +144,22 @@ SERVICE_NEVER_OPEN: Final = SERVICE_UNVERIFIED.variant(
         "check the coordinator's firewall; if that is intended, set `probe` in [vip] to the port "
         "that clients use, or to false"
     ),
+)
+CERTIFICATE_EXPIRING: Final = Condition(
+    Code.CERTIFICATE_EXPIRING,
+    Severity.WARNING,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning=(
+        "The certificate of a probed HTTPS URL has expired, or has less than 14 days and less than "
+        "a tenth of its lifetime left."
+    ),
+    confirm="Run `openssl s_client -connect VIP:443 -servername HOST | openssl x509 -dates`.",
+    cause="the certificate that {node} serves for {url} expires at {ends_at}",
+    remedy="renew it on every node, and reload the servers",
+)
+CERTIFICATE_EXPIRED: Final = CERTIFICATE_EXPIRING.variant(
+    cause="the certificate that {node} serves for {url} expired at {ends_at}"
 )
 
 # --- the comparison of networks

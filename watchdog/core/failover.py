@@ -16,7 +16,15 @@ from watchdog.conditions import cluster as election
 from watchdog.conditions.catalog import has_trait
 from watchdog.conditions.codes import Code, Severity
 from watchdog.conditions.model import Impact, Problem, Trait
-from watchdog.core.readiness import coordinator_network, drill, members, monitors, network, probes
+from watchdog.core.readiness import (
+    coordinator_network,
+    drill,
+    inspection,
+    members,
+    monitors,
+    network,
+    probes,
+)
 from watchdog.core.readiness import external as external_rules
 from watchdog.core.readiness import workloads as workload_rules
 from watchdog.core.readiness.evidence import Evidence, Rule, Workloads, hears
@@ -37,6 +45,7 @@ RULES: Final[tuple[Rule, ...]] = (
     members.requirement_problems,
     network.problems,
     coordinator_network.problems,
+    inspection.problems,
     drill.problems,
     monitors.problems,
 )

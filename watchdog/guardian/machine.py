@@ -505,6 +505,7 @@ class Machine:
             return
         self._node = node
         self.reloads.send_last_result()
+        self.scripts.on_node_started()
         self._reaper.expect(node.pid, self._on_node_exited)
         self._loop.watch(node.fd, self._read_node)
         self._loop.watch(node.pidfd, self.reap)

@@ -83,6 +83,8 @@ class PlanFeed:
         self.on_outcome: Callable[[dict[str, Any]], None] = lambda _: None
         self.on_files: Callable[[FileFindings], None] = lambda _: None
         self.on_firewall: Callable[[str], None] = lambda _: None
+        self.on_programs: Callable[[list[Any]], None] = lambda _: None
+        self.on_master_error: Callable[[str], None] = lambda _: None
 
     def listen(self, loop: Readers, apply: Callable[[PlanUpdate], None]) -> None:
         """Call `apply` with each reloaded configuration, then acknowledge it to the guardian."""
@@ -118,6 +120,10 @@ class PlanFeed:
         if "files" in message:
             self.on_files(FileFindings(*message["files"][: len(FileFindings._fields)]))
             self.on_firewall(message.get("firewall", ""))
+            self.on_programs(message.get("programs", []))
+            return
+        if "master_error" in message:
+            self.on_master_error(message["master_error"])
             return
         for fd in fds:
             os.set_inheritable(fd, False)

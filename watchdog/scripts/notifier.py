@@ -11,7 +11,7 @@ import contextlib
 import fcntl
 import os
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from watchdog.child.packets import NotifyState
@@ -165,6 +165,9 @@ class Notifier:
         self, table: NotifyPlan, node: NodePlan, log: LogWriter, activity: ScriptActivity
     ) -> None:
         self.table = table
+        self.master_error = ""
+        """Why a script failed at the latest change to MASTER."""
+        self.on_result: Callable[[], None] = lambda: None
         self._node = node
         self._log = log
         self._activity = activity
@@ -251,6 +254,7 @@ class Notifier:
     async def _deliver(self, event: Notification, tasks: asyncio.TaskGroup) -> None:
         table = self.table
         self._log.info("notify", name=table.name, state=event.state.name)
+        self._record(event.state, "")
         started: list[asyncio.Task[None]] = []
         pids: list[int] = []
         for argv in commands(table, event):
@@ -305,6 +309,7 @@ class Notifier:
             child = programs.start(program, environment, table.umask)
         except OSError as error:
             self._log.warning("notify_failed", **fields, why=str(error))
+            self._record(state, str(error))
             return
         pids.append(child.pid)
         self._list_scripts([*pids])
@@ -320,7 +325,13 @@ class Notifier:
             how = f"exited with status {code}" if code > 0 else f"was killed by signal {-code}"
             why = f"{argv[0]} {how}{SANDBOX_HINT if table.sandbox else ''}"
             self._log.warning("notify_failed", **fields, why=why)
+            self._record(state, f"{argv[0]} {how}")
         self._queue.script_exited(state)
+
+    def _record(self, state: NotifyState, error: str) -> None:
+        if state is NotifyState.MASTER:
+            self.master_error = error
+            self.on_result()
 
     def _list_scripts(self, pids: list[int]) -> None:
         """Write the pids of the running scripts to the lock file, for the next run of the daemon.

@@ -5,13 +5,20 @@ guardian that has died or hangs as FAULT, and exits when the last notify script 
 """
 
 import asyncio
+import contextlib
 import signal
 import socket
 import traceback
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from watchdog.child.packets import PACKET_SIZE_MAX, NotifyState, unpack_to_scripts
+from watchdog.child.packets import (
+    PACKET_SIZE_MAX,
+    MasterScriptsRan,
+    NotifyState,
+    pack,
+    unpack_to_scripts,
+)
 from watchdog.child.script_activity import SANDBOXED_SCRIPTS, UNRESTRICTED_SCRIPTS, ScriptActivity
 from watchdog.child.startup import read
 from watchdog.log.history_sink import HistorySink
@@ -48,6 +55,8 @@ class ScriptRunner:
         self._guardian = guardian
         slot = SANDBOXED_SCRIPTS if is_sandboxed else UNRESTRICTED_SCRIPTS
         self._activity = ScriptActivity(activity_fd, slot)
+        self._may_report = activity_fd is not None  # both need a guardian of 0.5.0 or later
+        self._reported = ""
         self._tasks = asyncio.TaskGroup()
         self._checks = CheckServer(self._tasks, is_sandboxed=is_sandboxed)
         self._notifiers: dict[str, Notifier] = {}
@@ -86,9 +95,20 @@ class ScriptRunner:
             if name not in self._notifiers:
                 new = Notifier(table, self.plan.node, self.log, self._activity)
                 self._notifiers[name] = new
+                new.on_result = self._report
                 new.put(self._current)
                 self._tasks.create_task(new.run())
             self._notifiers[name].table = table
+        self._report()
+
+    def _report(self) -> None:
+        error = max((one.master_error for one in self._notifiers.values()), default="")
+        if self._may_report and error != self._reported:
+            with contextlib.suppress(OSError, UnicodeError):
+                self._guardian.send(
+                    pack(MasterScriptsRan(error)), socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL
+                )
+                self._reported = error
 
     def _receive(self) -> None:
         """Read all waiting reports at once, so that no script starts for an outdated one."""
@@ -96,8 +116,8 @@ class ScriptRunner:
             while data := self._guardian.recv(PACKET_SIZE_MAX, socket.MSG_DONTWAIT):
                 report = unpack_to_scripts(data)
                 self._enter(Notification(NotifyState(report.state), report.priority))
-        except BlockingIOError:
-            return
+        except (BlockingIOError, ConnectionResetError):
+            return  # a reset precedes the end of the stream if the guardian left a packet unread
         asyncio.get_running_loop().remove_reader(self._guardian)
         if self._current.state not in (NotifyState.STOP, NotifyState.UNKNOWN):
             self._enter_fault()

@@ -54,6 +54,7 @@ from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors.external import ExternalMonitor
 from watchdog.shell.monitors.hook_digests import HookDigests, hooks_of
 from watchdog.shell.monitors.host_network import HostNetworkMonitor
+from watchdog.shell.monitors.inspection import InspectionMonitor
 from watchdog.shell.monitors.moves import MoveTracker
 from watchdog.shell.monitors.peer_links import CloneMonitor, RttMonitor, StrandedMonitor
 from watchdog.shell.monitors.self_test import SelfTest
@@ -186,6 +187,7 @@ class NodeDaemon:
             self._inbox,
             is_coordinator=lambda: self._summary().coordinator == plan.node.name,
             overdue_managers=self._lifecheck.overdue_managers,
+            run_dir=plan.node.run_dir,
         )
         self._prober, self._outage_meter = self._create_probes()
         self._history = HistoryLink(inputs.questions)
@@ -222,11 +224,7 @@ class NodeDaemon:
         )
         self._feed = inputs.feed
         self._reloads = ReloadHandler(self._feed, lambda: self._plan, self._core_status, log)
-        if self._feed is not None and plan.node.watched_files:
-            RestartFileMonitor(self._feed, self._key_store, self._keys, self._inbox).listen()
-        self._serving = ServingMonitor(
-            lambda: self._plan, self._inbox, self._core_status, self._reply, self._lifecheck.refresh
-        )
+        self._inspection, self._serving = self._create_self_tests()
         self._drills = DrillHandler(
             ClusterAccess(self._inbox, self._core_status, self._reply, self._outage_meter.start),
             log,
@@ -279,6 +277,18 @@ class NodeDaemon:
         self._use_links()
         self._keys.apply()
         self._election.begin(self._executor, self._recorder, self._after_step)
+
+    def _create_self_tests(self) -> tuple[InspectionMonitor, ServingMonitor]:
+        inspection = InspectionMonitor(self._inbox, self._reachable, self._peers.is_closed)
+        if self._feed is not None and self._plan.node.watched_files:
+            RestartFileMonitor(self._feed, self._key_store, self._keys, self._inbox).listen()
+            self._feed.on_programs = self._containment.wrap(inspection.programs_inspected)
+            self._feed.on_master_error = self._containment.wrap(inspection.master_scripts_ran)
+        health = self._lifecheck
+        retest = partial(inspection.retest, self._reloads.inspect_programs, health.retest_server)
+        return inspection, ServingMonitor(
+            lambda: self._plan, self._inbox, self._core_status, self._reply, health.refresh, retest
+        )
 
     def _create_probes(self) -> tuple[Prober, OutageMeter]:
         resolver = ResolverClient(self._guard.send_if_idle)
@@ -337,6 +347,7 @@ class NodeDaemon:
                     tasks.create_task(self._rtt_monitor.run(), name="rtt monitor"),
                     tasks.create_task(self._hook_digests.run(), name="hook digests"),
                     tasks.create_task(self._self_test.run(), name="self-test"),
+                    tasks.create_task(contain(self._inspection.run), name="inspection"),
                     tasks.create_task(contain(self._prober.run), name="probes"),
                     tasks.create_task(contain(self._outage_meter.run), name="outage meter"),
                     tasks.create_task(self._reloads.run(), name="reloads"),
@@ -446,6 +457,9 @@ class NodeDaemon:
     def _core_status(self) -> CoreStatus:
         status = self._election.node.status(clock.now())
         return status | {"gate": "nft"} if self._reloads.has_gate else status
+
+    def _reachable(self) -> list[str]:
+        return [row["name"] for row in self._core_status()["nodes"] if row["reachable"]]
 
     def _summary(self) -> StatusSummary:
         return self._election.summary()

@@ -11,6 +11,7 @@ DRILL: Final = "drill"
 SELF_REPORT: Final = "drill_node"
 SERVED: Final = "served"
 """The topic names under which a node publishes `DrillFact`, `SelfReport` and `ServedFact`."""
+RETEST_S: Final = 15.0
 
 
 class DrillResult(StrEnum):
@@ -47,6 +48,14 @@ class DrillFact(TypedDict):
     node: str
     """The node that was tested last. It has passed, unless `failure` is set."""
     failure: NodeFailure | None
+    retest: bool
+    """Whether the nodes are to repeat their self-tests, and to answer with only the result."""
+
+
+class Retest(TypedDict):
+    is_complete: bool
+    objection: str
+    """Why the node's server must not be stopped, with the remedy."""
 
 
 class SelfReport(TypedDict):
@@ -54,10 +63,15 @@ class SelfReport(TypedDict):
 
     id: int
     round: int
+    retest: Retest | None
     results: dict[str, str]
     """The results of this node's probes of the drill's targets, encoded by `probe_facts.pack`."""
     ports: list[int]
     """The TCP ports on which the coordinator accepts connections to a VIP."""
+    udp_ports: list[int] | None
+    """The UDP ports on which it receives at a VIP; None if they are not known."""
+    forwards: bool
+    has_fence: bool
     hold_s: float
     """How long the coordinator needs to run each service monitor and health check at least once."""
     move_timeout_s: float

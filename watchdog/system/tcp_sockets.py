@@ -20,6 +20,7 @@ They are ESTABLISHED, SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK and CLOSING.
 """
 
 _LISTENING: Final = 1 << 10
+_UNCONNECTED: Final = 1 << 7
 _V4_MAPPED: Final = bytes(10) + b"\xff\xff"
 _ANY_COOKIE: Final = b"\xff" * 8
 _ENDPOINTS: Final = struct.Struct(">HH16s16s")
@@ -75,8 +76,17 @@ def open_connections(addresses: Collection[bytes]) -> Iterator[TcpEndpoints]:
 
 def listeners() -> Iterator[tuple[bytes, int]]:
     """Yield the address and port of each listening socket. Raises OSError."""
+    return _bound(_LISTENING, socket.IPPROTO_TCP)
+
+
+def udp_listeners() -> Iterator[tuple[bytes, int]]:
+    """Yield the address and port of each unconnected UDP socket. Raises OSError."""
+    return _bound(_UNCONNECTED, socket.IPPROTO_UDP)
+
+
+def _bound(states: int, protocol: int) -> Iterator[tuple[bytes, int]]:
     for family, size in ((socket.AF_INET, 4), (socket.AF_INET6, 16)):
-        for socket_id, _ in _dump(family, _LISTENING):
+        for socket_id, _ in _dump(family, states, protocol):
             port, _, address, _ = _ENDPOINTS.unpack_from(socket_id)
             yield address[:size].removeprefix(_V4_MAPPED), port
 
@@ -168,10 +178,14 @@ def _find(
     return None
 
 
-def _dump(family: int, states: int = OPEN_STATES) -> Iterator[tuple[bytes, tuple[int, int]]]:
+def _dump(
+    family: int, states: int = OPEN_STATES, protocol: int = socket.IPPROTO_TCP
+) -> Iterator[tuple[bytes, tuple[int, int]]]:
     """Yield the ID and (uid, inode) of each socket."""
     with _open_netlink() as kernel:
-        kernel.send(_request(SOCK_DIAG_BY_FAMILY, netlink.NLM_F_DUMP, family, b"", states))
+        kernel.send(
+            _request(SOCK_DIAG_BY_FAMILY, netlink.NLM_F_DUMP, family, b"", states, protocol)
+        )
         while True:
             for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE)):
                 if message.kind == SOCK_DIAG_BY_FAMILY:
@@ -187,7 +201,12 @@ def _open_netlink() -> socket.socket:
 
 
 def _request(
-    kind: int, flags: int, family: int, socket_id: bytes, states: int = OPEN_STATES
+    kind: int,
+    flags: int,
+    family: int,
+    socket_id: bytes,
+    states: int = OPEN_STATES,
+    protocol: int = socket.IPPROTO_TCP,
 ) -> bytes:
-    body = _REQUEST.pack(family, socket.IPPROTO_TCP, states, socket_id)
+    body = _REQUEST.pack(family, protocol, states, socket_id)
     return netlink.request(kind, flags, 1, body)

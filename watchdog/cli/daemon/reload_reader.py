@@ -42,6 +42,7 @@ from watchdog.config.schema import Config
 from watchdog.guardian import directories
 from watchdog.guardian.programs.children import account_for
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
+from watchdog.scripts.inspection import inspect_programs
 
 RUNNING_FD, NEXT_FD, REPORT_FD = 3, 4, 5
 LIST_SIZE_MAX: Final = 16_000
@@ -63,6 +64,9 @@ def reread(
     key = socket_key(checked.config, os.environ)
     is_bare = not (result.plan["vips"] or result.plan.get("externals"))
     suspicions = _cut_off(running, result.plan, checked, is_strict=is_bare)
+    files = None
+    if running.get("watched_files"):
+        files = inspect_files(running) | {"if_applied": inspect_programs(result.plan)}
     return result.plan, {
         "code": 0,
         "changes": _lines([*result.changes, *_file_changes(running, result.plan)]),
@@ -71,7 +75,7 @@ def reread(
         "cut_off": _lines(map(checked.loaded.locate, suspicions)),
         "members": _file_members(result.plan),
         "ipc_key": None if key is None else key.decode(),
-        "files": inspect_files(running) if running.get("watched_files") else None,
+        "files": files,
     }
 
 

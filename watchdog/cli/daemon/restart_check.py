@@ -26,6 +26,7 @@ from watchdog.config.local.membership import ACCEPTED_FILE
 from watchdog.config.reloading import options_of
 from watchdog.plan.feed import FileFindings
 from watchdog.plan.model import PLAN_SIZE_MAX
+from watchdog.scripts.inspection import inspect_programs
 from watchdog.system.file_checks import stamps_of
 from watchdog.wire import keyring
 
@@ -39,7 +40,7 @@ def inspect_files(running: Mapping[str, Any]) -> dict[str, Any]:
     `running` is the configuration in effect. In the result, `findings` has the errors. `stamps` has
     the metadata that the files had before they were read, for detecting later edits.
     `depends_on_host` is true if the configuration is valid but unusable on this machine; such an
-    error can disappear without any edit.
+    error can disappear without any edit. The result also includes a `ProgramReport`.
     """
     source = running["source"]
     stamps = stamps_of([source["file"]])
@@ -61,6 +62,7 @@ def inspect_files(running: Mapping[str, Any]) -> dict[str, Any]:
         # Not among the findings, because a running 0.3.0 guardian rejects a fourth one.
         "firewall_alarm": firewall.alarm,
         "firewall_stamps": firewall.stamps,
+        **inspect_programs(running),
     }
 
 

@@ -24,6 +24,7 @@ from watchdog.config.local import membership
 from watchdog.config.local.files import secret_files
 from watchdog.config.local.firewall import inspect_firewall
 from watchdog.guardian import directories
+from watchdog.scripts.inspection import inspect_programs
 from watchdog.system import file_checks, private_file
 from watchdog.system.file_checks import stamps_of
 
@@ -79,6 +80,10 @@ def command(
         firewall = inspect_firewall()
         # An empty stamp makes the guardian check the file, and so raise the alarm.
         stamps |= firewall.stamps | dict.fromkeys(firewall.with_gate, "")
+        scripts = inspect_programs(plan)
+        stamps |= {
+            x: "" if scripts["programs"] else at for x, at in scripts["program_stamps"].items()
+        }
         plan["watched_files"] = list(stamps.items())
     plan["probes_neighbours"] = True
     become_guardian(plan)

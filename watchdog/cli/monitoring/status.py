@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any, Final, Unpack
 
 import click
+from click.core import ParameterSource
 
 from ipc.client import RefusedError, Subscription, UnreachableError, call
 from watchdog.cli.common import arguments
@@ -66,6 +67,10 @@ def status_command(
 NAME: Final = "wait"
 USAGE_CODE: Final = 2
 RETRY_S: Final = 0.2
+PROGRESS_S: Final = 3.0
+"""How long `wait` is silent at first, and the least time between two lines of progress."""
+TURN_S: Final = 0.6
+"""The time for the first probe of each VIP, if there are so many that they take turns."""
 STATES: Final = {
     "LOADING": (1,),
     "WAITING_FOR_QUORUM": (3,),
@@ -80,6 +85,19 @@ NOBODY: Final = "Not Set"
 
 Nodes = Mapping[str, Any]
 Condition = Callable[[Nodes], bool]
+
+
+class Progress:
+    """Prints to stderr why the command is still waiting, whenever that has changed."""
+
+    def __init__(self, began_s: float) -> None:
+        self._due_s = began_s + PROGRESS_S
+        self._printed = ""
+
+    def show(self, reason: str, now_s: float) -> None:
+        if reason != self._printed and now_s >= self._due_s:
+            self._printed, self._due_s = reason, now_s + PROGRESS_S
+            click.echo(f"waiting: {printable(reason)}", err=True)
 
 
 @click.command(cls=HintingCommand)
@@ -110,7 +128,7 @@ Condition = Callable[[Nodes], bool]
     show_default=True,
     metavar="TIME",
     type=Duration(),
-    help="How long to wait.",
+    help="How long to wait. With --healthy, the default grows with the number of VIPs.",
 )
 def wait_command(
     *,
@@ -150,13 +168,21 @@ def wait_command(
     if ready and READY not in subscription.nodes:
         subscription.close()
         fail(USAGE_CODE, "the daemon is too old to support --ready; upgrade and restart it")
-    seen = wait(where, subscription, conditions, deadline_s)
+    if (
+        healthy
+        and click.get_current_context().get_parameter_source("timeout_s") is ParameterSource.DEFAULT
+    ):
+        extra_s = _probing_s(where)
+        timeout_s, deadline_s = timeout_s + extra_s, deadline_s + extra_s
+    progress = Progress(deadline_s - timeout_s)
+    seen = wait(where, subscription, conditions, deadline_s, progress)
     while healthy and _holds(seen, conditions) and (problem := _worst_problem(where)):
-        if time.monotonic() >= deadline_s:
+        if (now_s := time.monotonic()) >= deadline_s:
             fail(REFUSED_CODE, f"timed out after {timeout_s:g} s: {printable(problem)}")
+        progress.show(problem, now_s)
         time.sleep(RETRY_S)  # subscribers are not notified of problems
         subscription = _subscribe(where, deadline_s, has_answered=True)
-        seen = wait(where, subscription, conditions, deadline_s)
+        seen = wait(where, subscription, conditions, deadline_s, progress)
     if not _holds(seen, conditions):
         hook = (
             "; its escalation hook has not succeeded yet, or a service is not running"
@@ -176,12 +202,13 @@ def wait(
     subscription: Subscription,
     conditions: Sequence[Condition],
     deadline_s: float,
+    progress: Progress,
 ) -> Nodes:
     """Wait until the daemon's node list meets all conditions or time is up; return the list."""
     while True:
         try:
             with subscription:
-                return _watch(subscription, conditions, deadline_s)
+                return _watch(subscription, conditions, deadline_s, progress)
         except UnreachableError:
             time.sleep(RETRY_S)
         subscription = _subscribe(where, deadline_s, has_answered=True)
@@ -212,6 +239,11 @@ def _subscribe(
             click.echo(f"quorumdog: {last_error}; waiting for the daemon", err=True)
             is_silent = True
         time.sleep(min(RETRY_S, left_s))
+
+
+def _probing_s(where: DaemonOptions) -> int:
+    body = find(**where).try_status()
+    return int(TURN_S * len(body["vips"])) if body else 0
 
 
 def _worst_problem(where: DaemonOptions) -> str:
@@ -270,12 +302,21 @@ def _missing_address(where: DaemonOptions) -> str:
     return next((f"; {printable(one['text'])}" for one in absent), "")
 
 
-def _watch(subscription: Subscription, conditions: Sequence[Condition], deadline_s: float) -> Nodes:
+def _watch(
+    subscription: Subscription,
+    conditions: Sequence[Condition],
+    deadline_s: float,
+    progress: Progress,
+) -> Nodes:
     while not _holds(subscription.nodes, conditions):
         left_s = deadline_s - time.monotonic()
         if left_s <= 0:
             break
-        subscription.wait(left_s)
+        nodes = subscription.nodes
+        is_starting = nodes["LeaderNodeName"] != NOBODY and not nodes.get(READY, True)
+        detail = "; the takeover is not complete" if is_starting else ""
+        progress.show(_summary(nodes) + detail, deadline_s - left_s)
+        subscription.wait(min(left_s, PROGRESS_S))
     return subscription.nodes
 
 

@@ -23,6 +23,7 @@ from watchdog.status.workload_roles import InstanceState
 
 SPARE: Final = ("TIMELINE", "ADDRESS", "LAG", "SERVICES", "CHECKS", "POSTGRESQL")
 """The columns that are omitted on a narrow terminal, in this order."""
+WITNESS: Final = "witness (only votes)"
 
 
 def node_table(body: StatusReply, width: int) -> list[str]:
@@ -62,7 +63,7 @@ def _cells(row: NodeStatus, body: StatusReply, *, is_compact: bool) -> dict[str,
         "  NODE": f"{'*' if name == body['coordinator'] else ' '} {name}",
         "ADDRESS": endpoint(row) if is_shared else row["address"],
         "STATE": _marked(row["state"] or "unknown", *marks),
-        "POSTGRESQL": server["role"] if server else witness if has_servers else "",
+        "POSTGRESQL": server["role"] if server else WITNESS if witness and has_servers else "",
         "TIMELINE": str(server["timeline"] or "") if server else "",
         "LAG": "" if lag is None else rough_size(lag),
         "CHECKS": _counted(filter(None, map(_check_state, checks))),

@@ -35,6 +35,7 @@ WIDTH: Final = 100
 LISTED_MAX: Final = 2
 """The most VIPs or services that one line lists by name; above this, it prints their number."""
 LOADING: Final = "LOADING"
+ESCALATED: Final = "escalated"
 COLOURS: Final = {
     "OUTAGE:": "1;31",
     "failover: NOT READY": "1;31",
@@ -81,6 +82,8 @@ def render(
     outages = [one for one in problems if one["severity"] == Severity.OUTAGE]
     wide = sys.maxsize if is_piped else width
     lines = _paragraphs([_headline(body), *_problems(outages)], wide)
+    if body["phase"] == ESCALATED and not outages:
+        lines += wrapped(f"({ESCALATED} means that {body['local']} is the active node)", width)
     lines += ["", *node_table(body, width), ""]
     if symptoms.is_removed(body):  # what it knows about the cluster is outdated
         lines += _paragraphs(_problems([one for one in problems if one not in outages]), wide)
@@ -164,17 +167,17 @@ def _vips(body: StatusReply, *, has_outage: bool) -> Iterator[str]:
     reached = [set() if has_outage else _reached(vip) for vip in body["vips"]]
     if len(reached) > LISTED_MAX:  # counted VIPs cannot be told apart
         reached = [set.intersection(*reached)] * len(reached)
-    places: dict[str, list[VipStatus]] = {}
+    places: dict[tuple[str, frozenset[str]], list[VipStatus]] = {}
     for vip, targets in zip(body["vips"], reached, strict=True):
         place = _place(vip, body)
-        evidence = _evidence(targets) if place == f"on {body['coordinator']}" else ""
-        places.setdefault(place + evidence, []).append(vip)
-    for place, vips in places.items():
+        shown = targets if place == f"on {body['coordinator']}" else set()
+        places.setdefault((place, frozenset(shown - {"address"} or shown)), []).append(vip)
+    for (place, verified), vips in places.items():
         names = " and ".join(vip["address"].partition("/")[0] for vip in vips)
         subject = f"VIP {names} is" if len(vips) == 1 else f"VIPs {names} are"
         if len(vips) > LISTED_MAX:
             subject = f"{len(vips)} VIPs are"
-        yield f"{subject} {place}"
+        yield f"{subject} {place}{_evidence(vips, verified)}"
 
 
 def _externals(body: StatusReply) -> Iterator[str]:
@@ -204,17 +207,28 @@ def _reached(vip: VipStatus) -> set[str]:
     return {probe["target"] for probe in vip["probes"] if probe["ok"]} - failed
 
 
-def _evidence(reached: set[str]) -> str:
-    targets = sorted(reached - {"address"})
+def _evidence(vips: Sequence[VipStatus], targets: frozenset[str]) -> str:
+    """Say which nodes have reached all `targets` at all `vips`. No probe logs in."""
     if not targets:
-        return ", and reachable there" if reached else ""
-    if targets == ["postgresql"]:
-        return ", and PostgreSQL accepts connections there"
-    names = (
-        "PostgreSQL" if x == "postgresql" else f"port {x}" if x.isdigit() else x for x in targets
+        return ""
+    observers = (
+        {probe["node"] for probe in vip["probes"] if probe["ok"] and probe["target"] == target}
+        for vip in vips
+        for target in targets
     )
-    subject = f"{len(targets)} services" if len(targets) > LISTED_MAX else " and ".join(names)
-    return f", and {subject} {'answers' if len(targets) == 1 else 'answer'} there"
+    probes = f"; probes from {_listed(set.intersection(*observers), 'nodes') or 'other nodes'}"
+    if "address" in targets:
+        protocols = {"NDP" if ":" in vip["address"] else "ARP" for vip in vips}
+        return f"{probes} get {' and '.join(sorted(protocols))} replies"
+    names = {
+        "PostgreSQL's port" if x == "postgresql" else f"port {x}" if x.isdigit() else x
+        for x in targets
+    }
+    return f"{probes} reach {_listed(names, 'services')}"
+
+
+def _listed(names: set[str], plural: str) -> str:
+    return f"{len(names)} {plural}" if len(names) > LISTED_MAX else " and ".join(sorted(names))
 
 
 def _work(body: StatusReply, now: datetime) -> Iterator[str]:
@@ -283,10 +297,11 @@ def _history(body: StatusReply, now: datetime) -> Iterator[str]:
             at = row["last_served_at"]
             names.setdefault(_ago(at, now) if at else "", []).append(row["name"])
     untested = ", ".join(names.pop("", []))
-    parts = [f"{', '.join(nodes)}, {when}" for when, nodes in names.items()]
-    parts += [f"no record for {untested} (test with `quorumdog drill`)"] if untested else []
+    parts = [f"{', '.join(nodes)} last served {when}" for when, nodes in names.items()]
+    if untested:
+        parts.append(f"no record of {untested} serving (test with `quorumdog drill`)")
     if parts:
-        yield f"last served: {'; '.join(parts)}"
+        yield f"standbys: {'; '.join(parts)}"
 
 
 def _cause(move: MoveStatus) -> str:

@@ -9,13 +9,14 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from watchdog.conditions import network as conditions
+from watchdog.conditions.catalog import CONDITIONS
 from watchdog.conditions.codes import Code, Severity
 from watchdog.conditions.model import Problem
 from watchdog.core.messages import truncated
-from watchdog.core.readiness import coordinator_network
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.readiness.probes import (
     ADDRESS,
+    ALL_TARGETS,
     ProbeOutcome,
     describe_outcome,
     service_name,
@@ -28,6 +29,7 @@ from watchdog.status.drill import (
     SERVED,
     DrillFact,
     DrillFailure,
+    Retest,
     SelfReport,
     ServedFact,
     failure,
@@ -46,6 +48,14 @@ ROUTER: Final = "router"
 NETWORK_TARGETS: Final = frozenset((ADDRESS, ROUTER))
 WEB_PORTS: Final = {80: "http", 443: "https", 8000: "http", 8080: "http"}
 UNTESTED: Final = "logins, the content of the servers' replies, and UDP services (see --test)"
+FENCING: Final = (
+    "that the fence devices really switch a node off; to test that, disconnect the coordinator "
+    "during a maintenance window"
+)
+FORWARDING: Final = (
+    "forwarded packets; if clients use a VIP as their gateway, only a --test such as "
+    "'ssh CLIENT ping -c1 OUTSIDE_HOST' sends one"
+)
 
 
 class Endpoint(NamedTuple):
@@ -55,7 +65,7 @@ class Endpoint(NamedTuple):
 
     def __str__(self) -> str:
         if self.target == ROUTER:
-            return f"the router's path to {self.vip}"
+            return f"the gateway's replies to {self.vip}"
         return self.vip if self.target == ADDRESS else service_name(self.target, self.vip)
 
 
@@ -139,14 +149,24 @@ def refusal(body: StatusReply, targets: Sequence[str]) -> DrillFailure | None:
         text = f"{origin} could not take the service back"
         return failure(origin, text, "see `quorumdog status`")
     obstacles = (obstacle(body, name) for name in targets)
-    return _network_loss(body) or next(filter(None, obstacles), None)
+    return _obstacle_to_return(body) or next(filter(None, obstacles), None)
 
 
-def _network_loss(body: StatusReply) -> DrillFailure | None:
-    """Return a fault of the coordinator's network that would keep the service from returning."""
+def _obstacle_to_return(body: StatusReply) -> DrillFailure | None:
+    """Return a fault of the coordinator that would keep the service from returning."""
     own = (one for one in health.problems(body) if one["node"] == body["coordinator"])
-    losses = (one for one in own if one["code"] in coordinator_network.CODES)
-    return _first(one for one in losses if one["severity"] in health.FAILING)
+    # `status` shows no effects for the coordinator, so look up those for a standby.
+    faults = (x for x in own if x["code"] in CONDITIONS and CONDITIONS[x["code"]].blocks_switchover)
+    return _first(
+        x for x in faults if x["severity"] in health.FAILING and x["code"] not in RETESTED
+    )
+
+
+def objection(results: Mapping[str, Retest | None]) -> DrillFailure | None:
+    for name, result in results.items():
+        if result and result["objection"]:
+            return failure(name, f"PostgreSQL on {name}: {result['objection']}", "")
+    return None
 
 
 def interference(body: StatusReply, origin: str | None) -> DrillFailure | None:
@@ -196,6 +216,21 @@ def new_problem(before: StatusReply, body: StatusReply, name: str) -> DrillFailu
         and one["severity"] == Severity.PROBLEM
         and one["code"] not in (*known, *RETESTED)
     )
+
+
+def failed_script(body: StatusReply, name: str) -> DrillFailure | None:
+    return _first(
+        x for x in health.problems(body) if (x["node"], x["code"]) == (name, Code.NOTIFY_FAILED)
+    )
+
+
+def missing_udp_port(name: str, needed: set[int], own: SelfReport | None) -> DrillFailure | None:
+    if not own or own["udp_ports"] is None or needed <= {*own["udp_ports"]}:
+        return None
+    port = min(needed - {*own["udp_ports"]})
+    text = f"on {name}, no server listens on UDP port {port} at a VIP, but one did before"
+    remedy = f"check that server; if clients do not need it, add --ignore-port {port}"
+    return failure(name, text, remedy)
 
 
 def stepped_down(before: StatusReply, body: StatusReply, name: str) -> DrillFailure:
@@ -252,8 +287,15 @@ def addresses(body: StatusReply) -> list[str]:
 
 
 def is_pending(body: StatusReply) -> bool:
-    """Return whether any periodic probe of a VIP has a result that is not confirmed yet."""
-    return any(row["pending"] for vip in body["vips"] for row in vip["probes"])
+    """Return whether any periodic probe of a VIP has a result that is not confirmed yet.
+
+    The VIPs that only wait for their turn do not count, because that can take minutes.
+    """
+    rows = [row for vip in body["vips"] for row in vip["probes"]]
+    begun = {row["node"] for row in rows if row["target"] != ALL_TARGETS}
+    return any(
+        x["pending"] and (x["target"] != ALL_TARGETS or x["node"] not in begun) for x in rows
+    )
 
 
 def outage_s(body: StatusReply, baseline: Answers, move_s: float) -> float:
@@ -350,8 +392,10 @@ def gaps(
     name, reached = body["coordinator"], working(answers)
     if own is None:
         yield f"the details of {name}, which runs an earlier version and stores no result"
-    if body["two_node"] and body["two_node"]["mode"] == "fence":
-        yield "that the fence devices really switch a node off, which no switchover needs"
+    if (own and own["has_fence"]) or (body["two_node"] and body["two_node"]["mode"] == "fence"):
+        yield FENCING
+    if own and own["forwards"]:
+        yield FORWARDING
     if not body["vips"]:
         why = "only VIPs are probed" if body["external"] else "no VIP is configured"
         yield f"that clients reach the service, because {why}"
@@ -360,7 +404,7 @@ def gaps(
     missing += [str(x) for x in working(baseline) if x not in reached and x.vip not in missing]
     if missing:
         more = f" and {len(missing) - 1} more" if missing[1:] else ""
-        yield f"{missing[0]}{more} on {name}, which no other node can probe"
+        yield f"{missing[0]}{more} on {name}, which no other node has reached"
     if body["vips"][VIPS_MAX:]:
         yield f"unnamed ports beyond the first {VIPS_MAX} VIPs"
     routed = describe_outcome(ProbeOutcome.ROUTED)

@@ -26,6 +26,8 @@ from watchdog.status.reply import VipProbeStatus
 
 TOPIC: Final = "probes"
 ADDRESS: Final = "address"
+ALL_TARGETS: Final = "all"
+"""The target of the placeholder for a VIP that has not been probed yet."""
 POSTGRESQL: Final = "postgresql"
 
 
@@ -101,6 +103,14 @@ class Outage(TypedDict):
     ms: int
 
 
+class EndingCertificate(TypedDict):
+    """A certificate that the probe of the URL `target` has received, and is due for renewal."""
+
+    target: str
+    ends_at: str
+    has_expired: bool
+
+
 class ProbeFact(TypedDict):
     id: str
     """Identifies the coordinator and the VIPs that were probed, as `EPOCH DIGEST`.
@@ -116,6 +126,9 @@ class ProbeFact(TypedDict):
     request: int
     """A random ID if this node asks all nodes to measure the outage of the next move; else 0."""
     outage: Outage | None
+    queued: str
+    """The bit mask of the VIPs that still wait for their first probe."""
+    certificate: EndingCertificate | None
 
 
 class ProbeKey(NamedTuple):
@@ -124,7 +137,7 @@ class ProbeKey(NamedTuple):
 
 
 Results = dict[ProbeKey, str]
-NO_RESULTS: Final[Results] = {ProbeKey(0, "all"): ProbeOutcome.CHANGING}
+NO_RESULTS: Final[Results] = {ProbeKey(0, ALL_TARGETS): ProbeOutcome.CHANGING}
 ROWS_MAX: Final = 2048
 """The most probe results in a status reply, which must fit even with 256 VIPs."""
 
@@ -220,7 +233,10 @@ def _rows(observers: tuple[tuple[str, bytes], ...], count: int) -> list[list[Vip
     rows: list[list[VipProbeStatus]] = [[] for _ in range(count)]
     for node, encoded in observers if count else ():
         fact = facts.read({TOPIC: encoded}, TOPIC, ProbeFact)
-        results = unpack(fact["results"], count) if fact else NO_RESULTS
+        results = NO_RESULTS
+        if fact:
+            queued = {f"{ProbeOutcome.CHANGING} {ALL_TARGETS}": fact["queued"]}
+            results = unpack(fact["results"] | queued, count)
         outage = fact["outage"] if fact else None
         for (vip, target), outcome in results.items():
             is_measured = outage and (outage["vip"], outage["target"]) == (vip, target)
@@ -270,6 +286,7 @@ class Finding(NamedTuple):
 def problems(cluster: Evidence) -> Iterator[Problem]:
     addresses, leader = cluster.workloads.vips, cluster.core["coordinator"] or ""
     published = current(cluster.core, addresses)
+    yield from _certificates(published, leader)
     entries = (x.partition(" ") for fact in published.values() for x in fact["results"])
     if not any(is_failure(x) or (x in REPORTED and to != ADDRESS) for x, _, to in entries):
         return  # unpacking the results for many VIPs takes milliseconds
@@ -310,6 +327,17 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             yield _network_problem(finding, listed, leader, interfaces)
         else:
             yield _service_outage(finding, _services(names, listed), leader)
+
+
+def _certificates(published: Mapping[str, ProbeFact], leader: str) -> Iterator[Problem]:
+    ending = {one["target"]: one for fact in published.values() if (one := fact["certificate"])}
+    for url, one in ending.items():
+        due = (
+            conditions.CERTIFICATE_EXPIRED
+            if one["has_expired"]
+            else conditions.CERTIFICATE_EXPIRING
+        )
+        yield due.at(leader, url=url, ends_at=one["ends_at"])
 
 
 def _routers(

@@ -13,7 +13,15 @@ import socket
 from collections.abc import Sequence
 from typing import Final
 
-from watchdog.child.packets import NotifyState, StateEntered, StateReported, pack
+from watchdog.child.packets import (
+    PACKET_SIZE_MAX,
+    NotifyState,
+    PacketError,
+    StateEntered,
+    StateReported,
+    pack,
+    unpack_from_scripts,
+)
 from watchdog.guardian import scheduling
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop, WakeupTimer
@@ -26,6 +34,7 @@ from watchdog.guardian.rules.deadline import Deadline
 from watchdog.guardian.rules.policy import Due
 from watchdog.guardian.rules.supervisors import HelperSupervisor
 from watchdog.guardian.systemd_notify import SystemdNotifier
+from watchdog.plan import feed as plan_feed
 from watchdog.plan.model import NotifyPlan, Plan
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
@@ -94,6 +103,7 @@ class ScriptRunners:
         self._links: dict[str, socket.socket] = {}
         self._state = self._reported = NotifyState.UNKNOWN
         self._priority = 0
+        self._master_errors: dict[str, str] = {}
         self._repeat: Due | None = None
         self._wakeups = WakeupTimer(loop, self._dues, self._poll)
         # The cgroup prefix of restart actions, whose processes also outlive the guardian.
@@ -129,6 +139,14 @@ class ScriptRunners:
     def on_report(self, report: StateReported) -> None:
         with contextlib.suppress(ValueError):  # not a state
             self._reported, self._priority = NotifyState(report.state), report.priority
+
+    def on_node_started(self) -> None:
+        if any(self._master_errors.values()):
+            self._send_master_error()
+
+    def _send_master_error(self) -> None:
+        if feed := self._feeds.ends.get(children.NODE):
+            plan_feed.send(feed, {"master_error": max(self._master_errors.values(), default="")})
 
     def on_node_exited(self) -> None:
         if self._plan.notify and self._reported is not NotifyState.STOP:
@@ -170,7 +188,7 @@ class ScriptRunners:
             systemd.stopping(limit_ns)
             systemd.send("STATUS=stopping: waiting for scripts")
             poll = select.poll()
-            poll.register(link, select.POLLIN)
+            poll.register(link, select.POLLRDHUP)
             if not poll.poll(limit_ns // MS) and tables:
                 why = (
                     f"a script is still running after {limit_ns // SECOND} s, and may be killed "
@@ -230,15 +248,21 @@ class ScriptRunners:
 
     def _on_readable(self, name: str) -> None:
         try:
-            self._links[name].recv(1, socket.MSG_DONTWAIT)  # a runner sends nothing
+            data = self._links[name].recv(PACKET_SIZE_MAX, socket.MSG_DONTWAIT)
+            self._master_errors[name] = unpack_from_scripts(data).error
         except BlockingIOError:
             return
-        except OSError:
-            pass  # it has left reports unread
+        except (OSError, PacketError):
+            pass  # it has exited
+        else:
+            self._send_master_error()
+            return
         self._log.info("helper_exited", helper=name, again=f"in {self._on_closed(name)} ms")
 
     def _on_closed(self, name: str) -> int:
         """Forget the runner, and return the milliseconds until the next one starts."""
+        if self._master_errors.pop(name, ""):
+            self._send_master_error()
         link = self._links.pop(name)
         self._loop.forget(link.fileno())
         link.close()

@@ -7,7 +7,7 @@ and a helper process that does not acknowledge it is restarted. One reload runs 
 that arrive meanwhile share the next one, because the file may have changed since it was read.
 
 Between reloads, `FileChecker` tracks whether the daemon could restart with the configuration and
-key files now on disk. After a file has changed, a short-lived process
+key files now on disk, and run its scripts. After a file has changed, a short-lived process
 (`watchdog.cli.daemon.restart_check`) validates the files and applies nothing. A successful reload
 supplies the same result. The node process turns it into alarms; the guardian keeps it, so that it
 survives a restart of the node process.
@@ -105,6 +105,7 @@ class FileChecker:
         self._watcher = FileWatcher(dict(node.watched_files))
         self._findings = FileFindings()
         self._firewall_alarm = ""
+        self._programs: list[object] = []
         self._version = 0
         """Counts the updates of `_findings`. If it changes while a check runs, the result of that
         check is out of date and is discarded."""
@@ -152,11 +153,12 @@ class FileChecker:
     def accept(self, report: Mapping[str, Any]) -> None:
         """Publish whether the configuration and key files are valid, after a check or a reload."""
         findings = FileFindings(*report["findings"])
-        self._watcher.known = report["stamps"] | report.get("firewall_stamps", {})
+        others = report.get("firewall_stamps", {}) | report.get("program_stamps", {})
+        self._watcher.known = report["stamps"] | others
         self._firewall_alarm = report.get("firewall_alarm", "")
-        self._retry = (
-            Due(clock.now(), CHECK_RETRY_S * SECOND) if report["depends_on_host"] else None
-        )
+        self._programs = report.get("programs", [])
+        may_clear = report["depends_on_host"] or self._programs
+        self._retry = Due(clock.now(), CHECK_RETRY_S * SECOND) if may_clear else None
         self._wakeups.arm()
         self._publish(findings._replace(key_id=findings.key_id or self._findings.key_id))
 
@@ -167,7 +169,11 @@ class FileChecker:
 
     def send_findings(self) -> None:
         if NODE in self._feeds.ends and self._version:
-            message = {"files": self._findings, "firewall": self._firewall_alarm}
+            message = {
+                "files": self._findings,
+                "firewall": self._firewall_alarm,
+                "programs": self._programs,
+            }
             plan_feed.send(self._feeds.ends[NODE], message)
 
     def stop(self) -> None:
@@ -376,7 +382,8 @@ class ReloadCoordinator:
     def _on_tried(self, run: _Run, plan: Plan, sealed: SealedPlan, problem: str) -> None:
         key = run.report.pop("ipc_key")
         if files := run.report.pop("files", None):
-            self._files.accept(files)
+            is_applied = not (problem or run.is_dry)
+            self._files.accept(files | files.get("if_applied", {}) if is_applied else files)
         if problem or run.is_dry:
             sealed.close()
         if problem:

@@ -23,6 +23,7 @@ from watchdog.shell.inbox import Inbox
 from watchdog.status import facts, services, switchover
 from watchdog.status.drill import (
     DRILL,
+    RETEST_S,
     SELF_REPORT,
     SERVED,
     DrillFact,
@@ -140,10 +141,13 @@ class DrillRun:
         self._origin = body["coordinator"] or ""
         self._working = [self._origin]
         """The nodes on which the service has worked."""
+        self._heeds_scripts = rules.failed_script(body, self._origin) is None
+        """keepalived ignores the exit code of a script, so it counts only if it was 0 at first."""
         self._failed: set[str] = set()
         self._baseline: Answers = {}
         self._ports: dict[str, int] = {}
         """Maps each port or URL that the original coordinator serves to its TCP port number."""
+        self._udp_ports: set[int] = set()
         self._routers = {rules.ROUTER}
         """The name of the router test, as a set. It is empty if that test is skipped.
 
@@ -204,6 +208,8 @@ class DrillRun:
         if own and own["doubt"]:
             cause = failure(self._origin, own["doubt"], "repeat the drill when it passes")
             raise DrillError(cause, DrillResult.REFUSED)
+        await self._retest()
+        self._udp_ports = {*((own and own["udp_ports"]) or ())} - {*self._request.ignore_ports}
         self._move_timeout_s = own["move_timeout_s"] if own else 0
         ports = [x for x in (own["ports"] if own else ()) if x not in self._request.ignore_ports]
         self._ports = rules.targets_for(self._body, ports)
@@ -220,12 +226,25 @@ class DrillRun:
         self._ports = {target: port for target, port in self._ports.items() if target in served}
         self._routers &= served
         if found := ", ".join(str(x) for x in ports if x in self._ports.values()):
-            self._print(f"TCP ports that {self._origin} serves, and each standby must: {found}")
+            self._print(f"each standby must serve the same TCP ports as {self._origin}: {found}")
         if closed := ", ".join(str(x) for x in ports if x not in self._ports.values()):
             self._note(f"ports of {self._origin} that no other node reached beforehand: {closed}")
         for service in services.services(self._body):
             if service["stopped"]:
                 self._note(f"service {service['name']}, which an operator has stopped")
+
+    async def _retest(self) -> None:
+        """Repeat all nodes' self-tests, so that nothing is stopped that cannot restart."""
+        self._print("repeating the self-tests of all nodes")
+        reports = await self._exchange(retest=True)
+        body = await self._poll()
+        self._check_interruption()
+        results = {x: reports[x]["retest"] if x in reports else None for x in self.report["route"]}
+        if cause := rules.refusal(body, self.targets) or rules.objection(results):
+            raise DrillError(cause, DrillResult.REFUSED)
+        for name, result in results.items():
+            if not (result and result["is_complete"]):
+                self._note(f"the self-tests of {name}, which could not all be repeated")
 
     async def _visit(self, name: str) -> None:
         await self._await_standby(name)
@@ -393,6 +412,10 @@ class DrillRun:
             return found
         for endpoint, error in self._lost.items():
             return rules.describe_loss(name, endpoint, error, self._ports.get(endpoint.target))
+        if found := rules.missing_udp_port(name, self._udp_ports, own):
+            return found
+        if self._heeds_scripts and (found := rules.failed_script(body, name)):
+            return found
         if own and own["doubt"]:
             return failure(name, own["doubt"], f"repair the checked service on {name}")
         if rules.is_pending(body):
@@ -527,7 +550,12 @@ class DrillRun:
         }
 
     async def _exchange(
-        self, node: str = "", found: NodeFailure | None = None, *, probes: bool = False
+        self,
+        node: str = "",
+        found: NodeFailure | None = None,
+        *,
+        probes: bool = False,
+        retest: bool = False,
     ) -> dict[str, SelfReport]:
         """Send a request to all nodes, and wait for the replies of the nodes that support drills.
 
@@ -542,9 +570,10 @@ class DrillRun:
             "targets": [*self._ports, *self._routers] if probes else [],
             "node": node,
             "failure": found,
+            "retest": retest,
         }
         self._cluster.inbox.put_local(FactReported(DRILL, facts.encode(fact)))
-        until_s = _now_s() + ANSWER_S
+        until_s = _now_s() + ANSWER_S + (RETEST_S if retest else 0)
         while True:
             await asyncio.sleep(POLL_S / 2)
             rows, reports = self._cluster.core()["nodes"], self._reports()

@@ -582,6 +582,20 @@ class HealthRegistry:
             return bad("no keeper runs here: this node has no [postgresql], or it has just started")
         return await self._ask_manager(keeper, verb, {"accept_loss": accept_loss})
 
+    async def retest_server(self) -> str | None:
+        """Have the keeper repeat its tests. The caller must limit the wait.
+
+        Return why PostgreSQL must not be stopped, or ""; None if the keeper is missing.
+        """
+        if (keeper := self._current(self.resources.keeper)) is None:
+            return None if self.resources.keeper else ""
+        rid, pending = self._ask(keeper, "retest", {})
+        try:
+            answer = await pending
+        finally:
+            self._manager_pending.pop(rid, None)
+        return "" if answer.ok else _message(answer)
+
     async def order_service(self, client: Client, order: ServiceOrder) -> Reply:
         if not self._plan.node.has_runner:
             return bad("this node runs no services: it has no [service.NAME], or is a witness")

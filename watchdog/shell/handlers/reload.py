@@ -28,7 +28,7 @@ from watchdog.plan.feed import DRY_RUN, KEY_SAVED, RELOAD, FileFindings, PlanFee
 from watchdog.plan.model import Plan
 from watchdog.shell.handlers.keys import KeyHandler, KeyStore
 from watchdog.shell.inbox import Inbox
-from watchdog.shell.monitors.hook_digests import HOOK
+from watchdog.shell.monitors.hook_digests import HOOK, hooks_of
 from watchdog.timing import clock
 
 
@@ -122,13 +122,7 @@ class ReloadHandler:
         about: dict[str, object] = {"node": node.name, "file": node.file}
         if request.file not in (None, node.file):
             return ok(about)
-        finished: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
-        self._waiting[finished] = request.dry_run, clock.boot_ns()
-        self._feed.notify(DRY_RUN if request.dry_run else RELOAD, client.uid)
-        try:
-            outcome = await finished
-        finally:
-            del self._waiting[finished]
+        outcome = await self._request(self._feed, client.uid, is_dry=request.dry_run)
         await asyncio.sleep(STEP_S)
         self._log_differences()
         differing = {name: tables for name, tables in self._tables().items() if tables}
@@ -140,6 +134,22 @@ class ReloadHandler:
             | {"cut_off": outcome.get("cut_off", [])}
             | {"differing": {} if request.dry_run else differing}
         )
+
+    async def inspect_programs(self) -> bool:
+        """Have the scripts inspected now, as part of a dry run. Return False if that fails."""
+        plan = self._plan()
+        if not (plan.notify or hooks_of(plan)):
+            return True
+        return bool(self._feed and (await self._request(self._feed, 0, is_dry=True))["ok"])
+
+    async def _request(self, feed: PlanFeed, uid: int, *, is_dry: bool) -> dict[str, Any]:
+        finished: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
+        self._waiting[finished] = is_dry, clock.boot_ns()
+        feed.notify(DRY_RUN if is_dry else RELOAD, uid)
+        try:
+            return await finished
+        finally:
+            del self._waiting[finished]
 
     async def run(self) -> None:
         while True:

@@ -34,6 +34,9 @@ MANAGER_TEXTS: Final = {
     Code.KEEPER_DOWN: "the keeper process is not running or hangs",
     Code.RUNNER_DOWN: "the service runner is not running or hangs",
 }
+LOW_MIB: Final = 64
+LOW_SHARE: Final = 0.02
+"""A file system counts as full if its free space is below both limits."""
 BLOCK_SIZE: Final = 512
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 BAD_PATH: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.EISDIR)
@@ -55,7 +58,8 @@ class DiskSample(NamedTuple):
 class DiskProbe:
     """Tests the file system of the election state file in `directory`. `sample` may block."""
 
-    def __init__(self, directory: Path, disk: Disk = DISK) -> None:
+    def __init__(self, directory: Path, disk: Disk = DISK, run_dir: str = "") -> None:
+        self._run_dir = run_dir
         self._directory = directory
         self._disk = disk
         self._fd: int | None = None
@@ -89,8 +93,11 @@ class DiskProbe:
             if error.errno in DISK_ERRORS:
                 return _failure(Code.DISK_FAILING, path, error)
             return DiskSample()
-        if space.f_blocks and not space.f_bavail:
-            return DiskSample(Code.DISK_FULL, f"{self._directory} has no free space")
+        if lack := _shortage(space):
+            return DiskSample(Code.DISK_FULL, f"{self._directory} has {lack}")
+        with contextlib.suppress(OSError):
+            if self._run_dir and (lack := _shortage(os.statvfs(self._run_dir))):
+                return DiskSample(Code.DISK_FULL, f"{self._run_dir} has {lack}")
         return DiskSample()
 
     def _write(self) -> int:
@@ -106,6 +113,18 @@ class DiskProbe:
             with contextlib.suppress(OSError):
                 self._disk.close(self._fd)
         self._fd = None
+
+
+def _shortage(space: os.statvfs_result) -> str:
+    """Describe what a file system is running out of. A total of 0 means that it has no limit."""
+    if space.f_blocks and not space.f_bavail:
+        return "no free space"
+    if space.f_files and not space.f_favail:
+        return "no free inodes"
+    is_low = space.f_bavail * space.f_frsize < LOW_MIB << 20
+    if is_low and space.f_bavail < space.f_blocks * LOW_SHARE:
+        return f"less than {LOW_MIB} MiB left"
+    return ""
 
 
 def _open_nameless(directory: Path) -> int:
@@ -187,8 +206,9 @@ class SelfTest:
         is_coordinator: Callable[[], bool],
         overdue_managers: Callable[[], list[Code]],
         disk: Disk = DISK,
+        run_dir: str = "",
     ) -> None:
-        self._probe = DiskProbe(directory, disk)
+        self._probe = DiskProbe(directory, disk, run_dir)
         self._history = SelfTestHistory(directory)
         self._inbox = inbox
         self._is_coordinator = is_coordinator

@@ -29,14 +29,14 @@ from watchdog.core.events import (
 )
 from watchdog.core.messages import Hello
 from watchdog.core.readiness import drill as rules
-from watchdog.core.readiness.network import links_of
+from watchdog.core.readiness.network import LinkFact, links_of
 from watchdog.core.readiness.probes import ProbeKey, pack
 from watchdog.core.status import CoreStatus
 from watchdog.plan.model import NO_PROBES, Plan, VipPlan
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.probes.observer import probe_router, probe_service, run_all
 from watchdog.status import facts, services, switchover
-from watchdog.status.drill import SELF_REPORT, SERVED, DrillFact, ServedFact
+from watchdog.status.drill import SELF_REPORT, SERVED, DrillFact, Retest, ServedFact
 from watchdog.status.parse import normalize
 from watchdog.status.reply import StatusReply
 from watchdog.system import private_file, tcp_sockets
@@ -59,6 +59,8 @@ HOST_PORTS: Final = (22, 111, 5355, 9100)
 """Ports that a drill ignores unless bound to a VIP: SSH, rpcbind, LLMNR, the node exporter."""
 DYNAMIC_PORTS: Final = 32768
 """The first ephemeral port. Such ports differ between nodes, so a drill does not compare them."""
+UDP_SERVICES: Final = frozenset((53, 67, 69, 443, 500, 514, 1194, 1812, 4500, 5060))
+"""DNS, DHCP, TFTP, QUIC, IKE, syslog, OpenVPN, RADIUS and SIP. Other ports may be a client's."""
 PORTS_MAX: Final = 32
 RESULTS_SIZE_MAX: Final = facts.SIZE_MAX - 100
 
@@ -76,12 +78,14 @@ class ServingMonitor:
         core: Callable[[], CoreStatus],
         status: Callable[[], StatusReply],
         refresh: Callable[[], Awaitable[None]],
+        retest: Callable[[], Awaitable[Retest]],
     ) -> None:
         self._plan = plan
         self._inbox = inbox
         self._core = core
         self._status = status
         self._refresh = refresh
+        self._retest = retest
         self._file = Path(plan().node.data_dir, FILE_NAME)
         self._own = _load(self._file)
         self._saved, self._saved_s = self._own.copy(), 0
@@ -166,14 +170,18 @@ class ServingMonitor:
 
     async def _answer(self, drill: DrillFact, *, is_leading: bool) -> bytes:
         report: dict[str, object] = {"id": drill["id"], "round": drill["round"]}
-        if not is_leading and drill == self._answered:
+        if (drill["retest"] or not is_leading) and drill == self._answered:
             return self._published[SELF_REPORT]
         await self._refresh()
         body = normalize(self._status())
         if not (is_leading and self._answered and self._answered["id"] == drill["id"]):
             self._before = body
+        if drill["retest"]:
+            self._answered = drill
+            return facts.encode(report | {"retest": await self._retest()})
         if is_leading:
             report |= _describe(self._plan(), self._before or body, body)
+            report["forwards"] = any(x["forwards"] for x in _own_links(self._plan(), self._core()))
         if drill != self._answered:
             self._results = await (
                 _probe_routers(self._plan(), drill, self._core())
@@ -233,13 +241,17 @@ async def _probe(plan: Plan, drill: DrillFact) -> dict[str, str]:
     return pack(await run_all(probes), RESULTS_SIZE_MAX)
 
 
+def _own_links(plan: Plan, core: CoreStatus) -> list[LinkFact]:
+    own = next(row["facts"] for row in core["nodes"] if row["name"] == plan.node.name)
+    return [*links_of(own).values()]
+
+
 async def _probe_routers(plan: Plan, drill: DrillFact, core: CoreStatus) -> dict[str, str]:
     if rules.ROUTER not in drill["targets"]:
         return {}
-    own = next(row["facts"] for row in core["nodes"] if row["name"] == plan.node.name)
     probes = {
         ProbeKey(number, rules.ROUTER): partial(probe_router, vip, router, link["address"])
-        for link in links_of(own).values()
+        for link in _own_links(plan, core)
         for router in link["routers"][:1]
         for number, vip in _probed_vips(plan, drill)
         if vip.interface == link["interface"] and (":" in router) == (vip.family == 6)
@@ -260,6 +272,8 @@ def _describe(plan: Plan, before: StatusReply, body: StatusReply) -> dict[str, o
     failed = rules.failed_service(before, body, plan.node.name)
     return {
         "ports": _ports(plan),
+        "udp_ports": _udp_ports(plan),
+        "has_fence": plan.node.fence is not None,
         "hold_s": max(periods_ms, default=0) / 1000,
         "parts": rules.shortened(", ".join(filter(parts.get, parts))),
         "move_timeout_s": max(body["hook_timeout_s"], body["handover_timeout_s"]),
@@ -279,6 +293,15 @@ def _ports(plan: Plan) -> list[int]:
             if address in vips or not (any(address) or port >= DYNAMIC_PORTS or port in excluded):
                 ports.add(port)
     return sorted(ports)[:PORTS_MAX]
+
+
+def _udp_ports(plan: Plan) -> list[int] | None:
+    vips = {ipaddress.ip_address(vip.address).packed for vip in plan.vips}
+    try:
+        bound = [*tcp_sockets.udp_listeners()] if vips else []
+    except OSError:
+        return None
+    return sorted({port for at, port in bound if at in vips or not any(at)} & UDP_SERVICES)
 
 
 def _now_s() -> int:

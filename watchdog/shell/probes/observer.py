@@ -18,12 +18,9 @@ import asyncio
 import contextlib
 import errno
 import ipaddress
-import re
 import secrets
 import socket
-import struct
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -42,6 +39,7 @@ from watchdog.child.packets import AddressResolved, ResolveAddress
 from watchdog.core.readiness.probes import (
     ADDRESS,
     POSTGRESQL,
+    EndingCertificate,
     Offer,
     ProbeKey,
     ProbeOutcome,
@@ -52,6 +50,8 @@ from watchdog.core.readiness.probes import (
 )
 from watchdog.plan.model import NO_PROBES, Plan, VipPlan
 from watchdog.shell.monitors.interfaces import Link
+from watchdog.shell.probes import certificates
+from watchdog.shell.transport.sockets import hide_from_server
 from watchdog.timing import clock
 
 MACS_SIZE_MAX: Final = 480
@@ -172,12 +172,6 @@ STATUS_LINE_MAX: Final = 256
 DENIED: Final = (401, 403, 429)
 """HTTP errors with which a working server turns away only this client."""
 LOCAL_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL)
-_VALIDITY: Final = re.compile(rb"\x30\x1e\x17\x0d\d{12}Z\x17\x0d(\d{12})Z")
-"""Matches the validity period in a DER certificate, and captures the expiry date.
-
-It matches only dates before 2050, which are encoded as UTCTime (RFC 5280, 4.1.2.5).
-"""
-_RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 
 
 def label_of(target: str) -> str:
@@ -201,6 +195,7 @@ async def probe_service(
     connect_s: float = CONNECT_S,
     source: str = "",
     checks_expiry: bool = False,
+    on_certificate: Callable[[EndingCertificate | None], None] = lambda _: None,
 ) -> str:
     """Connect to `vip` and return the outcome. `target` is a port, a URL or the path of a URL.
 
@@ -214,8 +209,7 @@ async def probe_service(
             if source:
                 connection.bind(_destination(vip._replace(address=source), 0))
             if not (url or awaits_close):
-                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
-                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+                hide_from_server(connection)
             async with asyncio.timeout(connect_s):
                 destination = _destination(vip, url.port if url else int(target))
                 await asyncio.get_running_loop().sock_connect(connection, destination)
@@ -228,9 +222,16 @@ async def probe_service(
                         if await PlainStream(connection).recv(1)
                         else ProbeOutcome.OK
                     )
-                if url:
-                    return await _get(connection, url, checks_expiry=checks_expiry)
-                return ProbeOutcome.OK
+                if url and url.tls:
+                    host = url.host.encode()  # a str would load the IDNA codec from the disk
+                    stream = await handshake(connection, tls_context(), host)
+                    due = certificates.ending(
+                        stream.certificate(), label_of(target), clock.wall_ms()
+                    )
+                    on_certificate(due)
+                    is_expired = checks_expiry and due and due["has_expired"]
+                    return ProbeOutcome.EXPIRED if is_expired else await _get(stream, url)
+                return await _get(PlainStream(connection), url) if url else ProbeOutcome.OK
     except OSError as error:
         return _outcome_of(error, is_connected=is_connected)
     except (ValueError, OverflowError):
@@ -259,13 +260,7 @@ def _outcome_of(error: OSError, *, is_connected: bool) -> ProbeOutcome:
     return ProbeOutcome.REFUSED if isinstance(error, ConnectionError) else ProbeOutcome.SILENT
 
 
-async def _get(connection: socket.socket, url: Url, *, checks_expiry: bool) -> str:
-    stream: PlainStream | TlsStream = PlainStream(connection)
-    if url.tls:
-        host = url.host.encode()  # a str would load the IDNA codec from the disk
-        stream = await handshake(connection, tls_context(), host)
-        if checks_expiry and _has_expired(stream.certificate()):
-            return ProbeOutcome.EXPIRED
+async def _get(stream: PlainStream | TlsStream, url: Url) -> str:
     await stream.send(http_request(url))
     head = b""
     while b"\n" not in head and len(head) < STATUS_LINE_MAX:
@@ -277,15 +272,6 @@ async def _get(connection: socket.socket, url: Url, *, checks_expiry: bool) -> s
         return ProbeOutcome.BAD_REPLY
     await _drain(stream)
     return ProbeOutcome.OK if status < 400 or status in DENIED else str(status)
-
-
-def _has_expired(certificate: bytes) -> bool:
-    """Return whether a DER certificate has expired.
-
-    The date is found by a pattern, as `ssl` decodes only certificates of a known issuer.
-    """
-    found, now = _VALIDITY.search(certificate), datetime.fromtimestamp(clock.wall_ms() / 1000, UTC)
-    return found is not None and found[1].decode() < f"{now:%y%m%d%H%M%S}"
 
 
 async def _drain(stream: PlainStream | TlsStream) -> None:
@@ -369,6 +355,7 @@ class Observer:
 
     def __init__(self, resolver: ResolverClient) -> None:
         self._resolver = resolver
+        self.certificates: dict[ProbeKey, EndingCertificate | None] = {}
         self._resolved: set[tuple[VipPlan, str]] = set()
         """The (VIP, coordinator) pairs for which ARP or NDP has ever been answered."""
         self._served: set[tuple[VipPlan, str]] = set()
@@ -459,6 +446,7 @@ class Observer:
             vip,
             str(offer["postgresql_port"]) if is_database else target,
             awaits_close=is_database and not offer["logs_connections"],
+            on_certificate=partial(self.certificates.__setitem__, ProbeKey(number, target)),
         )
         if outcome == ProbeOutcome.OK:
             self._served.add((vip, target))

@@ -154,6 +154,7 @@ class Prober:
             self._subject = subject
             probed = {vip: survey.vips[vip].interface for vip in survey.probed} if survey else {}
             self._history = ProbeHistory(probed)
+            self._observer.certificates = {}
             self._request, self._outage = 0, None
             self.has_news.set()
         if self._suspected - suspected:
@@ -254,6 +255,8 @@ class Prober:
                 "results": {},
                 "request": self._request,
                 "outage": self._outage,
+                "queued": "" if survey.is_holder else mask_of(self._history.queued),
+                "certificate": next(filter(None, self._observer.certificates.values()), None),
                 "interfaces": {name: mask_of(vips) for name, vips in interfaces.items()},
             }
             room = facts.SIZE_MAX - len(facts.encode(fact))

@@ -43,6 +43,8 @@ class ProbeHistory:
     def __init__(self, interfaces: Mapping[int, str]) -> None:
         self.results: Results = {}
         self.has_run = False
+        self.queued = set(interfaces)
+        """The VIPs that have not been probed yet."""
         self._interfaces = interfaces
         self._queue = list(interfaces)
         """The indexes of all VIPs to probe, beginning with the least recently probed."""
@@ -72,6 +74,7 @@ class ProbeHistory:
         """Store new probe results. They replace all earlier results for the same VIPs."""
         self.has_run = True
         probed = {key.vip for key in outcomes}
+        self.queued -= probed
         repaired = {
             (self._interfaces[key.vip], key.target)
             for key, outcome in outcomes.items()

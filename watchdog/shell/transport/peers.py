@@ -268,6 +268,15 @@ class Peers:
                     await asyncio.sleep(PROBE_POLL_S)
         return {link.name: sign for link in links if (sign := link.sign_of_life(self._now_ns()))}
 
+    async def is_closed(self, peer: str) -> bool:
+        """Return whether `peer` is connected, but a new connection fails over every link."""
+        link = self._links.get(peer)
+        if link is None or (connection := link.current) is None:
+            return False
+        routes = [self.route(link, index) for index in range(len(link.addresses))]
+        failures = await asyncio.gather(*map(sockets.is_closed, routes))
+        return all(failures) and link.current is connection
+
     def no_history_of(self, peer: str) -> str:
         """Return why the history of `peer` cannot be requested, or "" if it can."""
         link = self._links[peer]

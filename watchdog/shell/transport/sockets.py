@@ -13,6 +13,7 @@ import errno
 import ipaddress
 import os
 import socket
+import struct
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
@@ -237,10 +238,27 @@ async def connect(routes: Sequence[Route]) -> tuple[socket.socket, Route]:
             sock.close()
 
 
-async def _connect(route: Route) -> socket.socket:
+def hide_from_server(sock: socket.socket) -> None:
+    """Make `sock` hold back the last ACK of its handshake, and send a reset when it is closed."""
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+
+async def is_closed(route: Route) -> bool:
+    """Return whether a new connection fails. The peer's process does not see the attempt."""
+    try:
+        (await _connect(route, is_probe=True)).close()
+    except OSError:
+        return True
+    return False
+
+
+async def _connect(route: Route, *, is_probe: bool = False) -> socket.socket:
     kind = socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
     sock = socket.socket(family_of(route.address), kind)
     try:
+        if is_probe:
+            hide_from_server(sock)
         sock.bind((route.source, 0))
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             await asyncio.get_running_loop().sock_connect(sock, (route.address, route.port))

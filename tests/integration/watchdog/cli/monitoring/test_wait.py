@@ -13,6 +13,7 @@ from click.testing import CliRunner, Result
 from tests.integration.scripted_subscription import RegisteringDaemon
 from tests.unit.watchdog.shell.samples import core_status, plan
 from watchdog.cli.group import main
+from watchdog.cli.monitoring.status import Progress
 from watchdog.shell.views.pgpool import node_list
 
 
@@ -165,3 +166,10 @@ def test_ready_is_refused_for_an_older_daemon(tmp_path: Path) -> None:
         found = run(tmp_path / "s", "--ready")
     assert found.exit_code == 2
     assert "too old" in found.stderr
+
+
+def test_a_long_wait_prints_each_new_reason_to_stderr(capsys) -> None:
+    progress = Progress(0)
+    for now_s, reason in ((1, "x"), (3, "y"), (4, "x"), (9, "y"), (10, "z")):
+        progress.show(reason, now_s)
+    assert capsys.readouterr() == ("", "waiting: y\nwaiting: z\n")

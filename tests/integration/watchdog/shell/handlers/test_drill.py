@@ -46,13 +46,19 @@ class Cluster:
         self.problems, self.work, self.drained, self.refuses = [], [], "", ""
         self.failures = dict.fromkeys(NAMES, 0)
         self.facts = {name: {} for name in NAMES}
+        self.on_retest, self.retested = {}, []
         self.monitors, self.handlers = {}, {}
         for name in NAMES:
             (folder / name).mkdir()
             inbox = SimpleNamespace(put_local=partial(self._publish, name))
             plan = samples.plan(name=name, data_dir=str(folder / name))
             self.monitors[name] = ServingMonitor(
-                lambda plan=plan: plan, inbox, self.core, self.status, partial(asyncio.sleep, 0)
+                lambda plan=plan: plan,
+                inbox,
+                self.core,
+                self.status,
+                partial(asyncio.sleep, 0),
+                partial(self._retest, name),
             )
             # Like a witness, the node that runs the drill does not see the services.
             access = ClusterAccess(
@@ -65,6 +71,11 @@ class Cluster:
             self.facts[name][event.topic] = event.value
             for monitor in self.monitors.values():
                 monitor.observe(event)
+
+    async def _retest(self, name):
+        self.retested.append(name)
+        await asyncio.sleep(10)
+        return {"is_complete": True} | (self.on_retest.get(name, dict)() or {})
 
     def core(self):
         rows = [{"name": name, "reachable": True, "facts": self.facts[name]} for name in NAMES]
@@ -268,3 +279,35 @@ def test_a_replica_that_never_follows_may_be_the_fault_of_its_primary(cluster) -
     cluster.after["c"] = 0, partial(cluster.block, "a", "not_following")
     assert cluster.outcome() == ("failed", "abcb", "")
     assert "check that c admits replicas" in cluster.report["failure"]["remedy"]
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_a_fault_that_only_a_fresh_test_finds_prevents_every_move(cluster, name) -> None:
+    fault = {
+        "node": name,
+        "code": "program_unusable",
+        "severity": "problem",
+        "blocks_switchover": name != "a",
+    }
+    cluster.on_retest[name] = partial(cluster.problems.append, fault)
+    assert cluster.outcome() == ("refused", "a", "")
+
+
+def test_a_server_that_could_not_start_again_is_not_stopped(cluster) -> None:
+    cluster.on_retest["a"] = lambda: {"objection": "it could not start again"}
+    assert cluster.outcome() == ("refused", "a", "")
+
+
+def test_self_tests_run_once_and_an_incomplete_one_is_not_verified(cluster) -> None:
+    cluster.on_retest["b"] = lambda: {"is_complete": False}
+    assert cluster.outcome() == ("passed", "abca", "")
+    assert sorted(cluster.retested) == [*NAMES]
+    assert "self-tests of b" in str(cluster.report["not_verified"])
+
+
+@pytest.mark.parametrize(("names", "result"), [("b", "failed"), ("ab", "passed")])
+def test_a_failing_notify_script_counts_unless_it_also_fails_where_the_service_works(
+    cluster, names, result
+) -> None:
+    cluster.problems = [{"node": x, "code": "notify_failed", "severity": "warning"} for x in names]
+    assert cluster.outcome()[0] == result

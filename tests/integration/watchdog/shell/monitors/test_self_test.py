@@ -125,3 +125,23 @@ def test_a_hung_disk_is_reported_without_blocking_the_event_loop(data, monkeypat
             task.cancel()
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("volume", ["state", "run"])
+@pytest.mark.parametrize(
+    ("total_mib", "free_mib", "inodes", "code"),
+    [
+        (9000, 20, (9, 1), "disk_full"),
+        (9000, 5000, (9, 0), "disk_full"),
+        (9000, 100, (0, 0), None),
+        (16, 8, (9, 1), None),
+    ],
+)
+def test_a_volume_is_reported_before_it_runs_out(
+    data, monkeypatch, volume, total_mib, free_mib, inodes, code
+) -> None:
+    space = (0, 1 << 20, total_mib, 0, free_mib, inodes[0], 0, inodes[1], 0, 0)
+    monkeypatch.setattr(
+        os, "statvfs", lambda x: os.statvfs_result(space if Path(x).name == volume else [0] * 10)
+    )
+    assert DiskProbe(data, run_dir="/run").sample(writes=False).code == code

@@ -46,6 +46,7 @@ def test_a_healthy_cluster_has_a_short_status() -> None:
     """If this output changes, the documentation must change too."""
     assert render(body()).splitlines() == [
         "pg-prod: coordinator alpha, term 7; alpha is COORDINATOR (escalated)",
+        "(escalated means that alpha is the active node)",
         "",
         "  NODE   ADDRESS    STATE",
         "* alpha  10.0.0.11  COORDINATOR",
@@ -781,16 +782,16 @@ def full_cluster(count: int = 1) -> dict[str, Any]:
 
 
 def test_postgresql_checks_and_services_are_columns() -> None:
-    assert render(full_cluster()).splitlines()[2:] == [
+    assert render(full_cluster()).splitlines()[3:] == [
         "  NODE   ADDRESS    STATE        POSTGRESQL            TIMELINE  LAG  CHECKS  SERVICES",
         "* alpha  10.0.0.11  COORDINATOR  primary               3         -    2 up    pgbouncer",
         "  beta   10.0.0.12  STANDBY      asynchronous standby  3         0 B  2 up    -",
-        "  gamma  10.0.0.13  STANDBY      witness               -         -    -       -",
+        "  gamma  10.0.0.13  STANDBY      witness (only votes)  -         -    -       -",
         "",
-        "VIP 10.0.0.100 is on alpha, and PostgreSQL accepts connections there",
+        "VIP 10.0.0.100 is on alpha; probes from beta reach PostgreSQL's port",
         "failover: ready (beta)",
         "last move: beta -> alpha, 3 hours ago, by `quorumdog switchover` (kernel update)",
-        "last served: beta, 3 hours ago",
+        "standbys: beta last served 3 hours ago",
     ]
 
 
@@ -806,17 +807,22 @@ def test_a_healthy_cluster_fits_12_lines_of_100_columns(count: int) -> None:
 @pytest.mark.parametrize(
     ("results", "clause"),
     [
-        ([("address", True)], ", and reachable there"),
+        ([("address", True)], "; probes from beta get ARP replies"),
         ([("address", None)], ""),
-        ([("80", True), ("80", None)], ", and port 80 answers there"),
+        ([("80", True), ("80", None)], "; probes from beta reach port 80"),
         ([("80", True), ("80", False)], ""),
-        ([("80", True), ("postgresql", True)], ", and port 80 and PostgreSQL answer there"),
-        ([("25", True), ("80", True), ("443", True)], ", and 3 services answer there"),
+        (
+            [("80", True), ("postgresql", True)],
+            "; probes from beta reach PostgreSQL's port and port 80",
+        ),
+        ([("25", True), ("80", True), ("443", True)], "; probes from beta reach 3 services"),
     ],
 )
 def test_the_vip_line_claims_only_what_was_verified(results, clause) -> None:
     said = body()
-    said["vips"][0]["probes"] = [{"target": target, "ok": ok} for target, ok in results]
+    said["vips"][0]["probes"] = [
+        {"node": "beta", "target": target, "ok": ok} for target, ok in results
+    ]
     assert f"\nVIP 10.0.0.100 is on alpha{clause}\n" in render(said)
 
 
@@ -831,7 +837,7 @@ def test_the_vip_line_claims_only_what_was_verified(results, clause) -> None:
 def test_the_table_marks_a_service_that_is_not_simply_running(instance, cell) -> None:
     said = full_cluster()
     said["services"]["list"][0]["nodes"]["beta"] = instance
-    assert render(said).splitlines()[4].endswith(cell)
+    assert render(said).splitlines()[5].endswith(cell)
 
 
 @pytest.mark.parametrize("code", ReasonCode)
@@ -849,17 +855,17 @@ def test_the_first_election_is_not_a_move() -> None:
 @pytest.mark.parametrize(
     ("at", "text"),
     [
-        (None, "no record for beta (test with `quorumdog drill`)"),
-        ("2025-12-03T06:00:00.000Z", "beta, 30 days ago"),
-        ("2026-01-02T06:30:01.000Z", "beta, just now"),
-        ("2027-01-01T00:00:00.000Z", "beta, at 2027-01-01T00:00:00.000Z"),
-        ("yesterday", "beta, at an unknown time"),
+        (None, "no record of beta serving (test with `quorumdog drill`)"),
+        ("2025-12-03T06:00:00.000Z", "beta last served 30 days ago"),
+        ("2026-01-02T06:30:01.000Z", "beta last served just now"),
+        ("2027-01-01T00:00:00.000Z", "beta last served at 2027-01-01T00:00:00.000Z"),
+        ("yesterday", "beta last served at an unknown time"),
     ],
 )
 def test_status_shows_when_each_standby_last_served(at, text) -> None:
     said = full_cluster()
     said["nodes"][1]["last_served_at"] = at
-    assert render(said).endswith(f"\nlast served: {text}")
+    assert render(said).endswith(f"\nstandbys: {text}")
 
 
 def test_the_server_of_an_older_daemon_is_shown_below_the_table() -> None:
@@ -869,10 +875,10 @@ def test_the_server_of_an_older_daemon_is_shown_below_the_table() -> None:
 
 def test_evidence_for_one_vip_is_not_claimed_for_another() -> None:
     said = full_cluster(2)
-    said["vips"][1]["probes"] = [{"target": "address", "ok": True}]
-    assert render(said).splitlines()[7:9] == [
-        "VIP 10.0.0.100 is on alpha, and PostgreSQL accepts connections there",
-        "VIP 10.0.0.101 is on alpha, and reachable there",
+    said["vips"][1]["probes"] = [{"node": "beta", "target": "address", "ok": True}]
+    assert render(said).splitlines()[8:10] == [
+        "VIP 10.0.0.100 is on alpha; probes from beta reach PostgreSQL's port",
+        "VIP 10.0.0.101 is on alpha; probes from beta get ARP replies",
     ]
 
 

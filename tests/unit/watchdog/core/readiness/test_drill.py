@@ -33,7 +33,7 @@ def test_a_port_is_lost_if_it_now_fails_for_all_or_for_the_same_node(
 
 def test_a_missing_result_is_reported_as_not_verified() -> None:
     gaps = drill.gaps(BODY, seen(b="ok"), seen(), None)
-    assert "fd00::1 on b, which no other node can probe" in gaps
+    assert "fd00::1 on b, which no other node has reached" in gaps
 
 
 def test_fencing_and_a_silent_router_are_reported_as_not_verified() -> None:
@@ -122,7 +122,7 @@ def test_the_evidence_names_who_verified_what() -> None:
     assert drill.evidence(body, reached("router", "80", "address"), None) == [
         "verified on b: takeover",
         "verified by the provider: 192.0.2.1",
-        "verified from a: fd00::1, port 80 at fd00::1, the router's path to fd00::1",
+        "verified from a: fd00::1, port 80 at fd00::1, the gateway's replies to fd00::1",
     ]
 
 
@@ -182,3 +182,31 @@ def test_without_a_vip_only_the_takeover_is_verified() -> None:
     assert drill.evidence(body, {}, None) == ["verified on b: takeover"]
     (gap,) = drill.gaps(body, {}, {}, {})
     assert "no VIP is configured" in gap
+
+
+@pytest.mark.parametrize("forwards", [False, True])
+def test_the_drill_of_a_router_says_that_it_has_forwarded_no_packet(forwards) -> None:
+    gaps = drill.gaps(BODY, seen(), seen(), {"forwards": forwards, "has_fence": False})
+    assert (drill.FORWARDING in gaps) is forwards
+
+
+@pytest.mark.parametrize(("ports", "fails"), [([53, 67], False), ([67], True), (None, False)])
+def test_a_udp_server_must_listen_on_each_node(ports, fails) -> None:
+    assert bool(drill.missing_udp_port("b", {53}, {"udp_ports": ports})) is fails
+
+
+def test_only_an_objection_to_stopping_a_server_refuses_a_drill() -> None:
+    results = {"a": None, "b": {"objection": ""}}
+    assert drill.objection(results) is None
+    assert drill.objection(results | {"c": {"objection": "no key"}})["node"] == "c"
+
+
+def test_a_failed_script_counts_against_its_own_node() -> None:
+    body = reply({"node": "a", "code": "notify_failed"})
+    assert (bool(drill.failed_script(body, "a")), drill.failed_script(body, "b")) == (True, None)
+
+
+@pytest.mark.parametrize(("observer", "is_pending"), [("a", False), ("c", True)])
+def test_a_drill_awaits_each_observer_but_not_the_turn_of_each_vip(observer, is_pending) -> None:
+    rows = {"node": "a", "target": "80"}, {"node": observer, "target": "all", "pending": True}
+    assert drill.is_pending(normalize({"vips": [{"probes": [row]} for row in rows]})) is is_pending

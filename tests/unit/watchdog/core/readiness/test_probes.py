@@ -125,3 +125,19 @@ def test_failures_are_kept_when_the_results_do_not_fit() -> None:
     assert unpack(packed, 256).items() <= results.items()
     assert ProbeKey(255, "9000") in unpack(packed, 256)
     assert not unpack({OK: "not a mask"}, 256)
+
+
+def test_a_vip_that_waits_for_its_first_turn_is_pending() -> None:
+    vips = ["10.0.0.100", "10.0.0.101"]
+    cluster = probed(THREE, "", vips=vips)
+    publish(cluster, "b", "", vips, queued=mask_of([1]))
+    rows = probes.status_rows(cluster.status("c"), vips)
+    assert [[row["pending"] for row in vip] for vip in rows] == [[], [True]]
+
+
+def test_a_certificate_that_all_observers_see_ending_is_one_warning() -> None:
+    cluster = probed(THREE, "")
+    for node in "bc":
+        publish(cluster, node, OK, certificate={"target": "https://shop/"})
+    found = cluster.verdict(Workloads(vips=VIP))["problems"]
+    assert [(x["code"], x["severity"]) for x in found] == [("certificate_expiring", "warning")]

@@ -38,3 +38,9 @@ def test_a_repair_clears_the_other_vips_of_that_interface_at_once() -> None:
         history.record({ProbeKey(vip, "address"): "silent" for vip in range(3)}, now_s)
     history.record({KEY: "ok"}, 5)
     assert history.results == {KEY: "changing", ProbeKey(2, "address"): "silent"}
+
+
+def test_a_vip_is_queued_until_its_first_result() -> None:
+    history = ProbeHistory({0: "eth0", 1: "eth0"})
+    history.record({KEY: "ok"}, 0)
+    assert history.queued == {1}

@@ -1,0 +1,61 @@
+"""Hooks and notify scripts get the same inspection, which runs none of them."""
+
+import json
+import sys
+
+import pytest
+
+from tests.integration.watchdog.cli.daemon.test_reload_reader import started
+from watchdog.scripts.inspection import inspect_programs
+from watchdog.system.file_checks import stamps_of
+
+
+@pytest.fixture
+def script(tmp_path):
+    file = tmp_path / "script"
+    file.write_text("#!/bin/sh\n")
+    file.chmod(0o755)
+    return file
+
+
+@pytest.fixture(params=["de_escalation", "state_change", "[notify.V]\nnotify_master"])
+def plan_with(request, tmp_path):
+    return lambda *argv: started(tmp_path, f"{request.param} = {json.dumps([*map(str, argv)])}")
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("#!/bin/sh\ntouch {}", ""),
+        ("#!/usr/bin/env bash\nshopt -s extglob\na=(!(b))\n", ""),
+        ("#!/bin/sh\nexit 0\n((( data\n", ""),
+        ("#!/bin/sh\ntouch {}\nfi SECRET\nexit 0\n", "syntax error in line 3"),
+        ("#!/bin/bash\nfi SECRET\n", "syntax error in line 2"),
+        (f"#!{sys.executable}\nprint 'SECRET'\n", "syntax error in line 2"),
+        ("#!/no/python2\n", "needs /no/python2"),
+    ],
+)
+def test_an_edited_script_is_parsed_but_neither_run_nor_quoted(script, plan_with, text, error):
+    plan, trace = plan_with(script, "SECRET"), script.with_name("ran")
+    script.write_text(text.format(trace))
+    faults = inspect_programs(plan)["programs"]
+    assert [error in one["error"] for one in faults] == [True] * bool(error)
+    assert "SECRET" not in str(faults)
+    assert not trace.exists()
+
+
+@pytest.mark.parametrize("prefix", [(), ("/bin/sh",)])
+def test_a_removed_script_causes_an_inspection_that_finds_it(script, plan_with, prefix):
+    plan = plan_with(*prefix, script)
+    stamps = inspect_programs(plan)["program_stamps"]
+    script.unlink()
+    assert stamps_of(stamps) != stamps
+    (fault,) = inspect_programs(plan)["programs"]
+    assert str(script) in fault["error"]
+
+
+def test_a_script_may_be_on_a_disk_that_the_hook_mounts(tmp_path):
+    plan = started(tmp_path, f'[notify.V]\nnotify_master = "{tmp_path}/shared/start"')
+    assert not inspect_programs(plan)["programs"]
+    plan["hooks"]["escalation"] = []
+    assert inspect_programs(plan)["programs"]

@@ -1,0 +1,180 @@
+"""Tests whether every hook, notify script and restart command could run, without running any.
+
+Each program gets the checks that precede its real start, and a syntax check. This needs the
+daemon's privileges and may block. Any client can read the result, so it quotes neither arguments
+nor the lines of a script.
+"""
+
+import ast
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import warnings
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final, NamedTuple, TypedDict
+
+from watchdog.guardian.programs import hook_start
+from watchdog.plan.model import Plan, parse_plan
+from watchdog.scripts import programs
+from watchdog.status.inspection import ProgramFault, ProgramUse
+from watchdog.system import executables
+from watchdog.system.file_checks import stamps_of
+
+FAULTS_MAX: Final = 8
+PARSE_S: Final = 5
+SHELLS: Final = {"sh": ("-n",), "dash": ("-n",), "bash": ("-n", "-O", "extglob")}
+"""The options with which each shell only parses. A script may turn on extglob while it runs."""
+SYNTAX_ERROR_CODE: Final = 2
+_LAST_COMMAND: Final = re.compile(rb"^(exit\b|exec .*\$0).*\n", re.MULTILINE)
+
+
+class ProgramReport(TypedDict):
+    programs: list[ProgramFault]
+    program_stamps: dict[str, str]
+    """The metadata of the files whose change calls for a new inspection."""
+
+
+class _Command(NamedTuple):
+    option: str
+    argv: tuple[str, ...]
+    use: ProgramUse
+    user: str
+    is_hook: bool = True
+    follows_mounts: bool = False
+    """Whether an earlier step of a takeover may mount the disk that has the program."""
+
+
+def inspect_programs(document: Mapping[str, Any]) -> ProgramReport:
+    """Inspect the programs of a plan. A fault that several options share is listed once."""
+    plan = parse_plan(json.dumps(document))
+    faults: dict[str, ProgramFault] = {}
+    stamps: dict[str, str] = {}
+    for command in _commands(plan):
+        program = _resolved(command.argv[0])
+        file = executables.script_of(command.argv) or program
+        stamps = stamps_of([program, file, *["/etc/passwd"] * bool(command.user)]) | stamps
+        source = _source(file)
+        interpreter = program if file != program else _interpreter(source)
+        stamps = stamps_of([interpreter]) | stamps
+        if command.follows_mounts and _is_unmounted(file):
+            continue
+        use, text = command.use, _refusal(plan, command)
+        if text and command.is_hook and use is ProgramUse.TAKEOVER:
+            use = ProgramUse.POLLED
+        if text := text or _script_error(file, interpreter, source):
+            error, _, repair = text.partition("; ")
+            fault = ProgramFault(
+                option=command.option, use=use, error=error, repair=repair or "correct that"
+            )
+            faults.setdefault(text, fault)
+    return {"programs": [*faults.values()][:FAULTS_MAX], "program_stamps": stamps}
+
+
+def _commands(plan: Plan) -> Iterator[_Command]:
+    """Yield the commands that this node may run, beginning with those of a takeover."""
+    hooks, node, needed = plan.hooks, plan.node, ProgramUse.TAKEOVER
+    for name, argv in (("escalation", hooks.escalation), ("de_escalation", hooks.de_escalation)):
+        if argv and not node.is_witness:
+            yield _Command(
+                f"hooks.{name}", argv, needed, hooks.user, follows_mounts=bool(node.services)
+            )
+    mounts = bool(node.services or hooks.escalation)
+    for table in plan.notify:
+        for key, words in table.scripts.items():
+            option, follows = f"notify.{table.name}.{key}", mounts and key == "notify_master"
+            yield _Command(
+                option, tuple(words), needed, table.user, is_hook=False, follows_mounts=follows
+            )
+    if hooks.state_change:
+        yield _Command("hooks.state_change", hooks.state_change, ProgramUse.OTHER, hooks.user)
+    for check in node.lifecheck.checks:
+        if argv := check.on_fail.argv:
+            option = f"check.{check.name}.on_fail"
+            yield _Command(option, argv, ProgramUse.OTHER, hooks.user, follows_mounts=mounts)
+
+
+def _refusal(plan: Plan, command: _Command) -> str:
+    try:
+        if command.is_hook:
+            return hook_start.problem(plan, command.argv, hook_start.user_of(plan))
+        programs.prepare(command.argv, command.user)
+    except OSError as error:
+        return str(error)
+    return ""
+
+
+def _is_unmounted(file: str) -> bool:
+    try:
+        return not any(Path(file).parent.iterdir())
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+
+
+def _resolved(name: str) -> str:
+    return shutil.which(name, path=executables.PATH) or name
+
+
+def _source(file: str) -> bytes:
+    """Return the text of a script; b"" for a file that is binary, huge or unreadable."""
+    path = Path(file)
+    try:
+        is_small = path.is_file() and path.stat().st_size <= executables.DIGESTED_SIZE_MAX
+        source = path.read_bytes() if is_small else b""
+    except OSError:
+        return b""
+    return b"" if b"\0" in source else source
+
+
+def _interpreter(source: bytes) -> str:
+    line = os.fsdecode(source.partition(b"\n")[0][2:]) if source.startswith(b"#!") else ""
+    names = (word for word in line.split() if not word.endswith("/env") and word[0] != "-")
+    return _resolved(next(names, "sh"))
+
+
+def _script_error(file: str, interpreter: str, source: bytes) -> str:
+    if not os.access(file, os.F_OK):
+        return f"{file} does not exist; restore it, or correct the path"
+    name, real, line = Path(interpreter).name, os.path.realpath(interpreter), 0
+    # Only the system's own interpreters are trusted, because this process may be root.
+    if source and name in SHELLS and real == os.path.realpath(_resolved(name)):
+        line = _shell_error_line(name, source)
+        last = _LAST_COMMAND.search(source)
+        if line and last and not _shell_error_line(name, source[: last.end()]):
+            return ""  # the shell never reads the rest, which may be data or another language
+    elif real == os.path.realpath(sys.executable):
+        line = _python_error_line(source)
+    return (
+        f"{name} finds a syntax error in line {line} of {file}; correct the script" if line else ""
+    )
+
+
+def _shell_error_line(shell: str, source: bytes) -> int:
+    argv = (_resolved(shell), *SHELLS[shell])
+    try:
+        done = subprocess.run(
+            argv,
+            input=source,
+            capture_output=True,
+            env=programs.ENVIRONMENT,
+            timeout=PARSE_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return 0
+    found = re.search(rb" (\d+): ", done.stderr)
+    return int(found[1]) if found and done.returncode == SYNTAX_ERROR_CODE else 0
+
+
+def _python_error_line(source: bytes) -> int:
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            ast.parse(source)
+    except SyntaxError as error:
+        return error.lineno or 0
+    except (ValueError, RecursionError, MemoryError):
+        pass
+    return 0
