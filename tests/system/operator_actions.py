@@ -48,3 +48,9 @@ def is_back(cluster: SystemCluster, name: str) -> bool:
     body = bodies[cluster.names.index(name)]
     assert body is not None
     return body["state"] in {"STANDBY", "COORDINATOR"} and body["coordinator"] is not None
+
+
+def complaints(cluster, name) -> set[str]:
+    """Return the codes of all problems and warnings, except for those about the test machine."""
+    listed = cluster.status(name)["failover"]["problems"]
+    return {one["code"] for one in listed if one["severity"] != "note"} - {"warning"}

@@ -10,13 +10,21 @@ import pytest
 from harness.cluster import run_cluster
 from harness.gateway import ROUTER, ROUTER_ADDRESS
 from harness.safety import expect_rows
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import complaints, quorumdog
 from tests.system.postgresql.test_cluster import all_follow, insert, rows, site
 from tests.system.programs import Nginx
 from tests.system.services.test_agents import machines, page, ready
 from watchdog.cli.demo.lab import INTERFACE, VIP, run
 
 WEB = '[service.web]\nagent = "lsb:nginx"\nrestarts = 0\n'
+STATEFUL = """table inet firewall {
+    set ports { type inet_service; elements = { 9000 } }
+    chain input {
+        type filter hook input priority 0; ct state established,related accept
+        tcp dport @ports accept; tcp dport 9000 reject with tcp reset
+    }
+}
+"""
 SQUATTER = "import socket; s = socket.create_server(('', 80)); print(flush=True); open(0).read()"
 
 
@@ -118,6 +126,37 @@ def test_a_router_with_a_static_arp_entry_fails_the_drill() -> None:
         report = drill(cluster, first)
         assert f"the router does not deliver packets for {VIP}" in report["failure"]["text"]
         assert (report["serving"], report["coordinator"]) == (True, first)
+
+
+def test_a_drill_first_tests_scripts_and_new_connections_and_an_ordinary_host_passes() -> None:
+    tables = '[notify.V]\nsandbox = false\nnotify_master = "{home}/master"\n'
+    with run_cluster(2, start=False, serves=False, tables=tables) as cluster:
+
+        def expect(*wanted) -> None:
+            cluster.wait(f"exactly {wanted}", lambda: complaints(cluster, first) == {*wanted}, 60)
+
+        for name in cluster.names:
+            (cluster.home(name) / "master").write_text("#!/bin/sh\ntest ! -e $0.fails\n")
+            (cluster.home(name) / "master").chmod(0o755)
+            bridge = "link add docker0 up type bridge\naddr add 172.17.0.1/16 dev docker0"
+            run(cluster.lab.command(name, ["ip", "-batch", "-"]), bridge)
+            run(cluster.lab.command(name, ["nft", "-f", "-"]), STATEFUL)
+        cluster.cluster.start_all()
+        first = cluster.wait_healthy()
+        (second,) = {*cluster.names} - {first}
+        expect()
+        report = drill(cluster, first, "--test", "false")
+        assert ("--test" in report["failure"]["text"], report["not_verified"]) == (True, [])
+        assert (None, "peer_port_closed") not in codes(cluster, first)
+
+        for name in cluster.names:
+            run(cluster.lab.command(name, ["nft", "flush set inet firewall ports"]))
+        (cluster.home(first) / "master").unlink()
+        report = drill(cluster, second)
+        assert (report["result"], report["failure"]["node"]) == ("refused", first)
+        (cluster.home(second) / "master.fails").touch()
+        assert quorumdog(cluster, first, "switchover", "--wait").returncode == 0
+        expect("program_unusable", "peer_port_closed", "notify_failed")
 
 
 @pytest.mark.postgresql
