@@ -74,7 +74,7 @@ class Cluster:
 
     async def _retest(self, name):
         self.retested.append(name)
-        await asyncio.sleep(10)
+        await asyncio.sleep(10 if name in self.on_retest else 0)
         return {"is_complete": True} | (self.on_retest.get(name, dict)() or {})
 
     def core(self):
