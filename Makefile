@@ -158,12 +158,13 @@ slow: $(STAMP) ## the tests that take more than a second of CPU time, or need re
 	@sh packaging/prerequisites.sh $(PYTHON) agents
 	$(PY) -m pytest -q -m slow $(FAST) $(HUNG) $(ARGS)
 
-fix: $(STAMP) ## format, apply safe fixes, regenerate the state diagrams in docs/internals
+fix: $(STAMP) ## format, apply safe fixes, regenerate the state diagrams and reference tables
 	$(VENV)/bin/ruff format .
 	$(VENV)/bin/ruff check --fix .
 	$(PY) -m tests.conventions.states > docs/internals/states.md
 	$(PY) -m tests.conventions.keeper_phases > docs/internals/keeper-phases.md
 	$(PY) -m tests.conventions.service_phases > docs/internals/service-phases.md
+	$(PY) -m tests.conventions.condition_reference
 
 sim: $(STAMP) ## simulate: HOURS=100 cluster-hours, or SEEDS=20000, or SEED=123 with its trace
 	$(PY) -m tests.simulation $(if $(SEED),--seed $(SEED),$(if $(SEEDS),--seeds $(SEEDS),--hours $(HOURS))) \

@@ -15,6 +15,7 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from watchdog.plan.model import REPEAT_MS
+from watchdog.status.legacy import FAILING
 
 DETAIL_MAX: Final = 200
 """Maximum length of the text of an outcome, in characters."""
@@ -124,7 +125,7 @@ class Detector:
     def pending(self, now_ms: int) -> str:
         """Describe a verdict change in progress, such as `failing, 4 of 100`; "" if none."""
         if self._absent_until_ms is not None:
-            return f"failing, counts in {_seconds(self._absent_until_ms - now_ms)}"
+            return f"{FAILING}, counts in {_seconds(self._absent_until_ms - now_ms)}"
         if self.last_ms is None:
             return ""
         if self.is_settled:
@@ -132,11 +133,11 @@ class Detector:
         if self._was_ok:
             return f"works again, {self._passed} of {self.thresholds.rises}"
         if now_ms < self._counts_from_ms:
-            return f"failing, counts in {_seconds(self._counts_from_ms - now_ms)}"
+            return f"{FAILING}, counts in {_seconds(self._counts_from_ms - now_ms)}"
         if now_ms < self._tolerated_until_ms:
             left = _seconds(self._tolerated_until_ms - now_ms)
-            return f"failing since a hook or notify script ran, counts within {left}"
-        return f"failing, {len(self._failed_at_ms)} of {self.thresholds.fails}"
+            return f"{FAILING} since a hook or notify script ran, counts within {left}"
+        return f"{FAILING}, {len(self._failed_at_ms)} of {self.thresholds.fails}"
 
     def _describe_flapping(self, now_ms: int) -> str:
         """Describe the recent failures of a probe that is still UP; return "" if it has none."""

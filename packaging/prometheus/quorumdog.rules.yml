@@ -21,7 +21,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: no node leads, so no node has the virtual addresses"
-          description: "Open the web page of any node (port 8780), or run `quorumdog status` there."
+          description: "This node knows no coordinator, so probably no node holds the VIPs. A node without a quorum cannot tell whether the others are serving without it. Run `quorumdog status` on each node, and compare the first lines. Remedy: run `quorumdog why`."
 
       # During a switchover the samples of two nodes can be from different moments: hence 15 s.
       - alert: QuorumdogTwoHolders
@@ -31,7 +31,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} nodes report that they have the virtual addresses"
-          description: "Investigate immediately: compare `ip address` on all nodes."
+          description: "Two nodes were coordinator at once. When they meet, both step down, or in a pair the earlier one. Outside a pair, the cause is a restored image or a bug: report it with both logs. Compare `ip address` on all nodes. `quorumdog history` shows when each held the VIPs. Remedy: run `quorumdog why`, and check the data of both nodes."
 
       # One alert for each node that a peer cannot reach, unless it is drained.
       - alert: QuorumdogNodeMissing
@@ -45,7 +45,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.peer }} is missing"
-          description: "Another failure may lose the quorum. See `quorumdog status` on another node."
+          description: "A member's daemon is stopped, its machine or network is down, or it has another key, cluster name or member list. Another failure may lose the quorum. Run `systemctl status quorumdog` and `quorumdog status` on that node. If it runs, check that the firewalls allow the cluster port over TCP and UDP. Remedy: start quorumdog on that node, or repair its network or firewall."
 
       - alert: QuorumdogAlarm
         expr: quorumdog_alarm == 1
@@ -53,7 +53,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: alarm {{ $labels.name }} on {{ $labels.instance }}"
-          description: "`quorumdog status` there has the details, docs/reference/log.md the meaning."
+          description: "`quorumdog status` there has the details, and `quorumdog explain {{ $labels.name }}` the remedy."
 
       - alert: QuorumdogNotWatched
         expr: quorumdog_lifecheck_expected > quorumdog_lifecheck_running
@@ -62,7 +62,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: the checks of {{ $labels.instance }} do not run"
-          description: "A service failure there would go undetected. See the log of the node (part=lifecheck)."
+          description: "The process that runs the health checks is down or hangs, so a failure of the service would go undetected. Look for `qd-lifecheck` in `ps`, and for `part=lifecheck` in the log. Remedy: see quorumdog's log on that node."
 
       # Every node reports the same verdict. Planned maintenance has a state of its own.
       - alert: QuorumdogFailoverNotReady
@@ -81,7 +81,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: data_dir on {{ $labels.node }}: {{ $labels.code }}"
-          description: "A slow disk delays a failover. `quorumdog status` on any node has details."
+          description: "{{ if eq $labels.code `disk_slow` }}Three consecutive flushes in `data_dir` took 100 ms or more. An election waits for such flushes. `iostat -x 1` shows the latency of the disk. Remedy: reduce the load on that disk, or move data_dir to a faster one.{{ end }}{{ if eq $labels.code `disk_full` }}The file system of `data_dir` is full. Votes use preallocated space, but the history loses entries. Run `df` and `df -i` on `data_dir`. Remedy: free some space there.{{ end }}"
 
       # Every node reports the problems of all servers, except those of drained nodes.
       - alert: QuorumdogPostgresqlNotReady
@@ -91,7 +91,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: PostgreSQL on {{ $labels.node }}: {{ $labels.code }}"
-          description: "A failover or rejoin may fail. `quorumdog status` on any node has cause and remedy."
+          description: "`quorumdog status` on any node has the details, and `quorumdog explain postgresql_{{ $labels.code }}` the remedy."
 
       # Every node has the same samples, so one of them is enough.
       - alert: QuorumdogPlannedWorkLasts

@@ -24,6 +24,7 @@ from tests.conventions.log_reference import CATALOGUE as LOG_CATALOGUE
 from tests.conventions.sources import product
 from tests.support import REPOSITORY
 from watchdog.cli.group import main
+from watchdog.conditions.alarms import AlarmName
 from watchdog.config.options import OPTIONS
 from watchdog.web.answers import ROUTES
 from watchdog.web.series import SERIES
@@ -158,6 +159,7 @@ def log():
     page = (REPOSITORY / "docs/reference/log.md").read_text(encoding="utf-8")
     cells = re.findall(r"^\| (`[^|]+`) \|", page, re.MULTILINE)
     events = set(re.findall(r"`([A-Za-z_]+)`", " ".join(cells))) & literals(product())
+    events |= {name.value for name in AlarmName}
     yield from events
     for event, fields in _log_calls()[0].items():
         if event in events:

@@ -3,6 +3,7 @@
 import re
 
 from tests.support import REPOSITORY
+from watchdog.log.meanings import meanings
 
 CATALOGUE = "watchdog/log/events.py"
 PAGE = REPOSITORY / "docs/reference/log.md"
@@ -12,11 +13,8 @@ TABLE = re.compile(
 
 
 def rows(group):
-    source = (REPOSITORY / CATALOGUE).read_text(encoding="utf-8")
-    body = source.partition(f"\n{group} = Literal[\n")[2].partition("\n]\n")[0] + "\n"
-    for comment, names in re.findall(r'((?: +# .*\n)+)((?: +"\w+",\n)+)', body):
-        events = " ".join(names.split()).rstrip(",").replace('"', "`")
-        meaning = " ".join(line.strip().removeprefix("# ") for line in comment.splitlines())
+    for names, meaning in meanings(group):
+        events = ", ".join(f"`{name}`" for name in names)
         yield f"| {events} | {meaning} |\n"
 
 

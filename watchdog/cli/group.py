@@ -35,6 +35,7 @@ MONITORING: Final = {
         "watchdog.cli.monitoring.status:status_command",
         "Show the state of the cluster and its nodes.",
     ),
+    "explain": ("watchdog.cli.monitoring.explain", "Explain a problem code, alarm or log event."),
     "why": ("watchdog.cli.monitoring.history:why_command", "Explain why the VIPs moved."),
     "history": (
         "watchdog.cli.monitoring.history:history_command",

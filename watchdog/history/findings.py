@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from watchdog.conditions.alarms import AlarmName
 from watchdog.log.events import AlarmEvent, EventName
 from watchdog.log.history_format import HistoryEntry
 from watchdog.status import legacy
@@ -75,7 +76,11 @@ def _alarm(entry: HistoryEntry) -> str:
     return "" if name in _REDUNDANT_ALARMS else f"the alarm {name} was raised: {text}"
 
 
-_REDUNDANT_ALARMS: Final = ("HOOK_FAILED", "GUARDIAN_LOST", "SERVICE_FAILED")
+_REDUNDANT_ALARMS: Final = (
+    AlarmName.HOOK_FAILED,
+    AlarmName.GUARDIAN_LOST,
+    AlarmName.SERVICE_FAILED,
+)
 """Alarms that are omitted because another history entry describes the same failure."""
 
 
@@ -114,7 +119,10 @@ def failed_handover(entry: HistoryEntry) -> str:
     if entry.event == "transfer_refused":
         why = legacy.refusal_clause(entry.text("reason"))
         return f"a handover to {entry.text('to')} was refused: {why}"
-    if entry.event == "alarm" and entry.text("name") in ("HANDOVER_FAILED", "SWITCHOVER_FAILED"):
+    if entry.event == "alarm" and entry.text("name") in (
+        AlarmName.HANDOVER_FAILED,
+        AlarmName.SWITCHOVER_FAILED,
+    ):
         return f"a switchover failed: {entry.text('text')}"
     return ""
 

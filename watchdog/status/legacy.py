@@ -42,6 +42,8 @@ VIP_ANSWERS: Final = "the VIP still answers"
 """Part of the reason why the standby of a pair does not take over from its unreachable peer."""
 NOT_PREPARED: Final = "it has been neither prepared nor cloned"
 """Part of the reason why a node without a PostgreSQL database is ineligible."""
+FAILING: Final = "failing"
+"""The start of a check's `pending` text while it has failures that do not count yet."""
 RESET_REMEDY: Final = "; after the repair: quorumdog service reset "
 """The advice at the end of the alarm SERVICE_FAILED, which is not sent to the peers."""
 
@@ -106,6 +108,10 @@ def clause(text: str) -> str:
     if why.startswith(("it ", "waits ")):
         return f"its PostgreSQL server {why.removeprefix('it ')}"
     return f"{why} (PostgreSQL)"
+
+
+def has_pending_failure(pending: str) -> bool:
+    return pending.startswith(FAILING)
 
 
 def is_unprepared(text: str) -> bool:

@@ -1,7 +1,7 @@
 """Stable codes for why a node is ineligible, is unreachable, or has stepped down.
 
 Programs must test the `ReasonCode`, never the accompanying text. The values are public: they appear
-in peer messages, status replies and log events (docs/reference/ipc.md, "Reason codes").
+in peer messages, status replies and log events (docs/reference/conditions.md).
 """
 
 from enum import StrEnum

@@ -86,7 +86,8 @@ def render(
         lines += wrapped(f"({ESCALATED} means that {body['local']} is the active node)", width)
     lines += ["", *node_table(body, width), ""]
     if symptoms.is_removed(body):  # what it knows about the cluster is outdated
-        lines += _paragraphs(_problems([one for one in problems if one not in outages]), wide)
+        rest = [one for one in problems if one not in outages]
+        lines += _paragraphs([*_problems(rest), *_codes(problems)], wide)
     else:
         lines += _paragraphs(_vips(body, has_outage=bool(outages)), width)
         lines += _paragraphs([*_verdict(body, problems, outages), *_work(body, now)], wide)
@@ -125,6 +126,7 @@ def _verdict(
     rest = [one for one in problems if one not in shown]
     if body["planned_work"]:  # the line about a drain says more, including how to cancel it
         rest = [one for one in rest if one["code"] != Code.DRAINED]
+    listed = [*shown, *rest]
     if readiness := body["failover"]:
         main = failover.main_problem(readiness)
         if main and main not in problems:  # that of an older daemon has been given more details
@@ -138,6 +140,14 @@ def _verdict(
             rest.remove(main)
             yield from _remedy(main)
     yield from _problems(rest)
+    yield from _codes(listed)
+
+
+def _codes(problems: Sequence[FailoverProblem]) -> Iterator[str]:
+    """Yield the codes in a line of their own, because scripts match the lines of the problems."""
+    unspecific = (Code.WARNING, Code.POSTGRESQL_WARNING)
+    if codes := dict.fromkeys(x["code"] for x in problems if x["code"] not in unspecific):
+        yield f"details: `quorumdog explain {' '.join(codes)}`"
 
 
 def _problems(problems: Sequence[FailoverProblem]) -> Iterator[str]:

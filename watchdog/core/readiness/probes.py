@@ -16,6 +16,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple, TypedDict
 
 from watchdog.conditions import network as conditions
+from watchdog.conditions.alarms import AlarmName
 from watchdog.conditions.codes import Code
 from watchdog.conditions.model import Problem
 from watchdog.core.readiness import coordinator_network, network
@@ -357,7 +358,7 @@ def _routers(
             if answers:
                 yield row["name"], any(answers)
             elif pair and pair["mode"] == "gateway":
-                yield row["name"], "GATEWAY_SILENT" not in row["alarms"]
+                yield row["name"], AlarmName.GATEWAY_SILENT not in row["alarms"]
 
 
 def _of_address(

@@ -4,9 +4,11 @@ import re
 
 import pytest
 
+from tests.integration.plans import plan_for
 from tests.support import REPOSITORY
 from watchdog.core.events import KEEPER, LIFECHECK, StandingReported
 from watchdog.core.health.verdicts import HealthSources
+from watchdog.guardian.network import vip
 from watchdog.status import legacy
 from watchdog.status.reasons import ReasonCode
 from watchdog.wire.seal import EXIT_RELEASE_REASON
@@ -71,6 +73,7 @@ def test_the_text_that_older_versions_match_is_unchanged():
         "PRIORITY_LOWERED": "priority lowered",
         "NOT_PREPARED": "it has been neither prepared nor cloned",
         "RESET_REMEDY": "; after the repair: quorumdog service reset ",
+        "FAILING": "failing",
         "FIRST_SEEN": "first seen",
         "FELL_SILENT": "fell silent",
         "IS_LOST": " is lost: ",
@@ -100,5 +103,10 @@ def test_senders_that_do_not_import_the_constants_still_use_that_text(package, l
 
 
 def test_every_code_is_documented():
-    section = (REPOSITORY / "docs/reference/ipc.md").read_text().partition("#### Reason codes")[2]
-    assert set(re.findall(r"`(\w+)`", section.partition("\n#")[0])) | {""} == set(ReasonCode)
+    page = (REPOSITORY / "docs/reference/conditions.md").read_text(encoding="utf-8")
+    table = page.partition("## Reason codes")[2]
+    assert {"", *re.findall(r"^\| `(\w+)`", table, re.MULTILINE)} == set(ReasonCode)
+
+
+def test_the_guardians_errors_about_a_vip_are_recognized():
+    assert legacy.is_about_a_vip(vip._title(plan_for("a", ("a",), 9000).vips[0]))

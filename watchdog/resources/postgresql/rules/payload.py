@@ -17,6 +17,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from watchdog.child.resource_api import ClusterView
+from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.resources.postgresql.rules.choice import Candidate, CandidateProfile, Drawback
 from watchdog.resources.postgresql.rules.server import (
     PrimaryRecord,
@@ -180,7 +181,7 @@ class KeeperPayload(NamedTuple):
     def is_keeper_down(self) -> bool:
         """True if the sender's node process repeats the last payload of a silent keeper."""
         problems = postgresql.decode((self.published or {}).get(postgresql.KEY))
-        return any(problem.code == "keeper_down" for problem in problems)
+        return any(problem.code == PostgresqlCode.KEEPER_DOWN for problem in problems)
 
     def has_primary(self, record: PrimaryRecord) -> bool:
         """Return True if the sender's server runs as a primary on the timeline of `record`."""

@@ -589,7 +589,7 @@ def test_joining_nodes_and_outdated_files_are_named() -> None:
 def test_a_removed_node_prints_only_the_remedy() -> None:
     """What it knows of the others is old."""
     membership = core_status()["membership"] | {"standing": "removed", "file_differs": ["beta"]}
-    problem, remedy = piped(body(membership=membership)).split("\n\n")[-1].splitlines()
+    problem, remedy, _ = piped(body(membership=membership)).split("\n\n")[-1].splitlines()
     assert problem == "problem: alpha is not a member of the cluster"
     assert "disable its service" in remedy
 
@@ -685,11 +685,12 @@ def with_beta(**changes: Any) -> dict[str, Any]:
 def test_a_lost_failover_is_followed_by_its_remedy_and_exits_with_1() -> None:
     said = with_beta(findings=(("vip_link_down", "eth1 is down"), ("disk_full", "")))
     line = "failover: NOT READY: beta cannot serve a VIP: eth1 is down"
-    assert render(said).splitlines()[-5:-1] == [
+    assert render(said).splitlines()[-6:-1] == [
         line,
         "remedy: check `ip link` on beta, the cable, the switch and the option `interface`",
         "warning: the disk of beta is full",
         "remedy: free some space there",
+        "details: `quorumdog explain vip_link_down disk_full`",
     ]
     assert exit_code(said) == 1
 
