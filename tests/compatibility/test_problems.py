@@ -12,7 +12,10 @@ KINDS = [
     for version in VERSIONS
     for kind in dict.fromkeys(name.split()[0] for name in problems.released(version).effects)
 ]
-CHANGED: dict[str, dict[str, str]] = {}
+CHANGED: dict[str, dict[str, str]] = {
+    "server not set up, coordinator": {"http": "/leader /serving /healthy /quorum"},
+    "server restored, coordinator": {"http": "/leader /serving /healthy /quorum"},
+}
 """The fields that differ on purpose, by situation. "" stands for a field that is now empty.
 
 Each entry needs a line under "Changed behaviour" in CHANGELOG.md.
