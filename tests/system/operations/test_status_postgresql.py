@@ -35,14 +35,15 @@ def test_every_node_shows_a_healthy_cluster_in_the_same_few_lines(monkeypatch) -
 
         def all_agree():
             shown[:] = (status(cluster, name) for name in cluster.names)
-            return len({text.partition("\n")[2] for text in shown}) == 1 and "accepts" in shown[0]
+            is_probed = "from beta and gamma reach PostgreSQL" in shown[0]
+            return len({text.partition("\n\n")[2] for text in shown}) == 1 and is_probed
 
         cluster.wait_healthy(60)
         until("the same text on all nodes", all_agree, 30)
         lines = shown[0].splitlines()
         assert len(lines) <= 12, shown[0]
         assert max(map(len, lines)) <= 100, shown[0]
-        assert " ".join(lines[3].split()).endswith("COORDINATOR primary 1 - 1 up app")
-        assert "asynchronous standby" in lines[4]
+        assert " ".join(lines[4].split()).endswith("COORDINATOR primary 1 - 1 up app")
+        assert "asynchronous standby" in lines[5]
         assert "failover: ready (beta)" in lines
         assert "warning" not in shown[0]
