@@ -263,7 +263,7 @@ DISK_FULL: Final = Condition(
     confirm="Run `df` and `df -i` for the data directory, `pg_wal` and each tablespace.",
     cause="it has less than two WAL segments of free disk space, too little for a promotion",
     remedy=_FREE,
-    explains=WHILE_DOWN,
+    explains=(*WHILE_DOWN, Pg.DISK_LOW),
     traits=Trait.NO_STREAMING,
 )
 PRIMARY_DISK_FULL: Final = DISK_FULL.variant(
@@ -282,7 +282,7 @@ NO_SPACE: Final = Condition(
     confirm="Run `df` for the data directory and `pg_wal`.",
     cause="it cannot store new data, because its disk is full",
     remedy=_FREE,
-    explains=(*WHILE_DOWN, Pg.ORDER_FAILED, Pg.SETTINGS_NOT_STORED),
+    explains=(*WHILE_DOWN, Pg.ORDER_FAILED, Pg.SETTINGS_NOT_STORED, Pg.DISK_LOW),
     traits=Trait.OUTAGE_ON_PRIMARY | Trait.FAILS_CLIENTS,
 )
 LOGIN_REFUSED: Final = Condition(

@@ -9,8 +9,13 @@ class PostgresqlCode(StrEnum):
     """The spelling in the managers' messages and in `postgresql_problems` of a status reply."""
 
     ARCHIVE_UNRESPONSIVE = "archive_unresponsive"
+    ARCHIVER_STALLED = "archiver_stalled"
+    CERTIFICATE_DIFFERS = "certificate_differs"
+    CERTIFICATE_EXPIRED = "certificate_expired"
+    CERTIFICATE_EXPIRING = "certificate_expiring"
     CLIENTS_REJECTED = "clients_rejected"
     COLLATION_DIFFERS = "collation_differs"
+    COMMAND_UNUSABLE = "command_unusable"
     COMMITS_STALLED = "commits_stalled"
     COMMITS_WAIT = "commits_wait"
     CONFIGURATION_INVALID = "configuration_invalid"
@@ -20,10 +25,12 @@ class PostgresqlCode(StrEnum):
     DISK_FAILING = "disk_failing"
     DISK_FULL = "disk_full"
     DISK_HUNG = "disk_hung"
+    DISK_LOW = "disk_low"
     EXTENSION_MISSING = "extension_missing"
     FAILOVER_SLOT_NOT_SYNCED = "failover_slot_not_synced"
     HBA_DIFFERS = "hba_differs"
     HOT_STANDBY_OFF = "hot_standby_off"
+    IDENT_INVALID = "ident_invalid"
     KEEPER_DOWN = "keeper_down"
     LAG_EXCEEDED = "lag_exceeded"
     LIBRARY_MISSING = "library_missing"
@@ -40,11 +47,13 @@ class PostgresqlCode(StrEnum):
     NOT_PREPARED = "not_prepared"
     NOT_STREAMING = "not_streaming"
     ORDER_FAILED = "order_failed"
+    PASSWORD_EXPIRING = "password_expiring"  # noqa: S105 only a code
     PORT_DIFFERS = "port_differs"
     PROGRAMS_MISSING = "programs_missing"
     READ_ONLY = "read_only"
     RECOVERY_TARGET_SET = "recovery_target_set"
     REJOIN_IMPOSSIBLE = "rejoin_impossible"
+    RELOAD_PENDING = "reload_pending"
     REPLAY_BLOCKED = "replay_blocked"
     REPLAY_PAUSED = "replay_paused"
     REPLICATION_LOGIN_FAILED = "replication_login_failed"
@@ -70,6 +79,7 @@ class PostgresqlCode(StrEnum):
     SYNCHRONOUS_BYPASSED = "synchronous_bypassed"
     TOO_FEW_WAL_SENDERS = "too_few_wal_senders"
     UNSUPPORTED_VERSION = "unsupported_version"
+    VIP_NOT_SERVED = "vip_not_served"
 
     @property
     def prefixed(self) -> str:

@@ -190,8 +190,8 @@ REWIND_IMPOSSIBLE: Final = REJOIN_IMPOSSIBLE.variant(
 ARCHIVE_UNRESPONSIVE: Final = Condition(
     Pg.ARCHIVE_UNRESPONSIVE,
     Severity.PROBLEM,
-    Impact.LEAD,
-    blocks_switchover=True,
+    Impact.NONE,
+    blocks_switchover=False,
     meaning="The WAL archive is slow or cannot be read. A promotion asks it for several files.",
     confirm="Time `restore_command` as the server's user, with a file name that the archive lacks.",
     cause="restore_command takes more than {seconds:g} s, exits with a status above 125 or is "

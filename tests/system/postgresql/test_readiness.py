@@ -4,14 +4,21 @@ import asyncio
 import json
 import os
 import signal
+import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime, timedelta
 from functools import partial
+from ipaddress import ip_address
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.servers import Servers, wait
@@ -20,6 +27,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.model import PostgresqlPlan
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.admin.commands import owner_of
+from watchdog.resources.postgresql.rules import forecast
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.requirements import rejoin_problems
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
@@ -42,7 +50,7 @@ class SurveyedPair:
         self._runner = runner
         self._now_ms = 0
         members = {name: servers.address(name) for name in "ab"}
-        states = {name: ClusterState() for name in members}
+        self.states = states = {name: ClusterState() for name in members}
         for name, state in states.items():
             state.primary, state.vips = "a", [VIP]
             state.peers = {other: states[other].published for other in states if other != name}
@@ -60,7 +68,23 @@ class SurveyedPair:
 
     def expect(self, *problems: str) -> None:
         """Wait until exactly these are reported, for longer than any grace period."""
-        wait(f"problems {problems}", lambda: all(self.poll() == set(problems) for _ in range(5)))
+
+        def is_reported() -> bool:
+            self.inspect()
+            return all(self.poll() == set(problems) for _ in range(5))
+
+        wait(f"problems {problems}", is_reported)
+
+    def inspect(self) -> set[str]:
+        """Run the inspections, and return node and code of each warning."""
+        self.poll()
+        for one in self.surveys.values():
+            self._runner.run(one.inspector.inspect())
+        rows = (row for x in self.states.values() for row in x.published.get("warnings") or ())
+        return {f"{row['node']} {row['code']}" for row in rows}
+
+    def expect_warnings(self, *warnings: str) -> None:
+        wait(f"warnings {warnings}", lambda: self.inspect() == set(warnings))
 
     @contextmanager
     def configured(self, name: str, line: str, how: str = "reload") -> Iterator[None]:
@@ -100,6 +124,7 @@ def pair(servers: Servers, tmp_path: Path) -> Iterator[SurveyedPair]:
             made.poll()
             yield made
             made.expect()
+            made.expect_warnings()
         finally:
             log.close()
             for survey in made.surveys.values():
@@ -130,6 +155,8 @@ def frozen(pid: int) -> Iterator[None]:
         ("shared_preload_libraries = 'auto_explain, absent'", "a configuration_invalid"),
         ("default_transaction_read_only = on", "a read_only"),
         ("default_transaction_read_only = on", "b read_only"),
+        ("unix_socket_directories = '/absent'", "b configuration_invalid"),
+        ("logging_collector = on\nlog_directory = '/absent/log'", "a configuration_invalid"),
         ("ssl = on", "b configuration_invalid"),
         ("synchronous_standby_names = 'b'", "a synchronous_blocks_commits"),
     ],
@@ -163,6 +190,114 @@ def test_an_error_in_pg_hba_conf_is_a_problem(pair: SurveyedPair) -> None:
     pair.expect("b configuration_invalid")
     assert "pg_hba.conf has an error (line" in pair.facts["b"]["problems"][0]["cause"]
     file.write_text(before)
+
+
+@pytest.mark.postgresql_min(15)
+@pytest.mark.parametrize(
+    ("line", "cause"),
+    [
+        ("wal_level = minimal", "WAL streaming"),
+        ("superuser_reserved_connections = 20", "must be less than"),
+        ("shared_preload_libraries = '/etc/passwd'", "could not load library"),
+        ("huge_pages = on\nshared_buffers = 4TB", "huge pages"),
+    ],
+)
+def test_a_trial_start_finds_what_no_single_setting_shows(pair, line, cause) -> None:
+    with pair.configured("b", line):
+        pair.expect("b configuration_invalid")
+        assert cause in pair.facts["b"]["problems"][0]["cause"]
+
+
+@pytest.mark.parametrize("name", ["pg_hba.conf", "postgresql.conf", "pg_notify"])
+def test_a_lost_file_would_prevent_the_next_start(pair, name) -> None:
+    file = pair.servers.data("b") / name
+    moved = file.rename(file.with_name("moved"))
+    try:
+        pair.expect("b configuration_invalid")
+    finally:
+        moved.rename(file)
+
+
+@pytest.mark.postgresql_min(15)
+def test_a_rule_that_was_not_reloaded_and_its_missing_map_are_warnings(pair) -> None:
+    file = pair.servers.data("b") / "pg_hba.conf"
+    before = file.read_text()
+    with pair.configured("b", ""):
+        pair.expect()
+        file.write_text(f"{before}local all app peer map=absent\n")
+        os.utime(file, (0, file.stat().st_mtime + 1))  # the server sees only whole seconds
+        pair.expect_warnings("b ident_invalid", "b reload_pending")
+        file.write_text(before)
+
+
+@pytest.mark.postgresql_short
+def test_the_served_certificate_and_the_files_are_tested_separately(pair) -> None:
+    first, data = map(pair.servers.data, "ab")
+    for directory in (first, data):
+        issue_certificate(directory, 100, VIP)
+    with pair.configured("a", "ssl = on"), pair.configured("b", "ssl = on"):
+        pair.expect()
+        pair.expect_warnings()
+        issue_certificate(data, -1, VIP)
+        pair.expect_warnings("b certificate_expiring")
+        pair.servers.ask("b", "select pg_reload_conf()")
+        pair.expect("b certificate_expired")
+        issue_certificate(data, 100, "127.0.0.3")
+        pair.expect("b certificate_expired")
+        pair.servers.ask("b", "select pg_reload_conf()")
+        pair.expect_warnings("b certificate_differs")
+        (data / "server.key").write_bytes((first / "server.key").read_bytes() + b"\n")
+        pair.expect("b configuration_invalid")
+        assert "mismatch" in pair.facts["b"]["problems"][0]["cause"]
+    (data / "server.key").unlink()
+    assert "could not accept SSL" not in (first.parent / "log").read_text()
+
+
+def issue_certificate(data: Path, days_left: int, address: str) -> None:
+    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
+    issuer, subject = map(x509.Name.from_rfc4514_string, ("O=authority", "O=server"))
+    period = now - timedelta(days=100), now + timedelta(days=days_left)
+    names = x509.SubjectAlternativeName([x509.IPAddress(ip_address(address))])
+    builder = x509.CertificateBuilder(issuer, subject, key.public_key(), 1, *period)
+    signed = builder.add_extension(names, critical=False).sign(key, SHA256())
+    (data / "server.crt").write_bytes(signed.public_bytes(Encoding.PEM))
+    (data / "server.key").write_bytes(
+        key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    )
+    for file in data.glob("server.*"):
+        os.chown(file, data.stat().st_uid, -1)
+        file.chmod(0o600)
+
+
+def test_an_archiver_is_reported_only_while_files_wait_in_vain(pair, monkeypatch) -> None:
+    monkeypatch.setattr(forecast, "ARCHIVER_STALL_S", 0.01)
+    with pair.configured("a", "archive_mode = on\narchive_command = 'exit 0'", "restart"):
+        pair.expect()
+        pair.expect_warnings()
+        with pair.configured("a", "archive_command = 'exit 1'"):
+            pair.expect()
+            pair.servers.ask("a", "insert into rows values (4); select pg_switch_wal()")
+            pair.expect_warnings("a archiver_stalled")
+
+
+@pytest.mark.parametrize("command", ["absent %p", "/etc/passwd %p", "cp %p /absent/%f"])
+def test_a_standby_that_could_not_archive_gets_a_warning(pair, command) -> None:
+    with pair.configured("b", f"archive_mode = on\narchive_command = '{command}'"):
+        pair.expect_warnings("b command_unusable")
+
+
+def test_a_replication_password_that_expires_soon_is_a_warning(pair) -> None:
+    pair.servers.ask("a", "alter role postgres password 'secret' valid until 'tomorrow'")
+    pair.expect_warnings("a password_expiring")
+    pair.servers.ask("a", "alter role postgres password null")
+
+
+def test_a_primary_must_listen_at_a_vip_unless_a_pooler_does(pair) -> None:
+    pair.states["a"].database_vips = [VIP]
+    pair.expect("a vip_not_served")
+    with socket.create_server((VIP, pair.servers.port)):
+        pair.expect()
+    pair.states["a"].database_vips = []
 
 
 def test_a_file_of_root_in_the_data_directory_prevents_a_rejoin(pair: SurveyedPair) -> None:

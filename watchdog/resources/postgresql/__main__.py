@@ -112,6 +112,8 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
     monitor = ServerMonitor(data, user, registration, inspect, state) if data else None
     log.info("keeper_started", data=data, line=describe_record(stored.record))
     stats_source = _stats_source(plan, user, servers, state, log) if data else None
+    if stats_source is not None:
+        background.append(stats_source.inspector)
     keeper = Keeper(
         machine, file, monitor, log, controller, stats_source, servers, state, background
     )

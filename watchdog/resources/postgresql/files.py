@@ -116,7 +116,7 @@ def run_controldata(data: Path) -> str:
             start_new_session=True,  # no access to the terminal of `quorumdog check`
             timeout=CONTROLDATA_S,
             check=False,
-            **_credentials(uid),
+            **credentials(uid),
         )
     except subprocess.TimeoutExpired:
         raise TimeoutError(f"pg_controldata did not finish within {CONTROLDATA_S:g} s") from None
@@ -126,7 +126,8 @@ def run_controldata(data: Path) -> str:
     return output
 
 
-def _credentials(uid: int) -> dict[str, Any]:
+def credentials(uid: int) -> dict[str, Any]:
+    """Return the arguments of `subprocess.run` for a program of the data's owner `uid`."""
     if uid == 0:
         raise PermissionError("the data directory belongs to root")
     if os.geteuid() != 0:  # the real user may still be root

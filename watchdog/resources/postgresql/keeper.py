@@ -30,6 +30,7 @@ from watchdog.resources.postgresql.rules.machine import (
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.step import step
 from watchdog.resources.postgresql.rules.machine.view import TakeoverTimes
+from watchdog.resources.postgresql.rules.readiness import prevents_start
 from watchdog.resources.postgresql.rules.server import (
     RECORD_KEY,
     KeeperRecord,
@@ -90,6 +91,7 @@ SAVE_RETRY_MAX_S: Final = 2.0
 """The longest delay before a failed write of the state file is repeated. It is short, because the
 VIPs may be waiting for that write."""
 UNPREPARED: Final = conditions.NOT_PREPARED.report()
+RETESTS_MAX: Final = 4
 ANSWER_S: Final = 2.0
 """How long a failover waits for a reachable node to report its WAL position."""
 ANSWER_SYNCS: Final = 25
@@ -130,6 +132,9 @@ class StatsSource(Protocol):
     async def poll(self, now_ms: int) -> dict[str, Any]:
         """Return the current statistics."""
 
+    async def retest(self) -> bool:
+        """Run the infrequent tests for the next poll, and return whether all were completed."""
+
 
 class BackgroundTask(Protocol):
     """A task that runs for as long as the PostgreSQL manager does."""
@@ -156,6 +161,10 @@ class Keeper:
         state: ClusterState | None = None,
         background: Sequence[BackgroundTask] = (),
     ) -> None:
+        self._retests: asyncio.Queue[Mapping[str, Any]] = asyncio.Queue(RETESTS_MAX)
+        self._sampling = asyncio.Lock()
+        self._fact: postgresql.ServerFact | None = None
+        self._samples = itertools.count()
         self._background = background
         self._state = state or ClusterState()
         self._state.on_publish = self._report
@@ -201,6 +210,7 @@ class Keeper:
                 group.create_task(self._allow_vips(self._controller))
             if self._stats_source is not None:
                 group.create_task(self._status_loop(self._stats_source, node))
+            group.create_task(self._retest_loop(node))
 
     def update_cluster(self, view: ClusterView) -> None:
         if view.servers:
@@ -222,6 +232,8 @@ class Keeper:
 
     def execute(self, command: Mapping[str, Any]) -> None:
         verb, is_accepted = command.get("verb"), command.get("accept_loss") is True
+        if verb == "retest" and not self._retests.full():
+            self._retests.put_nowait(command)
         if verb not in ("takeover", "rejoin") or self._node is None:
             return
         reply = (commands.take_over if verb == "takeover" else commands.rejoin)(self.machine)
@@ -238,6 +250,7 @@ class Keeper:
     def apply_plan(self, plan: Plan) -> None:
         """Apply reloaded VIPs, members and timing. A change of `[postgresql]` needs a restart."""
         self._state.vips = [vip.address for vip in plan.vips]
+        self._state.database_vips = [] if plan.vip_probes else self._state.vips
         self._state.configured = plan.node.file_members
         node, promise_ms = plan.node, plan.timing.promise_ns // MS
         timeout_ms = node.fence.timeout_ms if node.fence else 0
@@ -309,14 +322,36 @@ class Keeper:
         self._sleep_timeout = None
 
     async def _status_loop(self, stats_source: StatsSource, node: NodeChannel) -> None:
-        fact: postgresql.ServerFact | None = None
-        for count in itertools.count():
-            stats = await stats_source.poll(clock.now_ms())
-            if self._has_polled:
-                fact = summary.with_paced_lags(self._summary(stats), fact, count)
-            pulse = count // postgresql.PULSE_POLLS
-            node.send_status({**stats, postgresql.FACT_KEY: fact, postgresql.PULSE_KEY: pulse})
+        while True:
+            await self._send_status(stats_source, node)
             await asyncio.sleep(POLL_INTERVAL_S)
+
+    async def _send_status(self, source: StatsSource, node: NodeChannel) -> None:
+        async with self._sampling:
+            stats, count = await source.poll(clock.now_ms()), next(self._samples)
+            if self._has_polled:
+                self._fact = summary.with_paced_lags(self._summary(stats), self._fact, count)
+            pulse = count // postgresql.PULSE_POLLS
+            node.send_status(
+                {**stats, postgresql.FACT_KEY: self._fact, postgresql.PULSE_KEY: pulse}
+            )
+
+    async def _retest_loop(self, node: NodeChannel) -> None:
+        """Tell a drill whether the server could start again, after publishing fresh findings.
+
+        If that cannot be found out, there is no reply, which the drill reports as not verified.
+        """
+        while True:
+            command = await self._retests.get()
+            is_complete = self._stats_source is None or await self._stats_source.retest()
+            if self._stats_source is not None:
+                for _ in range(2):  # a problem clears only after two polls without it
+                    await self._send_status(self._stats_source, node)
+            problems = postgresql.decode(self._state.published.get(postgresql.KEY))
+            if fault := next(filter(prevents_start, problems), None):
+                node.reply(command, f"{fault.cause}; {fault.remedy}", ok=False)
+            elif is_complete:
+                node.reply(command, "", ok=True)
 
     def _summary(self, stats: Mapping[str, Any]) -> postgresql.ServerFact:
         machine, action = self.machine, self._action

@@ -52,6 +52,10 @@ class ClusterState:
         self.peer_problems: Mapping[str, Report] = {}
         """The faults of other servers that only a login from here reveals, by node."""
         self.vips: Sequence[str] = ()
+        self.database_vips: Sequence[str] = ()
+        """The VIPs, unless the option `probe` suggests that clients use another port."""
+        self.latent: Sequence[Report] = ()
+        """The problems that the last inspection has found. They have no grace period."""
         self.configured: Sequence[MemberPlan] = ()
         """The members as listed in the configuration file. Unlike the election's member list, this
         includes the addresses of their second links."""

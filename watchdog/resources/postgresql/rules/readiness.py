@@ -16,11 +16,12 @@ from watchdog.conditions import catalog
 from watchdog.conditions import postgresql as conditions
 from watchdog.conditions import postgresql_replication as of_replication
 from watchdog.conditions.model import Report, Trait, status_code
+from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.resources.postgresql.rules import conninfo, control_data, requirements, synchronous
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.server import STALLED_MS
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME, waits_for_standbys
-from watchdog.status.postgresql import ConfirmingMembers
+from watchdog.status.postgresql import ConfirmingMembers, NodeProblem
 
 # --- what keeps clients from using a server
 
@@ -121,6 +122,10 @@ def commits_wait(names: str, *, ends_by_itself: bool) -> Report:
     if ends_by_itself:
         return of_replication.COMMITS_WAIT_BRIEFLY.report()
     return of_replication.COMMITS_WAIT.report(standby_names=names)
+
+
+def prevents_start(problem: Report | NodeProblem) -> bool:
+    return problem.code in (PostgresqlCode.CONFIGURATION_INVALID, PostgresqlCode.PROGRAMS_MISSING)
 
 
 def fails_clients(problem: Report) -> bool:
@@ -231,7 +236,6 @@ class ServerSettings(NamedTuple):
     in_files: Mapping[str, str] = {}
     """The values in the configuration files, which the next start would use."""
     is_superuser: bool = True
-    start_problems: tuple[Report, ...] = ()
 
 
 def login_refused(sqlstate: str, reason: str) -> Report:
@@ -359,7 +363,6 @@ class ReadinessRules:
     def _configuration(self, settings: ServerSettings, *, is_primary: bool) -> Iterator[Report]:
         if not settings.is_superuser:
             yield conditions.MISSING_PRIVILEGES.report()
-        yield from settings.start_problems
         # A recovery_target_timeline that was set for one start is cleared by a restart when
         # necessary.
         running = {k: v for k, v in settings.running.items() if k != "recovery_target_timeline"}

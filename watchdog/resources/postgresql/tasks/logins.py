@@ -327,8 +327,10 @@ class LoginProbe:
         while True:
             seen, pause_s = self._inputs(), RETRY_S
             with contextlib.suppress(*PG_ERRORS):  # other tasks report an unreachable local server
-                await self.probe()
-                if all(count >= FAILURES_MIN for count in self._failures.values()):
+                is_conclusive = await self.probe()
+                if is_conclusive and all(
+                    count >= FAILURES_MIN for count in self._failures.values()
+                ):
                     pause_s = INTERVAL_S
             due = loop.time() + pause_s
             while True:
@@ -349,28 +351,33 @@ class LoginProbe:
             with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
                 yield session
 
-    async def probe(self) -> None:
+    async def probe(self) -> bool:
+        """Report the failed logins. Return False if the probe must be repeated instead."""
         replication, state = self._replication, self._replication.state
         server = await in_thread(postmaster.find, self._data)
         if server is None or server.is_stopping:
             self._report({})
-            return
+            return True
         async with self._session(server) as session:
             local = await replication.read(session)
         await self._finder.announce(self._data, local)
         primary = state.primary
         if primary is None:
             self._report({})
-            return
+            return True
         local, direct = await self._adopt_connection(server, local)
         findings: Findings = {}
         members = [node for node in replication.servers if node != local.node]
         tries = (self._try_member(server, local, node, direct, findings) for node in members)
         changed_ns = await in_thread(_password_changed_ns, self._data)
         await asyncio.gather(*tries)
-        is_current = changed_ns == await in_thread(_password_changed_ns, self._data)
-        is_current &= state.primary == primary
-        self._report(findings if is_current and not state.is_paused else {})
+        if state.primary != primary or state.is_paused:
+            self._report({})
+        elif findings and changed_ns != await in_thread(_password_changed_ns, self._data):
+            return False  # the logins may have used either password
+        else:
+            self._report(findings)
+        return True
 
     async def _adopt_connection(
         self, server: Postmaster, local: LocalState

@@ -9,12 +9,11 @@ and after every reload. The settings are read only on reconnecting, which keeps 
 import asyncio
 import contextlib
 import json
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
 from watchdog.conditions import postgresql as conditions
-from watchdog.conditions import postgresql_latent as latent
 from watchdog.conditions.model import Report
 from watchdog.log.writer import LogWriter
 from watchdog.observation import UnknownError
@@ -30,11 +29,11 @@ from watchdog.resources.postgresql.rules import (
     synchronous,
 )
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
-from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.rules.protocol import PgProtocolError
 from watchdog.resources.postgresql.rules.readiness import ObservedProblem, ServerSettings
 from watchdog.resources.postgresql.rules.stats import LeaseTimes
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.tasks.inspector import ServerInspector
 from watchdog.status import postgresql
 from watchdog.status.postgresql import NodeProblem
 
@@ -42,26 +41,6 @@ TIMEOUT_S: Final = 5.0
 LOGIN_EVERY_MS: Final = 10_000
 SHUTDOWN_OR_STARTUP: Final = "57P0"
 """The SQLSTATE prefix of a server that is starting or shutting down."""
-FILE_ERRORS: Final = """
-SELECT (SELECT concat_ws(': ', name, error) FROM pg_file_settings f
-        WHERE error NOT LIKE '%without restarting%'
-          AND lower(coalesce(name, '')) NOT IN (
-            'default_tablespace', 'default_table_access_method', 'default_text_search_config')
-          AND NOT coalesce((SELECT pending_restart FROM pg_settings s
-                            WHERE lower(s.name) = lower(f.name)), name LIKE '%.%', false)
-        LIMIT 1),
-       (SELECT format('line %s: %s', line_number, error) FROM pg_hba_file_rules
-        WHERE error NOT LIKE '%cannot match%' LIMIT 1),
-       (SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR')
-"""
-"""SQL: the first error in the configuration files and in pg_hba.conf, and the library path.
-
-A valid value that needs a restart has the same error as an invalid one. An earlier read of
-pg_file_settings in the session has set `pending_restart` for it. The three excluded settings name
-objects that need not exist in this database. An unknown setting of an extension and a rule that
-cannot match are only warnings.
-"""
-IS_READABLE: Final = "SELECT pg_read_binary_file({}, 0, 0, true) IS NOT NULL"
 
 
 class ServerSampler:
@@ -104,6 +83,9 @@ class ServerSampler:
             self.failure = conditions.SERVER_UNRESPONSIVE.report()
         return found
 
+    def expire(self) -> None:
+        self._login_due_ms = 0
+
     async def _find(self) -> Report | None:
         try:
             async with asyncio.timeout(TIMEOUT_S):
@@ -145,9 +127,7 @@ class ServerSampler:
             found = ServerSettings(json.loads(running or "{}"), is_superuser=superuser == "on")
             if found.is_superuser:
                 (text,) = await session.ask(readiness.FILE_SETTINGS)
-                in_files = json.loads(text or "{}")
-                problems = await _restart_problems(session, self._data, found.running, in_files)
-                found = found._replace(in_files=in_files, start_problems=problems)
+                found = found._replace(in_files=json.loads(text or "{}"))
             self.settings = found
             undo.pop_all()
         self.close()
@@ -157,50 +137,6 @@ class ServerSampler:
         if self._session is not None:
             self._session.close()
             self._session = None
-
-
-async def _restart_problems(
-    session: PgSession, data: Path, running: Mapping[str, str], in_files: Mapping[str, str]
-) -> tuple[Report, ...]:
-    """Return what would prevent a restart of the server, which a former primary needs to rejoin.
-
-    The files are read through a superuser session, because this process's sandbox may hide them.
-    """
-    setting, rule, libraries = await session.ask(FILE_ERRORS)
-    found = []
-    if setting:
-        found.append(latent.CONFIGURATION_INVALID.report(error=setting))
-    if rule:
-        found.append(latent.HBA_INVALID.report(error=rule))
-    for name, paths in requirements.preloaded_libraries(in_files, libraries or "").items():
-        if not any([await _is_readable(session, path) for path in paths]):
-            found.append(latent.PRELOAD_MISSING.report(library=name))
-    found += [one async for one in _tls_problems(session, data, {**running, **in_files})]
-    return tuple(found)
-
-
-async def _tls_problems(
-    session: PgSession, data: Path, settings: Mapping[str, str]
-) -> AsyncIterator[Report]:
-    for name, path in requirements.tls_files(settings).items():
-        if not await _is_readable(session, path):
-            yield latent.TLS_FILE_UNREADABLE.report(setting=name, path=path)
-        elif name == requirements.TLS_KEY and _is_exposed(data / path):
-            yield latent.TLS_KEY_EXPOSED.report(path=path)
-
-
-async def _is_readable(session: PgSession, path: str) -> bool:
-    try:
-        return await session.ask(IS_READABLE.format(literal(path))) == ("t",)
-    except PgRefusedError:
-        return False
-
-
-def _is_exposed(key: Path) -> bool:
-    with contextlib.suppress(OSError):
-        status = key.stat()
-        return bool(status.st_mode & (0o037 if status.st_uid == 0 else 0o077))
-    return False
 
 
 # --- statistics and problems for `status`
@@ -232,6 +168,8 @@ class ReplicationStats:
         self._state = state
         self._log = log
         self._sampler = ServerSampler(self._data, user)
+        self.inspector = ServerInspector(plan.data, user, node, state, promotes=plan.takes_over)
+        """It must run as a background task."""
         self._rules = readiness.ReadinessRules(node, members, state, plan.lag_max_bytes)
         self._grace = readiness.GraceFilter()
         self._since = stats.SynchronousSince()
@@ -274,6 +212,12 @@ class ReplicationStats:
             self._state.publish(postgresql.SYNCHRONOUS_KEY, self._rules.confirming(facts))
         problems = self._publish_problems(facts, now_ms)
         return facts | {"advice": self._advice(facts) + exposure, postgresql.KEY: problems}
+
+    async def retest(self) -> bool:
+        is_complete = await self.inspector.inspect(afresh=True)
+        self._inspect_due_ms = 0
+        self._sampler.expire()
+        return is_complete
 
     def _inspect(self, now_ms: int) -> None:
         self._notices = list(files.saved_wal_notices(self._data))
@@ -331,6 +275,7 @@ class ReplicationStats:
         state = self._state
         findings = [
             *(ObservedProblem(self._node, problem) for problem in self._installation),
+            *(ObservedProblem(self._node, problem) for problem in state.latent),
             *self._rules.findings(facts, self._sampler.settings, self._sampler.failure),
             *(ObservedProblem(self._node, one, readiness.BRIEF_MS) for one in state.problems),
             *(ObservedProblem(*one, readiness.BRIEF_MS) for one in state.peer_problems.items()),

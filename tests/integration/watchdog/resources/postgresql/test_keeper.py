@@ -392,3 +392,39 @@ def test_an_outdated_position_does_not_shorten_the_wait_for_the_archive(
         assert harness.keeper._state.reached == reached
 
     play(descriptor, story)
+
+
+@pytest.mark.parametrize(
+    ("code", "is_complete", "replies"),
+    [
+        ("slot_missing", True, [True]),
+        ("slot_missing", False, []),
+        ("configuration_invalid", True, [False]),
+        ("configuration_invalid", False, [False]),
+    ],
+)
+def test_a_retest_passes_only_with_fresh_evidence_that_the_server_would_start(
+    descriptor, code, is_complete, replies
+):
+    async def story(harness):
+        keeper, sent, found, has_sampled = harness.keeper, [], [], asyncio.Event()
+
+        async def retest():
+            found.append({"node": "a", "code": code, "cause": "", "remedy": ""})
+            return is_complete
+
+        async def poll(_):
+            keeper._state.publish("problems", [*found])
+            return {}
+
+        keeper._stats_source = SimpleNamespace(retest=retest, poll=poll)
+        node = SimpleNamespace(
+            send_status=lambda _: has_sampled.set(), reply=lambda *_, ok: sent.append(ok)
+        )
+        task = asyncio.create_task(keeper._retest_loop(node))
+        keeper.execute({"verb": "retest", "rid": 1})
+        await has_sampled.wait()
+        task.cancel()
+        assert sent == replies
+
+    play(descriptor, story)

@@ -23,7 +23,6 @@ FACTS = row_of(json.dumps(sample()), "2026-01-01") + READY
 SETTINGS = {
     "pg_settings WHERE lower": [row_of("{}", "on") + READY],
     "seqno) FILTER": [row_of("{}") + READY],
-    "pg_hba_file_rules": [row_of(None, None, "/lib") + READY],
 }
 NO_FACTS: dict[str, list[str]] = {"advice": [], "problems": []}
 

@@ -1,0 +1,112 @@
+"""Lets the installed `postgres` judge the configuration that its next start would use.
+
+Since version 15, `postgres -C shared_memory_size` does the first part of a start: it checks the
+settings against each other and against the control file, and loads `shared_preload_libraries`. It
+exits before it allocates memory or opens a socket. Earlier versions only validate each setting.
+
+That command locks its data directory, so it gets a scratch directory with a copy of the control
+file. The real one is only read. A failure that this substitute or the keeper's sandbox could have
+caused is not evidence. The functions block.
+"""
+
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from watchdog.conditions import postgresql_latent as latent
+from watchdog.conditions.model import Report
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.postmaster import Postmaster
+from watchdog.resources.postgresql.rules import control_data, forecast, settings
+
+LIMIT_S: Final = 5.0
+COMPUTES_SINCE: Final = 15
+INHERITED: Final = ("PATH=", "LD_LIBRARY_PATH=", "LOCPATH=")
+PLAIN_MESSAGES: Final = (
+    "lc_messages=C",
+    "log_line_prefix=",
+    "log_destination=stderr",
+    "log_error_verbosity=terse",
+)
+_inconclusive: Final = re.compile(
+    "Permission denied|not permitted|lock file|out of memory|failed to map|max_stack_depth"
+    "|could not open configuration|could not access"
+)
+_unloadable: Final = re.compile("could not load library|incompatible library")
+
+
+def problems(data: Path, server: Postmaster, coming: Mapping[str, str]) -> list[Report]:
+    """Return why a start with the settings `coming` would fail. Raises OSError, ValueError."""
+    config = coming["config_file"]
+    output, error = _run(data, server, config)
+    if error and not _unloadable.search(error):
+        # An extension may miss its files in the scratch directory, or the control file was torn.
+        output, error = _run(data, server, config, "shared_preload_libraries=")
+    if error:
+        return [] if _inconclusive.search(error) else [latent.START_FAILS.report(error=error)]
+    if server.version < COMPUTES_SINCE or _may_overcommit(coming):
+        return []
+    rows = map(str.split, Path("/proc/meminfo").read_text(encoding="ascii").splitlines())
+    memory = {name.rstrip(":"): int(value) for name, value, *_ in rows}
+    return [*forecast.memory_problems(int(output), coming, memory)]
+
+
+def _may_overcommit(coming: Mapping[str, str]) -> bool:
+    if forecast.needs_huge_pages(coming):
+        return int(Path("/proc/sys/vm/nr_overcommit_hugepages").read_bytes()) > 0
+    return int(Path("/proc/sys/vm/overcommit_memory").read_bytes()) == 1
+
+
+def _run(data: Path, server: Postmaster, config: str, *overrides: str) -> tuple[str, str]:
+    """Return the program's output, and its error message if it has failed."""
+    uid = os.geteuid() or data.stat().st_uid
+    started, credentials = postmaster.last_start(data, uid), files.credentials(uid)
+    program = postmaster.bin_directory(str(server.version), *started[:1]) / "postgres"
+    name = "shared_memory_size" if server.version >= COMPUTES_SINCE else "port"
+    entries = os.fsdecode(Path(f"/proc/{server.pid}/environ").read_bytes()).split("\0")
+    with TemporaryDirectory(prefix="quorumdog-trial-") as scratch:
+        _fill(Path(scratch), data, uid)
+        values = f"config_file={config}", f"data_directory={scratch}", "fsync=off", *overrides
+        options = (f"--{one}" for one in (*values, *PLAIN_MESSAGES))
+        try:
+            done = subprocess.run(
+                [
+                    program,
+                    "-C",
+                    name,
+                    "-D",
+                    scratch,
+                    *settings.options_of(started[1:]).others,
+                    *options,
+                ],
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                errors="replace",
+                env=dict(one.split("=", 1) for one in entries if one.startswith(INHERITED)),
+                cwd="/",
+                timeout=LIMIT_S,
+                check=False,
+                **credentials,
+            )
+        except subprocess.TimeoutExpired:
+            raise TimeoutError(f"{program} did not finish within {LIMIT_S:g} s") from None
+    if done.returncode < 0:
+        raise ChildProcessError(f"{program} was killed by signal {-done.returncode}")
+    # The last message may only say that a file has errors, and the one before it which.
+    lines = done.stderr.replace(scratch, str(data)).splitlines()[-2:] if done.returncode else []
+    return done.stdout, "; ".join(re.sub(r"^.*?(LOG|FATAL):  ", "", line) for line in lines)
+
+
+def _fill(scratch: Path, data: Path, uid: int) -> None:
+    (scratch / "global").mkdir()
+    (scratch / settings.AUTO_CONF).symlink_to(data.absolute() / settings.AUTO_CONF)
+    for name in ("PG_VERSION", control_data.CONTROL_FILE):
+        shutil.copyfile(data / name, scratch / name)
+    for name in ("PG_VERSION", control_data.CONTROL_FILE, "global", ""):
+        if os.geteuid() != uid:
+            os.chown(scratch / name, uid, -1)
