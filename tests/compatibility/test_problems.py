@@ -12,7 +12,19 @@ KINDS = [
     for version in VERSIONS
     for kind in dict.fromkeys(name.split()[0] for name in problems.released(version).effects)
 ]
+SLOW_ARCHIVE = {
+    "problems": "b/postgresql_archive_unresponsive/problem",
+    "failover": "ready b c",
+    "switchover": "allowed",
+    "target": "b",
+    "hides": "",
+}
 CHANGED: dict[str, dict[str, str]] = {
+    "postgresql archive_unresponsive, coordinator": {"hides": ""},
+    "postgresql archive_unresponsive, standby": SLOW_ARCHIVE,
+    "postgresql archive_unresponsive, synchronous peer": SLOW_ARCHIVE,
+    "postgresql archive_unresponsive, synchronous peer of five": SLOW_ARCHIVE
+    | {"failover": "ready b c d e"},
     "server not set up, coordinator": {"http": "/leader /serving /healthy /quorum"},
     "server restored, coordinator": {"http": "/leader /serving /healthy /quorum"},
 }

@@ -159,9 +159,12 @@ def test_a_login_that_failed_just_before_the_password_was_stored_is_no_problem(
         (pair.servers.data("a") / conninfo.PASSFILE).touch()
         raise OSError("password authentication failed")
 
-    monkeypatch.setattr(logins.RouteFinder, "find", fail_during_the_change)
-    asyncio.run(primary.probe.probe())
+    with monkeypatch.context() as patch:
+        patch.setattr(logins.RouteFinder, "find", fail_during_the_change)
+        assert not asyncio.run(primary.probe.probe()), "it must be repeated soon"
     assert primary.codes == []
+    asyncio.run(primary.probe.probe())
+    assert primary.codes == ["replication_login_failed"], "the change has not helped"
 
 
 def test_commits_continue_with_standby_names_that_are_not_node_names(pair) -> None:

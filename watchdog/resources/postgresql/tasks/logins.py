@@ -374,7 +374,9 @@ class LoginProbe:
         if state.primary != primary or state.is_paused:
             self._report({})
         elif findings and changed_ns != await in_thread(_password_changed_ns, self._data):
-            return False  # the logins may have used either password
+            # The logins may have used the old password. The next probe continues the count.
+            state.set_problems(SOURCE, ())
+            return False
         else:
             self._report(findings)
         return True

@@ -112,7 +112,7 @@ class ServerSampler:
             return {}
         with contextlib.ExitStack() as undo:
             undo.callback(self.close)
-            text, self.loaded_at = await self._session.ask(stats.QUERY)
+            text, self.loaded_at = await self._session.ask("EXECUTE sample")
             undo.pop_all()
         found: dict[str, Any] = json.loads(text or "")
         synchronous.read(found["synchronous"])  # raises ValueError here rather than in the rules
@@ -129,6 +129,7 @@ class ServerSampler:
                 (text,) = await session.ask(readiness.FILE_SETTINGS)
                 found = found._replace(in_files=json.loads(text or "{}"))
             self.settings = found
+            await session.ask(f"PREPARE sample AS {stats.QUERY}")  # planning is most of its cost
             undo.pop_all()
         self.close()
         self._session = session
@@ -179,6 +180,7 @@ class ReplicationStats:
         self._installation: list[Report] = []
         self._inspection: asyncio.Future[None] | None = None
         self._notices: list[str] = []
+        self._was_sampled = False
         self._can_rewind = True
         self._memory = 0
         self._listener_pid = 0
@@ -191,7 +193,10 @@ class ReplicationStats:
         exposure = self._socket_clients.update(role, now_ms) if self._socket_clients else []
         progress = self._progress.update(sample, reached, now_ms)
         self._state.loaded_at = self._sampler.loaded_at if sample else None
-        if self._inspection is None or self._inspection.done():
+        # WAL and files are set aside only around a rejoin.
+        is_steady = bool(sample) and self._was_sampled and not self._notices
+        is_due, self._was_sampled = not is_steady or now_ms >= self._inspect_due_ms, bool(sample)
+        if is_due and (self._inspection is None or self._inspection.done()):
             loop = asyncio.get_running_loop()
             self._inspection = loop.run_in_executor(None, self._inspect, now_ms)
             with contextlib.suppress(TimeoutError):  # a hung disk must still be reported

@@ -16,8 +16,7 @@ from typing import Final
 
 from watchdog.conditions import postgresql as conditions
 from watchdog.log.writer import LogWriter
-from watchdog.resources.postgresql import postmaster, wal_volume
-from watchdog.resources.postgresql.monitor import in_thread
+from watchdog.resources.postgresql import wal_volume
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import (
@@ -39,6 +38,7 @@ from watchdog.resources.postgresql.session import (
     stored_values,
 )
 from watchdog.resources.postgresql.tasks.admission import MemberAdmission
+from watchdog.resources.postgresql.tasks.server_watch import ServerWatch
 from watchdog.resources.postgresql.tasks.slots import SlotMaintainer
 
 POLL_S: Final = 0.25
@@ -80,11 +80,12 @@ class SettingsReconciler:
     async def run(self) -> None:
         loop, replication = asyncio.get_running_loop(), self._replication
         seen: object = None
-        due = 0.0
+        due, watch = 0.0, ServerWatch(self._data)
         while True:
+            cluster = self._cluster()
             found = None
             with contextlib.suppress(OSError):  # `ServerAdopter` logs the error
-                found = await in_thread(postmaster.find, self._data)
+                found = await watch.find()
             inputs = found, self._state.primary, replication.peers, dict(replication.servers)
             if found is None or found.is_stopping or self._state.is_unprepared:
                 down = replication.info._replace(is_up=False, is_streaming=False, free_slots=())
@@ -95,7 +96,14 @@ class SettingsReconciler:
                 is_settled = replication.info.is_streaming or inputs[1] == replication.node
                 is_settled &= self._members is None or self._members.is_settled
                 seen, due = inputs, loop.time() + (SETTINGS_S if is_settled else UNSETTLED_S)
-            await asyncio.sleep(POLL_S)
+            while True:
+                await asyncio.sleep(POLL_S)
+                if loop.time() >= due or cluster != self._cluster() or not watch.is_unchanged():
+                    break
+
+    def _cluster(self) -> object:
+        state = self._state
+        return state.primary, state.peers, state.is_unprepared, dict(self._replication.servers)
 
     async def tend(self, server: Postmaster) -> None:
         session = None

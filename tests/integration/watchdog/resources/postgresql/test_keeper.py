@@ -421,10 +421,11 @@ def test_a_retest_passes_only_with_fresh_evidence_that_the_server_would_start(
         node = SimpleNamespace(
             send_status=lambda _: has_sampled.set(), reply=lambda *_, ok: sent.append(ok)
         )
-        task = asyncio.create_task(keeper._retest_loop(node))
-        keeper.execute({"verb": "retest", "rid": 1})
-        await has_sampled.wait()
-        task.cancel()
+        async with asyncio.TaskGroup() as group:
+            task = group.create_task(keeper._retest_loop(node))
+            keeper.execute({"verb": "retest", "rid": 1})
+            await has_sampled.wait()
+            task.cancel()
         assert sent == replies
 
     play(descriptor, story)
