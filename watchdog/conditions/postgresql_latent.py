@@ -72,14 +72,6 @@ HUGE_PAGES_LACKING: Final = CONFIGURATION_INVALID.variant(
     cause=f"{_NO_RESTART}it needs {{size_mib}} MiB of huge pages, more than are reserved",
     remedy="raise vm.nr_hugepages there, or set huge_pages = try",
 )
-TLS_INVALID: Final = CONFIGURATION_INVALID.variant(
-    cause=f"{_NO_RESTART}OpenSSL rejects {{setting}} ({{error}})",
-    remedy="correct that there, and reload the server",
-)
-TLS_KEY_ENCRYPTED: Final = CONFIGURATION_INVALID.variant(
-    cause=f"{_NO_RESTART}ssl_key_file needs a passphrase",
-    remedy="set ssl_passphrase_command, or install the key without a passphrase",
-)
 DIRECTORY_UNWRITABLE: Final = CONFIGURATION_INVALID.variant(
     cause=f"{_NO_RESTART}{{path}} in {{setting}} is missing or not writable",
     remedy="create it, and let the server's user write to it",

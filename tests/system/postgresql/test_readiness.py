@@ -80,6 +80,9 @@ class SurveyedPair:
         self.poll()
         for one in self.surveys.values():
             self._runner.run(one.inspector.inspect())
+        return self.warnings()
+
+    def warnings(self) -> set[str]:
         rows = (row for x in self.states.values() for row in x.published.get("warnings") or ())
         return {f"{row['node']} {row['code']}" for row in rows}
 
@@ -124,7 +127,7 @@ def pair(servers: Servers, tmp_path: Path) -> Iterator[SurveyedPair]:
             made.poll()
             yield made
             made.expect()
-            made.expect_warnings()
+            wait("no warnings", lambda: not (made.warnings() and made.inspect()))
         finally:
             log.close()
             for survey in made.surveys.values():
@@ -230,7 +233,7 @@ def test_a_rule_that_was_not_reloaded_and_its_missing_map_are_warnings(pair) -> 
         file.write_text(before)
 
 
-@pytest.mark.postgresql_short
+@pytest.mark.postgresql_min(15)
 def test_the_served_certificate_and_the_files_are_tested_separately(pair) -> None:
     first, data = map(pair.servers.data, "ab")
     for directory in (first, data):
@@ -249,6 +252,9 @@ def test_the_served_certificate_and_the_files_are_tested_separately(pair) -> Non
         (data / "server.key").write_bytes((first / "server.key").read_bytes() + b"\n")
         pair.expect("b configuration_invalid")
         assert "mismatch" in pair.facts["b"]["problems"][0]["cause"]
+        (data / "server.key").chmod(0o640)
+        pair.expect("b configuration_invalid")
+        assert "group or world" in pair.facts["b"]["problems"][0]["cause"]
     (data / "server.key").unlink()
     assert "could not accept SSL" not in (first.parent / "log").read_text()
 

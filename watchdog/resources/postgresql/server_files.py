@@ -15,9 +15,8 @@ from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 
 NAMES: Final = (
-    *requirements.TLS_FILES,
+    *requirements.TLS_PATHS,
     "ssl",
-    "ssl_ciphers",
     "ssl_passphrase_command",
     "config_file",
     "huge_pages",
@@ -158,6 +157,18 @@ class AccessFiles:
             elif missing := used - {row[2] for row in mappings}:
                 found.append(latent.IDENT_MAP_MISSING.report(names=sorted(missing)))
         return found
+
+
+async def contents(session: PgSession, path: str) -> bytes:
+    (encoded,) = await session.ask(f"SELECT encode(pg_read_binary_file({literal(path)}), 'hex')")
+    return bytes.fromhex(encoded or "")
+
+
+async def is_private(session: PgSession, key: str) -> bool:
+    """Return False if others have access to a key. Only a key of root may be group-readable."""
+    exposed = "-perm /037 -o -perm /040 ! -user 0"
+    found = f"PATH=$PATH:/usr/bin:/bin find -L {shlex.quote(key)} {exposed} 2>/dev/null"
+    return await _succeeds(session, f'test -z "$({found})"')
 
 
 async def can_write(session: PgSession, directory: str) -> bool:

@@ -1,4 +1,4 @@
-"""Loads a server's TLS files with OpenSSL, and fetches the certificate that it serves.
+"""Reads the certificates in a server's files, and fetches the one that it serves.
 
 The two differ after a renewal without a reload. The functions block. Import this module only for a
 server with TLS, because its libraries cost megabytes.
@@ -7,28 +7,17 @@ server with TLS, because its libraries cost megabytes.
 import socket
 import ssl
 import struct
-from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from cryptography import x509
 
-from watchdog.conditions import postgresql_latent as latent
-from watchdog.conditions.model import Report
 from watchdog.resources.postgresql.rules.forecast import Certificate
 
 SSL_REQUEST: Final = struct.pack(">IHH", 8, 1234, 5679)
 LIMIT_S: Final = 2.0
 ANY_STRENGTH: Final = "ALL:@SECLEVEL=0"
-
-
-class _EncryptedKeyError(Exception):
-    """OpenSSL has asked for a passphrase."""
-
-
-def _no_passphrase() -> str:
-    raise _EncryptedKeyError
 
 
 def served(host: str, port: int) -> Certificate | None:
@@ -83,32 +72,3 @@ def is_outdated_crl(file: Path, now_s: float) -> bool:
         due = x509.load_pem_x509_crl(file.read_bytes()).next_update_utc
         return due is not None and due.timestamp() < now_s
     return False
-
-
-def load_problems(
-    paths: Mapping[str, Path], coming: Mapping[str, str], *, is_new: bool
-) -> Iterator[Report]:
-    """Yield why the files at `paths` cannot be loaded. Raises OSError if one is unreadable.
-
-    Which keys are too weak depends on the server's OpenSSL. So that is judged only if the
-    certificate `is_new`, and the server has not accepted it yet.
-    """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    if not is_new:
-        context.set_ciphers(ANY_STRENGTH)
-    setting = "ssl_cert_file with ssl_key_file"
-    try:
-        try:
-            context.load_cert_chain(
-                paths.get("ssl_cert_file", ""), paths.get("ssl_key_file", ""), _no_passphrase
-            )
-        except _EncryptedKeyError:
-            if not coming.get("ssl_passphrase_command"):
-                yield latent.TLS_KEY_ENCRYPTED.report()
-        for setting in sorted(paths.keys() & {"ssl_ca_file", "ssl_crl_file"}):
-            context.load_verify_locations(paths[setting])
-        setting = "ssl_ciphers"
-        context.set_ciphers(coming[setting])
-    except ssl.SSLError as error:
-        reason = (getattr(error, "reason", "") or "invalid content").lower().replace("_", " ")
-        yield latent.TLS_INVALID.report(setting=setting, error=reason)

@@ -1,8 +1,9 @@
 """Lets the installed `postgres` judge the configuration that its next start would use.
 
 Since version 15, `postgres -C shared_memory_size` does the first part of a start: it checks the
-settings against each other and against the control file, and loads `shared_preload_libraries`. It
-exits before it allocates memory or opens a socket. Earlier versions only validate each setting.
+settings against each other and against the control file, and loads the preloaded libraries and the
+TLS files. It exits before it allocates memory or opens a socket. Earlier versions only validate
+each setting.
 
 That command locks its data directory, so it gets a scratch directory with a copy of the control
 file. The real one is only read. A failure that this substitute or the keeper's sandbox could have
@@ -13,7 +14,8 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -23,6 +25,7 @@ from watchdog.conditions.model import Report
 from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import control_data, forecast, settings
+from watchdog.resources.postgresql.rules.requirements import TLS_PATHS
 
 LIMIT_S: Final = 5.0
 COMPUTES_SINCE: Final = 15
@@ -40,15 +43,37 @@ _inconclusive: Final = re.compile(
 _unloadable: Final = re.compile("could not load library|incompatible library")
 
 
-def problems(data: Path, server: Postmaster, coming: Mapping[str, str]) -> list[Report]:
-    """Return why a start with the settings `coming` would fail. Raises OSError, ValueError."""
-    config = coming["config_file"]
-    output, error = _run(data, server, config)
-    if error and not _unloadable.search(error):
-        # An extension may miss its files in the scratch directory, or the control file was torn.
-        output, error = _run(data, server, config, "shared_preload_libraries=")
+def problems(
+    data: Path, server: Postmaster, coming: Mapping[str, str], hidden: Mapping[str, bytes]
+) -> list[Report]:
+    """Return why a start with the settings `coming` would fail. Raises OSError, ValueError.
+
+    `hidden` has the TLS files that only the server can read, by setting. They never reach a disk.
+    """
+    # A relative path would refer to the scratch directory.
+    paths = filter(coming.get, ("config_file", *TLS_PATHS))
+    values = [f"{name}={data.absolute() / coming[name]}" for name in paths]
+    if coming["ssl_passphrase_command"]:  # it may prompt an operator
+        values.append("ssl=off")
+    with ExitStack() as stack:
+        copies = {}
+        for name, content in hidden.items():
+            descriptor = os.memfd_create(name)
+            stack.callback(os.close, descriptor)
+            os.fchmod(descriptor, 0o600)
+            os.write(descriptor, content)
+            copies[descriptor] = coming[name]
+            values.append(f"{name}=/proc/self/fd/{descriptor}")
+        output, error = _run(data, server, copies, *values)
+        if error and not _unloadable.search(error):
+            # An extension may miss its files in the scratch directory, or a read was torn.
+            output, error = _run(data, server, copies, *values, "shared_preload_libraries=")
+    for descriptor, path in copies.items():
+        error = error.replace(f'"/proc/self/fd/{descriptor}"', f'"{path}"')
+    if _inconclusive.search(error):
+        raise OSError(error)
     if error:
-        return [] if _inconclusive.search(error) else [latent.START_FAILS.report(error=error)]
+        return [latent.START_FAILS.report(error=error)]
     if server.version < COMPUTES_SINCE or _may_overcommit(coming):
         return []
     rows = map(str.split, Path("/proc/meminfo").read_text(encoding="ascii").splitlines())
@@ -62,7 +87,9 @@ def _may_overcommit(coming: Mapping[str, str]) -> bool:
     return int(Path("/proc/sys/vm/overcommit_memory").read_bytes()) == 1
 
 
-def _run(data: Path, server: Postmaster, config: str, *overrides: str) -> tuple[str, str]:
+def _run(
+    data: Path, server: Postmaster, descriptors: Collection[int], *overrides: str
+) -> tuple[str, str]:
     """Return the program's output, and its error message if it has failed."""
     uid = os.geteuid() or data.stat().st_uid
     started, credentials = postmaster.last_start(data, uid), files.credentials(uid)
@@ -71,7 +98,7 @@ def _run(data: Path, server: Postmaster, config: str, *overrides: str) -> tuple[
     entries = os.fsdecode(Path(f"/proc/{server.pid}/environ").read_bytes()).split("\0")
     with TemporaryDirectory(prefix="quorumdog-trial-") as scratch:
         _fill(Path(scratch), data, uid)
-        values = f"config_file={config}", f"data_directory={scratch}", "fsync=off", *overrides
+        values = f"data_directory={scratch}", "fsync=off", *overrides
         options = (f"--{one}" for one in (*values, *PLAIN_MESSAGES))
         try:
             done = subprocess.run(
@@ -89,6 +116,8 @@ def _run(data: Path, server: Postmaster, config: str, *overrides: str) -> tuple[
                 errors="replace",
                 env=dict(one.split("=", 1) for one in entries if one.startswith(INHERITED)),
                 cwd="/",
+                pass_fds=descriptors,
+                start_new_session=True,  # OpenSSL would ask a terminal for a passphrase
                 timeout=LIMIT_S,
                 check=False,
                 **credentials,

@@ -27,6 +27,7 @@ RECOVERY_SETTINGS: Final = (
 """What backup tools leave in postgresql.auto.conf after a point-in-time recovery."""
 TLS_KEY: Final = "ssl_key_file"
 TLS_FILES: Final = ("ssl_cert_file", TLS_KEY, "ssl_ca_file", "ssl_crl_file")
+TLS_PATHS: Final = (*TLS_FILES, "ssl_crl_dir", "ssl_dh_params_file")
 SETTINGS: Final = (
     *RECOVERY_TARGETS,
     *TLS_FILES,

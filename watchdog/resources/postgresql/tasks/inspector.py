@@ -146,7 +146,7 @@ class ServerInspector:
                 for user, date in await session.rows(EXPIRING_ROLES)
             ]
             self._found["space"] = await self._listed(self._space_problems(server, config.running))
-            is_complete = await self._test_start(server, config, start)
+            is_complete = await self._test_start(session, server, config, start)
             # This comes last, because an archive on NFS may hang.
             self._found["commands"] = await self._command_problems(session, server, config.coming)
         return is_complete
@@ -154,7 +154,7 @@ class ServerInspector:
     # --- would it start again?
 
     async def _test_start(
-        self, server: Postmaster, config: Configuration, found: list[Report]
+        self, session: PgSession, server: Postmaster, config: Configuration, found: list[Report]
     ) -> bool:
         """Add to the start problems `found`; return False if the trial start has no result."""
         now_s = asyncio.get_running_loop().time()
@@ -166,18 +166,28 @@ class ServerInspector:
         if is_due:
             self._thorough_due_s = now_s + THOROUGH_S
             await self._fetch_certificate(server, config.running)
-        with_tls = await self._listed(self._tls_problems(server, config.coming, loads=is_due))
-        found += filter(readiness.prevents_start, with_tls)
-        self._found["tls"] = [x for x in with_tls if x not in found] + self._identity_problems()
+        with_tls = await self._listed(self._tls_problems(server, config.coming))
+        self._found["tls"] = with_tls + self._identity_problems()
         if is_due and not found:
             try:
-                found = await self._in_thread(
-                    partial(trial_start.problems, self._data, server, config.coming)
-                )
+                found = await self._try_start(session, server, config.coming)
             except (OSError, ValueError):
                 is_complete = False
         self._found["start"], self._fingerprint = found, fingerprint
         return is_complete
+
+    async def _try_start(
+        self, session: PgSession, server: Postmaster, coming: Mapping[str, str]
+    ) -> list[Report]:
+        hidden = {}  # this process lacks the server's groups, such as Debian's ssl-cert
+        for name, path in requirements.tls_files(coming).items():
+            if name == requirements.TLS_KEY and not await server_files.is_private(session, path):
+                return [latent.TLS_KEY_EXPOSED.report(path=path)]
+            if not await self._in_thread(partial(os.access, self._data / path, os.R_OK)):
+                hidden[name] = await server_files.contents(session, path)
+        return await self._in_thread(
+            partial(trial_start.problems, self._data, server, coming, hidden)
+        )
 
     async def _directory_problems(
         self, session: PgSession, server: Postmaster, coming: Mapping[str, str]
@@ -250,9 +260,7 @@ class ServerInspector:
         wanted = state.peers.get(state.primary or "", {}).get(forecast.IDENTITY_KEY)
         return [*forecast.identity_problems(served, wanted, state.primary or "")] if served else []
 
-    def _tls_problems(
-        self, server: Postmaster, coming: Mapping[str, str], *, loads: bool
-    ) -> Iterator[Report]:
+    def _tls_problems(self, server: Postmaster, coming: Mapping[str, str]) -> Iterator[Report]:
         if not (names := requirements.tls_files(coming)):
             return
         from watchdog.resources.postgresql import tls  # noqa: PLC0415 only TLS users need it
@@ -264,13 +272,6 @@ class ServerInspector:
         yield from forecast.expiry_problems(self._served, chain, trusted, time.time())
         if (crl := paths.get("ssl_crl_file")) and tls.is_outdated_crl(crl, time.time()):
             yield latent.CRL_EXPIRED.report()
-        with contextlib.suppress(OSError):  # the server has told which files it cannot read
-            if (key := paths.get(requirements.TLS_KEY)) and _is_exposed(key):
-                yield latent.TLS_KEY_EXPOSED.report(path=names[requirements.TLS_KEY])
-            if loads:
-                yield from tls.load_problems(
-                    paths, coming, is_new=self._served not in (None, *chain)
-                )
 
     # --- will it run out?
 
@@ -315,11 +316,6 @@ def _itself_or_parent(pid: int, directory: Path) -> Path:
     with contextlib.suppress(PermissionError):
         return directory if as_seen_by(pid, directory).exists() else directory.parent
     return directory
-
-
-def _is_exposed(key: Path) -> bool:
-    status = key.stat()
-    return bool(status.st_mode & (0o037 if status.st_uid == 0 else 0o077))
 
 
 def _served_at(host: str, port: int) -> forecast.Certificate | None:
