@@ -52,6 +52,7 @@ SPAWNERS = {
     "watchdog/resources/services/launcher.py": "systemd-run, to leave the unit",
     "watchdog/resources/services/mariadb.py": "a client that stays connected",
     "watchdog/resources/postgresql/files.py": "pg_controldata",
+    "watchdog/resources/postgresql/trial_start.py": "postgres -C",
     "watchdog/resources/postgresql/admin/": "PostgreSQL's programs and systemctl",
     "watchdog/system/child_process.py": "command probes, service agents and psql",
 }

@@ -292,6 +292,7 @@ LATE_IMPORTS = (
     "watchdog.cli",
     "lifecheck.probes",
     "watchdog.resources.postgresql.tasks.logins",
+    "watchdog.resources.postgresql.tasks.inspector",
     "watchdog.status.health",
     "watchdog.system.executables",
     "watchdog.authkey",
