@@ -394,13 +394,16 @@ def test_only_the_connection_of_the_starting_replica_is_ended(pair):
 
 def test_a_starting_replica_does_not_disconnect_a_backup_of_the_binary_log(pair):
     primary = pair[0]
-    backups = partial(primary.sql, f"{WAITING.format('Master has sent all%')} AND user = 'backup'")
+    dumps = "SELECT id FROM information_schema.processlist WHERE command = 'Binlog Dump'"
+    backups = partial(primary.sql, f"{dumps} AND user = 'backup'")
     primary.sql("SET sql_log_bin = 0; GRANT ALL ON *.* TO backup@localhost IDENTIFIED BY 'b'")
     options = f"--no-defaults -R --stop-never -h127.0.0.1 -P{primary.port} -ubackup -pb"
     with running("mariadb-binlog", *options.split(), "binlog.000001", stdout=subprocess.DEVNULL):
         before = until("the backup", backups, WAIT_S)
         primary.run(primary.server.admit_replica(["localhost", "127.0.0.1"]))
         assert backups() == before
+        primary.sql("KILL USER backup")  # the tests share this server
+        until("its end", lambda: not backups(), WAIT_S)
 
 
 @contextmanager
