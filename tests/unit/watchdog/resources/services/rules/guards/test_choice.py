@@ -296,3 +296,8 @@ def test_only_a_certain_record_without_replicas_spares_the_comparison_of_gtids()
         assert not choice(live(), record=alone._replace(**change)).is_sole_holder
     for change in ({"certainty": Certainty.UNRECORDED}, {"admitted": ""}):
         assert not choice(live(), record=alone, **change).is_sole_holder
+
+
+def test_the_primary_and_the_best_data_that_is_left_keep_the_lead():
+    assert not objection(primary(), seat=Occupied("a", {}))
+    assert not objection(live(), admitted="")

@@ -23,6 +23,7 @@ from watchdog.plan.services import CATCH_UP_MS
 from watchdog.resources.services.rules import phases
 from watchdog.resources.services.rules.evidence import (
     BEHIND_MS,
+    FRESH_MS,
     LAG_MAX_MS,
     LagLimit,
     Mark,
@@ -286,3 +287,32 @@ def test_a_generation_is_saved_sooner_by_a_server_that_logs_its_writes(
 
 def test_time_saves_nothing_that_is_already_saved_or_no_longer_in_memory():
     assert after(live()).unsaved is after(restarted(G + 1)).unsaved is None
+
+
+def test_one_restarted_primary_among_the_peers_casts_doubt_on_a_replica():
+    data = after(live(), role=Idle(), peers={"b": restarted(is_source=True), "c": live()})
+    assert (data.rank.is_live, data.has_new_source) == (False, False)
+
+
+def test_a_replica_that_lacks_only_recent_writes_does_not_lag():
+    assert not LagLimit().after(at(9), {"b": at(8)}, 0).lagging
+
+
+def test_a_replica_is_credited_with_the_time_of_a_recent_position_that_it_reaches():
+    def read(receipts, count, ms, **replicas):
+        service = local()._replace(
+            reading=local(sample=at(count)).reading._replace(sampled_ms=NOW + ms)
+        )
+        return receipts.after(service, replicas, NOW + ms)
+
+    receipts = read(ReceiptTimes(), 8, 0)
+    assert read(receipts, 9, LAG_MAX_MS - 1, b=at(8), c=at(7)).reached_ms == {"b": NOW}
+    assert not read(receipts, 9, LAG_MAX_MS, b=at(8)).reached_ms
+    assert len(read(receipts, 8, 1).marks) == 1
+
+
+def test_a_primary_that_writes_again_takes_back_no_time_from_its_replicas():
+    quiet, replicas = local(sample=at(9), wrote_ms=NOW + 2 * FRESH_MS), {"b": at(9)}
+    receipts = ReceiptTimes().after(quiet, replicas, 2 * NOW)
+    receipts = receipts.after(quiet._replace(wrote_ms=3 * NOW), replicas, 3 * NOW)
+    assert receipts.reached_ms == {"b": 2 * NOW}

@@ -348,3 +348,24 @@ def test_a_pair_node_that_was_away_or_stalled_does_not_trust_what_it_hears():
     assert after(was_away=True, vote_source="fence") == (True, 2)
     assert after() == after(peer("b"), has_stalled=True) == (True, 1)
     assert after(peer("b"), was_away=True) == (False, None)
+
+
+def test_a_voter_hears_the_pulses_of_the_coordinator():
+    state = kept(RECORD)
+    for pulse in (1, 2):
+        view = election(peer("b", pulse=pulse, cover_ms=9), coordinator="b")
+        state = recorder.listen(state, view, NOW)
+    assert state.contact.until_ms == NOW + 9
+
+
+def test_a_voter_stores_only_an_announced_record():
+    view = election(peer("b", is_announced=True), peer("c", record=CLAIM))
+    assert recorder.follow(kept(NONE), view).wanted == RECORD
+
+
+def test_a_primary_that_lost_its_state_file_stores_its_record_again():
+    assert served(kept(NONE), 0, election(peer("c", record=OURS))).wanted == OURS
+
+
+def test_only_a_node_with_a_record_has_a_digest():
+    assert [bool(recorder.digest([kept(x)])) for x in (NONE, OURS)] == [False, True]

@@ -26,11 +26,14 @@ from watchdog.resources.services.rules import phases, promotion
 from watchdog.resources.services.rules.choice import (
     SETTLE_MS,
 )
+from watchdog.resources.services.rules.evidence import LAG_MAX_MS
 from watchdog.resources.services.rules.payload import (
     RecordCopy,
     RunnerPeer,
+    ServiceRow,
     ServicesPayload,
 )
+from watchdog.resources.services.rules.rank import STALL_MS
 from watchdog.resources.services.rules.record import Certainty
 from watchdog.resources.services.rules.recorder import (
     Claiming,
@@ -221,3 +224,50 @@ def test_one_of_several_services_is_enough_to_hold_back_a_node():
     assert state.is_starting
     assert not state.is_ready("b")
     assert not state._replace(choices={"db": ready, "cache": choice(live(score=-1))}).accepts("a")
+
+
+def test_the_step_refuses_a_claim_beside_the_local_primary():
+    state = first(primary(), peer("c"), service=local(phase=phases.Promoted(), epoch=2), epoch=2)
+    with pytest.raises(AssertionError, match="illegal transition"):
+        promotion.step(state, promotion.Claimed("db", election(epoch=2)))
+
+
+def test_a_primary_sends_pulses_and_does_not_believe_a_replica_that_lags():
+    service, replica = local(MYSQL, phases.Promoted(), at(9), epoch=2), peer("b", live(G, at(1)))
+    state = first(primary(), replica, service=service)
+    for now in range(NOW, NOW + LAG_MAX_MS + 1, STALL_MS):
+        state = stepped(state, replica, service=service, now=now)
+    assert state.choices["db"].instances["b"].rank.is_syncing
+    assert state.recorders["db"].copy.pulse
+    assert not first(live()).recorders["db"].copy.pulse
+
+
+def with_cache(state, service, **changes):
+    """Adds a second service. The node `b` has the higher score of `db`."""
+    other = peer("b", live(G, at(9), score=2))._replace(**changes)
+    other = sending(other, rows={**other.payload.rows, "cache": ServiceRow("running")})
+    other = sending(other, ranks={**other.payload.ranks, "cache": live().rank})
+    services = {
+        "db": local(MYSQL, sample=at(9), agent=AgentVerdict(1)),
+        "cache": service._replace(plan=replace(PLAIN, name="cache")),
+    }
+    return promotion.step(
+        state, promotion.Observed(services, services, election(other, was_away=True), NOW)
+    )
+
+
+def test_one_promoted_service_keeps_the_others_on_its_node():
+    state = promotion.restored(
+        "a", ServicesPayload(ranks={"db": live().rank, "cache": primary().rank})
+    )
+    assert with_cache(state, local(), is_called_dead=True).ineligible
+    for _ in range(2):
+        state = with_cache(state, local(phase=phases.Promoting(), epoch=2))
+    assert not state.ineligible
+    assert state.contact.is_current
+    assert state.has_promoted(2)
+
+
+def test_a_successor_with_a_score_is_preferred_to_one_without():
+    found = choice(primary(), live(), live(score=1))
+    assert first(live())._replace(choices={"db": found}).successor("bc") == "c"
