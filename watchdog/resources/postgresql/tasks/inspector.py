@@ -171,6 +171,8 @@ class ServerInspector:
         if is_due and not found:
             try:
                 found = await self._try_start(session, server, config.coming)
+            except (TimeoutError, ChildProcessError):
+                raise  # the last result stays, and the next inspection tries again
             except (OSError, ValueError):
                 is_complete = False
         self._found["start"], self._fingerprint = found, fingerprint

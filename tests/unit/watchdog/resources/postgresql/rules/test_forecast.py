@@ -53,7 +53,7 @@ def test_an_archiver_has_stalled_only_if_no_file_leaves_the_queue():
 @pytest.mark.parametrize(
     ("command", "program", "directory"),
     [
-        ("test ! -f /mnt/wal/%f && cp %p /mnt/wal/%f", "test", "/mnt/wal"),
+        ("test ! -f /archive/%f && cp %p /archive/%f", "test", "/archive"),
         ("gzip < %p > /wal/%f.gz", "gzip", "/wal"),
         ("/usr/bin/pgbackrest --stanza=main archive-push %p", "/usr/bin/pgbackrest", ""),
         ("mkdir -p /wal && cp %p /wal/%f", "mkdir", ""),
