@@ -256,6 +256,8 @@ _WorkloadWarning = Literal[
     "service_output",
     # a stop failed, so the processes get SIGKILL
     "service_killed",
+    # zeros that a power failure left at the end of Redis's append-only file were removed
+    "service_log_trimmed",
     # see the alarms
     "service_stray",
     "service_uncontained",

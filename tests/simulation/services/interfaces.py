@@ -111,6 +111,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (stamp_file, "read", _read_stamp),
     (stamp_file, "write", _write_stamp),
     (stamp_file, "extent_of", _extent_of),
+    (RedisServer, "trim_log", _nothing),
     (RedisServer, "_send", _ask_server),
     (MariadbServer, "_query", _ask_server),
     (MariadbServer, "close", _end_session),

@@ -498,6 +498,23 @@ def test_older_files_of_redis_have_an_earlier_extent(tmp_path, appendonly, comma
         until("later files", lambda: old.is_before(extent_after(command)), WAIT_S)
 
 
+def test_redis_loads_a_log_that_ended_in_zeros_within_a_command(tmp_path):
+    config, path = tmp_path / "conf", tmp_path / "redis.sock"
+    config.write_text(f"port 0\ndir {tmp_path}\nunixsocket {path}\nappendonly yes\n")
+    params = {"config": str(config), "user": config.owner()}
+    server = RedisServer(ServicePlan("db", "", "ocf", "/redis", params))
+    increment = partial(subprocess.run, ("redis-cli", "-s", path, "INCR", "k"), capture_output=True)
+    for expected in (b"1", b"2"):
+        with running("redis-server", config):
+            assert (
+                until("a write", lambda: re.match(rb"\d+", increment().stdout), WAIT_S)[0]
+                == expected
+            )
+        with next(tmp_path.glob("*/*.incr.aof")).open("ab") as log:
+            log.write(b"*2\r\n$4\r\nIN" + bytes(100))
+        assert asyncio.run(server.trim_log()) == 100
+
+
 def test_mariadb_reports_why_it_refuses_a_login(servers):
     params = {"socket": servers[0].socket, "replication_user": "r", "replication_passwd": "wrong"}
     server = MariadbServer(ServicePlan("db", "", "ocf", "/mariadb", params))

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.services import redis_log
 from watchdog.resources.services.rules import durability
 from watchdog.resources.services.rules.state import (
     Position,
@@ -92,6 +93,11 @@ class RedisServer:
             return await self._setting("dbfilename") or "dump.rdb"
         directory = await self._setting("appenddirname") or "appendonlydir"
         return f"{directory}/{await self._setting('appendfilename') or 'appendonly.aof'}.manifest"
+
+    async def trim_log(self) -> int:
+        """Prepare a start after a power failure. Return the number of zero bytes removed."""
+        user = self._params.get("user", "redis")
+        return await asyncio.to_thread(lambda: redis_log.trim(self._config(), user))
 
     async def settings(self) -> dict[str, str]:
         return {name: await self._setting(name) for name in durability.REDIS_SETTINGS}
@@ -179,9 +185,10 @@ class RedisServer:
         finally:
             writer.close()
 
-    def _read_password(self) -> bytes:
+    def _config(self) -> Path:
         default = "/etc/redis.conf" if Path("/etc/redis.conf").exists() else "/etc/redis/redis.conf"
-        found: list[bytes] = PASSWORD.findall(
-            Path(self._params.get("config", default)).read_bytes()
-        )
+        return Path(self._params.get("config", default))
+
+    def _read_password(self) -> bytes:
+        found: list[bytes] = PASSWORD.findall(self._config().read_bytes())
         return found[-1] if found else b""

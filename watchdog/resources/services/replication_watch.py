@@ -239,6 +239,10 @@ class ReplicationWatch:
             self._checksum, self._settings_ms = "", 0
             self._server.close()
         self._stamps.before(job)
+        if job.verb == "start" and isinstance(self._server, RedisServer):
+            with suppress(OSError):  # there is no log, or the start fails and is reported
+                if size := await self._server.trim_log():
+                    self._log.warning("service_log_trimmed", service=self._name, bytes=size)
         return await self._compare_rows(job.leader) if job.verb == "follow" else ""
 
     async def _is_held_by_commits(self) -> bool:

@@ -64,20 +64,29 @@ def extent_of(index: Path) -> FileExtent:
     The log is synced, so that a power failure cannot shorten it to less than the result.
     """
     try:
-        with _open(index) as file:
-            if index.suffix != ".manifest":
+        if index.suffix != ".manifest":
+            with _open(index) as file:
                 found = SNAPSHOT_TIME.search(file.read(SIZE_MAX) or b"")
                 return FileExtent(snapshot_s=int.from_bytes(found[1], "little") if found else 0)
-            entries = LOG_ENTRY.findall(file.read(MANIFEST_SIZE_MAX) or b"")
-        if not entries:
+        if not (log := last_log(index)):
             return FileExtent()
-        name, number = entries[-1]
-        with _open(index.parent / os.fsdecode(name)) as file:
+        path, number = log
+        with _open(path) as file:
             size = os.fstat(file.fileno()).st_size
             os.fdatasync(file.fileno())
-        return FileExtent(int(number), size)
+        return FileExtent(number, size)
     except FileNotFoundError:
         return FileExtent()
+
+
+def last_log(manifest: Path) -> tuple[Path, int] | None:
+    """Return the file that Redis appends to, and its number. Raises OSError."""
+    with _open(manifest) as file:
+        entries = LOG_ENTRY.findall(file.read(MANIFEST_SIZE_MAX) or b"")
+    if not entries:
+        return None
+    name, number = entries[-1]
+    return manifest.parent / os.fsdecode(name), int(number)
 
 
 def _open(path: Path) -> BinaryIO:

@@ -1,0 +1,42 @@
+"""Only zeros are removed, and only from the current log of the server's own account."""
+
+import pytest
+
+from watchdog.resources.services.redis_log import BLOCK_SIZE, trim
+
+COMMAND = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\n\0\0\r\n"
+
+
+@pytest.fixture
+def log(tmp_path):
+    (tmp_path / "conf").write_text(f"dir /nonexistent\ninclude {tmp_path}/*.more\n# dir /\n")
+    (tmp_path / "a.more").write_text(f'DIR "{tmp_path}"\n appenddirname .\nappendfilename a \n')
+    (tmp_path / "a.manifest").write_text("file old seq 1 type i\nfile log seq 2 type i\n")
+    (tmp_path / "log").write_bytes(b"\0")
+    return tmp_path / "log"
+
+
+@pytest.mark.parametrize("commands", [0, 1, 5000])
+@pytest.mark.parametrize("zeros", [0, 1, 2 * BLOCK_SIZE])
+def test_the_zeros_after_the_last_command_are_removed(log, commands, zeros):
+    log.write_bytes(COMMAND * commands + bytes(zeros))
+    assert trim(log.with_name("conf"), log.owner()) == zeros
+    assert log.read_bytes() == COMMAND * commands
+
+
+@pytest.mark.parametrize("user", ["daemon", "no such user"])
+def test_the_file_of_another_account_is_not_changed(log, user):
+    assert (trim(log.with_name("conf"), user), log.read_bytes()) == (0, b"\0")
+
+
+def test_a_link_is_not_followed(log):
+    log.symlink_to(log.rename(log.with_name("other")))
+    with pytest.raises(OSError, match="symbolic links"):
+        trim(log.with_name("conf"), log.owner())
+
+
+@pytest.mark.parametrize("path", ["relative", "{}/conf"])
+def test_the_directory_is_not_guessed_if_an_include_cannot_be_followed(log, path):
+    log.with_name("b.more").write_text(f"include {path.format(log.parent)}\n")
+    with pytest.raises(OSError, match="cannot follow"):
+        trim(log.with_name("conf"), log.owner())

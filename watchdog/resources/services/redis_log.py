@@ -1,0 +1,74 @@
+"""Removes the zeros that a power failure leaves at the end of the append-only file of Redis 7.
+
+A file system can store the new size of a file before its data. Any sync on it makes that likely,
+such as that of the stamp. Redis loads a log that ends early, but refuses one that ends in zeros.
+
+Every command ends with a line feed, so no complete one is removed. If synced data has turned into
+zeros, the log ends up shorter than its stamp records, and the instance loses its rank.
+"""
+
+import glob
+import os
+import pwd
+import re
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.services import stamp_file
+
+DIRECTIVE: Final = re.compile(
+    r"""^[ \t]*(include|dir|appenddirname|appendfilename)[ \t]+(["']?)(.+?)\2[ \t]*$""",
+    re.MULTILINE | re.IGNORECASE,
+)
+INCLUDE_DEPTH_MAX: Final = 8
+BLOCK_SIZE: Final = 1 << 16
+
+
+def trim(config: Path, user: str) -> int:
+    """Repair the log of a stopped server, and return the number of bytes removed. Raises OSError.
+
+    The server's account `user` controls the path, so only a file of that account is changed.
+    """
+    found = {"dir": "", "appenddirname": "appendonlydir", "appendfilename": "appendonly.aof"}
+    found |= _directives(config, INCLUDE_DEPTH_MAX)
+    manifest = Path(found["dir"], found["appenddirname"], f"{found['appendfilename']}.manifest")
+    if not (manifest.is_absolute() and (log := stamp_file.last_log(manifest))):
+        return 0
+    descriptor = os.open(log[0], os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK)
+    try:
+        stat = os.fstat(descriptor)
+        end = _end_of_data(descriptor, stat.st_size)
+        if end == stat.st_size or stat.st_uid != _uid_of(user):
+            return 0
+        os.ftruncate(descriptor, end)
+        return stat.st_size - end
+    finally:
+        os.close(descriptor)
+
+
+def _directives(config: Path, depth: int) -> dict[str, str]:
+    found: dict[str, str] = {}
+    text = config.read_text(encoding="utf-8", errors="surrogateescape").replace("\0", "")
+    for name, _, value in DIRECTIVE.findall(text):
+        if name.lower() != "include":
+            found[name.lower()] = value
+        elif depth and value.startswith("/"):
+            for path in sorted(glob.glob(value)):  # noqa: PTH207 the pattern is absolute
+                found |= _directives(Path(path), depth - 1)
+        else:
+            raise OSError(f"cannot follow `include {value}`")
+    return found
+
+
+def _end_of_data(descriptor: int, size: int) -> int:
+    for offset in reversed(range(0, size, BLOCK_SIZE)):
+        if data := os.pread(descriptor, BLOCK_SIZE, offset).rstrip(b"\0"):
+            return offset + len(data)
+    return 0
+
+
+def _uid_of(user: str) -> int | None:
+    try:
+        return pwd.getpwnam(user).pw_uid
+    except KeyError:
+        return None
