@@ -117,12 +117,13 @@ def test_a_mariadb_replica_that_would_block_a_failover_counts_as_broken(
     service = ServiceState(MARIADB, phase=phases.Running("beta"))
     planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
     primary = ReplicationSample({"0-1": 9}, {"0-2": 5, "0-1": 9}, is_known=True)
-    planner.promotion.choices["db"] = SimpleNamespace(
+    choice = SimpleNamespace(
         promoted="beta",
         source_position=primary.received,
         instances={"beta": SimpleNamespace(sample=primary)},
         rank=DataRank(1),
     )
+    monkeypatch.setattr(ReplicationWatch, "_choice", choice)
 
     async def story():
         log = LogWriter("alpha", "runner")
