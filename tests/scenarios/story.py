@@ -356,6 +356,10 @@ class Story:
         why, code = "service db has more recent data elsewhere", ReasonCode.SERVICE_DATA
         self.machine(name).post(ev.StandingReported(KEEPER, 0, "", elsewhere=why, code=code))
 
+    def do_stays(self, name: str) -> None:
+        """`stays a`: the service runner of a withdraws `older-data`."""
+        self.machine(name).post(ev.StandingReported(KEEPER, 0, "", elsewhere=""))
+
     def do_work(self, place: str) -> None:
         """`work a`: work on a must end in order before a hands over. The others wait for it."""
         for name, machine in self.world.machines.items():

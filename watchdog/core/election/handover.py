@@ -319,6 +319,12 @@ class HandoverPreparation:
         else:
             self.plan = None
 
+    def withdraw(self, code: ReasonCode) -> None:
+        """Let the pause cancel a handover whose reason, `code`, no longer overrules it."""
+        if self.plan is not None and self.plan.reason.code is code:
+            self.plan.is_pausable = True
+            self.obey_pause()
+
     def drop(self) -> None:
         self.plan = None
 

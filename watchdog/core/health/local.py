@@ -178,6 +178,8 @@ class LocalHealth:
             # The runner reports this during a pause only if it has promoted nothing in this epoch.
             if (why := eligibility.elsewhere) and why.code is ReasonCode.SERVICE_DATA:
                 parts.leave(why, now)
+            else:  # its report may have been from before the pause
+                parts.preparation.withdraw(ReasonCode.SERVICE_DATA)
             return
         is_on = leadership.phase is LeadershipPhase.ESCALATED
         if is_on and parts.backoff.is_holding(now) and not eligibility.elsewhere:
