@@ -271,3 +271,10 @@ def test_one_promoted_service_keeps_the_others_on_its_node():
 def test_a_successor_with_a_score_is_preferred_to_one_without():
     found = choice(primary(), live(), live(score=1))
     assert first(live())._replace(choices={"db": found}).successor("bc") == "c"
+
+
+def test_a_peer_of_version_0_2_0_is_complete_only_if_it_has_run_beside_a_primary():
+    old = sending(peer("c", live(), None), ranks={})
+    for other, is_live in ((primary(), True), (live(), False)):
+        state = stepped(first(live(), peer("b", other), old, coordinator="b"), old)
+        assert state.choices["db"].instances["c"].rank.is_live == is_live
