@@ -107,6 +107,8 @@ class MariadbServer:
         primary does not report them; it exists to match `RedisServer`."""
         self.own_writes: Position = {}
         """The last transaction of each domain at the last sample, if this server is its author."""
+        self.source = ""
+        """The host that it replicated from at the last sample; "" unless both threads worked."""
         self._params = plan.params
         self._client: Process | None = None
         self._has_lock = False
@@ -116,6 +118,8 @@ class MariadbServer:
     async def sample(self) -> ReplicationSample:
         status = await self._read(STATUS)
         sample = sample_of(status)
+        is_replicating = sample.is_receiving and not (sample.is_detached or sample.is_stopped)
+        self.source = status.get("Master_Host", "") if is_replicating else ""
         latest, suffix = _position(status.get("written", "")), f"-{status.get('server_id')}"
         self.own_writes = {key: n for key, n in latest.items() if key.endswith(suffix)}
         if self._limit.raised and not await self.has_waiting_commits():

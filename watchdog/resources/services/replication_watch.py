@@ -206,6 +206,8 @@ class ReplicationWatch:
                 return "running", ""
         if why := await self._prepare(job):
             return "failed", why
+        if job.verb == "follow" and await self._replicates_from(job.leader):
+            return "running", ""
         loss = await self._prepare_promotion() if job.verb == "promote" else ""
         state, why = await run()
         await self._stamps.after(state)
@@ -244,6 +246,19 @@ class ReplicationWatch:
                 if size := await self._server.trim_log():
                     self._log.warning("service_log_trimmed", service=self._name, bytes=size)
         return await self._compare_rows(job.leader) if job.verb == "follow" else ""
+
+    async def _replicates_from(self, leader: str) -> bool:
+        """Return True if the agent mariadb need not connect this replica to `leader` again.
+
+        It would stop receiving until the relay log is applied. Behind the lock of a backup, that
+        blocks the primary's semi-synchronous commits.
+        """
+        server, is_mariadb = self._server, self._service.plan.target.endswith("/mariadb")
+        if not (is_mariadb and isinstance(server, MariadbServer) and server.source):
+            return False
+        await self._sample()
+        address = self._planner.election.servers.get(leader, leader)
+        return self._service.replication.is_known and server.source == address
 
     async def _is_held_by_commits(self) -> bool:
         if isinstance(self._server, MariadbServer) and self._service.is_measured:

@@ -139,6 +139,32 @@ def test_a_mariadb_replica_that_would_block_a_failover_counts_as_broken(
     assert cause in db.replication.why
 
 
+@pytest.mark.parametrize(
+    "change",
+    [{}, {"Master_Host": "gamma"}, {"Slave_IO_Running": "Connecting"}, {"Slave_SQL_Running": "No"}],
+)
+def test_the_agent_reconnects_a_mariadb_replica_only_if_that_is_needed(monkeypatch, change):
+    row = {"Master_Host": "beta", "is_writable": "0", "count": "1"}
+    row |= dict.fromkeys(("Slave_IO_Running", "Slave_SQL_Running"), "Yes")
+    monkeypatch.setattr(MariadbServer, "_query", lambda *_: asyncio.sleep(0, row))
+    service = ServiceState(MARIADB, phase=phases.Running())
+    planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
+
+    async def agent():
+        return "failed", "the agent ran"
+
+    async def story():
+        log = LogWriter("alpha", "runner")
+        watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
+        await watch.poll()
+        row.update(change)
+        outcome = await watch.execute(AgentJob("follow", leader="beta"), agent)
+        log.close()
+        return outcome
+
+    assert asyncio.run(story()) == (("failed", "the agent ran") if change else ("running", ""))
+
+
 ORACLE = r"""
 while read -r line; do
     case $line in
