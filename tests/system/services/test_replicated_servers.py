@@ -515,6 +515,13 @@ def test_redis_loads_a_log_that_ended_in_zeros_within_a_command(tmp_path):
         assert asyncio.run(server.trim_log()) == 100
 
 
+def test_the_shell_of_the_redis_agent_does_not_sleep_for_the_estimated_loading_time(tmp_path):
+    plan = ServicePlan("db", "", "ocf", "/usr/lib/ocf/resource.d/heartbeat/redis")
+    call = call_for(plan, AgentContext("b", {"b": "127.0.0.1"}, str(tmp_path)), "start")
+    shell = Path(plan.target).read_text().partition("\n")[0].removeprefix("#!")
+    subprocess.run((shell, "-c", "sleep 32797"), env=call.env, check=True, timeout=WAIT_S)
+
+
 def test_mariadb_reports_why_it_refuses_a_login(servers):
     params = {"socket": servers[0].socket, "replication_user": "r", "replication_passwd": "wrong"}
     server = MariadbServer(ServicePlan("db", "", "ocf", "/mariadb", params))

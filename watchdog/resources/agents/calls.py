@@ -121,6 +121,9 @@ def _joined(words: Iterable[str]) -> str:
 Action = Literal["start", "stop", "monitor", "promote", "demote", "notify"]
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ENVIRONMENT: Final = {"PATH": PATH, "LC_ALL": "C.UTF-8", "HOME": "/root"}
+SHORT_SLEEP: Final = {"BASH_FUNC_sleep%%": "() { command sleep 1; }"}
+"""Replaces `sleep` in bash. While Redis loads its data, its agent sleeps for `loading_eta_seconds`
+between two polls. That estimate can be hours for a log that loads in a second."""
 NO_LOGIN_SESSION: Final = {"XDG_SESSION_CLASS": "none"}
 """Keeps pam_systemd from moving `su` or `runuser` into a login scope. systemd 258 defines this
 class. Earlier versions reject it, and create no session either.
@@ -200,6 +203,8 @@ def call_for(
         if service.target.endswith(("/mariadb", "/mysql")):
             env["QUORUMDOG_SQL_CLIENT"] = service.params.get("client_binary", "mysql")
             env["OCF_RESKEY_client_binary"] = f"{context.directory}/tools/sql_client"
+        if service.target.endswith("/redis") and action == "start":
+            env |= SHORT_SLEEP
     else:
         env |= service.params
     return AgentCall((service.target, word), env, timeout_ms, leaves_daemons=action != "monitor")
