@@ -30,6 +30,8 @@ SHELLS: Final = {"sh": ("-n",), "dash": ("-n",), "bash": ("-n", "-O", "extglob")
 """The options with which each shell only parses. A script may turn on extglob while it runs."""
 SYNTAX_ERROR_CODE: Final = 2
 _LAST_COMMAND: Final = re.compile(rb"^(exit\b|exec .*\$0).*\n", re.MULTILINE)
+_OTHER_SHELL: Final = re.compile(rb"\bexec\s.*(ba|k|z)sh\b.*\$\{?0")
+"""Matches the line in which a script for sh restarts itself in a shell with a richer syntax."""
 
 
 class ProgramReport(TypedDict):
@@ -142,6 +144,8 @@ def _script_error(file: str, interpreter: str, source: bytes) -> str:
     # Only the system's own interpreters are trusted, because this process may be root.
     if source and name in SHELLS and real == os.path.realpath(_resolved(name)):
         line = _shell_error_line(name, source)
+        if name != "bash" and any(map(_OTHER_SHELL.search, source.splitlines()[:line])):
+            return ""
         last = _LAST_COMMAND.search(source)
         if line and last and not _shell_error_line(name, source[: last.end()]):
             return ""  # the shell never reads the rest, which may be data or another language
