@@ -81,7 +81,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: data_dir on {{ $labels.node }}: {{ $labels.code }}"
-          description: "{{ if eq $labels.code `disk_slow` }}Three consecutive flushes in `data_dir` took 100 ms or more. An election waits for such flushes. `iostat -x 1` shows the latency of the disk. Remedy: reduce the load on that disk, or move data_dir to a faster one.{{ end }}{{ if eq $labels.code `disk_full` }}The file system of `data_dir` is full. Votes use preallocated space, but the history loses entries. Run `df` and `df -i` on `data_dir`. Remedy: free some space there.{{ end }}"
+          description: "{{ if eq $labels.code `disk_slow` }}Three consecutive flushes in `data_dir` took 100 ms or more. An election waits for such flushes. `iostat -x 1` shows the latency of the disk. Remedy: reduce the load on that disk, or move data_dir to a faster one.{{ end }}{{ if eq $labels.code `disk_full` }}The file system of `data_dir` or of the runtime directory is full or nearly so. Votes use preallocated space, but the history may lose entries. Run `df` and `df -i` on the directory that `quorumdog status` shows. Remedy: free some space there.{{ end }}"
 
       # Every node reports the problems of all servers, except those of drained nodes.
       - alert: QuorumdogPostgresqlNotReady

@@ -133,7 +133,7 @@ KEY_FILE_OUTDATED: Final = Condition(
     Impact.NONE,
     blocks_switchover=False,
     meaning="The daemon could not start or rejoin with the key that is now in `authkey_file`.",
-    confirm="Compare that file with the one on a working node.",
+    confirm="Compare the `sha256sum` of that file with the one on a working node.",
     cause="the key file of {node} would not survive a restart{detail:?}",
     remedy="run `quorumdog key save` on {node}",
 )

@@ -57,9 +57,9 @@ DISK_FULL: Final = Condition(
     Severity.WARNING,
     Impact.NONE,
     blocks_switchover=False,
-    meaning="The file system of `data_dir` is full. Votes use preallocated space, but the history "
-    "loses entries.",
-    confirm="Run `df` and `df -i` on `data_dir`.",
+    meaning="The file system of `data_dir` or of the runtime directory is full or nearly so. Votes "
+    "use preallocated space, but the history may lose entries.",
+    confirm="Run `df` and `df -i` on the directory that `quorumdog status` shows.",
     cause="the disk of {node} is full{detail:?}",
     remedy="free some space there",
     traits=Trait.WITHOUT_ALARM,
@@ -184,7 +184,7 @@ INTERNAL_ERROR: Final = Condition(
     blocks_switchover=False,
     meaning="A bug has stopped the probes, the drill or the prediction of a failover. The "
     "election still works.",
-    confirm="The log has a traceback.",
+    confirm="Look for a traceback in `journalctl -u quorumdog` on that node.",
     cause="{node} cannot assess the cluster because of a bug in quorumdog",
     remedy="report it with `event=status_crashed` from the log on {node}",
 )

@@ -59,7 +59,8 @@ PEER_PORT_CLOSED: Final = Condition(
         "reload of a stateful firewall. One direction is enough, so if that works, this is only a "
         "note."
     ),
-    confirm="Run `nc -vz ADDRESS PORT` for a peer; `quorumdog status --verbose` shows both values.",
+    confirm="On each of the two nodes, run `nc -vz -w 2 ADDRESS PORT` with the address and cluster "
+    "port of the other.",
     cause=(
         "new connections fail between {pairs}, so they could not reconnect after a restart or a "
         "network fault"

@@ -11,7 +11,7 @@ from watchdog.conditions.text import field_names, render
 _PREVENTED: Final = {
     Impact.NONE: "",
     Impact.LEAD: "the node is not ready to take over",
-    Impact.VOTE: "the node can neither take over nor help another to",
+    Impact.VOTE: "the node can neither take over nor vote for another node",
     Impact.FAILOVER: "no node would take over",
 }
 _GENERIC: Final = {

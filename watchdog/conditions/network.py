@@ -154,7 +154,8 @@ CERTIFICATE_EXPIRING: Final = Condition(
         "The certificate of a probed HTTPS URL has expired, or has less than 14 days and less than "
         "a tenth of its lifetime left."
     ),
-    confirm="Run `openssl s_client -connect VIP:443 -servername HOST | openssl x509 -dates`.",
+    confirm="Run `openssl s_client -connect VIP:443 -servername HOST </dev/null | "
+    "openssl x509 -noout -dates`.",
     cause="the certificate that {node} serves for {url} expires at {ends_at}",
     remedy="renew it on every node, and reload the servers",
 )

@@ -87,7 +87,7 @@ SERVER_UNRESPONSIVE: Final = Condition(
     Impact.LEAD,
     blocks_switchover=True,
     meaning="The server runs, but a login or a query has failed or has taken more than 5 s.",
-    confirm="Run `psql -c 'SELECT 1'` as the server's user on that node.",
+    confirm="Run `psql -d postgres -c 'SELECT 1'` as the server's user on that node.",
     cause="the server does not respond",
     remedy="check its processes, its socket and its storage, and for locks on system catalogs",
     explains=(*WHILE_BEHIND, Pg.SERVER_UNREACHABLE),
@@ -308,7 +308,7 @@ MISSING_PRIVILEGES: Final = Condition(
     Impact.LEAD,
     blocks_switchover=True,
     meaning="The role with which quorumdog logs in may not change settings or promote the server.",
-    confirm="Run `psql -c 'SHOW is_superuser'` as the owner of the data directory.",
+    confirm="Run `psql -d postgres -c 'SHOW is_superuser'` as the owner of the data directory.",
     cause="the role named after the data directory's owner is not a superuser, which a "
     "failover requires",
     remedy="run ALTER ROLE ... SUPERUSER on the primary",
@@ -390,7 +390,7 @@ KEEPER_DOWN: Final = Condition(
     blocks_switchover=True,
     meaning="The process of quorumdog that manages PostgreSQL (the keeper) does not report. The "
     "node cannot take part in choosing a primary.",
-    confirm="Look for `helper_exited` in quorumdog's log on that node.",
+    confirm="Look for `qd-keeper` in `ps`, and for `event=helper_exited` in the log of that node.",
     cause="the keeper process is not running or hangs",
     remedy="see quorumdog's log on that node, or restart quorumdog there",
     explains=(Code.KEEPER_DOWN,),

@@ -145,8 +145,8 @@ CERTIFICATE_EXPIRED: Final = Condition(
     blocks_switchover=True,
     meaning="The server's certificate has expired or is not valid yet, or its revocation list "
     "has expired. A renewed file takes effect only after a reload.",
-    confirm="Run `openssl s_client -starttls postgres -connect ADDRESS:PORT`, and check the "
-    "node's clock.",
+    confirm="Run `openssl s_client -starttls postgres -connect ADDRESS:PORT </dev/null | "
+    "openssl x509 -noout -dates`, and check the node's clock.",
     cause="it serves a certificate that is valid only from {period}, so clients that verify "
     "it cannot connect",
     remedy="renew the certificate in ssl_cert_file there, and reload that server",
@@ -163,8 +163,8 @@ CERTIFICATE_EXPIRING: Final = Condition(
     blocks_switchover=False,
     meaning="A certificate has less than 14 days and a fifth of its life left. An expired one "
     "is also only a warning if it is self-signed, or is not the one being served.",
-    confirm="Run `openssl s_client -starttls postgres -connect ADDRESS:PORT`, or `openssl x509 "
-    "-noout -dates -in FILE`.",
+    confirm="Run `openssl s_client -starttls postgres -connect ADDRESS:PORT </dev/null | "
+    "openssl x509 -noout -dates`. For a file, run `openssl x509 -noout -dates -in FILE`.",
     cause="it serves a certificate that is valid only from {period}",
     remedy="renew the certificate in ssl_cert_file there, and reload that server",
 )

@@ -351,7 +351,7 @@ SLOT_ABANDONED: Final = Condition(
     "removed.",
     confirm="See `active`, `restart_lsn` and `xmin` in `pg_replication_slots`.",
     cause="the inactive replication slot {slot} retains more WAL than wal_keep_size",
-    remedy="reconnect its client, or run pg_drop_replication_slot('{slot}') on {server}",
+    remedy="reconnect its client, or run SELECT pg_drop_replication_slot('{slot}') on {server}",
 )
 SLOT_BLOCKS_VACUUM: Final = SLOT_ABANDONED.variant(
     cause="the inactive replication slot {slot} holds back VACUUM on the primary"
