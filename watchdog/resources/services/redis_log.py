@@ -7,10 +7,14 @@ Every command ends with a line feed, so no complete one is removed. If synced da
 zeros, the log ends up shorter than its stamp records, and the instance loses its rank.
 """
 
+import fcntl
 import glob
 import os
 import pwd
 import re
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -36,14 +40,29 @@ def trim(config: Path, user: str) -> int:
         return 0
     descriptor = os.open(log[0], os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK)
     try:
-        stat = os.fstat(descriptor)
-        end = _end_of_data(descriptor, stat.st_size)
-        if end == stat.st_size or stat.st_uid != _uid_of(user):
+        if os.fstat(descriptor).st_uid != _uid_of(user):
             return 0
-        os.ftruncate(descriptor, end)
-        return stat.st_size - end
+        with _exclusive(descriptor):
+            size = os.fstat(descriptor).st_size
+            if (end := _end_of_data(descriptor, size)) < size:
+                os.ftruncate(descriptor, end)
+        return size - end
     finally:
         os.close(descriptor)
+
+
+@contextmanager
+def _exclusive(descriptor: int) -> Iterator[None]:
+    """Make others wait in open(2). Raises OSError if the file is open elsewhere, or may be.
+
+    A server that someone else has started may be halfway through writing a value with zeros.
+    """
+    fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)  # SIGIO would kill this process
+    fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    try:
+        yield
+    finally:
+        fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)
 
 
 def _directives(config: Path, depth: int) -> dict[str, str]:

@@ -243,7 +243,9 @@ class ReplicationWatch:
         self._stamps.before(job)
         if job.verb == "start" and isinstance(self._server, RedisServer):
             with suppress(OSError):  # there is no log, or the start fails and is reported
-                if size := await self._server.trim_log():
+                async with asyncio.timeout(TIMEOUT_S):
+                    size = await self._server.trim_log()
+                if size:
                     self._log.warning("service_log_trimmed", service=self._name, bytes=size)
         return await self._compare_rows(job.leader) if job.verb == "follow" else ""
 
@@ -369,8 +371,8 @@ class ReplicationWatch:
             except OSError as error:  # includes TimeoutError
                 sample = ReplicationSample(why=str(error) or f"no answer within {TIMEOUT_S} s")
             self._is_volatile = sample.is_volatile if sample.is_known else self._is_volatile
-            if sample.is_known and (divergence := self._divergence(source, sample)):
-                sample = sample._replace(is_diverged=True, why=sample.why or divergence)
+            if sample.is_known:
+                sample = self._with_divergence(source, sample)
             sample = sample._replace(why=sample.why or self._missing_data(sample))
             why = sample.why and cut(outcomes.clean(sample.why), WHY_SIZE_MAX)
             sample = sample._replace(is_final=is_final, why=why, checksum=self._checksum)
@@ -384,16 +386,19 @@ class ReplicationWatch:
             is_blocked = blocks and sample.is_known
             self._apply(ServerReading(sample, now, broken_ms, is_blocked, server.acknowledged))
 
-    def _divergence(self, source: Position, own: ReplicationSample) -> str:
-        """Explain how this replica has left the history of its primary; "" if it has not."""
+    def _with_divergence(self, source: Position, own: ReplicationSample) -> ReplicationSample:
+        """Add to `own` whether and how this replica has left the history of its primary."""
         server, choice = self._server, self._choice
         if has_diverged(source, own.applied, is_redis=isinstance(server, RedisServer)):
-            return DIVERGED
+            own = own._replace(is_diverged=True, why=own.why or DIVERGED)
         if not (isinstance(server, MariadbServer) and choice and choice.promoted):
-            return ""
+            return own
         primary = choice.instances[choice.promoted].sample
         is_ahead = primary and primary.is_known and primary.lacks(server.own_writes)
-        return ERRANT if is_ahead and own.is_receiving else ""
+        if not is_ahead or choice.promoted == self._planner.me:
+            return own
+        # This replaces the resulting error, which would invite a rebuild without saving them.
+        return own._replace(is_diverged=own.is_diverged or own.is_receiving, why=ERRANT)
 
     def _missing_data(self, own: ReplicationSample) -> str:
         """Explain why a new MariaDB replica stays incomplete although it has no lag."""

@@ -1,5 +1,7 @@
 """Only zeros are removed, and only from the current log of the server's own account."""
 
+import os
+
 import pytest
 
 from watchdog.resources.services.redis_log import BLOCK_SIZE, trim
@@ -27,6 +29,28 @@ def test_the_zeros_after_the_last_command_are_removed(log, commands, zeros):
 @pytest.mark.parametrize("user", ["daemon", "no such user"])
 def test_the_file_of_another_account_is_not_changed(log, user):
     assert (trim(log.with_name("conf"), user), log.read_bytes()) == (0, b"\0")
+
+
+def test_the_log_of_a_server_that_is_writing_a_value_of_zeros_is_not_changed(log):
+    with log.open("wb", buffering=0) as server:
+        server.write(COMMAND[:-2])
+        with pytest.raises(BlockingIOError):
+            trim(log.with_name("conf"), log.owner())
+    assert log.read_bytes() == COMMAND[:-2]
+
+
+def test_a_server_that_starts_meanwhile_cannot_open_the_log(log, monkeypatch):
+    def start(*_):
+        with pytest.raises(BlockingIOError):
+            os.open(log, os.O_WRONLY | os.O_NONBLOCK)
+
+    monkeypatch.setattr(os, "ftruncate", start)
+    assert trim(log.with_name("conf"), log.owner()) == 1
+
+
+def test_a_binary_base_file_keeps_its_checksum_of_zeros(log):
+    log.with_name("a.manifest").write_text("file log seq 1 type b\n")
+    assert (trim(log.with_name("conf"), log.owner()), log.read_bytes()) == (0, b"\0")
 
 
 def test_a_link_is_not_followed(log):

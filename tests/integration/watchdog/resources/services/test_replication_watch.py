@@ -10,6 +10,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.services import stamp_file
 from watchdog.resources.services.mariadb import MariadbServer
+from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.replication_watch import HUNG_STOP_MS, ReplicationWatch
 from watchdog.resources.services.rules import events, phases
 from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
@@ -23,6 +24,7 @@ from watchdog.resources.services.rules.state import (
 )
 
 MARIADB = ServicePlan("db", "", "ocf", "/mariadb", where="promoted")
+OWN_WRITE = {"written": "0-2-9", "applied": "0-1-8,0-2-9"}
 
 
 def followed_after(folder, links, *, password=b"", agent="redis"):
@@ -75,6 +77,22 @@ def test_the_replication_link_is_checked_only_for_redis(tmp_path):
     assert followed_after(tmp_path, [b"down", b"down"], agent="mariadb") == "beta"
 
 
+def test_a_log_on_a_hung_disk_does_not_keep_the_agent_from_failing_the_start(monkeypatch):
+    monkeypatch.setattr("watchdog.resources.services.replication_watch.TIMEOUT_S", 0)
+    monkeypatch.setattr(RedisServer, "trim_log", lambda _: asyncio.Future())
+    service = ServiceState(ServicePlan("db", "", "ocf", "/redis", where="promoted"))
+    planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
+
+    async def story():
+        log = LogWriter("alpha", "runner")
+        watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
+        start = watch.execute(AgentJob("start"), lambda: asyncio.sleep(0, ("failed", "timed out")))
+        assert await asyncio.wait_for(start, 30) == ("failed", "timed out")
+        log.close()
+
+    asyncio.run(story())
+
+
 def test_the_failure_of_a_frozen_primary_does_not_wait_for_a_query(monkeypatch):
     monkeypatch.setattr("watchdog.resources.services.replication_watch.TIMEOUT_S", 3600)
     monkeypatch.setattr(MariadbServer, "sample", lambda _: asyncio.Future())
@@ -102,10 +120,21 @@ def test_the_failure_of_a_frozen_primary_does_not_wait_for_a_query(monkeypatch):
         ({"written": "0-1-12", "applied": "0-2-5,0-1-12"}, 60, ""),
         ({"written": "0-2-5", "applied": "0-2-5"}, 60, ""),
         ({"written": "0-2-10", "applied": "0-1-9,0-2-10"}, 1, "that the primary lacks"),
+        (OWN_WRITE | {"Slave_SQL_Running": "No", "Last_SQL_Errno": "1950"}, 1, "save them"),
+        (OWN_WRITE | {"Slave_IO_Running": "No", "Last_IO_Errno": "1236"}, 1, "save them"),
         ({"applied": "0-1-8", "obstacle": "MASTER_DELAY"}, 29, ""),
         ({"applied": "0-1-8", "obstacle": "MASTER_DELAY"}, 30, "MASTER_DELAY"),
     ],
-    ids=["current", "read later", "former primary", "own write", "briefly held up", "held up"],
+    ids=[
+        "current",
+        "read later",
+        "former primary",
+        "own write",
+        "own write stops it",
+        "own write is refused",
+        "briefly held up",
+        "held up",
+    ],
 )
 def test_a_mariadb_replica_that_would_block_a_failover_counts_as_broken(
     monkeypatch, status, seconds, cause
