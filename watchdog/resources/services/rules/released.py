@@ -3,8 +3,6 @@
 Versions 0.3.0 and 0.4.0 have ranks, but no record. Version 0.2.0 has neither.
 """
 
-from collections.abc import Collection
-
 from watchdog.resources.services.rules.payload import (
     DataRank,
     ServiceRecord,
@@ -28,11 +26,6 @@ def in_force(record: ServiceRecord, rank: DataRank) -> ServiceRecord:
     if rank.newest // GENERATIONS_PER_PROMOTION <= claimed:
         return record
     return inferred(rank)._replace(oldest=max(rank.saved, record.oldest))
-
-
-def is_unrecorded(record: ServiceRecord, unranked: Collection[str]) -> bool:
-    """Return True if a released version may have had the last primary, and so chooses by rank."""
-    return record.is_inferred or bool(unranked)
 
 
 def announced(name: str, coordinator: str, sent: ServicesPayload) -> ServiceRecord:

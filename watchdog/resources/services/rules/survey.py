@@ -98,11 +98,8 @@ def _with_record(
     complete = records.admitted(record, instances, emptied, rank.saved)
     if not rank.newest:
         complete = {node for node in complete if not records.first_rivals(node, instances)}
-    # Without a stamp, a primary that has returned can prove nothing against its listed replicas.
-    needs_proof = service.plan.has_stamp or any(map(record.lists, choice.absent))
     is_uncovered = (
-        needs_proof
-        and record.primary in instances
+        record.primary in instances
         and bool(complete)
         and not record.is_inferred
         and not records.is_covered(choice.name, own, newest, election)
@@ -111,8 +108,6 @@ def _with_record(
         keeps = service.is_measured and not service.plan.is_redis
         complete = records.without_cover(record.primary, complete, instances, keeps_position=keeps)
     admitted = complete | {node for node, one in instances.items() if one.rank.is_forced}
-    if not needs_proof and released.is_unrecorded(record, choice.unranked):
-        admitted = {*instances}
     certainty = Certainty.CERTAIN
     has_led = 0 < election.epoch * PROMOTIONS_PER_EPOCH <= promotion_of(rank)
     if not (has_led or election.pair_peer):  # a pair has `unseen` instead

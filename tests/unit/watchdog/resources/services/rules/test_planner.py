@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, running, service
+from watchdog.resources.services.rules.blockers import Cause
 from watchdog.resources.services.rules.planner import SILENT_MS
 from watchdog.resources.services.rules.state import (
     RETRY_MS,
@@ -271,6 +272,13 @@ def test_after_random_faults_each_service_runs_exactly_where_it_should(seed: int
     cluster.order("a", "reset", "")
     cluster.run_elections()
     cluster.run_elections(60_000)
+    planner = cluster.nodes[cluster.election.coordinator or ""]
+    if (why := planner.blocker) and why.cause is Cause.NOT_COMPARABLE:
+        copies = [x.promotion.recorders[why.service].copy for x in cluster.nodes.values()]
+        assert sum(x.has_gap for x in copies) >= 2, "a quorum has watched the primary"
+        cluster.order(planner.me, "promote", why.service)
+        cluster.run_elections()
+        cluster.run_elections(60_000)
     assert cluster.run_elections(60_000) == []
     assert all(x.is_complete for x in cluster.nodes[cluster.election.coordinator or ""].needed)
 

@@ -188,8 +188,21 @@ def test_after_a_cold_start_only_the_primary_is_waited_for_without_a_limit(absen
     assert promoted(cluster, ABSENT_MS) == result
 
 
-def test_after_a_cold_start_a_drained_node_with_the_same_data_is_not_waited_for():
+def test_after_a_power_failure_a_drained_primary_is_waited_for():
     cluster = filled(is_durable=True)
+    for node in NAMES:
+        cluster.reboot(node)
+    cluster.drained = {"a"}
+    assert promoted(cluster) == ""
+    assert "may have more recent data on a" in cluster.nodes["b"].waiting
+    cluster.drained = set()
+    assert promoted(cluster) == "a"
+
+
+def test_after_a_clean_shutdown_a_drained_node_with_the_same_data_is_not_waited_for():
+    cluster = filled(is_durable=True)
+    cluster.election = cluster.election._replace(is_leaving=True)
+    cluster.settle()
     for node in NAMES:
         cluster.reboot(node)
     cluster.drained = {"a"}
@@ -221,6 +234,20 @@ def test_outdated_data_without_a_stamp_does_not_replace_a_reinstalled_primary():
     assert promoted(cluster) == promoted(cluster, 10 * ABSENT_MS) == ""
     assert cluster.order("b", "promote", "db")[0]
     assert "b promote db" in cluster.run_elections()
+
+
+def test_a_listed_replica_without_a_stamp_does_not_replace_a_primary_that_served_unwatched():
+    cluster = filled(is_durable=True)
+    cluster.silent = {"a"}
+    cluster.settle(ABSENT_MS)
+    cluster.data["db"].source.clear()
+    cluster.data["db"].write(replicas=0)
+    cluster.reboot("a")
+    cluster.silent = set()
+    assert promoted(cluster) == promoted(cluster, 10 * ABSENT_MS) == ""
+    assert "cannot be compared" in cluster.nodes[cluster.election.coordinator].waiting
+    assert cluster.order("a", "promote", "db")[0]
+    assert promoted(cluster) == "a"
 
 
 def test_the_coordinator_waits_if_the_only_complete_replica_is_drained():

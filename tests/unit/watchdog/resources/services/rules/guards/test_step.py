@@ -97,24 +97,24 @@ def test_without_a_quorum_of_copies_only_a_pair_or_the_primary_of_this_epoch_is_
     assert seen(live(), peer("b", live(), None)).certainty is Certainty.CERTAIN
 
 
-def test_a_primary_with_a_gap_narrows_the_choice_only_where_it_can_prove_its_data():
+def test_a_primary_with_a_gap_narrows_the_choice_with_any_agent():
     def admitted(plan, last=RECORD):
         former = peer("b", restarted(state="stopped"), last, has_gap=True)
         return "".join(sorted(seen(live(), former, service=local(plan), last=last).admitted))
 
-    assert [admitted(x) for x in (MYSQL, REDIS, PLAIN)] == ["b", "", "ab"]
+    assert [admitted(x) for x in (MYSQL, REDIS, PLAIN)] == ["b", "", ""]
     assert admitted(PLAIN, RECORD._replace(replicas=("a", "c"))) == ""
     assert admitted(REDIS, RECORD._replace(serial=0)) == "ab"
     assert admitted(MYSQL, RECORD._replace(generation=G + 1, replicas=())) == ""
     assert seen(live(), peer("b", live()), service=local(MYSQL)).admitted == {"a", "b"}
 
 
-def test_ranks_admit_outdated_data_only_without_a_stamp_and_after_a_released_version():
+def test_outdated_data_is_not_admitted_even_after_a_released_version():
     own, witness, inferred = restarted(G - 1), peer("c", record=None), RECORD._replace(serial=0)
     other = peer("b", own, None)
     assert not seen(own, other, witness).admitted
-    assert seen(own, other, witness, last=inferred).admitted
-    assert seen(own, sending(other, ranks={}), witness).admitted
+    assert not seen(own, other, witness, last=inferred).admitted
+    assert not seen(own, sending(other, ranks={}), witness).admitted
     assert not seen(own, other, last=inferred).admitted
     assert not seen(own, other, witness, last=inferred, service=local(MYSQL)).admitted
 
