@@ -388,6 +388,10 @@ class Story:
         )
         self.machine(name).post(said)
 
+    def do_worked_for(self, name: str, number: str) -> None:
+        """`worked-for a 1`: a late report that the work on a has ended for its first handover."""
+        self.machine(name).post(ev.PreparationReported(is_needed=True, done=int(number)))
+
     def do_handicap(self, name: str, by: str) -> None:
         """`handicap a 20`: failing checks lower the priority of a by this much."""
         self.machine(name).post(ev.StandingReported(ev.LIFECHECK, int(by), ""))
