@@ -33,6 +33,11 @@ STARTING: Final = Condition(
 REPLICA_STARTING: Final = STARTING.variant(
     cause="{service} is not running on {node} yet", remedy=""
 )
+PROMOTION_PENDING: Final = STARTING.variant(
+    blocks_switchover=False,
+    cause="{service} has no primary yet, and {node} may not be able to promote it either",
+    remedy="",
+)
 CHECK_PENDING: Final = STARTING.variant(
     blocks_switchover=False, cause="the check {check} has no result on {node} yet", remedy=""
 )

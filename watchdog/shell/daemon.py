@@ -448,6 +448,7 @@ class NodeDaemon:
                 preferences=status.node_preferences(self._plan, of_keepers, of_runners),
                 recovered=status.recovered_nodes(of_runners),
                 stopped_replicas=status.stopped_replicas(of_runners),
+                unpromoted=status.unpromoted_service(of_runners.get(cluster.coordinator or "", "")),
             )
             return view(self._plan, core, process, move)
         except Exception:  # noqa: BLE001 a bug in a prediction must not move the VIPs

@@ -116,7 +116,6 @@ CHECK_INTERVAL_NS: Final = 5 * SECOND
 """How often the VIP holder checks whether another host has the VIP too."""
 RECHECK_INTERVAL_NS: Final = 2 * SECOND
 """The check interval while a conflict alarm is active, to notice the end of the conflict."""
-"""The alarm that another host announced the VIP, and that this node re-announced it."""
 
 
 class VipProbe:

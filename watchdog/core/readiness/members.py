@@ -45,6 +45,8 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             continue
         if row["reachable"] and row["rank"][0] == CALLED_DEAD_RANK and row["role"] != "witness":
             yield checks.CALLED_DEAD.at(name)
+        if cluster.workloads.unpromoted and row in cluster.standbys:
+            yield services.PROMOTION_PENDING.at(name, service=cluster.workloads.unpromoted)
         if row["drained"]:
             yield election.DRAINED.at(name)
         elif row["reachable"] or any(hears(x, name) for x in cluster.rows if x is not row):

@@ -231,6 +231,7 @@ class ProcessState:
     preferences: Mapping[str, Sequence[int]] = field(default_factory=dict)
     recovered: Sequence[str] = ()
     stopped_replicas: Mapping[str, str] = field(default_factory=dict)
+    unpromoted: str = ""
     keeper_payload: str = ""
     """The encoded state that the local PostgreSQL manager has published."""
     primary_payload: str = ""
@@ -254,6 +255,7 @@ def view(
         preferences=process.preferences,
         recovered=process.recovered,
         stopped_replicas=process.stopped_replicas,
+        unpromoted=process.unpromoted,
         postgresql_warnings=[
             one
             for payload in (process.keeper_payload, *process.payloads)
@@ -630,6 +632,15 @@ def stopped_replicas(runner_payloads: Mapping[str, str]) -> dict[str, str]:
         for node, name, state in rows
         if name in promoted and state not in ("promoted", "running")
     }
+
+
+def unpromoted_service(coordinator_payload: str) -> str:
+    """Return a replicated service that has no primary while the coordinator waits; or ""."""
+    runner = runner_payload.read(coordinator_payload)
+    if runner is None or not runner.waiting:
+        return ""
+    found = (name for name, row in runner.rows.items() if row.state != "promoted")
+    return next((name for name in found if name in runner.ranks), "")
 
 
 def recovered_nodes(runner_payloads: Mapping[str, str]) -> list[str]:

@@ -29,6 +29,7 @@ from watchdog.shell.views.status import (
     recovered_nodes,
     role_fact,
     stopped_replicas,
+    unpromoted_service,
     validated,
     view,
 )
@@ -334,6 +335,21 @@ def test_a_node_that_reports_itself_eligible_is_not_ready_without_its_replica(on
     payloads = {node: ServicesPayload({"db": ServiceRow(x)}).text for node, x in states.items()}
     body = agreed(SelfTestedCluster(WITNESSED), stopped_replicas=stopped_replicas(payloads))
     assert body["failover"]["state"] == state
+
+
+@pytest.mark.parametrize(
+    ("on_a", "waiting", "state"),
+    [
+        ("running", "for data", "unknown"),
+        ("promoted", "for web", "ready"),
+        ("stopped", "", "ready"),
+    ],
+)
+def test_a_failover_is_not_ready_while_the_coordinator_cannot_promote(on_a, waiting, state):
+    sent = ServicesPayload({"db": ServiceRow(on_a)}, waiting=waiting, ranks={"db": DataRank()})
+    body = agreed(SelfTestedCluster(WITNESSED), unpromoted=unpromoted_service(sent.text))
+    assert body["failover"]["state"] == state
+    assert not any(one["blocks_switchover"] for one in body["failover"]["problems"])
 
 
 @pytest.mark.parametrize(
