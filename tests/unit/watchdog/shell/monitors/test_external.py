@@ -122,7 +122,7 @@ def test_a_wrong_table_added_by_a_reload_does_not_interrupt_the_service() -> Non
 def test_a_missing_table_is_listed_once_and_not_copied_to_an_old_version(facts, first_step) -> None:
     rows = [Node("a").row | {"facts": facts}, Node("b", WEB).row, Node("c", WEB).row]
     listed = problems(Evidence({"coordinator": "a"}, rows, Workloads()))
-    assert [one.remedy.split()[0] for one in listed if one.node == "a"] == [first_step]
+    assert [str(one.remedy).split()[0] for one in listed if one.node == "a"] == [first_step]
 
 
 def test_a_standby_is_ready_once_it_has_the_table_and_has_verified_its_access() -> None:
