@@ -317,3 +317,10 @@ def test_a_server_that_may_run_on_a_snapshot_vouches_for_no_commit(answers, repo
 def test_a_restarted_primary_awaits_no_standby_if_its_commits_did_not():
     last = LastPrimary(A_WROTE, position=11, replicated=11, policies=[WAITS._replace(waits=False)])
     assert choose([ranked("a")], last, [*"abc"]).node == "a"
+
+
+def test_standbys_on_an_older_timeline_are_not_reported_as_restored_snapshots():
+    answers = [one._replace(timeline=A_WROTE.timeline - 1) for one in (STALE, ranked("c"))]
+    found = choose(answers, LAST_SYNCHRONOUS._replace(replicated=11), [*"abc"])
+    assert found.node is None
+    assert "no other server has timeline" in found.why

@@ -81,3 +81,7 @@ def test_a_standby_counts_in_a_failover_only_if_it_reaches_its_mark(receiver, co
 def test_a_primary_that_runs_below_its_mark_is_restored(mark, restored_in):
     found = observed_provenance(Provenance(TIMELINE), PRIMARY, leader(flushed=mark).view)
     assert found.restored_in == restored_in
+
+
+def test_no_new_mark_delays_a_failover_once_the_primarys_keeper_is_silent():
+    assert DUE.after(standby(**MARKED, a=None).view).position == 0

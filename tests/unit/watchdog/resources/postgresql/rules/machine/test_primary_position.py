@@ -85,3 +85,8 @@ def test_an_unmeasured_primary_may_have_written_any_amount(state):
 )
 def test_a_current_position_does_not_hold_up_a_failover(state):
     assert not primary_position.updated(state).view.is_reached_outdated
+
+
+def test_a_crashed_primary_whose_wal_was_never_read_may_have_written_any_amount():
+    state = leader(server=CRASHED, reached=0, **OUTDATED)
+    assert primary_position.updated(state).view.is_reached_outdated

@@ -73,3 +73,8 @@ def test_a_promotion_waits_for_the_withdrawal(state, promotes):
 def test_a_keeper_that_starts_during_a_pause_assumes_a_notice(is_automatic):
     view = elected(is_stopped=True, is_automatic=is_automatic).view
     assert initial_state(view.config, view.stored).unlock_notice
+
+
+def test_a_standby_forgets_a_withdrawn_notice_so_that_its_pause_can_end():
+    view = successor(a={"unlock_notice": 0}).view
+    assert unlock_notice.after(NOW, Polled(STANDBY, NOW), view) is None
