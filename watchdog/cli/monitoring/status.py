@@ -88,14 +88,14 @@ Condition = Callable[[Nodes], bool]
 
 
 class Progress:
-    """Prints to stderr why the command is still waiting, whenever that has changed."""
+    """Shows on a terminal why the command is still waiting. Scripts get only the result."""
 
     def __init__(self, began_s: float) -> None:
         self._due_s = began_s + PROGRESS_S
         self._printed = ""
 
     def show(self, reason: str, now_s: float) -> None:
-        if reason != self._printed and now_s >= self._due_s:
+        if reason != self._printed and now_s >= self._due_s and sys.stderr.isatty():
             self._printed, self._due_s = reason, now_s + PROGRESS_S
             click.echo(f"waiting: {printable(reason)}", err=True)
 

@@ -168,8 +168,10 @@ def test_ready_is_refused_for_an_older_daemon(tmp_path: Path) -> None:
     assert "too old" in found.stderr
 
 
-def test_a_long_wait_prints_each_new_reason_to_stderr(capsys) -> None:
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_a_long_wait_shows_each_new_reason_only_on_a_terminal(is_terminal, capsys, monkeypatch):
+    monkeypatch.setattr("sys.stderr.isatty", lambda: is_terminal)
     progress = Progress(0)
     for now_s, reason in ((1, "x"), (3, "y"), (4, "x"), (9, "y"), (10, "z")):
         progress.show(reason, now_s)
-    assert capsys.readouterr() == ("", "waiting: y\nwaiting: z\n")
+    assert capsys.readouterr() == ("", "waiting: y\nwaiting: z\n" * is_terminal)
