@@ -57,6 +57,9 @@ def test_a_poll_measures_a_hung_and_a_crashed_primary(servers, monkeypatch):
 def test_a_server_is_not_started_on_an_older_snapshot_of_its_wal_volume(servers, name):
     """The snapshot has the last checkpoint, so PostgreSQL would not notice."""
     servers.copy()
+    # The receiver renames a temporary file in pg_wal when the first WAL arrives.
+    servers.ask("a", "create table first ()")
+    servers.wait("b", "select to_regclass('first')", "first")
     wal, state = servers.data(name) / "pg_wal", ClusterState()
     subprocess.run(["cp", "-a", wal, servers.folder / "snapshot"], check=True)
     state.flushed = write(servers, "a")
