@@ -34,13 +34,14 @@ def plan_with(request, tmp_path):
         ('#!/bin/sh\nfi\n[ -n "$BASH" ] || exec bash "$0"\n', "syntax error in line 2"),
         ("#!/bin/sh\ntouch {}\nfi SECRET\nexit 0\n", "syntax error in line 3"),
         ("#!/bin/bash\nfi SECRET\n", "syntax error in line 2"),
-        (f"#!{sys.executable}\nprint 'SECRET'\n", "syntax error in line 2"),
+        ("#!{python}\nprint 'SECRET'\n", "syntax error in line 2"),
         ("#!/no/python2\n", "needs /no/python2"),
     ],
 )
 def test_an_edited_script_is_parsed_but_neither_run_nor_quoted(script, plan_with, text, error):
     plan, trace = plan_with(script, "SECRET"), script.with_name("ran")
-    script.write_text(text.format(trace))
+    (python := script.with_name("python")).symlink_to(sys.executable)  # that path may have a space
+    script.write_text(text.format(trace, python=python))
     faults = inspect_programs(plan)["programs"]
     assert [error in one["error"] for one in faults] == [True] * bool(error)
     assert "SECRET" not in str(faults)
