@@ -158,7 +158,8 @@ def log():
     """Log events, and the fields of the calls that name their event in a literal."""
     page = (REPOSITORY / "docs/reference/log.md").read_text(encoding="utf-8")
     cells = re.findall(r"^\| (`[^|]+`) \|", page, re.MULTILINE)
-    events = set(re.findall(r"`([A-Za-z_]+)`", " ".join(cells))) & literals(product())
+    producers = [one for one in product() if one.path != LOG_CATALOGUE]
+    events = set(re.findall(r"`([A-Za-z_]+)`", " ".join(cells))) & literals(producers)
     events |= {name.value for name in AlarmName}
     yield from events
     for event, fields in _log_calls()[0].items():
