@@ -68,19 +68,26 @@ class FakeServer:
         self._writers.append(writer)
         self.logins.append(await reader.read(4096))
         writer.write(self.login)
+        prepared: dict[str, str] = {}
         is_let_in = not self.login or self.login.endswith(READY)
         while is_let_in and (data := await reader.read(4096)):
             if self.is_silent:
                 continue
-            answer = self._answer_to(data[5:-1].decode())
+            answer = self._answer_to(data[5:-1].decode(), prepared)
             if not answer:
                 break
             writer.write(answer)
         writer.close()
 
-    def _answer_to(self, question: str) -> bytes:
+    def _answer_to(self, question: str, prepared: dict[str, str]) -> bytes:
         if question == linked_data.DATABASES:
             return READY
+        match question.split(" ", 3):
+            case "PREPARE", name, "AS", query if name.startswith("poll"):
+                prepared[name] = query
+                return READY
+            case "EXECUTE", name:
+                question = prepared.get(name, question)
         self.asked.append(question)
         for word, answers in self.answers.items():
             if word in question:

@@ -78,6 +78,8 @@ class SimulatedSession:
         await self.round_trip()
         return row
 
+    poll = ask
+
     async def rows(self, sql: str) -> list[Row]:
         """Databases are not modelled."""
         assert sql == linked_data.DATABASES

@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import errno
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -150,7 +150,9 @@ class ServerMonitor:
     async def poll(self) -> ServerState:
         try:
             async with asyncio.timeout(POLL_TIMEOUT_S):
-                server = await self._with_origin(await self._poll_or_explain())
+                server = await self._poll_or_explain()
+                if not server.is_known:
+                    server = await self._with_origin(server)
         except TimeoutError:
             self.close()
             server = await self._timed_out()
@@ -192,11 +194,7 @@ class ServerMonitor:
     async def _with_origin(self, server: ServerState) -> ServerState:
         if server.setup is SetupState.UNPREPARED or server.unreadable is not None:
             return server
-        try:
-            origin = await in_thread(partial(markers.origin_of, server=server), self._data)
-        except OSError as error:
-            return server._replace(unreadable=await self._explain(error))
-        return server._replace(origin=origin)
+        return await in_thread(partial(_add_origin, server), self._data)
 
     async def _explain(self, error: OSError) -> Unknown:
         return await in_thread(partial(access.explain, error=error), self._data)
@@ -244,53 +242,66 @@ class ServerMonitor:
             return ServerState(await self._role_without_files(), str(unknown), unreadable=unknown)
 
     async def _poll(self) -> ServerState:
-        setup = SetupState.PREPARED
-        if self._setup_of is not None:
-            setup = await in_thread(self._setup_of, self._data)
-        if setup is SetupState.UNPREPARED:  # it must be neither registered nor locked
-            self.close()
-            return ServerState(ServerRole.ABSENT, NOT_PREPARED, setup=setup)
         try:
-            running = self._last_found = await self._find()
+            setup, running = await self._find()
         except FileNotFoundError:
             if self._last_found is not None and postmaster.is_alive(self._last_found.pid):
                 raise  # the directory was renamed or unmounted under the running server
             return ServerState(ServerRole.ABSENT, f"there is no {self._data}")
+        if setup is SetupState.UNPREPARED:
+            self.close()
+            return ServerState(ServerRole.ABSENT, NOT_PREPARED, setup=setup)
+        self._last_found = running
         if running is None:
             self.close()
             return (await in_thread(_absent, self._data))._replace(setup=setup)
         if running.is_stopping:
             self.close()  # a smart shutdown waits until all clients have left
             return ServerState(ServerRole.STARTING, "it is being stopped")
-        session = await self._connect(running)
-        found = await query_state(session, self._data)
-        if self._registration is not None:
-            is_primary = found.role is ServerRole.PRIMARY
-            await self._registration.register(running.pid, is_primary=is_primary)
-        is_standby = found.role is ServerRole.STANDBY
-        skipped = await self._skipped_data(session, running.pid) if is_standby else None
+        return await self._query(await self._connect(running), running.pid)
+
+    async def _query(self, session: PgSession, pid: int) -> ServerState:
+        facts = await _query_facts(session)
+        is_primary = "flushed" in facts
+        if self._registration is not None:  # before any read of pg_wal, which may hang
+            await self._registration.register(pid, is_primary=is_primary)
+        is_complete = is_primary or pid == self._complete_pid
+        rows = [] if is_complete else await session.rows(linked_data.DATABASES)
+
+        def inspect(data: Path) -> tuple[ServerState, Report | None]:
+            skipped = None if is_primary else linked_data.problem(data, pid, rows)
+            return _add_origin(_server(facts, data), data), skipped
+
+        found, skipped = await in_thread(inspect, self._data)
+        self._complete_pid = 0 if skipped or is_primary else pid
         self._state.set_problems("copy", [skipped] if skipped else [])
         if skipped:
             return ServerState(ServerRole.STARTING, skipped.cause)
         return found._replace(why=self._refusal)
 
-    async def _skipped_data(self, session: PgSession, pid: int) -> Report | None:
-        rows = [] if pid == self._complete_pid else await session.rows(linked_data.DATABASES)
-        found = await in_thread(partial(linked_data.problem, pid=pid, databases=rows), self._data)
-        self._complete_pid = 0 if found else pid
-        return found
+    def _locate(self, data: Path) -> tuple[SetupState, Postmaster | None]:
+        setup = SetupState.PREPARED if self._setup_of is None else self._setup_of(data)
+        return setup, None if setup is SetupState.UNPREPARED else postmaster.find(data)
 
-    async def _find(self) -> Postmaster | None:
-        """Return the postmaster, or None if the server is down.
+    async def _find(self) -> tuple[SetupState, Postmaster | None]:
+        """Return the state of the setup, and the postmaster unless the server is down.
 
         If it is stopping or down, the role of its next start is settled first, so that a failover
         cannot begin while the server could return as a primary.
         """
-        running = await in_thread(postmaster.find, self._data)
-        if self._registration is None or (running is not None and not running.is_stopping):
-            return running
-        await self._registration.on_stopping(is_down=running is None)
-        return await in_thread(postmaster.find, self._data)
+        registration, was_restartable = self._registration, self._may_restart()
+        setup, running = await in_thread(self._locate, self._data)
+        is_up = running is not None and not running.is_stopping
+        # An unprepared database must be neither registered nor locked.
+        if registration is None or is_up or setup is SetupState.UNPREPARED:
+            return setup, running
+        # Outside a pause, the start lock has kept a stopped primary from returning meanwhile.
+        is_final = running is None and not (was_restartable or self._may_restart())
+        await registration.on_stopping(is_down=running is None)
+        return setup, None if is_final else await in_thread(postmaster.find, self._data)
+
+    def _may_restart(self) -> bool:
+        return self._registration is not None and self._registration.may_restart
 
     async def _connect(self, running: Postmaster) -> PgSession:
         now = asyncio.get_running_loop().time()
@@ -336,14 +347,31 @@ def unreadable_problem(unknown: Unknown) -> Report:
 
 async def query_state(session: PgSession, data: Path) -> ServerState:
     """Query a running server. Raises OSError, PgRefusedError, PgProtocolError, ValueError."""
-    row = await session.ask(QUERY)
+    return await in_thread(partial(_server, await _query_facts(session)), data)
+
+
+@contextlib.contextmanager
+def _decoding() -> Iterator[None]:
     try:
-        common, specific = (json.loads(value or "") for value in row)
-        return await in_thread(lambda path: _server(common | specific, path), data)
+        yield
     except (LookupError, TypeError, AttributeError):
         raise ValueError("the server's answer lacks a value") from None
 
 
+async def _query_facts(session: PgSession) -> dict[str, Any]:
+    common, specific = (json.loads(value or "") for value in await session.poll(QUERY))
+    with _decoding():
+        return {**common, **specific}
+
+
+def _add_origin(server: ServerState, data: Path) -> ServerState:
+    try:
+        return server._replace(origin=markers.origin_of(data, server))
+    except OSError as error:
+        return server._replace(unreadable=access.explain(data, error))
+
+
+@_decoding()
 def _server(facts: dict[str, Any], data: Path) -> ServerState:
     names, override = split_override(facts["names"], facts.get("saved_names") or "")
     settings = {

@@ -153,6 +153,11 @@ class PostmasterRegistration:
         if self._known.is_primary and not self._is_left:
             await self._lock_starts()
 
+    @property
+    def may_restart(self) -> bool:
+        """A pause has lifted the start lock, or is about to."""
+        return bool(self._state.restart_epoch) or self._state.is_unlocked
+
     async def on_stopping(self, *, is_down: bool = False) -> None:
         """Decide whether a server that is stopping or down may restart as a primary.
 

@@ -20,6 +20,7 @@ from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
 from watchdog.resources.postgresql.session import (
     PgRefusedError,
     PgSession,
+    SessionPool,
     alter_system,
     rewrite_auto_conf,
     stored_values,
@@ -48,6 +49,7 @@ class Replication:
         self.servers = servers
         self.state = state or ClusterState()
         self.info = MemberInfo()
+        self.sessions = SessionPool()
         self._lock = asyncio.Lock()
         self._frozen_start: str | None = None
         """The start time of the postmaster that was disconnected or prepared for a promotion.

@@ -13,7 +13,7 @@ import contextlib
 import posixpath
 import shlex
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from functools import partial
 from typing import Final, Self
 
@@ -46,6 +46,9 @@ class PgSession:
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
         self._splitter = protocol.PgMessageSplitter()
+        self._unanswered = 0
+        self._prepared: dict[str, str] = {}
+        """The statement name of each query of `poll`; "" after its first use."""
 
     @classmethod
     async def log_in(
@@ -94,6 +97,17 @@ class PgSession:
         await self._send(protocol.query(query))
         return await self._answer()
 
+    async def poll(self, query: str) -> tuple[str | None, ...]:
+        """Like `ask`, for one SELECT that is often repeated. Planning is most of its cost."""
+        if query not in self._prepared:
+            self._prepared[query] = ""
+            return await self.ask(query)
+        if not self._prepared[query]:
+            name = f"poll{[*self._prepared].index(query)}"
+            await self.ask(f"PREPARE {name} AS {query}")
+            self._prepared[query] = name
+        return await self.ask(f"EXECUTE {self._prepared[query]}")
+
     async def rows(self, query: str) -> list[tuple[str, ...]]:
         """Like `ask`, but return all rows. NULL becomes "", and invalid UTF-8 is replaced."""
         found: list[tuple[str, ...]] = []
@@ -106,6 +120,7 @@ class PgSession:
         await self._send(protocol.query(command))
 
     async def _send(self, data: bytes) -> None:
+        self._unanswered += 1
         await asyncio.get_running_loop().sock_sendall(self._connection, data)
 
     async def _receive(self) -> bytes:
@@ -137,6 +152,7 @@ class PgSession:
                     case protocol.AUTHENTICATION if body != protocol.AUTHENTICATION_OK:
                         raise PgRefusedError(PgErrorResponse("28P01", "it asks for a password"))
                     case protocol.READY:
+                        self._unanswered -= 1
                         if refused is not None:
                             raise PgRefusedError(refused)
                         return first
@@ -148,10 +164,61 @@ class PgSession:
                 for _ in self._splitter.feed(data):
                     """A notice, or a changed setting."""
 
+    def is_reusable(self) -> bool:
+        """Return False if a reply is outstanding, or the server has sent or closed something."""
+        try:
+            self._connection.recv(1, socket.MSG_PEEK)
+        except OSError as error:
+            return isinstance(error, BlockingIOError) and not self._unanswered
+        return False
+
     def close(self) -> None:
         with contextlib.suppress(OSError):
             self._connection.send(protocol.TERMINATE)
         self._connection.close()
+
+
+class SessionPool:
+    """Keeps one spare session, because a new backend costs more than dozens of queries.
+
+    Nobody waits for the spare: while it is lent, a borrower gets a new session. A borrower must not
+    SET anything that would affect the next one.
+    """
+
+    def __init__(self) -> None:
+        self._is_keeping = False
+        self._spare: tuple[Postmaster, PgSession] | None = None
+
+    @contextlib.contextmanager
+    def keeping(self) -> Iterator[None]:
+        """Enable reuse. The caller must `clear` for a smart shutdown, which awaits all clients."""
+        self._is_keeping = True
+        try:
+            yield
+        finally:
+            self._is_keeping = False
+            self.clear()
+
+    @contextlib.asynccontextmanager
+    async def borrow(self, server: Postmaster, user: str) -> AsyncIterator[PgSession]:
+        """Yield a session, which is discarded after any exception. Raises like `log_in`."""
+        if self._spare and self._spare[0] == server and self._spare[1].is_reusable():
+            (_, session), self._spare = self._spare, None
+        else:
+            self.clear()
+            session = await PgSession.log_in(server, user)
+        with contextlib.ExitStack() as undo:
+            undo.callback(session.close)
+            yield session
+            if self._is_keeping:
+                self.clear()  # the other one may not have seen this borrower's reload yet
+                self._spare = server, session
+                undo.pop_all()
+
+    def clear(self) -> None:
+        if self._spare is not None:
+            self._spare[1].close()
+            self._spare = None
 
 
 async def _connected(server: Postmaster) -> socket.socket:

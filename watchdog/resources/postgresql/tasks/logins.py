@@ -347,9 +347,9 @@ class LoginProbe:
 
     @contextlib.asynccontextmanager
     async def _session(self, server: Postmaster) -> AsyncIterator[PgSession]:
-        async with asyncio.timeout(LOCAL_S):
-            with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
-                yield session
+        sessions = self._replication.sessions
+        async with asyncio.timeout(LOCAL_S), sessions.borrow(server, self._user) as session:
+            yield session
 
     async def probe(self) -> bool:
         """Report the failed logins. Return False if the probe must be repeated instead."""

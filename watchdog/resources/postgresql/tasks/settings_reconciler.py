@@ -78,6 +78,10 @@ class SettingsReconciler:
         self._failure: str | None = None
 
     async def run(self) -> None:
+        with self._replication.sessions.keeping():
+            await self._repeat()
+
+    async def _repeat(self) -> None:
         loop, replication = asyncio.get_running_loop(), self._replication
         seen: object = None
         due, watch = 0.0, ServerWatch(self._data)
@@ -88,6 +92,7 @@ class SettingsReconciler:
                 found = await watch.find()
             inputs = found, self._state.primary, replication.peers, dict(replication.servers)
             if found is None or found.is_stopping or self._state.is_unprepared:
+                replication.sessions.clear()
                 down = replication.info._replace(is_up=False, is_streaming=False, free_slots=())
                 replication.publish(down)
                 self._state.set_problems("slots", ())
@@ -109,8 +114,7 @@ class SettingsReconciler:
         session = None
         try:
             async with asyncio.timeout(max(LIMIT_S, LIMIT_SYNCS * self._state.sync_s)):
-                session = await PgSession.log_in(server, self._user)
-                with contextlib.closing(session):
+                async with self._replication.sessions.borrow(server, self._user) as session:
                     async with self._replication.locked(session) as local:
                         await restore_log_level(session)
                         if await session.ask(HAS_TRIGGER):

@@ -222,7 +222,7 @@ def test_a_hung_server_does_not_hide_its_unfinished_restore(tmp_path, monkeypatc
 
 def test_a_server_that_dies_during_the_login_is_down_in_the_same_poll(tmp_path):
     async def story(server):
-        def die(_):
+        def die(*_):
             server.write_pid_file(pid=1)
             return b""
 

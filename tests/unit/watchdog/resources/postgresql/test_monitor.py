@@ -16,6 +16,8 @@ from watchdog.resources.postgresql.session import PgRefusedError
 class FakeRegistration:
     """Stores which servers the guardian gets to know."""
 
+    may_restart = False
+
     def __init__(self) -> None:
         self.primaries: list[int] = []
 
