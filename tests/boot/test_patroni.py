@@ -23,6 +23,7 @@ HAPROXY = """
 global
     stats socket /run/haproxy.sock level admin
 defaults
+    retries 0
     timeout connect 2s
     timeout client 1m
     timeout server 1m

@@ -241,6 +241,8 @@ def test_a_cluster_without_a_vip_is_ready_and_its_clients_follow_a_drill(site):
     site.wait("readiness", lambda: quorumdog(site.cluster, primary, "status").returncode == 0)
     with site.failing_over():
         site.run(primary, "drill", standby, "--yes", "--hold", "3s")
+    retries = {row["wretr"] for row in site.proxy.servers("primary").values()}
+    assert retries == {"0"}, "HAProxy 3.0 would leave these clients waiting"
 
 
 def test_a_primary_that_only_the_proxy_reaches_stops_before_the_next_one_starts(site):
