@@ -15,11 +15,15 @@ timeout = "2m"
 notify_master = "sh -c 'id > /tmp/user'"
 user = "nobody daemon"
 sandbox = false
+[notify.hidden]
+notify_master = "/var/tmp/master.sh"
+sandbox = false
 [notify.confined]
 notify_master = "touch /etc/confined"
 sandbox = true
 """
 FILES = {
+    "var/tmp/master.sh": "#!/bin/sh\n",  # the unit has a private /var/tmp
     "root/master.sh": """#!/bin/sh -e
 systemctl start app
 nft add table ip mine

@@ -59,21 +59,31 @@ def inspect_programs(document: Mapping[str, Any]) -> ProgramReport:
         program = _resolved(command.argv[0])
         file = executables.script_of(command.argv) or program
         stamps = stamps_of([program, file, *["/etc/passwd"] * bool(command.user)]) | stamps
-        source = _source(file)
-        interpreter = program if file != program else _interpreter(source)
+        interpreter = _interpreter(program, file)
         stamps = stamps_of([interpreter]) | stamps
         if command.follows_mounts and _is_unmounted(file):
             continue
         use, text = command.use, _refusal(plan, command)
         if text and command.is_hook and use is ProgramUse.TAKEOVER:
             use = ProgramUse.POLLED
-        if text := text or _script_error(file, interpreter, source):
+        if not (text or os.access(file, os.F_OK)):
+            text = f"{file} does not exist; restore it, or correct the path"
+        if text := text or _syntax_error(file, interpreter):
             error, _, repair = text.partition("; ")
             fault = ProgramFault(
                 option=command.option, use=use, error=error, repair=repair or "correct that"
             )
             faults.setdefault(text, fault)
     return {"programs": [*faults.values()][:FAULTS_MAX], "program_stamps": stamps}
+
+
+def syntax_errors(document: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the option and the error for each script of a plan that its interpreter rejects."""
+    for command in _commands(parse_plan(json.dumps(document))):
+        program = _resolved(command.argv[0])
+        file = executables.script_of(command.argv) or program
+        if error := _syntax_error(file, _interpreter(program, file)):
+            yield command.option, error
 
 
 def _commands(plan: Plan) -> Iterator[_Command]:
@@ -87,6 +97,8 @@ def _commands(plan: Plan) -> Iterator[_Command]:
     mounts = bool(node.services or hooks.escalation)
     for table in plan.notify:
         for key, words in table.scripts.items():
+            if not table.sandbox and programs.is_out_of_sight(tuple(words)):
+                continue
             option, follows = f"notify.{table.name}.{key}", mounts and key == "notify_master"
             yield _Command(
                 option, tuple(words), needed, table.user, is_hook=False, follows_mounts=follows
@@ -131,15 +143,17 @@ def _source(file: str) -> bytes:
     return b"" if b"\0" in source else source
 
 
-def _interpreter(source: bytes) -> str:
+def _interpreter(program: str, file: str) -> str:
+    if file != program:
+        return program
+    source = _source(file)
     line = os.fsdecode(source.partition(b"\n")[0][2:]) if source.startswith(b"#!") else ""
     names = (word for word in line.split() if not word.endswith("/env") and word[0] != "-")
     return _resolved(next(names, "sh"))
 
 
-def _script_error(file: str, interpreter: str, source: bytes) -> str:
-    if not os.access(file, os.F_OK):
-        return f"{file} does not exist; restore it, or correct the path"
+def _syntax_error(file: str, interpreter: str) -> str:
+    source = _source(file)
     name, real, line = Path(interpreter).name, os.path.realpath(interpreter), 0
     # Only the system's own interpreters are trusted, because this process may be root.
     if source and name in SHELLS and real == os.path.realpath(_resolved(name)):

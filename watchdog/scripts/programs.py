@@ -11,6 +11,7 @@ import os
 import shutil
 from collections.abc import Mapping
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from watchdog.guardian.programs import users
@@ -50,6 +51,17 @@ def prepare(argv: tuple[str, ...], user: str) -> Program:
     if script and (refusal := users.ownership_refusal(script, owners)):
         raise OSError(f"{script}: {refusal.text}")
     return Program(argv, account)
+
+
+def is_out_of_sight(argv: tuple[str, ...], mountinfo: Path = Path("/proc/self/mountinfo")) -> bool:
+    """Return whether systemd's PrivateTmp= hides the host's copy of a program from this process."""
+    try:
+        rows = map(str.split, os.fsdecode(mountinfo.read_bytes()).splitlines())
+    except OSError:
+        return False
+    private = tuple(f"{row[4]}/" for row in rows if "/systemd-private-" in row[3])
+    files = filter(None, (argv[0], executables.script_of(argv)))
+    return any(os.path.realpath(file).startswith(private) for file in files)
 
 
 def _account(user: str) -> users.Account:

@@ -52,6 +52,7 @@ from watchdog.guardian.programs.providers import ProviderCall
 from watchdog.plan.model import parse_plan
 from watchdog.providers.protocol import FAILURES, State, warning_in
 from watchdog.quorum import Weights
+from watchdog.scripts.inspection import syntax_errors
 from watchdog.status import postgresql
 from watchdog.status.health import coded_warnings
 from watchdog.status.parse import normalize
@@ -151,7 +152,7 @@ def check_file(
     except ConfigError as error:
         return CheckResult(file, error.exit_code, errors=error.errors)
     preflight(report)
-    for advisor in (*ADVISORS, _measured, _providers):
+    for advisor in (*ADVISORS, _scripts, _measured, _providers):
         advisor(report)
     if report.errors:
         return CheckResult(file, EXIT_INVALID, errors=report.errors)
@@ -257,6 +258,12 @@ def _measured(report: ConfigReport) -> None:
         alarm["text"] for alarm in body["alarms"] if alarm["name"] == AlarmName.SERVICE_SETTINGS
     )
     report.warn(OptionProblem(("service",), text) for text in unsafe)
+
+
+def _scripts(report: ConfigReport) -> None:
+    for option, error in syntax_errors(report.plan) if report.plan else ():
+        what, _, hint = error.partition("; ")
+        report.warn([OptionProblem(tuple(option.split(".")), what, hint=hint)])
 
 
 def _providers(report: ConfigReport) -> None:

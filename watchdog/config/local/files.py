@@ -267,6 +267,8 @@ def notify_problems(config: Config) -> Iterator[OptionProblem]:
     """Find the notify scripts that the daemon would refuse or fail to start."""
     for name, table in config.notify.items():
         for key, argv in table.scripts.items():
+            if not table.sandbox and programs.is_out_of_sight(argv):
+                continue
             try:
                 programs.prepare(argv, table.user or "")
             except OSError as error:
@@ -335,6 +337,8 @@ def program_problems(
 def _run_by_script_runner(
     path: OptionPath, what: str, options: CommandOptions, *, only_fatal: bool
 ) -> Iterator[OptionProblem]:
+    if not options.sandbox and programs.is_out_of_sight(options.command):
+        return
     try:
         argv = programs.prepare(options.command, options.user or "").argv
     except OSError as error:

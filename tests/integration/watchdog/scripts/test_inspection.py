@@ -6,7 +6,9 @@ import sys
 import pytest
 
 from tests.integration.watchdog.cli.daemon.test_reload_reader import started
+from watchdog.cli.setup.check_file import check_file
 from watchdog.scripts.inspection import inspect_programs
+from watchdog.scripts.programs import is_out_of_sight
 from watchdog.system.file_checks import stamps_of
 
 
@@ -63,3 +65,19 @@ def test_a_script_may_be_on_a_disk_that_the_hook_mounts(tmp_path):
     assert not inspect_programs(plan)["programs"]
     plan["hooks"]["escalation"] = []
     assert inspect_programs(plan)["programs"]
+
+
+def test_check_warns_of_a_syntax_error(script, plan_with):
+    script.write_text("#!/bin/sh\nfi\n")
+    result = check_file(plan_with(script)["source"]["file"], "b", (), strict=False)
+    assert sum("syntax error in line 2" in str(one) for one in result.warnings) == 1
+
+
+def test_only_a_private_directory_hides_a_script(tmp_path):
+    (mounts := tmp_path / "mountinfo").write_text(
+        "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n"
+        "2 1 8:1 /scratch/systemd-private-1-quorumdog.service-x/tmp /scratch rw - ext4 /dev/sda1 rw"
+    )
+    assert is_out_of_sight(("/scratch/master",), mounts)
+    assert is_out_of_sight(("/bin/sh", "/scratch/master"), mounts)
+    assert not is_out_of_sight(("/scratch2/master", "/scratch/argument"), mounts)
