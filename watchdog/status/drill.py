@@ -58,6 +58,14 @@ class Retest(TypedDict):
     """Why the node's server must not be stopped, with the remedy."""
 
 
+def unproven_start(why: str) -> str:
+    """Return the objection for a server whose test had no result."""
+    return (
+        f"cannot tell whether the server could restart ({why[:150]}); correct that and try again, "
+        "or accept the risk and use `quorumdog switchover`"
+    )
+
+
 class SelfReport(TypedDict):
     """A node's answer to a `DrillFact`. Only the coordinator sends the fields after `results`."""
 

@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from harness.postgresql import postgresql, run_as_owner
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.servers import Servers, wait
 from tests.system.postgresql.test_cluster import site
@@ -81,6 +82,9 @@ class SurveyedPair:
         for one in self.surveys.values():
             self._runner.run(one.inspector.inspect())
         return self.warnings()
+
+    def retest(self, name: str) -> str:
+        return self._runner.run(self.surveys[name].retest())
 
     def warnings(self) -> set[str]:
         rows = (row for x in self.states.values() for row in x.published.get("warnings") or ())
@@ -209,6 +213,33 @@ def test_a_trial_start_finds_what_no_single_setting_shows(pair, line, cause) -> 
     with pair.configured("b", line):
         pair.expect("b configuration_invalid")
         assert cause in pair.facts["b"]["problems"][0]["cause"]
+
+
+def test_a_trial_start_without_a_result_is_no_problem_but_gives_a_drill_its_reason(pair) -> None:
+    assert pair.retest("b") == ""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("tempfile.tempdir", "/absent")
+        assert "/absent" in pair.retest("b")
+        pair.expect()
+
+
+@pytest.mark.postgresql_min(15)
+def test_a_trial_start_has_the_environment_of_the_server(pair) -> None:
+    data = pair.servers.data("b")
+    issue_certificate(data, 100, VIP)
+    (policy := data.parent / "openssl.cnf").touch()
+    policy.chmod(0o644)
+    restart = postgresql("pg_ctl"), "-D", str(data), "-l", str(data.parent / "log"), "restart"
+    with pair.configured("b", "ssl = on", "restart"):
+        run_as_owner("env", f"OPENSSL_CONF={policy}", *restart)
+        pair.expect()
+        policy.write_text(
+            "openssl_conf = a\n[a]\nssl_conf = b\n[b]\nsystem_default = c\n"
+            "[c]\nCipherString = DEFAULT:@SECLEVEL=5\n"
+        )
+        assert pair.retest("b") == ""
+        pair.expect("b configuration_invalid")
+    (data / "server.key").unlink()
 
 
 @pytest.mark.parametrize("name", ["pg_hba.conf", "postgresql.conf", "pg_notify"])

@@ -12,6 +12,7 @@ from watchdog.conditions import network as conditions
 from watchdog.conditions.catalog import CONDITIONS
 from watchdog.conditions.codes import Code, Severity
 from watchdog.conditions.model import Problem
+from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.core.messages import truncated
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.readiness.probes import (
@@ -149,7 +150,16 @@ def refusal(body: StatusReply, targets: Sequence[str]) -> DrillFailure | None:
         text = f"{origin} could not take the service back"
         return failure(origin, text, "see `quorumdog status`")
     obstacles = (obstacle(body, name) for name in targets)
-    return _obstacle_to_return(body) or next(filter(None, obstacles), None)
+    return (
+        _obstacle_to_return(body)
+        or next(filter(None, obstacles), None)
+        or _obstacle_to_restart(body, (origin, *targets))
+    )
+
+
+def _obstacle_to_restart(body: StatusReply, route: Collection[str]) -> DrillFailure | None:
+    code = PostgresqlCode.CONFIGURATION_INVALID.prefixed
+    return _first(x for x in health.problems(body) if x["code"] == code and x["node"] in route)
 
 
 def _obstacle_to_return(body: StatusReply) -> DrillFailure | None:

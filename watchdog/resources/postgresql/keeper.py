@@ -43,6 +43,7 @@ from watchdog.resources.postgresql.rules.server import (
 from watchdog.resources.postgresql.rules.synchronous import encoded_policy, policy_of
 from watchdog.resources.postgresql.session import PG_ERRORS
 from watchdog.status import postgresql
+from watchdog.status.drill import unproven_start
 from watchdog.system.slot_file import SlotFile
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
@@ -132,8 +133,8 @@ class StatsSource(Protocol):
     async def poll(self, now_ms: int) -> dict[str, Any]:
         """Return the current statistics."""
 
-    async def retest(self) -> bool:
-        """Run the infrequent tests for the next poll, and return whether all were completed."""
+    async def retest(self) -> str:
+        """Run the infrequent tests for the next poll. Return why one had no result, if any."""
 
 
 class BackgroundTask(Protocol):
@@ -337,21 +338,18 @@ class Keeper:
             )
 
     async def _retest_loop(self, node: NodeChannel) -> None:
-        """Tell a drill whether the server could start again, after publishing fresh findings.
-
-        If that cannot be found out, there is no reply, which the drill reports as not verified.
-        """
+        """Tell a drill whether the server could start again, after publishing fresh findings."""
         while True:
             command = await self._retests.get()
-            is_complete = self._stats_source is None or await self._stats_source.retest()
+            doubt = await self._stats_source.retest() if self._stats_source else ""
             if self._stats_source is not None:
                 for _ in range(2):  # a problem clears only after two polls without it
                     await self._send_status(self._stats_source, node)
             problems = postgresql.decode(self._state.published.get(postgresql.KEY))
             if fault := next(filter(prevents_start, problems), None):
                 node.reply(command, f"{fault.cause}; {fault.remedy}", ok=False)
-            elif is_complete:
-                node.reply(command, "", ok=True)
+            else:
+                node.reply(command, doubt and unproven_start(doubt), ok=not doubt)
 
     def _summary(self, stats: Mapping[str, Any]) -> postgresql.ServerFact:
         machine, action = self.machine, self._action

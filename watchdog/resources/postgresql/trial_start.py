@@ -26,10 +26,11 @@ from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import control_data, forecast, settings
 from watchdog.resources.postgresql.rules.requirements import TLS_PATHS
+from watchdog.resources.postgresql.server_files import Configuration
 
 LIMIT_S: Final = 5.0
 COMPUTES_SINCE: Final = 15
-INHERITED: Final = ("PATH=", "LD_LIBRARY_PATH=", "LOCPATH=")
+PRELOAD: Final = "shared_preload_libraries"
 PLAIN_MESSAGES: Final = (
     "lc_messages=C",
     "log_line_prefix=",
@@ -44,12 +45,13 @@ _unloadable: Final = re.compile("could not load library|incompatible library")
 
 
 def problems(
-    data: Path, server: Postmaster, coming: Mapping[str, str], hidden: Mapping[str, bytes]
+    data: Path, server: Postmaster, config: Configuration, hidden: Mapping[str, bytes]
 ) -> list[Report]:
-    """Return why a start with the settings `coming` would fail. Raises OSError, ValueError.
+    """Return why the next start would fail. Raises OSError or ValueError if that is unknown.
 
     `hidden` has the TLS files that only the server can read, by setting. They never reach a disk.
     """
+    coming = config.coming
     # A relative path would refer to the scratch directory.
     paths = filter(coming.get, ("config_file", *TLS_PATHS))
     values = [f"{name}={data.absolute() / coming[name]}" for name in paths]
@@ -67,7 +69,10 @@ def problems(
         output, error = _run(data, server, copies, *values)
         if error and not _unloadable.search(error):
             # An extension may miss its files in the scratch directory, or a read was torn.
-            output, error = _run(data, server, copies, *values, "shared_preload_libraries=")
+            with_libraries = error
+            output, error = _run(data, server, copies, *values, f"{PRELOAD}=")
+            if not error and coming[PRELOAD] != config.running[PRELOAD]:
+                raise OSError(with_libraries)  # no real start has loaded this list either
     for descriptor, path in copies.items():
         error = error.replace(f'"/proc/self/fd/{descriptor}"', f'"{path}"')
     if _inconclusive.search(error):
@@ -95,7 +100,6 @@ def _run(
     started, credentials = postmaster.last_start(data, uid), files.credentials(uid)
     program = postmaster.bin_directory(str(server.version), *started[:1]) / "postgres"
     name = "shared_memory_size" if server.version >= COMPUTES_SINCE else "port"
-    entries = os.fsdecode(Path(f"/proc/{server.pid}/environ").read_bytes()).split("\0")
     with TemporaryDirectory(prefix="quorumdog-trial-") as scratch:
         _fill(Path(scratch), data, uid)
         values = f"data_directory={scratch}", "fsync=off", *overrides
@@ -114,7 +118,7 @@ def _run(
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 errors="replace",
-                env=dict(one.split("=", 1) for one in entries if one.startswith(INHERITED)),
+                env=_environment_of(server),
                 cwd="/",
                 pass_fds=descriptors,
                 start_new_session=True,  # OpenSSL would ask a terminal for a passphrase
@@ -126,9 +130,18 @@ def _run(
             raise TimeoutError(f"{program} did not finish within {LIMIT_S:g} s") from None
     if done.returncode < 0:
         raise ChildProcessError(f"{program} was killed by signal {-done.returncode}")
+    if done.returncode and not done.stderr.strip():
+        raise ChildProcessError(f"{program} exited with status {done.returncode}")
     # The last message may only say that a file has errors, and the one before it which.
     lines = done.stderr.replace(scratch, str(data)).splitlines()[-2:] if done.returncode else []
     return done.stdout, "; ".join(re.sub(r"^.*?(LOG|FATAL):  ", "", line) for line in lines)
+
+
+def _environment_of(server: Postmaster) -> dict[bytes, bytes]:
+    """OpenSSL, the dynamic linker and any extension may depend on the server's variables."""
+    entries = Path(f"/proc/{server.pid}/environ").read_bytes().split(b"\0")
+    pairs = (entry.partition(b"=") for entry in entries)
+    return {name: value for name, _, value in pairs if name not in (b"", b"NOTIFY_SOCKET")}
 
 
 def _fill(scratch: Path, data: Path, uid: int) -> None:

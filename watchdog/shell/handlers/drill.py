@@ -243,6 +243,9 @@ class DrillRun:
         if cause := rules.refusal(body, self.targets) or rules.objection(results):
             raise DrillError(cause, DrillResult.REFUSED)
         for name, result in results.items():
+            if name in self._participants() - reports.keys():
+                text = f"{name} has not sent the result of its self-tests"
+                raise DrillError(failure(name, text, "repeat the drill"), DrillResult.REFUSED)
             if not (result and result["is_complete"]):
                 self._note(f"the self-tests of {name}, which could not all be repeated")
 
@@ -540,6 +543,10 @@ class DrillRun:
         self._body = normalize(self._cluster.status())
         return self._body
 
+    def _participants(self) -> set[str]:
+        rows = self._cluster.core()["nodes"]
+        return {row["name"] for row in rows if row["reachable"] and SERVED in row["facts"]}
+
     def _reports(self) -> dict[str, SelfReport]:
         """Return each node's reply to the latest request of this drill."""
         return {
@@ -576,9 +583,8 @@ class DrillRun:
         until_s = _now_s() + ANSWER_S + (RETEST_S if retest else 0)
         while True:
             await asyncio.sleep(POLL_S / 2)
-            rows, reports = self._cluster.core()["nodes"], self._reports()
-            asked = {row["name"] for row in rows if row["reachable"] and SERVED in row["facts"]}
-            if asked <= reports.keys() or _now_s() >= until_s:
+            reports = self._reports()
+            if self._participants() <= reports.keys() or _now_s() >= until_s:
                 return reports
 
     async def _probe(self) -> Answers:

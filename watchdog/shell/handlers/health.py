@@ -69,6 +69,7 @@ from watchdog.shell.views.status import (
     checks_fact,
 )
 from watchdog.status import facts, monitors
+from watchdog.status.drill import unproven_start
 from watchdog.status.role import CHECKS
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
@@ -582,13 +583,13 @@ class HealthRegistry:
             return bad("no keeper runs here: this node has no [postgresql], or it has just started")
         return await self._ask_manager(keeper, verb, {"accept_loss": accept_loss})
 
-    async def retest_server(self) -> str | None:
+    async def retest_server(self) -> str:
         """Have the keeper repeat its tests. The caller must limit the wait.
 
-        Return why PostgreSQL must not be stopped, or ""; None if the keeper is missing.
+        Return why PostgreSQL must not be stopped, or "".
         """
         if (keeper := self._current(self.resources.keeper)) is None:
-            return None if self.resources.keeper else ""
+            return unproven_start("the keeper is not running") if self.resources.keeper else ""
         rid, pending = self._ask(keeper, "retest", {})
         try:
             answer = await pending

@@ -14,7 +14,7 @@ from watchdog.core.events import FactReported
 from watchdog.core.readiness.drill import shortened
 from watchdog.shell.inbox import Inbox
 from watchdog.status import facts
-from watchdog.status.drill import RETEST_S, Retest
+from watchdog.status.drill import RETEST_S, Retest, unproven_start
 from watchdog.status.inspection import TOPIC, InspectionFact, ProgramFault
 
 PERIOD_S: Final = 20.0
@@ -57,16 +57,17 @@ class InspectionMonitor:
     async def retest(
         self,
         programs: Callable[[], Coroutine[None, None, bool]],
-        server: Callable[[], Coroutine[None, None, str | None]],
+        server: Callable[[], Coroutine[None, None, str]],
     ) -> Retest:
         """Repeat the infrequent tests for a drill. Their findings are published as usual."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(RETEST_S), asyncio.TaskGroup() as tasks:
                 inspected, tested = tasks.create_task(programs()), tasks.create_task(server())
                 tasks.create_task(self.test_connections())
-        objection = None if tested.cancelled() else tested.result()
-        is_complete = objection is not None and not inspected.cancelled() and inspected.result()
-        return Retest(is_complete=is_complete, objection=shortened(objection or ""))
+        late = unproven_start(f"its test took more than {RETEST_S:g} s")
+        objection = late if tested.cancelled() else tested.result()
+        is_complete = not inspected.cancelled() and inspected.result()
+        return Retest(is_complete=is_complete, objection=shortened(objection))
 
     async def test_connections(self) -> None:
         async with asyncio.TaskGroup() as tasks:

@@ -22,6 +22,8 @@ from ipc.reserve import Reserve, next_connection
 from watchdog.shell.transport.connection import Connection, set_options
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 
+FILTERED: Final = (errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EACCES, errno.ENOPROTOOPT)
+"""What a firewall's ICMP replies cause, unlike a local lack of descriptors, ports or memory."""
 TOTAL_MAX: Final = 64
 PER_ADDRESS_MAX: Final = 4
 STRANGERS_MIN: Final = 4
@@ -245,11 +247,11 @@ def hide_from_server(sock: socket.socket) -> None:
 
 
 async def is_closed(route: Route) -> bool:
-    """Return whether a new connection fails. The peer's process does not see the attempt."""
+    """Return whether a new connection is rejected or dropped. The peer's process sees nothing."""
     try:
         (await _connect(route, is_probe=True)).close()
-    except OSError:
-        return True
+    except OSError as error:
+        return isinstance(error, ConnectionError | TimeoutError) or error.errno in FILTERED
     return False
 
 

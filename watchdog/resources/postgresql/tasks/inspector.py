@@ -100,15 +100,15 @@ class ServerInspector:
                 await self.inspect()
                 seen, due_s = inputs, loop.time() + (RETRY_S if state.latent else INTERVAL_S)
 
-    async def inspect(self, *, afresh: bool = False) -> bool:
-        """Publish the findings, and return whether all tests were completed."""
+    async def inspect(self, *, afresh: bool = False) -> str:
+        """Publish the findings. Return why a test had no result, if any."""
         try:
             async with asyncio.timeout(LIMIT_S), self._turn:
                 if afresh:
                     self._fingerprint = None
                 return await self._inspect()
-        except PG_ERRORS:  # the sampler reports an unusable server
-            return False
+        except PG_ERRORS as error:  # the sampler reports an unusable server
+            return str(error) or "the server or one of its volumes did not respond in time"
         finally:
             self._publish()
 
@@ -128,13 +128,13 @@ class ServerInspector:
         """Run a generator that blocks."""
         return await self._in_thread(lambda: [*found])
 
-    async def _inspect(self) -> bool:
+    async def _inspect(self) -> str:
         server = await self._in_thread(partial(postmaster.find, self._data))
         if server is None or server.is_stopping:
-            return False
+            return "it is not running"
         self._found["vip"] = await self._listed(self._vip_problems())
         if not self._promotes:
-            return True
+            return ""
         with contextlib.closing(await PgSession.log_in(server, self._user)) as session:
             await session.ask(drift_probe.PREPARE)
             config = await server_files.read_configuration(session)
@@ -146,22 +146,22 @@ class ServerInspector:
                 for user, date in await session.rows(EXPIRING_ROLES)
             ]
             self._found["space"] = await self._listed(self._space_problems(server, config.running))
-            is_complete = await self._test_start(session, server, config, start)
+            doubt = await self._test_start(session, server, config, start)
             # This comes last, because an archive on NFS may hang.
             self._found["commands"] = await self._command_problems(session, server, config.coming)
-        return is_complete
+        return doubt
 
     # --- would it start again?
 
     async def _test_start(
         self, session: PgSession, server: Postmaster, config: Configuration, found: list[Report]
-    ) -> bool:
-        """Add to the start problems `found`; return False if the trial start has no result."""
+    ) -> str:
+        """Add to the start problems `found`. Return why the trial start has no result, if so."""
         now_s = asyncio.get_running_loop().time()
         fingerprint = server.pid, self._state.loaded_at, config.fingerprint
         is_due = fingerprint != self._fingerprint or now_s >= self._thorough_due_s
         is_due |= bool(self._found.get("start"))
-        self._fingerprint, is_complete = None, True
+        self._fingerprint, doubt = None, ""
         found += await self._listed(_layout_problems(self._data))
         if is_due:
             self._thorough_due_s = now_s + THOROUGH_S
@@ -170,25 +170,25 @@ class ServerInspector:
         self._found["tls"] = with_tls + self._identity_problems()
         if is_due and not found:
             try:
-                found = await self._try_start(session, server, config.coming)
+                found = await self._try_start(session, server, config)
             except (TimeoutError, ChildProcessError):
                 raise  # the last result stays, and the next inspection tries again
-            except (OSError, ValueError):
-                is_complete = False
+            except (OSError, ValueError) as error:
+                doubt = f"trial start: {error}"
         self._found["start"], self._fingerprint = found, fingerprint
-        return is_complete
+        return doubt
 
     async def _try_start(
-        self, session: PgSession, server: Postmaster, coming: Mapping[str, str]
+        self, session: PgSession, server: Postmaster, config: Configuration
     ) -> list[Report]:
         hidden = {}  # this process lacks the server's groups, such as Debian's ssl-cert
-        for name, path in requirements.tls_files(coming).items():
+        for name, path in requirements.tls_files(config.coming).items():
             if name == requirements.TLS_KEY and not await server_files.is_private(session, path):
                 return [latent.TLS_KEY_EXPOSED.report(path=path)]
             if not await self._in_thread(partial(os.access, self._data / path, os.R_OK)):
                 hidden[name] = await server_files.contents(session, path)
         return await self._in_thread(
-            partial(trial_start.problems, self._data, server, coming, hidden)
+            partial(trial_start.problems, self._data, server, config, hidden)
         )
 
     async def _directory_problems(

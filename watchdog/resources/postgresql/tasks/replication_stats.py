@@ -218,11 +218,11 @@ class ReplicationStats:
         problems = self._publish_problems(facts, now_ms)
         return facts | {"advice": self._advice(facts) + exposure, postgresql.KEY: problems}
 
-    async def retest(self) -> bool:
-        is_complete = await self.inspector.inspect(afresh=True)
+    async def retest(self) -> str:
+        doubt = await self.inspector.inspect(afresh=True)
         self._inspect_due_ms = 0
         self._sampler.expire()
-        return is_complete
+        return doubt if self._plan.takes_over else ""  # no move stops that server
 
     def _inspect(self, now_ms: int) -> None:
         self._notices = list(files.saved_wal_notices(self._data))

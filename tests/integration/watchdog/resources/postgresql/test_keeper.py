@@ -398,7 +398,7 @@ def test_an_outdated_position_does_not_shorten_the_wait_for_the_archive(
     ("code", "is_complete", "replies"),
     [
         ("slot_missing", True, [True]),
-        ("slot_missing", False, []),
+        ("slot_missing", False, [False]),
         ("configuration_invalid", True, [False]),
         ("configuration_invalid", False, [False]),
     ],
@@ -411,7 +411,7 @@ def test_a_retest_passes_only_with_fresh_evidence_that_the_server_would_start(
 
         async def retest():
             found.append({"node": "a", "code": code, "cause": "", "remedy": ""})
-            return is_complete
+            return "" if is_complete else "Permission denied"
 
         async def poll(_):
             keeper._state.publish("problems", [*found])

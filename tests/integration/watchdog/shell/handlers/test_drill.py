@@ -46,7 +46,7 @@ class Cluster:
         self.problems, self.work, self.drained, self.refuses = [], [], "", ""
         self.failures = dict.fromkeys(NAMES, 0)
         self.facts = {name: {} for name in NAMES}
-        self.on_retest, self.retested = {}, []
+        self.on_retest, self.retested, self.retest_s = {}, [], 10
         self.monitors, self.handlers = {}, {}
         for name in NAMES:
             (folder / name).mkdir()
@@ -74,7 +74,7 @@ class Cluster:
 
     async def _retest(self, name):
         self.retested.append(name)
-        await asyncio.sleep(10 if name in self.on_retest else 0)
+        await asyncio.sleep(self.retest_s if name in self.on_retest else 0)
         return {"is_complete": True} | (self.on_retest.get(name, dict)() or {})
 
     def core(self):
@@ -295,6 +295,18 @@ def test_a_fault_that_only_a_fresh_test_finds_prevents_every_move(cluster, name)
 
 def test_a_server_that_could_not_start_again_is_not_stopped(cluster) -> None:
     cluster.on_retest["a"] = lambda: {"objection": "it could not start again"}
+    assert cluster.outcome() == ("refused", "a", "")
+
+
+@pytest.mark.parametrize("name", "ab")
+def test_a_start_problem_in_the_status_counts_without_a_fresh_test(cluster, name) -> None:
+    code = "postgresql_configuration_invalid"
+    cluster.problems = [{"node": name, "code": code, "severity": "problem"}]
+    assert (cluster.outcome(), cluster.retested) == (("refused", "a", ""), [])
+
+
+def test_a_node_that_sends_no_result_of_its_self_tests_prevents_every_move(cluster) -> None:
+    cluster.on_retest["b"], cluster.retest_s = dict, 600
     assert cluster.outcome() == ("refused", "a", "")
 
 

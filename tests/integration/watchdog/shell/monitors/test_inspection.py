@@ -1,6 +1,7 @@
 """Only lasting failures of new connections are published, and a drill's tests are bounded."""
 
 import asyncio
+import errno
 from functools import partial
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from tests.integration.disks import FakeInbox
 from watchdog.shell.monitors import inspection
 from watchdog.shell.monitors.inspection import InspectionMonitor
+from watchdog.shell.transport import sockets
 
 
 @pytest.mark.parametrize(
@@ -44,3 +46,22 @@ def test_the_first_of_too_many_faults_is_published_until_the_repair() -> None:
     monitor.programs_inspected([{"option": "hooks.x", "error": "e" * 999, "repair": "r" * 999}] * 8)
     monitor.programs_inspected([])
     assert [event.value.count(b"hooks.x") for event in inbox.events] == [1, 0]
+
+
+def test_a_server_whose_test_hangs_must_not_be_stopped(monkeypatch) -> None:
+    monkeypatch.setattr(inspection, "RETEST_S", 0.05)
+    hang = partial(asyncio.sleep, 600)
+    result = asyncio.run(InspectionMonitor(FakeInbox(), list, None).retest(hang, hang))
+    assert "cannot tell" in result["objection"]
+
+
+@pytest.mark.parametrize(
+    "name", ["ECONNREFUSED", "ETIMEDOUT", "EHOSTUNREACH", "EMFILE", "ENOBUFS", "EADDRINUSE"]
+)
+def test_a_local_shortage_is_not_a_closed_port(monkeypatch, name) -> None:
+    async def fail(*_):
+        raise OSError(getattr(errno, name), name)
+
+    monkeypatch.setattr(asyncio.SelectorEventLoop, "sock_connect", fail)
+    is_closed = asyncio.run(sockets.is_closed(sockets.Route("127.0.0.1", "127.0.0.1", 0)))
+    assert is_closed is (name not in ("EMFILE", "ENOBUFS", "EADDRINUSE"))
