@@ -45,7 +45,6 @@ FOLDER: Final = Path(__file__).parent / "results"
 REPS: Final = {"service killed": 20, "postgres killed": 20}
 REPS_OTHERS: Final = 10
 KILLS: Final = 5
-IDLE_S: Final = 60.0
 DETECTION_IDLE_S: Final = 10.0
 COUNTS: Final = ",".join(map(str, detection.COUNTS))
 
@@ -77,9 +76,9 @@ def _peers(chosen: argparse.Namespace) -> dict[str, Any]:
 
 
 def _ha(chosen: argparse.Namespace) -> dict[str, Any]:
-    wanted, idle_s = frozenset(chosen.peer or ()), min(chosen.idle, ha.IDLE_S)
+    wanted, count = frozenset(chosen.peer or ()), ha.REPS if chosen.reps is None else chosen.reps
     return ha.measure(
-        chosen.reps or ha.REPS, chosen.buffers, wanted, chosen.release, idle_s, rounds=chosen.rounds
+        count, chosen.buffers, wanted, chosen.release, chosen.idle, rounds=chosen.rounds
     )
 
 
@@ -125,7 +124,7 @@ def options() -> argparse.Namespace:
     parser.add_argument("--counts", default=COUNTS, help="watched, of detection (%(default)s)")
     parser.add_argument("--only", choices=PARTS, action="append", help="may be repeated")
     parser.add_argument("--profile", default="default", help="of outages: default,fast")
-    parser.add_argument("--idle", type=float, default=IDLE_S, help="seconds (%(default)s)")
+    parser.add_argument("--idle", type=float, default=ha.IDLE_S, help="seconds (%(default)s)")
     parser.add_argument("--minutes", type=float, default=soak.MINUTES, help="of soak (%(default)s)")
     parser.add_argument("--quick", action="store_true", help="each fault once beside the peers")
     parser.add_argument(

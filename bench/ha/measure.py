@@ -1,8 +1,9 @@
 """`make bench ARGS='--only "postgres ha"'`: measure the time without a committed INSERT.
 
 Three kinds of fault are injected repeatedly. After each, the cluster recovers until both standbys
-stream and it reports itself healthy. One cluster runs at a time. Its idle cost is measured first,
-before any client connects.
+stream and it reports itself healthy. One cluster runs at a time.
+
+The idle cost is measured first, on all variants at once, because the machine's speed varies.
 """
 
 import shutil
@@ -12,6 +13,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
@@ -23,9 +25,10 @@ from watchdog.cli.demo.lab import Interrupt, LabError, TooLateError
 from watchdog.cli.demo.observer import now_ns
 
 REPS: Final = 7
-IDLE_S: Final = 30.0
-SETTLE_S: Final = 10.0
-"""How long a new cluster runs before its idle cost is measured."""
+IDLE_S: Final = 120.0
+"""The interval of quorumdog's rarest costly probes."""
+SETTLE_S: Final = 75.0
+"""How long new clusters run first. quorumdog probes more often for a minute after any change."""
 BUFFERS_MIB: Final = 2048
 FAULTS: Final = ("server killed", "silent machine", "switchover")
 READY_S: Final = 60.0
@@ -77,10 +80,18 @@ def _patroni(name: str, settings: patroni.Settings) -> Variant:
     return Variant("patroni", name, make, patroni.Patroni.packages, says)
 
 
-OURS: Final = Variant(
-    "quorumdog", "default", partial(quorumdog.Quorumdog, timing="default"), (), "timing default"
+def _ours(timing: str, release: str = "") -> Variant:
+    make = partial(quorumdog.PreparedQuorumdog, timing=timing, release=release)
+    return Variant(OURS, release or timing, make, (), f"init --postgresql --timing {timing}")
+
+
+OURS: Final = "quorumdog"
+VARIANTS: Final = (
+    _ours("default"),
+    _ours("relaxed"),
+    _patroni("default", patroni.DEFAULT),
+    _patroni("tuned", patroni.TUNED),
 )
-VARIANTS: Final = (OURS, _patroni("default", patroni.DEFAULT), _patroni("tuned", patroni.TUNED))
 
 
 def measure(
@@ -95,8 +106,7 @@ def measure(
     """Measure all variants, or those wanted as PEER or PEER-NAME. `release` adds a commit."""
     variants = [one for one in VARIANTS if not wanted or wanted & {one.peer, one.label}]
     if release:
-        make = partial(quorumdog.Quorumdog, timing="default", release=release)
-        variants.insert(1, OURS._replace(name=release, make=make))
+        variants.insert(1, _ours("default", release))
     require(variants)
     if any(one.peer == "patroni" for one in variants):
         patroni.install()
@@ -106,11 +116,12 @@ def measure(
     try:
         template = folder / "pg"
         make_template(template, buffers_mib)
+        idle = _idle_costs(variants, idle_s, template, interrupt) if idle_s else {}
         turns: dict[str, list[dict[str, Any]]] = {one.label: [] for one in variants}
         for number in range(rounds):
             # The order alternates, so that a drift in the machine's speed favours no variant.
             for one in reversed(variants) if number % 2 else variants:
-                turn = _measure_variant(one, reps, 0 if number else idle_s, template, interrupt)
+                turn = _measure_variant(one, reps, template, interrupt)
                 turns[one.label].append(turn)
         interrupt.check()
     finally:
@@ -123,8 +134,26 @@ def measure(
         "load": LOAD_SAYS,
         "client_inserts_every_ms": EVERY_MS,
         "holders_most": 1,
-        "rows": [_merged(rows) for rows in turns.values()],
+        "rows": [_merged(rows) | {"idle": idle.get(x, {})} for x, rows in turns.items()],
     }
+
+
+def _idle_costs(
+    variants: Sequence[Variant], seconds: float, template: Path, interrupt: Interrupt
+) -> dict[str, dict[str, dict[str, Any]]]:
+    with ExitStack() as stack:
+        sites = {}
+        for variant in variants:
+            site = sites[variant.label] = stack.enter_context(opened(interrupt))
+            peer = variant.make(site)
+            stack.callback(peer.stop)
+            site.copy(template)
+            peer.start()
+            site.wait(f"a healthy {variant.label}", peer.is_ready, READY_S)
+        interrupt.pause(min(SETTLE_S, 2 * seconds))
+        before = {label: site.spent_s() for label, site in sites.items()}
+        interrupt.pause(seconds)
+        return {label: site.cost_since(before[label], seconds) for label, site in sites.items()}
 
 
 def _merged(rows: Sequence[dict[str, Any]]) -> dict[str, Any]:
@@ -154,23 +183,18 @@ def _version(package: str) -> str:
 
 
 def _measure_variant(
-    variant: Variant, reps: int, idle_s: float, template: Path, interrupt: Interrupt
+    variant: Variant, reps: int, template: Path, interrupt: Interrupt
 ) -> dict[str, Any]:
     """Inject each fault `reps` times, replacing a cluster that does not recover."""
     began, pending = time.monotonic(), [*FAULTS] * reps
     results: dict[str, list[dict[str, Any]]] = {fault: [] for fault in FAULTS}
     problems: list[str] = []
-    idle: dict[str, dict[str, Any]] = {}
     while pending and len(problems) < CLUSTERS_MAX:
         with opened(interrupt) as site:
             peer = variant.make(site)
             try:
                 site.copy(template)
                 peer.start()
-                if idle_s and not idle:
-                    site.wait("a healthy cluster", peer.is_ready, READY_S)
-                    site.pause(min(SETTLE_S, idle_s))
-                    idle = site.idle_cost(idle_s)
                 site.write_to(peer.hosts)
                 while pending:
                     result = _fault(site, peer, pending[0])
@@ -189,7 +213,6 @@ def _measure_variant(
         "settings": variant.says,
         "versions": {name: _version(name) for name in variant.packages},
         "faults": results,
-        "idle": idle,
         "problems": problems,
         "seconds": round(time.monotonic() - began, 1),
     }
@@ -276,7 +299,7 @@ def table(run: Mapping[str, Any]) -> str:
         f"{'':18}" + f"{'median':>12}{'worst':>8}" * len(FAULTS),
         *(line for row in run["rows"] for line in _lines(row)),
         *_idle_lines(run["rows"]),
-        *(line for row in run["rows"] if row["peer"] == OURS.peer for line in _phase_lines(row)),
+        *(line for row in run["rows"] if row["peer"] == OURS for line in _phase_lines(row)),
     ]
     return "\n".join(lines)
 

@@ -8,8 +8,7 @@ free when the server is killed. This module is independent of quorumdog and Patr
 import os
 import shutil
 import signal
-import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -108,11 +107,12 @@ class DatabaseTestbed(Hosts):
                 os.kill(pid, signal.SIGKILL)
         return at_ns
 
-    def idle_cost(self, seconds: float) -> dict[str, dict[str, Any]]:
+    def spent_s(self) -> dict[int, float]:
+        return cost.spent_s(self._pids())
+
+    def cost_since(self, before: Mapping[int, float], seconds: float) -> dict[str, dict[str, Any]]:
         """Measure all processes on the three hosts: PostgreSQL's, and the others ("manager")."""
-        before, began = cost.spent_s(self._pids()), time.monotonic()
-        self.pause(seconds)
-        after, minutes = cost.spent_s(self._pids()), (time.monotonic() - began) / 60
+        after, minutes = self.spent_s(), seconds / 60
         servers = {pid: s for pid, s in after.items() if cost.program(pid) == "postgres"}
         others = {pid: s for pid, s in after.items() if pid not in servers}
         return {
