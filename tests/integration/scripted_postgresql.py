@@ -83,11 +83,11 @@ class FakeServer:
         if question == linked_data.DATABASES:
             return READY
         match question.split(" ", 3):
-            case "PREPARE", name, "AS", query if name.startswith("poll"):
+            case "PREPARE", name, "AS", query:
                 prepared[name] = query
                 return READY
             case "EXECUTE", name:
-                question = prepared.get(name, question)
+                question = prepared[name]
         self.asked.append(question)
         for word, answers in self.answers.items():
             if word in question:

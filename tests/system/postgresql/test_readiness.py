@@ -1,12 +1,13 @@
 """What would prevent a failover is found on real servers, and reaches `status` on every node."""
 
 import asyncio
+import itertools
 import json
 import os
 import signal
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from ipaddress import ip_address
@@ -516,3 +517,22 @@ def test_every_node_reports_a_problem_until_its_node_is_drained() -> None:
         assert quorumdog(cluster, "alpha", "drain", "beta", "--for", "1h").returncode == 0
         wait("planned maintenance", all_report)
         wait("no failover by plan", partial(failover_is, "maintenance"))
+
+
+def test_a_steady_sampler_logs_in_only_after_a_change(servers: Servers) -> None:
+    sampler = replication_stats.ServerSampler(servers.data("a"), "keeper")
+    times = itertools.count(step=replication_stats.LOGIN_EVERY_MS)
+
+    def keeps_session() -> bool:
+        before = sampler._session
+        assert asyncio.run(sampler.sample(next(times), is_steady=True))
+        return sampler._session is before
+
+    with closing(sampler):
+        for subject in ("system", "database postgres"):
+            for change in ("set work_mem = '5MB'", "reset work_mem"):
+                wait("a steady server", keeps_session)
+                revision = sampler.revision
+                servers.ask("a", f"alter {subject} {change}")
+                assert not keeps_session()
+                assert sampler.revision != revision

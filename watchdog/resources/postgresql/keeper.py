@@ -476,6 +476,7 @@ class Keeper:
             self._end_sleep()
         self._report()
         self._inform_tasks()
+        self._update_steadiness()
         if self._controller is not None:
             self._controller.sync_s = self._state.sync_s
         self._may_save.set()
@@ -497,6 +498,19 @@ class Keeper:
         shared.known_lists = view.known_lists
         shared.reached = 0 if view.is_reached_outdated else view.reached
         shared.sync_s = max(view.cluster.sync_ms, machine.disks.sync_ms) / 1000
+
+    def _update_steadiness(self) -> None:
+        view, shared, poll = self.machine.view, self._state, self.machine.view.poll
+        local = (
+            (poll.role, poll.why, poll.is_streaming, poll.policy, poll.origin, poll.unreadable),
+            (shared.primary, shared.is_paused, shared.is_held, shared.known_lists, shared.pair),
+            (shared.configured, shared.vips, view.cluster.servers, shared.problems),
+        )
+        published = {**shared.peers, view.node: shared.published}
+        # A pause hides problems, and an operator may be working on the servers.
+        is_managed = poll.is_known and shared.primary is not None and not shared.is_paused
+        servers = [published.get(node, {}) for node in view.config.members] if is_managed else [{}]
+        shared.steadiness.update(local, servers, view.now_ms)
 
     def _report(self) -> None:
         if self._node is not None:

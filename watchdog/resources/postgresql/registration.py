@@ -216,7 +216,7 @@ class PostmasterRegistration:
         known = self._known
         is_same = pid == known.pid
         is_alone = is_same and known.is_alone
-        if not is_alone:
+        if not (is_alone or (is_same and self._state.steadiness.is_steady)):
             is_alone = await asyncio.to_thread(has_own_cgroup, pid)
         found = ServerFound(0, pid, is_primary or (is_same and known.is_primary), is_alone)
         if found == known or self._is_left:

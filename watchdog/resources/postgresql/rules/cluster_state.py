@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from watchdog.conditions.model import Report
 from watchdog.plan.model import MemberPlan
 from watchdog.resources.postgresql.rules.server import DiskState
+from watchdog.resources.postgresql.rules.steadiness import Steadiness
 from watchdog.resources.postgresql.rules.synchronous import KnownLists
 from watchdog.status import postgresql
 
@@ -80,6 +81,7 @@ class ClusterState:
         self.peers: Mapping[str, Mapping[str, object]] = {}
         """The values that each reachable peer has published. They are not validated."""
         self.published: dict[str, object] = {}
+        self.steadiness = Steadiness()
         self.on_publish: Callable[[], None] = lambda: None
         self._problems: dict[str, tuple[Report, ...]] = {}
         self._warnings: dict[str, list[postgresql.NodeProblem]] = {}

@@ -12,8 +12,10 @@ from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.session import (
     PG_ERRORS,
 )
+from watchdog.resources.postgresql.tasks.resting import rest
 
 POLL_S: Final = 0.25
+REST_S: Final = 30.0
 RETRY_S: Final = 5.0
 
 
@@ -69,6 +71,7 @@ class ServerAdopter:
                     await self._admin.run("guard")
                     is_guarded = True
                 self._failure = None
+                await rest(self._state, REST_S)
             except PG_ERRORS as error:
                 pause_s = RETRY_S
                 if str(error) != self._failure:

@@ -106,11 +106,14 @@ class ArchiveProbe:
             is_urgent = self._is_due.is_set() or self._suspended_at is not None
             self._is_due.clear()
             self.was_suspended &= is_urgent or state.primary is None
+            is_due = bool(self._failures) or loop.time() >= due
+            if state.steadiness.is_steady and probed and not (is_urgent or is_due):
+                continue
             # Other tasks report an unreachable server.
             with contextlib.suppress(*PG_ERRORS):
                 server = await in_thread(postmaster.find, self._data)
                 subject = server, state.restore_command
-                is_due = subject != probed or self._failures or loop.time() >= due
+                is_due |= subject != probed
                 if server and not server.is_stopping and (is_urgent or (state.primary and is_due)):
                     probed = None
                     await self.probe(server)

@@ -36,6 +36,7 @@ from watchdog.resources.postgresql.rules.drift import (
     Survey,
 )
 from watchdog.resources.postgresql.session import DATABASE, PG_ERRORS, PgRefusedError, PgSession
+from watchdog.resources.postgresql.tasks.resting import rest
 
 PREPARE: Final = (
     "SET statement_timeout = 2000; SET lock_timeout = 100; SET log_min_messages = fatal"
@@ -268,6 +269,7 @@ async def _can_load(session: PgSession, locale: str) -> bool:
 
 POLL_S: Final = 1.0
 INTERVAL_S: Final = 25.0
+REST_S: Final = 120.0
 RETRY_S: Final = 5.0
 """The interval between comparisons while a fault exists, or a database has not been examined yet.
 Otherwise INTERVAL_S applies."""
@@ -323,6 +325,8 @@ class DriftProbe:
                 with contextlib.suppress(*PG_ERRORS):  # the sampler reports an unusable server
                     is_settled = await self.probe(primary)
                 seen, due = inputs, loop.time() + (INTERVAL_S if is_settled else RETRY_S)
+                if is_settled:
+                    await rest(state, REST_S)
 
     async def probe(self, primary: str) -> bool:
         """Publish the findings. Return False if the next probe should come soon."""

@@ -28,12 +28,14 @@ from watchdog.resources.postgresql.rules.requirements import FALSE
 from watchdog.resources.postgresql.server_files import Configuration
 from watchdog.resources.postgresql.session import PG_ERRORS, PgSession
 from watchdog.resources.postgresql.tasks import drift_probe, logins
+from watchdog.resources.postgresql.tasks.resting import rest
 from watchdog.resources.postgresql.volumes import as_seen_by
 
 Result = TypeVar("Result")
 
 POLL_S: Final = 1.0
 INTERVAL_S: Final = 15.0
+REST_S: Final = 60.0
 RETRY_S: Final = 5.0
 """The interval while there is a problem, so that its repair is noticed soon."""
 THOROUGH_S: Final = 300.0
@@ -99,6 +101,7 @@ class ServerInspector:
             elif inputs != seen or loop.time() >= due_s:
                 await self.inspect()
                 seen, due_s = inputs, loop.time() + (RETRY_S if state.latent else INTERVAL_S)
+                await rest(state, REST_S)
 
     async def inspect(self, *, afresh: bool = False) -> str:
         """Publish the findings. Return why a test had no result, if any."""

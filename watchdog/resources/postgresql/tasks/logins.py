@@ -38,6 +38,7 @@ from watchdog.resources.postgresql.rules.cloning import WILDCARDS
 from watchdog.resources.postgresql.rules.conninfo import ServerRoute
 from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
 from watchdog.resources.postgresql.session import PG_ERRORS, PgSession, alter_system, stored_values
+from watchdog.resources.postgresql.tasks.resting import rest
 from watchdog.system.child_process import ChildProcess, popen
 
 # --- addresses and host names. These functions block, so call them in a thread.
@@ -297,6 +298,7 @@ class RouteFinder:
 
 POLL_S: Final = 0.25
 INTERVAL_S: Final = 10.0
+REST_S: Final = 120.0
 RETRY_S: Final = 2.0
 FAILURES_MIN: Final = 3
 """A failure is reported when this many probes in a row have seen it."""
@@ -333,6 +335,8 @@ class LoginProbe:
                 ):
                     pause_s = INTERVAL_S
             due = loop.time() + pause_s
+            if pause_s == INTERVAL_S:
+                await rest(self._replication.state, REST_S)
             while True:
                 is_unconfirmed = pause_s == RETRY_S and self._failures
                 await asyncio.sleep(RETRY_S if is_unconfirmed else POLL_S)

@@ -4,6 +4,7 @@ The server is sampled on a separate connection, so as not to delay a failover.
 
 An open connection does not prove that a new login would work, so the sampler reconnects regularly
 and after every reload. The settings are read only on reconnecting, which keeps other polls cheap.
+In a steady cluster it relies on the monitor, which also tests new logins and reads the pid file.
 """
 
 import asyncio
@@ -26,6 +27,7 @@ from watchdog.resources.postgresql.rules import (
     requirements,
     socket_clients,
     stats,
+    steadiness,
     synchronous,
 )
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
@@ -52,15 +54,18 @@ class ServerSampler:
         self._session: PgSession | None = None
         self._login_due_ms = 0
         self.loaded_at: str | None = None
+        self.revision: str | None = None
         self.server: Postmaster | None = None
         self.failure: Report | None = None
         self.settings = ServerSettings()
         """The server's settings as last read. They are kept while the server is down, because they
         may explain why it does not start."""
 
-    async def sample(self, now_ms: int) -> dict[str, Any]:
+    async def sample(self, now_ms: int, *, is_steady: bool = False) -> dict[str, Any]:
         """Return the server's replication statistics; {} if the server does not answer."""
-        self.failure = await self._find()
+        is_steady &= self.failure is None and self._session is not None
+        if not is_steady:
+            self.failure = await self._find()
         found: dict[str, Any] = {}
         if self.server is None or self.failure is not None:
             self.close()
@@ -70,6 +75,8 @@ class ServerSampler:
                 loaded_at = self.loaded_at
                 with contextlib.suppress(ConnectionError, PgRefusedError):  # it may have restarted
                     found = await self._query()
+                    if is_steady and now_ms >= self._login_due_ms and await self._is_unchanged():
+                        self._login_due_ms = now_ms + LOGIN_EVERY_MS
                 if not found or self.loaded_at != loaded_at or now_ms >= self._login_due_ms:
                     self._login_due_ms = now_ms
                     await self._log_in(self.server)
@@ -84,7 +91,19 @@ class ServerSampler:
         return found
 
     def expire(self) -> None:
-        self._login_due_ms = 0
+        self._login_due_ms, self.revision = 0, None
+
+    async def _is_unchanged(self) -> bool:
+        return await self._ask(steadiness.REVISION) == (self.revision,)
+
+    async def _ask(self, query: str) -> tuple[str | None, ...]:
+        if self._session is None:
+            raise ConnectionError
+        with contextlib.ExitStack() as undo:
+            undo.callback(self.close)
+            row = await self._session.poll(query)
+            undo.pop_all()
+        return row
 
     async def _find(self) -> Report | None:
         try:
@@ -108,12 +127,7 @@ class ServerSampler:
         return None
 
     async def _query(self) -> dict[str, Any]:
-        if self._session is None:
-            return {}
-        with contextlib.ExitStack() as undo:
-            undo.callback(self.close)
-            text, self.loaded_at = await self._session.ask("EXECUTE sample")
-            undo.pop_all()
+        text, self.loaded_at = await self._ask(stats.QUERY)
         found: dict[str, Any] = json.loads(text or "")
         synchronous.read(found["synchronous"])  # raises ValueError here rather than in the rules
         return found
@@ -128,8 +142,10 @@ class ServerSampler:
             if found.is_superuser:
                 (text,) = await session.ask(readiness.FILE_SETTINGS)
                 found = found._replace(in_files=json.loads(text or "{}"))
-            self.settings = found
-            await session.ask(f"PREPARE sample AS {stats.QUERY}")  # planning is most of its cost
+            self.settings, self.revision = found, None
+            if found.is_superuser:
+                with contextlib.suppress(PgRefusedError):  # an unreadable file
+                    (self.revision,) = await session.ask(steadiness.REVISION)
             undo.pop_all()
         self.close()
         self._session = session
@@ -188,7 +204,8 @@ class ReplicationStats:
     async def poll(self, now_ms: int) -> dict[str, Any]:
         """Return the server's problems, advice and (if it answers) statistics for `status`."""
         reached = self._state.reached if self._state.primary else None
-        sample = await self._sampler.sample(now_ms)
+        sample = await self._sampler.sample(now_ms, is_steady=self._state.steadiness.is_steady)
+        self._state.publish(steadiness.REVISION_KEY, self._sampler.revision)
         role = sample.pop(socket_clients.KEY, None)
         exposure = self._socket_clients.update(role, now_ms) if self._socket_clients else []
         progress = self._progress.update(sample, reached, now_ms)

@@ -38,12 +38,14 @@ from watchdog.resources.postgresql.session import (
     stored_values,
 )
 from watchdog.resources.postgresql.tasks.admission import MemberAdmission
+from watchdog.resources.postgresql.tasks.resting import rest
 from watchdog.resources.postgresql.tasks.server_watch import ServerWatch
 from watchdog.resources.postgresql.tasks.slots import SlotMaintainer
 
 POLL_S: Final = 0.25
 SETTINGS_S: Final = 5.0
 """The time between two passes over settings and slots, if nothing changes in the cluster."""
+REST_S: Final = 30.0
 UNSETTLED_S: Final = 1.0
 """The time between passes while the server is starting or a standby is not streaming."""
 LIMIT_S: Final = 10.0
@@ -101,6 +103,8 @@ class SettingsReconciler:
                 is_settled = replication.info.is_streaming or inputs[1] == replication.node
                 is_settled &= self._members is None or self._members.is_settled
                 seen, due = inputs, loop.time() + (SETTINGS_S if is_settled else UNSETTLED_S)
+                if is_settled and self._failure is None and not self._slots.is_watching:
+                    await rest(self._state, REST_S)
             while True:
                 await asyncio.sleep(POLL_S)
                 if loop.time() >= due or cluster != self._cluster() or not watch.is_unchanged():

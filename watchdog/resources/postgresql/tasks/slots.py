@@ -62,6 +62,11 @@ class SlotMaintainer:
         self._period: object = None
         self._has_feedback = False
 
+    @property
+    def is_watching(self) -> bool:
+        """A condition is being timed, such as an inactive slot, which retains ever more WAL."""
+        return bool(self._since)
+
     def _duration_s(self, condition: str) -> float:
         """Return the seconds for which every `maintain` call has seen the named `condition`."""
         now = asyncio.get_running_loop().time()

@@ -23,6 +23,7 @@ FACTS = row_of(json.dumps(sample()), "2026-01-01") + READY
 SETTINGS = {
     "pg_settings WHERE lower": [row_of("{}", "on") + READY],
     "seqno) FILTER": [row_of("{}") + READY],
+    "hashtext": [row_of("1") + READY],
 }
 NO_FACTS: dict[str, list[str]] = {"advice": [], "problems": []}
 
