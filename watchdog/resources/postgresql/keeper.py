@@ -42,6 +42,7 @@ from watchdog.resources.postgresql.rules.server import (
 )
 from watchdog.resources.postgresql.rules.synchronous import encoded_policy, policy_of
 from watchdog.resources.postgresql.session import PG_ERRORS
+from watchdog.resources.postgresql.tasks.resting import rest
 from watchdog.status import postgresql
 from watchdog.status.drill import unproven_start
 from watchdog.system.slot_file import SlotFile
@@ -323,9 +324,15 @@ class Keeper:
         self._sleep_timeout = None
 
     async def _status_loop(self, stats_source: StatsSource, node: NodeChannel) -> None:
+        state, positions = self._state, (0, 0)
         while True:
             await self._send_status(stats_source, node)
-            await asyncio.sleep(POLL_INTERVAL_S)
+            before, positions = positions, (state.flushed, state.reached)
+            if state.steadiness.is_steady and positions == before:
+                await rest(state, 2 * POLL_INTERVAL_S)
+                next(self._samples)  # the pulse keeps its pace
+            else:
+                await asyncio.sleep(POLL_INTERVAL_S)
 
     async def _send_status(self, source: StatsSource, node: NodeChannel) -> None:
         async with self._sampling:

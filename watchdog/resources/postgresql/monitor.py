@@ -242,6 +242,9 @@ class ServerMonitor:
             return ServerState(await self._role_without_files(), str(unknown), unreadable=unknown)
 
     async def _poll(self) -> ServerState:
+        last, is_steady = self._last_found, self._state.steadiness.is_steady
+        if is_steady and self._session and last and postmaster.is_alive(last.pid):
+            return await self._query(await self._connect(last), last.pid, assumed=last)
         try:
             setup, running = await self._find()
         except FileNotFoundError:
@@ -260,7 +263,10 @@ class ServerMonitor:
             return ServerState(ServerRole.STARTING, "it is being stopped")
         return await self._query(await self._connect(running), running.pid)
 
-    async def _query(self, session: PgSession, pid: int) -> ServerState:
+    async def _query(
+        self, session: PgSession, pid: int, assumed: Postmaster | None = None
+    ) -> ServerState:
+        """An `assumed` postmaster is verified afterwards, which saves a switch of threads."""
         facts = await _query_facts(session)
         is_primary = "flushed" in facts
         if self._registration is not None:  # before any read of pg_wal, which may hang
@@ -269,6 +275,8 @@ class ServerMonitor:
         rows = [] if is_complete else await session.rows(linked_data.DATABASES)
 
         def inspect(data: Path) -> tuple[ServerState, Report | None]:
+            if assumed is not None and postmaster.find(data) != assumed:
+                raise ConnectionResetError("the server has changed")
             skipped = None if is_primary else linked_data.problem(data, pid, rows)
             return _add_origin(_server(facts, data), data), skipped
 

@@ -198,7 +198,8 @@ def is_alive(pid: int) -> bool:
 def works_in(pid: int, data: Path) -> bool:
     """Return True if `data` is a process's working directory, by any mount. Raises OSError."""
     link = Path(f"/proc/{pid}/cwd")
-    return link.readlink() == data.resolve() or link.samefile(data)
+    place = link.readlink()
+    return place == data or place == data.resolve() or link.samefile(data)
 
 
 def is_child(pid: int) -> bool:

@@ -194,6 +194,8 @@ class PostmasterRegistration:
         return is_bound
 
     async def _lock_starts(self) -> None:
+        if self._state.steadiness.is_steady and self._start_lock.is_held_for(self._known.pid):
+            return
         running = postmaster.find(self._data)
         if running is None or (running.is_stopping and self._state.restart_epoch):
             return
@@ -277,6 +279,10 @@ class StartLock:
                 self._state.set_problems(SOURCE, [problem])
         else:
             self._state.set_problems(SOURCE, ())
+
+    def is_held_for(self, pid: int) -> bool:
+        is_done = self._locking is not None and self._locking.done()
+        return is_done and pid == self._locked_pid and markers.is_start_locked(self._data)
 
     def remove(self, *, as_standby: bool) -> None:
         """Remove the start lock in a thread; with `as_standby`, write `standby.signal` first.

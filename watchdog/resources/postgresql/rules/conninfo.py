@@ -13,6 +13,7 @@ import ipaddress
 import json
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 from types import MappingProxyType
 from typing import Final, NamedTuple
 from urllib.parse import unquote
@@ -46,6 +47,11 @@ _host: Final = re.compile(r"(?:\[([^]]*)\]|([^:]*))(?::(\d*))?")
 
 def read(text: str) -> dict[str, str]:
     """Parse a connection string or URI. Raises ValueError."""
+    return dict(_parsed(text))
+
+
+@lru_cache(maxsize=4)  # every poll reads the same one
+def _parsed(text: str) -> Mapping[str, str]:
     uri = _uri.fullmatch(text.strip())
     if uri is not None:
         return _read_uri(uri)

@@ -305,3 +305,22 @@ def test_a_hung_wal_volume_does_not_hide_that_the_server_has_exited(tmp_path, mo
     with segment.open("r+b", buffering=0):
         segment.unlink()
     assert {(one.role, one.written) for one in polls} == {(ServerRole.ABSENT, None)}
+
+
+@pytest.mark.parametrize(
+    ("change", "why"), [({"state": "stopping"}, "it is being stopped"), ({}, "too many clients")]
+)
+def test_a_steady_cluster_hides_no_shutdown_or_refusal(tmp_path, monkeypatch, change, why):
+    monkeypatch.setattr(monitor, "LOGIN_EVERY_S", 0)
+
+    async def story(server):
+        server.answer, state = PRIMARY, ClusterState()
+        poller = ServerMonitor(str(tmp_path), "postgres", state=state)
+        await poller.poll()
+        state.steadiness.is_steady = True
+        server.login = error("53300", "too many clients")
+        server.write_pid_file(**change)
+        assert (await poller.poll()).why == why
+        poller.close()
+
+    play(tmp_path, story)
