@@ -126,6 +126,20 @@ class Switchover:
 
 
 @dataclass(frozen=True, slots=True)
+class RestartServers:
+    """Command: pass a request of `quorumdog postgresql restart` to `node`, or to all nodes.
+
+    The client repeats it until the reply has their answers. An empty `action` withdraws it.
+    """
+
+    id: int
+    round: int = 0
+    action: str = ""
+    node: str = ""
+    pid: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class Drill:
     """Command: test `nodes`, or all standbys, by switching over to each in turn.
 
@@ -364,6 +378,7 @@ Verb = (
     | ChangeMembers
     | Switchover
     | Drill
+    | RestartServers
     | PlanWork
     | Inform
     | Report

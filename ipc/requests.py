@@ -40,6 +40,7 @@ from ipc.messages import (
     Reload,
     Report,
     Request,
+    RestartServers,
     ServiceOrder,
     Status,
     StatusChange,
@@ -194,6 +195,19 @@ def _drill(body: Mapping[str, object]) -> Drill:
         has_test=_flag(body, "has_test"),
         test=_int(body, "test", 0, EPOCH_MAX, default=0),
         test_error=_text(body, "test_error") or "",
+    )
+
+
+def _restart_servers(body: Mapping[str, object]) -> RestartServers:
+    action = _text(body, "action") or ""
+    if action not in ("", "survey", "test", "restart"):
+        raise BadRequestError("action must be one of: survey, test, restart")
+    return RestartServers(
+        _int(body, "id", 1, EPOCH_MAX),
+        _int(body, "round", 0, EPOCH_MAX, default=0),
+        action,
+        _name(body, "node") if action == "restart" or find(body, "node") else "",
+        _int(body, "pid", 0, INT_MAX, default=0),
     )
 
 
@@ -444,6 +458,9 @@ COMMANDS: Final[Mapping[str, CommandSpec]] = {
             "test_error",
         ),
         _drill,
+    ),
+    "restart_servers": CommandSpec(
+        Access.ADMIN, RestartServers, ("id", "round", "action", "node", "pid"), _restart_servers
     ),
     "plan_switchover": CommandSpec(
         Access.ADMIN, PlanWork, ("to", "in_ms", "cancel", "reason", "by"), _plan_switchover

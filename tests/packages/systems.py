@@ -23,25 +23,28 @@ interface = "{INTERFACE}"
 """
 
 
-def archive(release: str, include: str, *options: str) -> Path:
+def archive(release: str, include: str, *options: str, mirrors: tuple[str, ...] = ()) -> Path:
     """Return the archive of a minimal system with these packages. `options` go to mmdebstrap."""
-    digest = hashlib.sha256(" ".join((include, *options)).encode()).hexdigest()[:8]
+    digest = hashlib.sha256(" ".join((include, *options, *mirrors)).encode()).hexdigest()[:8]
     file = REPOSITORY / f"build/{release}-{digest}.tar"
     if not file.exists():
         file.parent.mkdir(exist_ok=True)
         made = file.with_suffix(".new.tar")
         make = ["mmdebstrap", "--variant=minbase", f"--include={include}", *options, release, made]
-        subprocess.run(make, check=True)
+        subprocess.run([*make, *mirrors], check=True)
         made.rename(file)
     return file
 
 
-def unpack(release: str, directory: Path, include: str = INCLUDE) -> tuple[Path, Path]:
+def unpack(
+    release: str, directory: Path, include: str = INCLUDE, mirrors: tuple[str, ...] = ()
+) -> tuple[Path, Path]:
     """Return the arguments `stage` (empty) and `system` of `booted`."""
     stage, system = directory / "stage", directory / "system"
     stage.mkdir()
     system.mkdir()
-    subprocess.run(["tar", "-C", system, "-xf", archive(release, include)], check=True)
+    file = archive(release, include, mirrors=mirrors)
+    subprocess.run(["tar", "-C", system, "-xf", file], check=True)
     return stage, system
 
 

@@ -18,7 +18,7 @@ SETUP: Final = {
     "init": ("watchdog.cli.setup.init", "Write a configuration and a key for a new cluster."),
     "postgresql": (
         "watchdog.cli.postgresql.group",
-        "Prepare the PostgreSQL primary, or clone a standby.",
+        "Set up and maintain the PostgreSQL servers.",
     ),
     "check": ("watchdog.cli.setup.check", "Validate the configuration and report every error."),
     "run": ("watchdog.cli.daemon.run", "Run the daemon in the foreground."),

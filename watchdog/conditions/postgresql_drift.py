@@ -165,10 +165,7 @@ RESTART_PENDING: Final = Condition(
     meaning="The configuration files have a change that takes effect at the next start.",
     confirm="Query `pg_file_settings`, then `pending_restart` in `pg_settings`.",
     cause="it needs a restart to apply {settings}",
-    remedy="restart that server",
-)
-PRIMARY_RESTART_PENDING: Final = RESTART_PENDING.variant(
-    remedy="restart that server between `quorumdog pause --for 10m` and `quorumdog resume`"
+    remedy="run `quorumdog postgresql restart`",
 )
 NOT_COMPARED: Final = Condition(
     Pg.NOT_COMPARED,

@@ -50,6 +50,7 @@ from watchdog.shell.handlers.health import HealthRegistry
 from watchdog.shell.handlers.history import HistoryHandler, HistoryLink
 from watchdog.shell.handlers.keys import KeyHandler, KeyStore
 from watchdog.shell.handlers.reload import ReloadHandler, RestartFileMonitor
+from watchdog.shell.handlers.restart import RestartRelay
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.monitors.external import ExternalMonitor
 from watchdog.shell.monitors.hook_digests import HookDigests, hooks_of
@@ -229,6 +230,9 @@ class NodeDaemon:
             ClusterAccess(self._inbox, self._core_status, self._reply, self._outage_meter.start),
             log,
         )
+        self._restarts = RestartRelay(
+            plan.node.name, self._inbox, self._core_status, self._lifecheck.ask_keeper
+        )
         self._control = ControlHandler(
             plan=plan,
             inbox=self._inbox,
@@ -243,6 +247,7 @@ class NodeDaemon:
             reload=self._reloads.ask,
             answering=self._peers.answering,
             drill=self._drills.ask,
+            restart=self._restarts.ask,
         )
         self._clones = CloneMonitor(
             plan.node.name, self._peers, self._inbox, clock.boot_ns, self._restart_superseded
@@ -353,6 +358,7 @@ class NodeDaemon:
                     tasks.create_task(self._reloads.run(), name="reloads"),
                     tasks.create_task(contain(self._serving.run), name="serving"),
                     tasks.create_task(contain(self._drills.run), name="drills"),
+                    tasks.create_task(contain(self._restarts.run), name="restarts"),
                     tasks.create_task(self._clones.run(), name="clones"),
                     tasks.create_task(control.run(), name="control"),
                     tasks.create_task(
@@ -500,6 +506,7 @@ class NodeDaemon:
         self._report_notify_state()
         self._resetter.observe(event)
         self._serving.observe(event)
+        self._restarts.observe(event)
         self._reloads.observe(event)
         self._prober.observe(event, self._summary())
         if isinstance(event, MessageReceived):

@@ -7,10 +7,13 @@ that each one publishes to its peers under a topic name (see facts.py).
 from enum import StrEnum
 from typing import Final, TypedDict
 
+from watchdog.status.reply import StatusReply
+
 DRILL: Final = "drill"
 SELF_REPORT: Final = "drill_node"
 SERVED: Final = "served"
 """The topic names under which a node publishes `DrillFact`, `SelfReport` and `ServedFact`."""
+SCHEDULE_MARGIN_S: Final = 600
 RETEST_S: Final = 15.0
 
 
@@ -124,6 +127,20 @@ class DrillFailure(TypedDict):
 
 def failure(node: str | None, text: str, remedy: str) -> DrillFailure:
     return {"node": node, "text": text, "remedy": remedy}
+
+
+def interference(body: StatusReply, origin: str | None) -> DrillFailure | None:
+    """Return planned work that a drill would disturb, or that would keep it from returning."""
+    for work in body["planned_work"]:
+        if work["kind"] == "pause":
+            text = "the cluster is paused, so it would not recover by itself from a failed move"
+            return failure(None, text, "run `quorumdog resume` first")
+        if work["kind"] == "drain" and work["node"] == origin:
+            return failure(origin, f"{origin} is drained", "wait until it has handed over")
+        if work["kind"] == "switchover" and (work["left_s"] or 0) < SCHEDULE_MARGIN_S:
+            text = f"a switchover is scheduled within {SCHEDULE_MARGIN_S // 60} minutes"
+            return failure(None, text, "wait for it, or run `quorumdog switchover --cancel`")
+    return None
 
 
 class DrillReport(TypedDict):

@@ -6,6 +6,7 @@ from typing import Any, Final
 from tests.simulation.faults import Fault, cycle_power
 from tests.simulation.postgresql.server import FULL_SPEED, WRITE_MAX, PostgresServer
 from tests.simulation.victims import down_ns, holder_or_any, victim
+from watchdog.core.maintenance import PAUSE
 from watchdog.timing.instant import MS, SECOND
 
 World = Any
@@ -168,6 +169,17 @@ def promotion_disturbed(world: World, rng: Random) -> bool:
     return True
 
 
+def planned_restart(world: World, rng: Random) -> bool:
+    """A step of `quorumdog postgresql restart`, which is often disturbed."""
+    server = rng.choice(world.servers)
+    if server.accepts_writes:
+        server.machine.plan_work(PAUSE, None, rng.choice((1500, 2500, 10_000)))
+    world.later(SECOND, server.machine.keeper.restart_server)
+    if rng.random() < 0.6:
+        world.later(rng.randrange(SECOND, 3 * SECOND), _disturb, world, victim(world, rng), rng)
+    return True
+
+
 def _disturb(world: World, machine: Any, rng: Random) -> None:
     network = world.network
     begin, end = rng.choice(
@@ -181,7 +193,7 @@ def _disturb(world: World, machine: Any, rng: Random) -> None:
             (machine.postgres.kill, None),
         )
     )
-    machine.postgres.trace(f"promotion disturbed: {begin.__name__}")
+    machine.postgres.trace(f"disturbed: {begin.__name__}")
     begin()
     if end is not None:
         world.later(_duration_ns(rng), end)
@@ -207,5 +219,6 @@ POSTGRES_FAULTS: Final[dict[str, Fault]] = {
         data_disk_hangs,
         slow_data_disk,
         daemon_freezes,
+        planned_restart,
     )
 }

@@ -88,6 +88,19 @@ class ServerJobs:
             server.start()
             yield from self._wait(lambda: server.instance is None or server.accepts_connections)
 
+    def _relaunch(self, _: str) -> Job:
+        server, deadline = self._server, self._heap.now + 10 * SECOND
+        if server.instance is not None:
+            return
+        yield from self._wait(lambda: not server.data.is_locked or self._heap.now > deadline)
+        if server.data.is_locked or server.data.has_standby_signal:
+            raise OSError("it may not start as a primary")
+        yield self._rng.randrange(SECOND)
+        if server.instance is None:
+            server.start()
+        yield from self._wait(lambda: server.instance is None or server.accepts_connections)
+        yield from self._adopt("")
+
     def _require_unprotected(self) -> None:
         if self._server.data.is_protected:
             raise Violation(RESTORE_KEPT, f"{self._server.name}: {self._server.describe()}")

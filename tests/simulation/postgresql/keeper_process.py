@@ -107,6 +107,11 @@ class KeeperProcess(ManagerProcess):
         self.link.command({"event": "request", "verb": verb, "accept_loss": True, "rid": 1})
         return True
 
+    def restart_server(self) -> None:
+        """Send the request of `quorumdog postgresql restart`, if a keeper and a server run."""
+        if self.link and not self.loop.is_frozen and (run := self._machine.postgres.instance):
+            self.link.command({"event": "request", "verb": "restart", "pid": run.pid, "rid": 1})
+
     async def _main(self) -> None:
         """The wiring of `watchdog.resources.postgresql.__main__`, without the background tasks."""
         machine = self._machine

@@ -502,6 +502,42 @@ def restarted_primary_is_replaced_during_the_same_pause(world, alpha, beta):
     _expect_primary(world, beta)
 
 
+def _await_planned_stop(world: PostgresWorld, server: PostgresServer) -> None:
+    old = server.instance
+    server.machine.keeper.restart_server()
+    world.wait_until(EXPECTATION, lambda: server.instance is not old, FAILOVER_NS)
+
+
+@scenario("2w")
+def keepers_restart_both_servers_without_a_failover(world, alpha, beta):
+    timeline = alpha.flush_position[0]
+    _await_planned_stop(world, beta)
+    world.expect_replication()
+    _pause(world, alpha)
+    _await_planned_stop(world, alpha)
+    _expect_primary(world, alpha)
+    if alpha.flush_position[0] != timeline:
+        raise Violation(EXPECTATION, "the primary returned through a promotion")
+
+
+@scenario()
+def node_is_cut_off_while_its_keeper_restarts_the_primary(world, alpha, *_):
+    _pause(world, alpha)
+    _await_planned_stop(world, alpha)
+    alpha.slowness_ns = 8 * SECOND
+    world.network.isolate(alpha.machine.index)
+    world.advance(FAILOVER_NS)
+
+
+@scenario()
+def keeper_dies_while_it_restarts_the_primary(world, alpha, *_):
+    _pause(world, alpha)
+    _await_planned_stop(world, alpha)
+    alpha.machine.keeper.stop()
+    alpha.machine.keeper.start()
+    world.expect_commits(2 * FAILOVER_NS)
+
+
 @scenario()
 def stopped_primary_is_started_right_after_resume(world, alpha, *_):
     _pause(world, alpha)

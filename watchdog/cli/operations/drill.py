@@ -122,7 +122,7 @@ def _parsed(body: dict[str, object]) -> DrillReport:
 
 
 @contextlib.contextmanager
-def _caught_signals() -> Iterator[list[int]]:
+def caught_signals() -> Iterator[list[int]]:
     """Collect SIGINT and SIGTERM in the yielded list, and ignore SIGHUP.
 
     An SSH session to the VIP hangs up at every move, and that must not cancel the drill.
@@ -164,7 +164,7 @@ def run_test(shell_command: str) -> Generator[str | None, None, None]:
 def _follow(
     daemon: DaemonSocket, fields: dict[str, object], test: str, *, is_quiet: bool
 ) -> DrillReport:
-    with _caught_signals() as signals, contextlib.ExitStack() as stack:
+    with caught_signals() as signals, contextlib.ExitStack() as stack:
         tests: dict[int, Iterator[str | None]] = {}
         report, printed = _parsed(daemon.ask("drill", fields)), 0
         while report["result"] == DrillResult.RUNNING:

@@ -43,7 +43,7 @@ from watchdog.conditions.codes import Code
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.status import health, switchover
 from watchdog.status.reasons import ReasonCode
-from watchdog.status.reply import MaintenanceStatus, StatusReply
+from watchdog.status.reply import FailoverProblem, MaintenanceStatus, StatusReply
 from watchdog.status.switchover import SETTLED_S, handover_failure
 
 FOR_HELP: Final = "How long: 90s, 30m, 2h, 3d."
@@ -227,10 +227,14 @@ def switchover_command(
             fail(REFUSED_CODE, f"{successor} became the coordinator instead of {to}", advice)
 
 
+def lost_slots(status: StatusReply) -> list[FailoverProblem]:
+    problems = status["failover"]["problems"] if status["failover"] else []
+    return [one for one in problems if one["code"] == PostgresqlCode.LOGICAL_SLOTS.prefixed]
+
+
 def warn_of_lost_slots(status: StatusReply) -> bool:
     """Print the logical replication slots that a move would lose. Return True if there are any."""
-    problems = status["failover"]["problems"] if status["failover"] else []
-    found = [one for one in problems if one["code"] == PostgresqlCode.LOGICAL_SLOTS.prefixed]
+    found = lost_slots(status)
     for one in found:
         click.echo(printable(f"warning: {one['text']}; {one['remedy']}"), err=True)
     return bool(found)

@@ -3,13 +3,13 @@
 import click
 
 from watchdog.cli.common.arguments import HintingGroup
-from watchdog.cli.postgresql import clone
+from watchdog.cli.postgresql import clone, restart
 from watchdog.cli.postgresql.prepare import prepare
 
 
 @click.group(cls=HintingGroup)
 def command() -> None:
-    """Prepare the PostgreSQL primary, or clone a standby.
+    """Set up and maintain the PostgreSQL servers.
 
     After `quorumdog init --postgresql`, run `prepare` on the node that has the data, and `clone` on
     every other node with a server.
@@ -18,3 +18,4 @@ def command() -> None:
 
 command.add_command(prepare)
 command.add_command(clone.command)
+command.add_command(restart.command)

@@ -34,12 +34,12 @@ from watchdog.status.drill import (
     SelfReport,
     ServedFact,
     failure,
+    interference,
 )
 from watchdog.status.reply import FailoverProblem, StatusReply
 
 RETESTED: Final = (Code.DRILL_FAILED, Code.HOOK_FAILED)
 """The problems that do not prevent a drill, because only a new attempt can clear them."""
-SCHEDULE_MARGIN_S: Final = 600
 TEXT_BYTES_MAX: Final = 300
 REMEDY_SIZE_MAX: Final = 150
 VIPS_MAX: Final = 8
@@ -176,20 +176,6 @@ def objection(results: Mapping[str, Retest | None]) -> DrillFailure | None:
     for name, result in results.items():
         if result and result["objection"]:
             return failure(name, f"PostgreSQL on {name}: {result['objection']}", "")
-    return None
-
-
-def interference(body: StatusReply, origin: str | None) -> DrillFailure | None:
-    """Return planned work that a drill would disturb, or that would keep it from returning."""
-    for work in body["planned_work"]:
-        if work["kind"] == "pause":
-            text = "the cluster is paused, so it would not recover by itself from a failed move"
-            return failure(None, text, "run `quorumdog resume` first")
-        if work["kind"] == "drain" and work["node"] == origin:
-            return failure(origin, f"{origin} is drained", "wait until it has handed over")
-        if work["kind"] == "switchover" and (work["left_s"] or 0) < SCHEDULE_MARGIN_S:
-            text = f"a switchover is scheduled within {SCHEDULE_MARGIN_S // 60} minutes"
-            return failure(None, text, "wait for it, or run `quorumdog switchover --cancel`")
     return None
 
 

@@ -253,7 +253,7 @@ class ServiceTerminator:
 
 # --- requests of the resource managers
 
-ADMIN_COMMANDS: Final = ("adopt", "guard", "start", "resume", "rejoin", "declare")
+ADMIN_COMMANDS: Final = ("adopt", "guard", "start", "resume", "rejoin", "declare", "relaunch")
 RELEASE: Final = "release"
 """Admin command that reverts all changes to the host. The keeper cannot request it."""
 ADMIN_PROGRAM: Final = (sys.executable, "-I", "-m", "watchdog.resources.postgresql.admin")

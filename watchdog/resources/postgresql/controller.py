@@ -365,6 +365,8 @@ class ServerController:
                     self._progress = ""
             case actions.StopServer():
                 await stop_immediately(self._data)
+            case actions.Restart():
+                await self._restart(action, is_wanted)
             case actions.RestartPrimary():
                 await self._admin.run("start")
             case actions.StartPrimary(epoch):
@@ -392,6 +394,23 @@ class ServerController:
             case _:
                 return await self._by_sql(action, SQL_ACTION_S, SQL_ACTION_SYNCS)
         return None
+
+    async def _restart(self, action: actions.Restart, is_wanted: Callable[[], bool]) -> None:
+        server, drain_s = await self._running(), action.drain_ms / 1000
+        if server.pid != action.pid:
+            return
+        if action.is_primary:
+            await self._admin.run("relaunch")  # while the server runs, this only tests the job
+        try:
+            preparing = _prepare(server, self._user, drain_s, self._set_progress)
+            senders = await while_wanted(preparing, is_wanted)
+            await _stop(server, self._data, senders, self._set_progress)
+        except InterruptedError:
+            raise InterruptedError("it was cancelled by a change in the cluster") from None
+        finally:
+            self._progress = ""
+        if action.is_primary:
+            await self._admin.run("relaunch")
 
     async def _running(self) -> Postmaster:
         running = await in_thread(postmaster.find, self._data)

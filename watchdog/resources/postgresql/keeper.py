@@ -23,6 +23,7 @@ from watchdog.resources.postgresql.rules.machine import (
     commands,
     events,
     report,
+    restart,
     schedule,
     storage,
     unlock_notice,
@@ -94,6 +95,7 @@ SAVE_RETRY_MAX_S: Final = 2.0
 VIPs may be waiting for that write."""
 UNPREPARED: Final = conditions.NOT_PREPARED.report()
 RETESTS_MAX: Final = 4
+ERROR_SIZE_MAX: Final = 200
 ANSWER_S: Final = 2.0
 """How long a failover waits for a reachable node to report its WAL position."""
 ANSWER_SYNCS: Final = 25
@@ -137,6 +139,9 @@ class StatsSource(Protocol):
     async def retest(self) -> str:
         """Run the infrequent tests for the next poll. Return why one had no result, if any."""
 
+    async def survey(self) -> dict[str, object]:
+        """Return what a restart would change."""
+
 
 class BackgroundTask(Protocol):
     """A task that runs for as long as the PostgreSQL manager does."""
@@ -164,6 +169,7 @@ class Keeper:
         background: Sequence[BackgroundTask] = (),
     ) -> None:
         self._retests: asyncio.Queue[Mapping[str, Any]] = asyncio.Queue(RETESTS_MAX)
+        self._restart_error = ""
         self._sampling = asyncio.Lock()
         self._fact: postgresql.ServerFact | None = None
         self._samples = itertools.count()
@@ -234,8 +240,10 @@ class Keeper:
 
     def execute(self, command: Mapping[str, Any]) -> None:
         verb, is_accepted = command.get("verb"), command.get("accept_loss") is True
-        if verb == "retest" and not self._retests.full():
+        if verb in ("retest", "survey") and not self._retests.full():
             self._retests.put_nowait(command)
+        if verb == "restart" and self._node is not None:
+            self._request_restart(command, self._node)
         if verb not in ("takeover", "rejoin") or self._node is None:
             return
         reply = (commands.take_over if verb == "takeover" else commands.rejoin)(self.machine)
@@ -248,6 +256,24 @@ class Keeper:
             self._log.warning("rejoin_ordered", is_done=is_done, is_accepted=is_accepted, why=why)
         self._node.reply(command, reply.text, ok=is_done)
         self._on_change()
+
+    def _request_restart(self, command: Mapping[str, Any], node: NodeChannel) -> None:
+        view = self.machine.view
+        action = actions.Restart(command["pid"], view.is_primary, view.config.drain_ms)
+        blocker = restart.blocker(self.machine, action)
+        if blocker is None and not restart.is_under_way(self.machine):
+            self._restart_error = ""
+            self._step(events.RestartWanted(action))
+            self._on_change()
+        node.reply(command, blocker.text if blocker else "", ok=blocker is None)
+
+    async def _survey(self, command: Mapping[str, Any], node: NodeChannel) -> None:
+        """Reply with a `ServerSurvey` as JSON."""
+        if self._stats_source is None or not self.machine.view.config.is_automatic:
+            node.reply(command, restart.MANUAL.text, ok=False)
+            return
+        own = {"is_restarting": restart.is_under_way(self.machine), "error": self._restart_error}
+        node.reply(command, json.dumps(own | await self._stats_source.survey()), ok=True)
 
     def apply_plan(self, plan: Plan) -> None:
         """Apply reloaded VIPs, members and timing. A change of `[postgresql]` needs a restart."""
@@ -348,6 +374,9 @@ class Keeper:
         """Tell a drill whether the server could start again, after publishing fresh findings."""
         while True:
             command = await self._retests.get()
+            if command["verb"] == "survey":
+                await self._survey(command, node)
+                continue
             doubt = await self._stats_source.retest() if self._stats_source else ""
             if self._stats_source is not None:
                 for _ in range(2):  # a problem clears only after two polls without it
@@ -430,6 +459,8 @@ class Keeper:
         before = self.machine.view
 
         def is_wanted() -> bool:
+            if isinstance(action, actions.Restart):
+                return restart.blocker(self.machine, action) is None
             now = self.machine.view
             is_cancelled = isinstance(action, actions.ShutDown) and now.handover_request is None
             return now.epoch == before.epoch and not is_cancelled
@@ -441,6 +472,8 @@ class Keeper:
             outcome = events.ActionDone(action, await controller.execute(action, is_wanted))
         except PG_ERRORS as error:
             why = str(error) or type(error).__name__
+            if isinstance(action, actions.Restart):
+                self._restart_error = why.encode("ascii", "replace").decode()[:ERROR_SIZE_MAX]
             outcome = events.ActionFailed(action, why, isinstance(error, TimeoutError))
         self._action, is_done = None, isinstance(outcome, events.ActionDone)
         self._log_outcome(outcome)

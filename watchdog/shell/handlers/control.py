@@ -47,6 +47,7 @@ from ipc.messages import (
     Reply,
     Report,
     Request,
+    RestartServers,
     ServiceOrder,
     Status,
     StatusChange,
@@ -244,6 +245,7 @@ class ControlHandler:
         reload: Callable[[Client, Reload], Awaitable[Reply]],
         answering: Callable[[Collection[str]], Awaitable[Mapping[str, SignOfLife]]],
         drill: Callable[[HandOver, Drill], Reply],
+        restart: Callable[[RestartServers], Reply],
     ) -> None:
         """Store the callbacks that requests are delegated to.
 
@@ -264,6 +266,7 @@ class ControlHandler:
         self._reload = reload
         self._answering = answering
         self._drill = drill
+        self._restart = restart
         self._rid = STOP_RID
         self._waiting: dict[int, asyncio.Future[Reply]] = {}
         self._refused_s = -REFUSAL_GAP_S
@@ -356,6 +359,8 @@ class ControlHandler:
                 unknown = next(filter(None, map(self._unknown_node_error, nodes)), "")
                 hand_over = partial(self._command_core, client, Command.SWITCHOVER)
                 return bad(unknown) if unknown else self._drill(hand_over, verb)
+            case RestartServers():
+                return self._restart(verb)
             case PlanWork():
                 return await self._maintenance(client, verb)
             case CheckSet(name, settings):

@@ -34,6 +34,7 @@ from watchdog.status.drill import (
     NodeFailure,
     SelfReport,
     failure,
+    interference,
 )
 from watchdog.status.parse import normalize
 from watchdog.status.reasons import DRILL_REASON, ReasonCode
@@ -462,7 +463,7 @@ class DrillRun:
     def _check_interruption(self) -> None:
         if self.report["failure"]:
             return  # the way back is never interrupted
-        cause = rules.interference(self._body, self._origin)
+        cause = interference(self._body, self._origin)
         if self._is_overruled():
             cause = failure(None, "another command has moved the service", "run `quorumdog why`")
         elif self._is_abandoned():

@@ -588,14 +588,21 @@ class HealthRegistry:
 
         Return why PostgreSQL must not be stopped, or "".
         """
-        if (keeper := self._current(self.resources.keeper)) is None:
+        if (reply := await self.ask_keeper("retest", {})) is None:
             return unproven_start("the keeper is not running") if self.resources.keeper else ""
-        rid, pending = self._ask(keeper, "retest", {})
+        is_passed, objection = reply
+        return "" if is_passed else objection
+
+    async def ask_keeper(self, verb: str, fields: dict[str, object]) -> tuple[bool, str] | None:
+        """Return the keeper's verdict and text; None without one. The caller limits the wait."""
+        if (keeper := self._current(self.resources.keeper)) is None:
+            return None
+        rid, pending = self._ask(keeper, verb, fields)
         try:
             answer = await pending
         finally:
             self._manager_pending.pop(rid, None)
-        return "" if answer.ok else _message(answer)
+        return answer.ok, _message(answer)
 
     async def order_service(self, client: Client, order: ServiceOrder) -> Reply:
         if not self._plan.node.has_runner:

@@ -35,6 +35,7 @@ HEALTHY_S: Final = 30.0
 """How long a server may take to start streaming, after an operator has replaced half-rewound
 data."""
 POLL_S: Final = 0.5
+UNLOCK_S: Final = 10.0
 IS_HEALTHY: Final = """
 SELECT NOT pg_is_in_recovery()
     OR EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')
@@ -75,6 +76,8 @@ class AdminJob:
                     starter.rejoin()
                 case "declare":
                     self._start_declared(instance)
+                case "relaunch":
+                    self._relaunch(instance)
                 case "resume":
                     self._resume(instance)
             if postmaster.is_up(instance.data) and not state.changes.half_done:
@@ -109,6 +112,22 @@ class AdminJob:
             (instance.data / markers.STANDBY_SIGNAL).unlink()
             self._start_as_primary(instance)
 
+    def _relaunch(self, instance: Installation) -> None:
+        """Start a primary that has stopped during a pause, as its operator could.
+
+        The lease may have ended, so this removes neither the start lock nor `standby.signal`.
+        """
+        if postmaster.find(instance.data) is not None:
+            return
+        end = time.monotonic() + UNLOCK_S
+        while markers.is_start_locked(instance.data):
+            if time.monotonic() > end:
+                raise AdminError("too few nodes have agreed to its start as the primary")
+            time.sleep(lifecycle.START_POLL_S)
+        if (instance.data / markers.STANDBY_SIGNAL).exists():
+            raise AdminError("the pause or the lease has ended, so it will start as a standby")
+        self._start_as_primary(instance)
+
     def _resume(self, instance: Installation) -> None:
         """Restart a cleanly stopped primary as a primary; used only by version 0.2.0."""
         self.write_report("starts the server again")
@@ -127,7 +146,8 @@ class AdminJob:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="outside", description=__doc__)
     parser.add_argument(
-        "work", choices=["adopt", "guard", "start", "resume", "rejoin", "declare", "release"]
+        "work",
+        choices=["adopt", "guard", "start", "resume", "rejoin", "declare", "relaunch", "release"],
     )
     for name in ("data", "node", "primary", "rejoin", "state", "report"):
         parser.add_argument(f"--{name}", default="")

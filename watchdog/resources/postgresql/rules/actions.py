@@ -141,6 +141,14 @@ class Rejoin(NamedTuple):
     node: str
 
 
+class Restart(NamedTuple):
+    """Shut the postmaster `pid` down cleanly. A primary is started again; see `machine.restart`."""
+
+    pid: int
+    is_primary: bool
+    drain_ms: int
+
+
 Action = (
     Detach
     | Fetch
@@ -159,6 +167,7 @@ Action = (
     | StartPrimary
     | StartStandby
     | Rejoin
+    | Restart
 )
 
 
@@ -210,6 +219,8 @@ def describe_action(action: Action) -> str:
             return "shut the server down"
         case ReleaseServer():
             return "leave the server running"
+        case Restart():
+            return "restart the primary" if action.is_primary else "stop the standby for a restart"
         case RestartPrimary():
             return "start the server again as the primary"
         case StartPrimary():

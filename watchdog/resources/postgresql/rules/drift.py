@@ -451,12 +451,15 @@ def suspects(own: Inventory, wanted: Inventory) -> set[str]:
     return _lacking(own.libraries, wanted.libraries) | _other_providers(own, wanted)
 
 
-def pending_restart(names: Iterable[str], *, is_primary: bool) -> Iterator[Report]:
+def awaiting_restart(names: Iterable[str], *, is_primary: bool) -> set[str]:
     # quorumdog itself removes recovery targets, and suspends restore_command for a promotion.
     exempt = {*RECOVERY_SETTINGS, *(["restore_command"] if is_primary else [])}
-    if pending := {*names} - exempt:
-        found = differences.PRIMARY_RESTART_PENDING if is_primary else differences.RESTART_PENDING
-        yield found.report(settings=_listed(pending))
+    return {*names} - exempt
+
+
+def pending_restart(names: Iterable[str], *, is_primary: bool) -> Iterator[Report]:
+    if pending := awaiting_restart(names, is_primary=is_primary):
+        yield differences.RESTART_PENDING.report(settings=_listed(pending))
 
 
 def not_compared(part: str) -> Report:

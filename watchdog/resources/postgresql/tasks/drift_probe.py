@@ -122,7 +122,7 @@ SELECT collname FROM used WHERE collversion <> pg_collation_actual_version(oid)
 
 
 async def read_survey(session: PgSession, version: int) -> Survey:
-    settings, pending, static = await _settings(session)
+    settings, pending, static = await read_settings(session)
     rules, exempt = await _rules(session, version)
     providers = {row[0]: row[1] for row in await _optional(session, PROVIDERS) or ()}
     used, locales = await _locales(session, version, providers.get("c", ""))
@@ -175,7 +175,7 @@ def _array(texts: Sequence[str]) -> str:
     return f"ARRAY[{', '.join(map(literal, texts))}]::text[]"
 
 
-async def _settings(session: PgSession) -> tuple[dict[str, str], list[str], list[str]]:
+async def read_settings(session: PgSession) -> tuple[dict[str, str], list[str], list[str]]:
     """Read the server's settings for the comparison with the primary.
 
     Return their values, the names of those that await a restart, and the names of those that only a

@@ -19,7 +19,7 @@ from watchdog.conditions.model import Report
 from watchdog.log.writer import LogWriter
 from watchdog.observation import UnknownError
 from watchdog.plan.model import PostgresqlPlan
-from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql import files, postmaster, restart_survey
 from watchdog.resources.postgresql.monitor import in_thread, unreadable_problem
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import (
@@ -184,6 +184,7 @@ class ReplicationStats:
         self._limits = limits
         self._state = state
         self._log = log
+        self._user = user
         self._sampler = ServerSampler(self._data, user)
         self.inspector = ServerInspector(plan.data, user, node, state, promotes=plan.takes_over)
         """It must run as a background task."""
@@ -234,6 +235,9 @@ class ReplicationStats:
             self._state.publish(postgresql.SYNCHRONOUS_KEY, self._rules.confirming(facts))
         problems = self._publish_problems(facts, now_ms)
         return facts | {"advice": self._advice(facts) + exposure, postgresql.KEY: problems}
+
+    async def survey(self) -> dict[str, object]:
+        return await restart_survey.survey(self._data, self._user)
 
     async def retest(self) -> str:
         doubt = await self.inspector.inspect(afresh=True)

@@ -100,6 +100,7 @@ class ControlRig:
             reload=ReloadHandler(None, lambda: plan, samples.core_status, self.log).ask,
             answering=self._answering,
             drill=lambda *_: ok(),
+            restart=lambda _: ok(),
         )
         self.core: dict[str, Any] = {}
         self.running: dict[str, SignOfLife] = {}

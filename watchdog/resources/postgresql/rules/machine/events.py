@@ -4,7 +4,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from watchdog.child.resource_api import ClusterView
-from watchdog.resources.postgresql.rules.actions import Action, DetachResult
+from watchdog.resources.postgresql.rules.actions import Action, DetachResult, Restart
 from watchdog.resources.postgresql.rules.machine.view import TakeoverTimes
 from watchdog.resources.postgresql.rules.server import KeeperRecord, ServerState
 
@@ -27,6 +27,10 @@ class UnlockWanted(NamedTuple):
     """The local primary is stopping during a pause, and its operator may want to restart it."""
 
     now_ms: int
+
+
+class RestartWanted(NamedTuple):
+    action: Restart
 
 
 class ClusterChanged(NamedTuple):
@@ -83,6 +87,7 @@ Event = (
     Polled
     | PollOverdue
     | UnlockWanted
+    | RestartWanted
     | ClusterChanged
     | TimesChanged
     | SaveBegun

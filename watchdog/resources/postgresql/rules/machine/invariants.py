@@ -17,6 +17,7 @@ PERMITTED: Final[dict[type, type | UnionType]] = {
     actions.ShutDown: phases.Comparing,
     actions.ReleaseServer: phases.Comparing,
     actions.RestartPrimary: phases.Resuming,
+    actions.Restart: phases.Primary | phases.Following,
     actions.StartStandby: phases.Following | phases.Selecting,
 }
 """The only phases in which each of these actions may begin."""

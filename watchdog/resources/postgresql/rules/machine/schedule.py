@@ -18,6 +18,7 @@ ReliesOnData = (
     | actions.RestartPrimary
     | actions.StartStandby
     | actions.Rejoin
+    | actions.Restart
 )
 """The actions that could publish or destroy a restore which the latest poll was unable to see."""
 
@@ -65,6 +66,7 @@ def _by_urgency(state: KeeperState) -> Iterator[Action | None]:
     yield state.recovery.due_action(view)
     yield _standby_action(state) if view.is_standby else None
     yield replay.due_action(state)
+    yield state.wanted_restart
 
 
 def _first_start(state: KeeperState) -> Action | None:

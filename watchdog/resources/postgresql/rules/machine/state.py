@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from watchdog.resources.postgresql.rules.actions import Action
+from watchdog.resources.postgresql.rules.actions import Action, Restart
 from watchdog.resources.postgresql.rules.machine.commit_policy import PolicyBarrier
 from watchdog.resources.postgresql.rules.machine.disks import DiskWatch
 from watchdog.resources.postgresql.rules.machine.pair_primary import PairPrimary
@@ -73,6 +73,8 @@ class KeeperState(NamedTuple):
     after the registration of a promotion, during which the guardian holds them back."""
     is_released: bool = False
     """The guardian was told to leave the primary running when the lease ends."""
+    wanted_restart: Restart | None = None
+    """An operator's request, until it begins or is no longer allowed."""
     rejoined: Rejoined = Rejoined()
     polls: PollHistory = PollHistory()
     standby: StandbyHistory = StandbyHistory()

@@ -18,6 +18,7 @@ from watchdog.resources.postgresql.rules.machine import (
     handover,
     invariants,
     primary_position,
+    restart,
     schedule,
     selection,
     transitions,
@@ -67,7 +68,11 @@ def _with_event(state: KeeperState, event: events.Event) -> KeeperState:
             return state._replace(writing=record)
         case events.Saved(record):
             return _with_stored(state, record)
+        case events.RestartWanted(wanted):
+            return state._replace(wanted_restart=wanted)
         case events.ActionBegun(action):
+            if isinstance(action, actions.Restart):
+                state = state._replace(wanted_restart=None)
             if isinstance(action, actions.Promote):
                 state = state._replace(pending_promotion=action.epoch)
             return state._replace(running=RunningAction(action, view.stored.record))
@@ -208,6 +213,8 @@ def _with_consequences(state: KeeperState) -> KeeperState:
         state = state._replace(ready_epoch=state.phase.epoch)
     if (epoch := selection.failover_epoch(state)) is not None:
         state = state._replace(standby=state.standby.asked_in(epoch))
+    if state.wanted_restart and restart.blocker(state, state.wanted_restart):
+        state = state._replace(wanted_restart=None)
     if schedule.may_recover(state):
         state = state._replace(recovery=state.recovery.watching(state.view))
     return state

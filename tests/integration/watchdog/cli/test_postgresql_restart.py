@@ -1,0 +1,95 @@
+"""`quorumdog postgresql restart`: refusals, failures and interruptions."""
+
+import os
+import signal
+
+import pytest
+from click.testing import CliRunner
+
+from ipc.messages import ok
+from tests.integration.scripted import ScriptedDaemon
+from tests.unit.watchdog.status.test_switchover import led_by_a
+from watchdog.cli.group import main
+from watchdog.cli.postgresql import restart
+
+
+class Cluster:
+    """Three servers on which `max_connections` has been lowered."""
+
+    def __init__(self, folder):
+        self.socket = folder / "s"
+        self.surveys = {x: {"pid": 1, "running": [100], "configured": [50]} for x in "abc"}
+        self.planned, self.changes, self.objections = [], [], {}
+        self.on_restart = lambda node: self.surveys[node].update(pid=2, running=[50])
+
+    def run(self, *words):
+        self.socket.unlink(missing_ok=True)
+        with ScriptedDaemon(self.socket, self.answer):
+            command = ["postgresql", "restart", f"--socket={self.socket}", *words]
+            return CliRunner().invoke(main, command, catch_exceptions=False)
+
+    def answer(self, request):
+        verb, action = request["verb"], request.get("action")
+        if verb == "status":
+            body = led_by_a() | {"coordinator_ready": True, "planned_work": self.planned}
+            for row, role in zip(body["nodes"], ("primary", "standby", "standby"), strict=True):
+                row |= {"reachable": True, "postgresql": {"role_code": role}}
+            return ok(body)
+        if verb in ("pause", "resume"):
+            self.changes.append(verb)
+            self.planned = [{"kind": verb, "reason": request["reason"]}] if verb == "pause" else []
+        if action == "restart":
+            self.changes.append(request["node"])
+            self.on_restart(request["node"])
+        replayed = {"replayed": self.surveys["a"]["running"]}
+        answers = {
+            name: {"survey": one | replayed, "objection": self.objections.get((name, action), "")}
+            for name, one in self.surveys.items()
+        }
+        return ok({"answers": answers})
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    monkeypatch.setattr(restart, "POLL_S", 0)
+    return Cluster(tmp_path)
+
+
+@pytest.mark.parametrize(("words", "code"), [((), 1), (("--dry-run", "--yes"), 0)])
+def test_without_a_confirmation_it_only_prints_the_plan(cluster, words, code):
+    done = cluster.run(*words)
+    assert (done.exit_code, cluster.changes) == (code, [])
+    assert "1. restart the primary a in place (max_connections)" in done.stdout
+
+
+def test_nothing_is_stopped_if_any_server_might_not_start(cluster):
+    cluster.objections["c", "test"] = "a library is missing"
+    assert "a library is missing" in cluster.run("--yes").stderr
+    assert cluster.changes == []
+
+
+def test_nothing_is_stopped_while_a_node_has_an_older_version(cluster, monkeypatch):
+    monkeypatch.setattr(restart, "ANSWER_S", 0)
+    del cluster.surveys["c"]
+    assert "upgrade it first" in cluster.run("--yes").stderr
+    assert cluster.changes == []
+
+
+def test_the_pause_of_an_operator_is_kept_and_that_of_a_killed_run_is_cancelled(cluster):
+    cluster.planned = [{"kind": "pause", "reason": "a backup"}]
+    assert (cluster.run("--yes").exit_code, cluster.changes) == (1, [])
+    cluster.planned[0]["reason"] = restart.REASON
+    assert (cluster.run("--yes").exit_code, cluster.changes[0]) == (0, "resume")
+
+
+def test_a_primary_that_does_not_start_is_left_to_a_failover(cluster):
+    cluster.on_restart = lambda node: cluster.surveys[node].update(pid=0, error="it exited")
+    assert "it exited" in cluster.run("--yes").stderr
+    assert cluster.changes == ["pause", "a", "resume"]
+
+
+def test_an_interruption_completes_the_step_and_the_next_run_continues(cluster):
+    normal = cluster.on_restart
+    cluster.on_restart = lambda node: (normal(node), os.kill(os.getpid(), signal.SIGINT))
+    assert [cluster.run("--yes").exit_code for _ in range(4)] == [1, 1, 1, 0]
+    assert cluster.changes == ["pause", "a", "resume", "b", "c"]

@@ -1,0 +1,73 @@
+"""Finds out what a restart of the local server would change."""
+
+import asyncio
+import contextlib
+import textwrap
+import zlib
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql.monitor import in_thread
+from watchdog.resources.postgresql.rules import drift
+from watchdog.resources.postgresql.rules.control_data import LIMITS
+from watchdog.resources.postgresql.session import PG_ERRORS, PgSession
+from watchdog.resources.postgresql.tasks import drift_probe
+
+LIMIT_S: Final = 5.0
+PENDING_SIZE_MAX: Final = 120
+STATIC_SETTINGS: Final = """
+SELECT name, s.setting, CASE WHEN source IN ('default', 'configuration file')
+                             THEN coalesce(f.setting, boot_val) ELSE s.setting END
+FROM pg_settings s LEFT JOIN (
+  SELECT DISTINCT ON (1) lower(name) AS name, setting FROM pg_file_settings ORDER BY 1, seqno DESC
+) f USING (name)
+WHERE context = 'postmaster' AND (f.setting IS NOT NULL OR name LIKE 'max%') AND name NOT LIKE '%.%'
+  AND name !~ '^(cluster_name|listen_addresses|recovery_.*|.*_file|.*_director(y|ies))$'
+ORDER BY name COLLATE "C"
+"""
+"""SQL: the present and the next values of the settings that need a restart, except those that
+normally differ between nodes."""
+POSITION: Final = """
+SELECT pg_is_in_recovery(), CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
+                                 ELSE pg_current_wal_flush_lsn() END - '0/0'
+"""
+
+
+async def survey(data: Path, user: str) -> dict[str, object]:
+    """Return the fields of a `ServerSurvey` that the server knows; none if it does not answer."""
+    with contextlib.suppress(*PG_ERRORS):
+        async with asyncio.timeout(LIMIT_S):
+            if server := await in_thread(postmaster.find, data):
+                with contextlib.closing(await PgSession.log_in(server, user)) as session:
+                    return await _read(session, data, server.pid)
+    return {}
+
+
+async def _read(session: PgSession, data: Path, pid: int) -> dict[str, object]:
+    await session.ask(drift_probe.PREPARE)
+    _, flagged, _ = await drift_probe.read_settings(session)
+    rows = await session.rows(STATIC_SETTINGS)
+    running, coming = ({row[0]: row[column] for row in rows} for column in (1, 2))
+    in_recovery, position = await session.ask(POSITION)
+    pending = drift.awaiting_restart(flagged, is_primary=in_recovery == "f") - {*LIMITS}
+    control = await in_thread(files.control_of, data)
+    return {
+        "pid": pid,
+        "pending": textwrap.shorten(", ".join(sorted(pending)), PENDING_SIZE_MAX),
+        "has_old_programs": await in_thread(has_replaced_code, Path(f"/proc/{pid}/maps")),
+        "digest": zlib.crc32(repr(coming).encode()),
+        "running": [int(running[name]) for name in LIMITS],
+        # An invalid value is left to the start test, which names it.
+        "configured": [int(coming[x] if coming[x].isdecimal() else running[x]) for x in LIMITS],
+        "replayed": [value for _, value in control.limits],
+        "position": int(position or 0),
+    }
+
+
+def has_replaced_code(maps: Path) -> bool:
+    """Return whether a process is known to run a program or library that has been replaced."""
+    with contextlib.suppress(PermissionError):
+        lines = maps.read_bytes().splitlines()
+        return any(b" r-xp " in line and line.endswith(b" (deleted)") for line in lines)
+    return False
