@@ -40,14 +40,14 @@ SLOW = "--yes", "--max-rate=32k"
 
 
 @contextmanager
-def cloning(servers, *words, name="b", prelude="", login="", password=""):
+def cloning(servers, *words, name="b", prelude="", login="", password="", command="clone"):
     folder = servers.folder
     (folder / "authkey").touch(0o600)
     (folder / "authkey").write_text(bytes(range(32)).hex())
     config = folder / f"{name}.conf"
     config.write_text(CONFIGURATION.format(folder=folder, name=name))
     code = f"{prelude}\nimport runpy; runpy.run_module('watchdog', run_name='__main__')"
-    argv = [sys.executable, "-I", "-c", code, "postgresql", "clone", f"--config={config}"]
+    argv = [sys.executable, "-I", "-c", code, "postgresql", command, f"--config={config}"]
     argv += [f"--node={name}", f"--login=port={servers.port} {login}", *words]
     if not (servers.data(name) / "postgresql.conf").exists():  # both servers share this machine
         argv += ["-c", f"unix_socket_directories={folder / name}"]

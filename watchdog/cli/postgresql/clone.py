@@ -87,7 +87,24 @@ def _login(text: str) -> dict[str, str]:
     return options
 
 
-@click.command("clone", cls=HintingCommand, params=[*OPTIONS])
+COPY_OPTIONS: Final = (
+    click.Option(
+        ["--login"],
+        type=_login,
+        metavar="PARAMETERS",
+        help="libpq parameters for the primary, such as 'user=repl port=5433'.",
+    ),
+    click.Option(
+        ["--setting", "-c", "overrides"],
+        type=_setting,
+        multiple=True,
+        metavar="NAME=VALUE",
+        help="A PostgreSQL setting in which this server differs; may be repeated.",
+    ),
+)
+
+
+@click.command("clone", cls=HintingCommand, params=[*OPTIONS, *COPY_OPTIONS])
 @click.option(
     "--max-rate",
     type=parse_rate,
@@ -97,21 +114,6 @@ def _login(text: str) -> dict[str, str]:
 @click.option("--accept-loss", is_flag=True, help="Also replace data that the primary lacks.")
 @click.option(
     "--if-needed", is_flag=True, help="Do nothing if this node has the cluster's database."
-)
-@click.option(
-    "--login",
-    type=_login,
-    metavar="PARAMETERS",
-    help="libpq parameters for the primary, such as 'user=repl port=5433'.",
-)
-@click.option(
-    "--setting",
-    "-c",
-    "overrides",
-    type=_setting,
-    multiple=True,
-    metavar="NAME=VALUE",
-    help="A PostgreSQL setting in which this server differs; may be repeated.",
 )
 @click.option("--keep-configuration", is_flag=True, help="Keep this server's configuration files.")
 @click.option(
@@ -153,7 +155,7 @@ def command(  # noqa: PLR0913 one for each option
     run = _Run(server, clusters.unit_of(Path(config)), max_rate or 0)
     try:
         with exit_on_failure(UNCHANGED):
-            request = _request(server, login or {})._replace(
+            request = request_for(server, login or {})._replace(
                 settings=dict(overrides),
                 tablespaces=dict(tablespace_mapping),
                 keeps_configuration=keep_configuration,
@@ -163,7 +165,7 @@ def command(  # noqa: PLR0913 one for each option
         run.exit(INTERRUPTED_CODE, "interrupted")
 
 
-def _request(server: ServerNode, login: dict[str, str]) -> CloneRequest:
+def request_for(server: ServerNode, login: dict[str, str]) -> CloneRequest:
     own, status, hosts = server.plan.node, server.status, server.postgresql.hosts or {}
     sources = {name: address for name, address in server.servers.items() if name != own.name}
     leader = status["coordinator"] if status and status["coordinator_ready"] else None

@@ -3,7 +3,7 @@
 import click
 
 from watchdog.cli.common.arguments import HintingGroup
-from watchdog.cli.postgresql import clone, restart
+from watchdog.cli.postgresql import clone, copy_config, restart
 from watchdog.cli.postgresql.prepare import prepare
 
 
@@ -19,3 +19,4 @@ def command() -> None:
 command.add_command(prepare)
 command.add_command(clone.command)
 command.add_command(restart.command)
+command.add_command(copy_config.command)

@@ -527,20 +527,20 @@ def install(data: Path, on_installed: Callable[[], None]) -> None:
         if not os.path.lexists(data / target):
             durable.rename(data / origin, data / target)
     for name, *details in json.loads(durable.read(data / WRITES) or "[]"):
-        _write(Path(name), *details)
+        write_file(Path(name), *details)
     on_installed()
     (data / JOURNAL).unlink()
     durable.sync(data / STAGE)
 
 
-def _write(path: Path, content: str | None, widest: int = ANY_MODE) -> None:
+def write_file(path: Path, content: str | None, widest: int = ANY_MODE) -> None:
     """Write a file durably, or create a directory if `content` is None.
 
     Keys and password files are private. A new postgresql.conf may be world-readable, because
     Debian's client tools read it as any user.
     """
     if not path.parent.exists():
-        _write(path.parent, None)
+        write_file(path.parent, None)
     inherited = path.parent.stat().st_mode
     if content is None:
         durable.make_directory(path, inherited & 0o755)
@@ -551,7 +551,12 @@ def _write(path: Path, content: str | None, widest: int = ANY_MODE) -> None:
         usual = path.stat().st_mode
     else:
         usual = inherited & (0o755 if path.name in ("postgresql.conf", "start.conf") else 0o750)
-    durable.write(path, content, (usual | 0o700) & (widest | 0o600))
+    mode = (usual | 0o700) & (widest | 0o600)
+    if path.exists() and not path.is_symlink() and path.stat().st_uid == os.geteuid():
+        path.chmod(mode)
+        durable.write(path, content)  # this keeps the group and the ACL
+    else:
+        durable.write(path, content, mode)
 
 
 def discard_unfinished(data: Path) -> None:

@@ -5,7 +5,7 @@ Unlike in a rejoin, the directory may be missing or empty, or hold an unrelated 
 The configuration files are derived from the primary's, and `clone.install` writes them.
 
 The primary's files replace those of the same name, except for keys and certificates. Settings that
-belong to this node go into postgresql.auto.conf.
+belong to this node are marked as such (`rules.node_specific`).
 """
 
 import os
@@ -13,10 +13,10 @@ import pwd
 import re
 import shutil
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, mkdtemp
 from typing import Final
 
 from watchdog.resources.postgresql import files, markers, postmaster
@@ -33,9 +33,20 @@ from watchdog.resources.postgresql.admin.installation import (
     AdoptionFile,
     Installation,
 )
+from watchdog.resources.postgresql.admin.primary_files import (
+    FILE_SIZE_MAX,
+    INCLUDED,
+    INCLUDES,
+    LOCATIONS,
+    TLS_DEFAULTS,
+    PrimaryFiles,
+    relocated,
+)
 from watchdog.resources.postgresql.rules import (
+    archive,
     conninfo,
     control_data,
+    node_specific,
     requirements,
     settings,
     timelines,
@@ -183,7 +194,6 @@ def _create_as_root(data: Path, owner: DataOwner) -> None:
 
 # --- the configuration files
 
-LOCATIONS: Final = {"hba_file": "pg_hba.conf", "ident_file": "pg_ident.conf"}
 LOCAL_FILES: Final = (
     "start.conf",
     "pg_ctl.conf",
@@ -198,7 +208,6 @@ _secret: Final = re.compile(
     r"^[^#\n]*(pass(?!word_encryption)|secret|token|key(?!_file)|://)", re.IGNORECASE | re.MULTILINE
 )
 DEPTH_MAX: Final = 10
-FILE_SIZE_MAX: Final = 1 << 20
 Writes = dict[Path, str | None]
 """The new content of each file; None for a directory."""
 NodeSettings = Callable[[Mapping[str, str]], Mapping[str, str | None]]
@@ -210,14 +219,18 @@ def read_settings(instance: Installation, writes: Writes) -> dict[str, str]:
 
     A missing `include_dir` is added to `writes`, because the server would not start without it.
     """
-    return dict([*_entries(instance.config, writes), *_entries(instance.data / AUTO_CONF, writes)])
+    return _values(instance.config, writes) | _values(instance.data / AUTO_CONF, writes)
+
+
+def _values(file: Path, writes: Writes) -> dict[str, str]:
+    return {name: value for name, value, _ in _entries(file, writes)}
 
 
 def _text(file: Path, writes: Writes) -> str:
     return writes[file] or "" if file in writes else durable.read(file)
 
 
-def _entries(file: Path, writes: Writes, depth: int = 0) -> Iterator[tuple[str, str]]:
+def _entries(file: Path, writes: Writes, depth: int = 0) -> Iterator[tuple[str, str, Path]]:
     if depth > DEPTH_MAX:
         raise AdminError(f"{file} includes itself; remove that line")
     for line in settings.split_lines(_text(file, writes)):
@@ -227,39 +240,64 @@ def _entries(file: Path, writes: Writes, depth: int = 0) -> Iterator[tuple[str, 
                 if not path.is_dir():
                     writes[path] = None
                 for one in sorted({*path.glob("*"), *(x for x in writes if x.parent == path)}):
-                    if one.match("[!.]*.conf"):
+                    if one.match(INCLUDED):
                         yield from _entries(one, writes, depth + 1)
             elif name == "include" and path not in writes and not path.exists():
                 raise AdminError(f"{file.name} includes {path}, which is missing here\ncopy it")
             elif name in ("include", "include_if_exists"):
                 yield from _entries(path, writes, depth + 1)
             else:
-                yield name, value
+                yield name, value, file
+
+
+def _set_for_node(main: Path, writes: Writes, name: str, value: str | None) -> None:
+    """Edit `writes` so that the file `main`, with its includes, sets `value`; None for nothing."""
+    entries = [one for one in _entries(main, writes) if one[0] == name]
+    if value == (entries[-1][1] if entries else None):
+        return
+    for file in {file for *_, file in entries} & writes.keys():
+        text = node_specific.unmarked(_text(file, writes), name)
+        writes[file] = settings.changed(text, {name: None}) if value is None else text
+    if value is not None:
+        last = entries[-1][2] if entries else main
+        file = last if last in writes else main
+        text = node_specific.with_value(_text(file, writes), name, value, is_last=file != last)
+        writes[file] = text
+        if _values(main, writes)[name] != value:  # an `include` further down sets it too
+            text = node_specific.unmarked(text, name)
+            writes[file] = node_specific.with_value(text, name, value, is_last=True)
 
 
 class StandbyConfiguration:
-    """Builds and checks the configuration of a new standby. Methods raise AdminError.
+    """Builds and checks the configuration of a standby. Methods raise AdminError.
 
-    `export` is None if the primary's configuration cannot be read. `is_kept` is the option
-    `--keep-configuration`.
+    `export` and `used` are None if the primary's configuration cannot be read. `is_own_rule` tells
+    which unmarked lines of pg_hba.conf stay; it is None if the local files are another database's.
+    `is_kept` is the option `--keep-configuration`.
     """
 
     def __init__(
         self,
         instance: Installation,
         export: ExportedConfiguration | None,
+        used: PrimaryFiles | None,
         node_settings: NodeSettings,
+        is_own_rule: Callable[[str], bool] | None,
         *,
         is_kept: bool,
     ) -> None:
         self._instance = instance
+        self._auto = instance.data / AUTO_CONF
         self._export = export
+        self._used = used
         self._node_settings = node_settings
+        self._is_own_rule = is_own_rule
         self._is_kept = is_kept
         self.modes: dict[Path, int] = {}
         """The permissions of the primary's files, by local path. No copy gets wider ones."""
         self.is_complete = True
         """False if the primary's postgresql.conf has turned out to be unavailable."""
+        self.warnings: list[str] = []
 
     def check(self) -> None:
         """Check the configuration as far as it is known before the copy."""
@@ -267,16 +305,19 @@ class StandbyConfiguration:
             raise AdminError(f"there is no {self._instance.config}\nomit --keep-configuration")
         if self._is_kept:
             values = read_settings(self._instance, {})
+        elif self._used:
+            values = read_settings(self._instance, self._adapted(self._in_use()))
         else:
             inherited = self._export.settings if self._export else {}
             values = {name: self._relocated(value) for name, value in inherited.items()}
-        changed = {**values, **self._node_settings(values)}
+        changed = {**values, **self._marked(), **self._node_settings(values)}
         self._check({name: value for name, value in changed.items() if value is not None}, None)
 
     def files(self, backup: Path) -> Writes:
         """Return the files to install with the base backup in the directory `backup`."""
-        instance, auto = self._instance, self._instance.data / AUTO_CONF
-        writes: Writes = {} if self._is_kept else self._inherited(backup)
+        instance, auto = self._instance, self._auto
+        originals = {} if self._is_kept else self._inherited(backup)
+        writes = self._adapted(originals)
         if mark := durable.read(backup / markers.PREPARED_FILE):
             writes[instance.data / markers.PREPARED_FILE] = mark
         self.is_complete = self._is_kept or instance.config in writes
@@ -285,39 +326,100 @@ class StandbyConfiguration:
                 "the primary's configuration is outside its data directory, and cannot be read\n"
                 f"run `quorumdog postgresql prepare` there, or copy it to {instance.config.parent}"
             )
-        values = read_settings(instance, writes)
-        if instance.config in writes:
-            writes[instance.config] = self._with_locations(_text(instance.config, writes), values)
-        changes = dict(self._node_settings(values))
+        changes = {**self._marked(), **self._node_settings(read_settings(instance, writes))}
         login = changes["primary_conninfo"] or ""
         changes["primary_conninfo"], passfile = conninfo.split_password(login, str(instance.data))
         if passfile:
             writes[instance.data / conninfo.PASSFILE] = passfile
+        stored = _values(auto, {})
+        for name, value in changes.items():
+            is_altered = name in ("primary_conninfo", conninfo.TOPOLOGY_SETTING) or (
+                name in node_specific.NEVER_COPIED and name in stored
+            )
+            if value is None or (instance.config in writes and not is_altered):
+                _set_for_node(instance.config, writes, name, value)
+                changes[name] = None
         writes[auto] = settings.changed(
             settings.with_override(_text(auto, writes), "", None), changes
         )
-        defaults = {name: None for name, value in changes.items() if value is None}
-        for file, text in writes.items():
-            if text and file.suffix == ".conf" and settings.read(text).keys() & defaults:
-                writes[file] = settings.changed(text, defaults)
         self._check(read_settings(instance, writes), writes)
-        writes = {x: text for x, text in writes.items() if not _is_present(x, text)}
-        for path in writes:
-            parent = next(filter(Path.exists, path.parents))
-            if (
-                not os.access(parent, os.W_OK, effective_ids=True)
-                or path.is_dir()
-                or path.is_mount()
-            ):
-                raise AdminError(
-                    f"{instance.owner.name} cannot write {path}\n"
-                    "allow that, or configure this server yourself and add --keep-configuration"
-                )
-        return writes
+        return self._differing(writes, originals)
 
-    def _inherited(self, backup: Path) -> Writes:
+    def updates(self, overrides: Mapping[str, str]) -> tuple[Writes, dict[str, str | None]]:
+        """Return the files to write for a running standby, and the values for `ALTER SYSTEM`."""
+        instance, auto, used = self._instance, self._auto, self._used
+        if used is None or instance.config not in used.texts:
+            raise AdminError(
+                "the replication role cannot read the primary's configuration\nrun `quorumdog "
+                "postgresql prepare` there, or name a superuser with --login user=NAME"
+            )
+        self.warnings += [f"{x} cannot be copied; compare it yourself" for x in used.unavailable]
+        originals = dict.fromkeys(used.surplus, "") | self._in_use()
+        writes = self._adapted(originals)
+        local, stored = _values(instance.config, {}), _values(auto, {})
+        wanted = settings.read(archive.with_suspension(_text(auto, writes), is_suspended=False))
+        kept = node_specific.kept_names(_values(instance.config, writes) | wanted, local | stored)
+        for file in used.with_settings:
+            kept |= node_specific.marked_names(originals[file]) - {*INCLUDES}
+        kept |= self._marked().keys()
+        for name, value in ({x: local.get(x) for x in sorted(kept)} | {**overrides}).items():
+            _set_for_node(instance.config, writes, name, value)
+        if archive.SUSPENDED_RESTORE in durable.read(auto):
+            kept.add("restore_command")
+        altered = node_specific.auto_changes(wanted, stored, {*kept, *overrides})
+        altered |= dict.fromkeys(sorted(overrides.keys() & stored))
+        writes[auto] = settings.changed(durable.read(auto), altered)
+        self._check(read_settings(instance, writes), writes)
+        del writes[auto]
+        return self._differing(writes, originals), altered
+
+    def _marked(self) -> dict[str, str]:
+        """Return the local values of the settings that are marked as node-specific."""
+        if self._is_own_rule is None or self._is_kept:
+            return {}
+        texts = map(durable.read, {file for *_, file in _entries(self._instance.config, {})})
+        names = node_specific.marked_names("\n".join(texts))
+        return {x: value for x, value in read_settings(self._instance, {}).items() if x in names}
+
+    def _differing(self, writes: Writes, originals: Mapping[Path, str]) -> Writes:
+        """Return the `writes` that change something, with each link replaced by its target."""
+        found, owner = Writes(), self._instance.owner
+        for name, text in writes.items():
+            if _is_present(name, text):
+                continue
+            path = name
+            if name.is_symlink():
+                # A target with the primary's contents may be the primary's file, on shared storage.
+                if _is_replaceable(name.resolve()) and durable.read(name) != originals.get(name):
+                    path = name.resolve()
+                    self.modes[path] = self.modes.get(name, clone.ANY_MODE)
+                else:
+                    self.warnings.append(f"the link {name} becomes a file")
+            if not _is_replaceable(path):
+                raise AdminError(
+                    f"{owner.name} cannot write {path}\nallow that, or configure this server "
+                    "yourself; `clone` then needs --keep-configuration"
+                )
+            if path.exists() and path.stat().st_uid != owner.uid:
+                self.warnings.append(f"{path} will belong to {owner.name}")
+            found[path] = text
+        return found
+
+    def _in_use(self) -> dict[Path, str]:
+        if self._used is None:
+            return {}
+        for path, is_needed in self._used.unavailable.items():
+            if is_needed and not os.access(path, os.R_OK, effective_ids=True):
+                raise AdminError(
+                    f"the primary's configuration includes {path}, which is missing here or "
+                    f"unreadable for {self._instance.owner.name}\ncopy it"
+                )
+        self.modes |= {path: _assumed_mode(path, text) for path, text in self._used.texts.items()}
+        return dict(self._used.texts)
+
+    def _inherited(self, backup: Path) -> dict[Path, str]:
         instance, export, home = self._instance, self._export, self._instance.config.parent
-        found = {}
+        found = self._in_use()
         is_inside = not (export and export.files) and (backup / CONFIGURATION).exists()
         for entry in filter(clone.is_node_file, backup.iterdir()):
             for file in filter(_is_configuration, (entry, *entry.rglob("*"))):
@@ -325,26 +427,42 @@ class StandbyConfiguration:
                 path = (home if is_moved else instance.data) / file.relative_to(backup)
                 found[path] = os.fsdecode(file.read_bytes())
                 self.modes[path] = file.stat().st_mode & 0o777
-        if export:
-            found |= {home / name: text for name, text in export.files.items()}
-            self.modes |= {home / x: _assumed_mode(x, text) for x, text in export.files.items()}
+        for name, text in export.files.items() if export else ():
+            if not is_log(Path(name)):
+                found[home / name], self.modes[home / name] = text, _assumed_mode(home / name, text)
         if (main := home / (export.config if export else CONFIGURATION)) in found:
             found[instance.config] = found.pop(main)
             self.modes[instance.config] = self.modes[main]
-        return {
-            path: self._relocated(text) if path.suffix == ".conf" else text
-            for path, text in found.items()
-            if not (path.exists() and (any(map(path.match, LOCAL_FILES)) or "-----BEGIN" in text))
-        }
+        return found
+
+    def _adapted(self, originals: Mapping[Path, str]) -> Writes:
+        """Return the primary's files with this node's paths, keys and marked lines."""
+        main = self._instance.config
+        writes: Writes = dict.fromkeys(sorted(self._used.directories) if self._used else ())
+        for path, text in originals.items():
+            if not (path.exists() and (any(map(path.match, LOCAL_FILES)) or "-----BEGIN" in text)):
+                writes[path] = self._merged(path, text)
+        if main in writes:
+            values = read_settings(self._instance, writes)
+            writes[main] = self._with_locations(_text(main, writes), values)
+        return writes
+
+    def _merged(self, path: Path, text: str) -> str:
+        used, is_own_rule = self._used, self._is_own_rule
+        has_rules = path in used.with_rules if used else path.name in LOCATIONS.values()
+        if not (has_rules or path.suffix == ".conf" or (used and path in used.with_settings)):
+            return text
+        text = self._relocated(text)
+        if is_own_rule is None:  # a new server gets all rules: a marked one may reject clients
+            return text if has_rules else node_specific.unmarked(text)
+        return node_specific.merged(
+            node_specific.unmarked(text),
+            durable.read(path),
+            lambda line: node_specific.is_marked(line) or (has_rules and is_own_rule(line)),
+        )
 
     def _relocated(self, text: str) -> str:
-        """Replace the primary's directories with this node's."""
-        if self._export is None:
-            return text
-        places = {self._export.home: str(self._instance.config.parent)}
-        places[self._export.data] = str(self._instance.data)
-        known = "|".join(map(re.escape, sorted(places, reverse=True)))
-        return re.sub(rf"(?<![\w/.-])({known})(?![\w.-])", lambda found: places[found[1]], text)
+        return relocated(text, self._export, self._instance)
 
     def _with_locations(self, text: str, values: Mapping[str, str]) -> str:
         """Add the paths of the data, pg_hba.conf and pg_ident.conf, which Debian's tools need."""
@@ -364,7 +482,7 @@ class StandbyConfiguration:
         instance = self._instance
         omitted = [instance.config.parent / x for x in self._export.omitted] if self._export else []
         needed = {name: values[name] for name in LOCATIONS if name in values}
-        for name, value in (needed | requirements.tls_files(values)).items():
+        for name, value in (needed | requirements.tls_files(TLS_DEFAULTS | {**values})).items():
             path = instance.data / value
             is_inside = any(map(path.is_relative_to, (instance.data, instance.config.parent)))
             is_coming = is_inside and path not in omitted if writes is None else path in writes
@@ -411,30 +529,46 @@ class StandbyConfiguration:
                     "install what is missing, such as a locale, or add -c NAME=VALUE"
                 ) from None
 
-    def back_up(self, writes: Writes) -> Path | None:
-        """Save the files that `writes` replace; return where, if there are any."""
-        instance = self._instance
-        replaced = [path for path in writes if path.is_file()]
-        if not replaced:
-            return None
-        instance.make_workspace()
-        target = files.workspace(instance.data) / time.strftime("configuration-%Y%m%d-%H%M%S")
-        for path in replaced:
-            home = instance.data if path.is_relative_to(instance.data) else instance.config.parent
-            copy = target / path.relative_to(home)
-            durable.make_directory(copy.parent)
-            durable.write(copy, path.read_bytes())
-        return target
+
+def back_up(instance: Installation, paths: Iterable[Path]) -> Path | None:
+    """Save those of `paths` that are files; return where, if there are any."""
+    replaced = [path for path in paths if path.is_file()]
+    if not replaced:
+        return None
+    instance.make_workspace()
+    target = files.workspace(instance.data) / time.strftime("configuration-%Y%m%d-%H%M%S")
+    if target.exists():
+        target = Path(mkdtemp(prefix=f"{target.name}-", dir=target.parent))
+    for path in replaced:
+        home = next(filter(path.is_relative_to, (instance.data, instance.config.parent, Path("/"))))
+        copy = target / path.relative_to(home)
+        durable.make_directory(copy.parent)
+        durable.write(copy, path.read_bytes())
+    return target
 
 
-def _assumed_mode(name: str, text: str) -> int:
-    """Return the permissions for an exported file, whose own are not visible through SQL.
+def _is_replaceable(path: Path) -> bool:
+    parent = next(filter(Path.exists, path.parents))
+    return os.access(parent, os.W_OK, effective_ids=True) and not (path.is_dir() or path.is_mount())
+
+
+def _assumed_mode(path: Path, text: str) -> int:
+    """Return the permissions for a file that was read through SQL, which does not show them.
 
     It is private, except for configuration without secrets: Debian's tools read that as any user.
+    An existing file keeps its permissions unless it gains a secret.
     """
-    if name.endswith(".conf") and not _secret.search(text):
-        return 0o644
-    return 0o700 if text.startswith("#!") else 0o600
+    secrets = {*filter(_secret.search, text.splitlines())}
+    private = 0o700 if text.startswith("#!") else 0o600
+    with suppress(OSError):
+        if secrets <= {*durable.read(path).splitlines()}:
+            return path.stat().st_mode & 0o777 | private
+    return 0o644 if path.suffix == ".conf" and not secrets else private
+
+
+def is_log(file: Path) -> bool:
+    logs = "log", "logfile", "*log/*", "*.log", "*.log.*", "*.csv", "current_logfiles", "*-tmp"
+    return any(map(file.match, logs))
 
 
 def _is_configuration(file: Path) -> bool:
@@ -444,8 +578,7 @@ def _is_configuration(file: Path) -> bool:
     """
     if any(map(file.match, clone.CONFIGURATION_FILES)):
         return file.is_file()
-    logs = "log", "logfile", "*log/*", "*.log", "*.log.*", "*.csv", "current_logfiles", "*-tmp"
-    return file.is_file() and not any(map(file.match, logs)) and file.stat().st_size < FILE_SIZE_MAX
+    return file.is_file() and not is_log(file) and file.stat().st_size < FILE_SIZE_MAX
 
 
 def _is_present(path: Path, text: str | None) -> bool:

@@ -18,6 +18,7 @@ import socket
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -42,9 +43,16 @@ from watchdog.resources.postgresql.admin.commands import (
 from watchdog.resources.postgresql.admin.destination import StandbyConfiguration
 from watchdog.resources.postgresql.admin.installation import DEBIAN, AdoptionFile, Installation
 from watchdog.resources.postgresql.admin.local_wal import LocalWal
+from watchdog.resources.postgresql.admin.primary_files import PrimaryFiles
 from watchdog.resources.postgresql.admin.rejoin import StandbyStarter
 from watchdog.resources.postgresql.admin.source import NotPrimaryError, SourceServer
-from watchdog.resources.postgresql.rules import cloning, conninfo, requirements, settings
+from watchdog.resources.postgresql.rules import (
+    cloning,
+    conninfo,
+    node_specific,
+    requirements,
+    settings,
+)
 from watchdog.resources.postgresql.rules.cloning import ExportedConfiguration, LocalData
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
 
@@ -290,8 +298,9 @@ class NewStandby:
         request = self._request
         self.loss, _ = self._judge()
         self._require_locales()
-        export = self._export()
-        self.omitted = export.omitted if export and not request.keeps_configuration else ()
+        export = self.export()
+        omitted = export.omitted if export and not request.keeps_configuration else ()
+        self.omitted = [name for name in omitted if not destination.is_log(Path(name))]
         if export and not self.instance.config.exists():
             home = DEBIAN / self.instance.version / Path(export.home).name
             is_free = os.access(DEBIAN, os.W_OK, effective_ids=True) and not any(
@@ -302,9 +311,7 @@ class NewStandby:
         self._port = request.settings.get("port") or self.source.replication("SHOW port").strip()
         self._listens = self.source.replication("SHOW listen_addresses").strip()
         self._require_free_port()
-        self._configuration = StandbyConfiguration(
-            self.instance, export, self._node_settings, is_kept=request.keeps_configuration
-        )
+        self._configuration = self.configuration(export)
         self._configuration.check()
         places = volumes.tablespace_links(self._data) if self.is_member else {}
         mapped = request.tablespaces
@@ -316,7 +323,24 @@ class NewStandby:
         tablespaces = clone.place_tablespaces(self.instance, origins, places)
         self.backup = clone.BaseBackup(self.instance, self.source, tablespaces)
 
-    def _export(self) -> ExportedConfiguration | None:
+    def configuration(self, export: ExportedConfiguration | None) -> StandbyConfiguration:
+        request, used = self._request, None
+        if export and not request.keeps_configuration:
+            with suppress(ExitStatusError):  # the user may lack the privileges of pg_rewind
+                used = PrimaryFiles(self.instance, self.source, export)
+        names = self.source_node, self._address, request.hosts.get(self.source_node, self._address)
+        user = conninfo.read(self._configured.get("primary_conninfo", "")).get("user", "")
+        is_own_rule = partial(node_specific.admits_primary, user=user, addresses=names)
+        return StandbyConfiguration(
+            self.instance,
+            export,
+            used,
+            self._node_settings,
+            is_own_rule if self.is_member else None,
+            is_kept=request.keeps_configuration,
+        )
+
+    def export(self) -> ExportedConfiguration | None:
         method = ""
         with suppress(ExitStatusError):  # the user may be admitted only for replication
             method = self.source.query(cloning.EXPORT_METHOD).strip()
@@ -396,7 +420,9 @@ class NewStandby:
                         f"those in {instance.config.parent} are kept; compare them, above all "
                         "pg_hba.conf, or run `quorumdog postgresql prepare` there and clone again"
                     )
-                if saved := self._configuration.back_up(writes):
+                for text in self._configuration.warnings:
+                    on_step(f"warning: {text}")
+                if saved := destination.back_up(instance, writes):
                     on_step(f"the previous configuration is saved in {saved}")
                 self._retire_old_server(on_step)
                 writes |= {data / "PG_VERSION": f"{instance.version}\n", data / INSTALLED: ""}

@@ -1,0 +1,115 @@
+"""Decides what a server keeps when it gets the primary's configuration files.
+
+A line with the comment `# node-specific` stays on its node. quorumdog writes a node's own values
+in that form, next to the line that they override. In postgresql.auto.conf they would silently
+override every later edit, and `ALTER SYSTEM` would drop the comment.
+"""
+
+import re
+from collections.abc import Callable, Collection, Mapping
+from typing import Final
+
+from watchdog.resources.postgresql.rules import cloning, requirements, retention, settings
+from watchdog.resources.postgresql.rules.conninfo import literal
+from watchdog.resources.postgresql.rules.streaming import AWAITED_SLOTS
+
+MARK: Final = "node-specific"
+NEVER_COPIED: Final = (
+    *cloning.OF_THE_MACHINE,
+    *cloning.OF_THE_STANDBY,
+    *requirements.RECOVERY_SETTINGS,
+    *("listen_addresses", "port", "hot_standby", "primary_conninfo"),
+    *(settings.STANDBY_NAMES, settings.TRIGGER_FILE, AWAITED_SLOTS),
+)
+"""The settings that `copy-config` leaves alone. The daemon may change some of them at any time."""
+FOR_STANDBYS: Final = (
+    *("hot_standby_feedback", "sync_replication_slots", "restore_command"),
+    *("archive_cleanup_command", "max_standby_archive_delay", "max_standby_streaming_delay"),
+)
+"""These have no effect on a primary, so their absence there is no reason to remove them."""
+_marked: Final = re.compile(rf"\s*[^#\s].*#.*{MARK}")
+_quoted_list: Final = re.compile(r"search_path|temp_tablespaces|\w+_(libraries|directories)")
+_item: Final = re.compile(r'"((?:[^"]|"")*)"|([^,\s]+)')
+
+
+def is_marked(line: str) -> bool:
+    return _marked.match(line) is not None
+
+
+def _lines(text: str) -> list[str]:
+    return re.findall(r"[^\n]*\n|[^\n]+", text)
+
+
+def marked_names(text: str) -> set[str]:
+    return {*settings.read("".join(filter(is_marked, _lines(text))))}
+
+
+def unmarked(text: str, name: str = "") -> str:
+    """Return `text` without its marked lines, or only without those that set `name`."""
+    lines = _lines(text)
+    return "".join(x for x in lines if not is_marked(x) or (name and name not in settings.read(x)))
+
+
+def _inserted(lines: list[str], at: int, line: str) -> list[str]:
+    return [*(one.removesuffix("\n") + "\n" for one in (*lines[:at], line)), *lines[at:]]
+
+
+def merged(theirs: str, ours: str, is_kept: Callable[[str], bool] = is_marked) -> str:
+    """Return the primary's text with the local lines that must be kept.
+
+    Each goes behind the last preceding line that both files have, and so ahead of any new rule.
+    """
+    lines, at = _lines(theirs), 0
+    bare = [line.strip() for line in lines]
+    for line in _lines(ours):
+        if is_kept(line) and line.strip() not in bare:
+            lines = _inserted(lines, at, line)
+            bare.insert(at, line.strip())
+            at += 1
+        elif bare[at : at + 1] == [line.strip()]:
+            at += 1
+        elif line.strip("# \t\r\n") and bare.count(line.strip()) == 1:
+            at = bare.index(line.strip()) + 1
+    return "".join(lines)
+
+
+def with_value(text: str, name: str, value: str, *, is_last: bool) -> str:
+    """Add a marked setting at the end, or else behind the last line that sets it, or at the top."""
+    lines = _lines(text)
+    at = max((n for n, line in enumerate(lines, 1) if name in settings.read(line)), default=0)
+    line = f"{settings.changed('', {name: value}).rstrip()}  # {MARK}"
+    return "".join(_inserted(lines, len(lines) if is_last else at, line))
+
+
+def admits_primary(line: str, user: str, addresses: Collection[str]) -> bool:
+    """True for a rule that lets the primary's node replicate, which that node itself may lack."""
+    match line.partition("#")[0].split():
+        case [_, databases, users, address, *_] if address.partition("/")[0] in addresses:
+            is_managed = users.startswith('"') and databases == "replication,postgres"
+            return not is_managed and ("replication" in databases.split(",") or users == user)
+    return False
+
+
+def kept_names(primary: Mapping[str, str], local: Mapping[str, str]) -> set[str]:
+    """Return the settings that keep their `local` values even without a mark."""
+    own = (name for name in (*primary, *local) if name.startswith("quorumdog."))
+    return {*NEVER_COPIED, *own, *requirements.tls_files(local), *{*FOR_STANDBYS} - primary.keys()}
+
+
+def auto_changes(
+    wanted: Mapping[str, str], present: Mapping[str, str], kept: Collection[str]
+) -> dict[str, str | None]:
+    """Return how postgresql.auto.conf must change. `wal_keep_size` depends on the local disk."""
+    return {
+        name: wanted.get(name)
+        for name in sorted({*wanted, *present} - {*kept, retention.SETTING})
+        if alter_statement(name, wanted.get(name)) != alter_statement(name, present.get(name))
+    }
+
+
+def alter_statement(name: str, value: str | None) -> str:
+    """Return the SQL that stores `value`. A list in one literal would be quoted as one item."""
+    items = [] if value is None else [value]
+    if _quoted_list.fullmatch(name):
+        items = [plain or quoted.replace('""', '"') for quoted, plain in _item.findall(value or "")]
+    return f'ALTER SYSTEM SET "{name}" = {", ".join(map(literal, items)) or "DEFAULT"}'
