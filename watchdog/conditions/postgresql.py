@@ -24,7 +24,6 @@ SAMPLES: Final = {
     "pid": 812,
     "port": 5433,
     "primary_port": 5432,
-    "product": "PostgreSQL",
     "programs": ["pg_rewind"],
     "resource": "inodes",
     "rule": "host shop app 10.0.0.0/24 md5",
@@ -100,9 +99,21 @@ UNSUPPORTED_VERSION: Final = Condition(
     blocks_switchover=True,
     meaning="This version of quorumdog does not support the server's major version.",
     confirm="Read `PG_VERSION` in the data directory.",
-    cause="PostgreSQL {major} is not supported: {oldest} is the oldest supported version and "
-    "{newest} the newest",
-    remedy="upgrade {product}",
+    cause="PostgreSQL {major} is not supported: {oldest} is the oldest supported version",
+    remedy="upgrade PostgreSQL",
+)
+VERSION_CHECK_FAILED: Final = UNSUPPORTED_VERSION.variant(
+    cause="PostgreSQL {major} is not supported: {error}", remedy="upgrade quorumdog"
+)
+UNTESTED_VERSION: Final = Condition(
+    Pg.UNTESTED_VERSION,
+    Severity.WARNING,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="The server's major version is newer than any that this quorumdog was tested with.",
+    confirm="Read `PG_VERSION` in the data directory.",
+    cause="PostgreSQL {major} is untested: {newest} is the newest tested version",
+    remedy="test a move with `quorumdog drill`, and upgrade quorumdog when you can",
 )
 PROGRAMS_MISSING: Final = Condition(
     Pg.PROGRAMS_MISSING,

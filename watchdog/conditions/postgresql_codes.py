@@ -79,6 +79,7 @@ class PostgresqlCode(StrEnum):
     SYNCHRONOUS_BYPASSED = "synchronous_bypassed"
     TOO_FEW_WAL_SENDERS = "too_few_wal_senders"
     UNSUPPORTED_VERSION = "unsupported_version"
+    UNTESTED_VERSION = "untested_version"
     VIP_NOT_SERVED = "vip_not_served"
 
     @property

@@ -9,7 +9,6 @@ from watchdog.conditions.postgresql_codes import PostgresqlCode as Pg
 TITLE: Final = "PostgreSQL: differences between the servers"
 SAMPLES: Final = {
     "applied": "host all all all reject",
-    "apply": "reload",
     "count": 3,
     "database": "shop",
     "extension": "postgis",
@@ -30,7 +29,7 @@ SAMPLES: Final = {
 
 _LACKS: Final = "lacks {primary}'s pg_hba.conf rule `{rule}`"
 _APPLIES: Final = "applies the pg_hba.conf rule `{applied}` where {primary} applies `{rule}`"
-_COPY_RULES: Final = "add {primary}'s rules there in the same order, and reload that server"
+_COPY: Final = "run `quorumdog postgresql copy-config` there"
 _PACKAGES: Final = "install the same PostgreSQL packages there as on {primary}"
 
 CLIENTS_REJECTED: Final = Condition(
@@ -41,20 +40,17 @@ CLIENTS_REJECTED: Final = Condition(
     meaning="A standby's `pg_hba.conf` rejects an existing user whom the primary admits.",
     confirm="Compare `pg_hba_file_rules` on both servers.",
     cause=f"it would reject clients, because it {_LACKS}",
-    remedy="add that rule there, and reload that server",
+    remedy=_COPY,
     traits=Trait.WINS_ANYWAY,
 )
 REJECTED_BY_RULE: Final = CLIENTS_REJECTED.variant(
     cause=f"it would reject clients, because it {_APPLIES}",
-    remedy="correct that rule there, and reload that server",
 )
 REJECTED_WITHOUT_RULES: Final = CLIENTS_REJECTED.variant(
     cause=f"it would reject clients, because it {_LACKS} (1 of {{count}} differences)",
-    remedy=_COPY_RULES,
 )
 REJECTED_BY_RULES: Final = CLIENTS_REJECTED.variant(
     cause=f"it would reject clients, because it {_APPLIES} (1 of {{count}} differences)",
-    remedy=_COPY_RULES,
 )
 HBA_DIFFERS: Final = Condition(
     Pg.HBA_DIFFERS,
@@ -64,17 +60,11 @@ HBA_DIFFERS: Final = Condition(
     meaning="A standby would authenticate some clients differently than the primary.",
     confirm="Compare `pg_hba_file_rules` on both servers.",
     cause=f"it {_LACKS}",
-    remedy="add that rule there, and reload that server",
+    remedy=_COPY,
 )
-RULE_DIFFERS: Final = HBA_DIFFERS.variant(
-    cause=f"it {_APPLIES}", remedy="correct that rule there, and reload that server"
-)
-RULES_MISSING: Final = HBA_DIFFERS.variant(
-    cause=f"it {_LACKS} (1 of {{count}} differences)", remedy=_COPY_RULES
-)
-RULES_DIFFER: Final = HBA_DIFFERS.variant(
-    cause=f"it {_APPLIES} (1 of {{count}} differences)", remedy=_COPY_RULES
-)
+RULE_DIFFERS: Final = HBA_DIFFERS.variant(cause=f"it {_APPLIES}")
+RULES_MISSING: Final = HBA_DIFFERS.variant(cause=f"it {_LACKS} (1 of {{count}} differences)")
+RULES_DIFFER: Final = HBA_DIFFERS.variant(cause=f"it {_APPLIES} (1 of {{count}} differences)")
 SSL_OFF: Final = Condition(
     Pg.SSL_OFF,
     Severity.PROBLEM,
@@ -83,7 +73,7 @@ SSL_OFF: Final = Condition(
     meaning="The primary offers TLS, and a standby does not.",
     confirm="Run `SHOW ssl` on both servers.",
     cause="it would reject clients that require TLS, because ssl is off, unlike on {primary}",
-    remedy="enable ssl there, with a certificate, and reload that server",
+    remedy=f"install a certificate, and {_COPY}",
     traits=Trait.WINS_ANYWAY,
 )
 LOCALE_MISSING: Final = Condition(
@@ -148,14 +138,13 @@ SETTING_DIFFERS: Final = Condition(
     meaning="A setting that affects results or durability would change with a failover.",
     confirm="Run `SHOW` for the setting on both servers.",
     cause="{setting} is '{value}', but '{primary_value}' on {primary}",
-    remedy="set it to '{primary_value}' there, and {apply} that server",
+    remedy=_COPY,
 )
 SETTING_MISSING: Final = SETTING_DIFFERS.variant(
     cause="{setting} is not set, unlike on {primary}",
-    remedy="set it there, and {apply} that server",
 )
 MORE_SETTINGS_DIFFER: Final = SETTING_DIFFERS.variant(
-    cause="it also differs from {primary} in {settings}", remedy="set {primary}'s values there"
+    cause="it also differs from {primary} in {settings}"
 )
 RESTART_PENDING: Final = Condition(
     Pg.RESTART_PENDING,

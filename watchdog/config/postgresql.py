@@ -91,7 +91,7 @@ def postgresql_warnings(config: Config, node: str | None) -> Iterator[OptionProb
             )
             unmet += requirements.setting_problems(configured_settings(data, version), servers)
         yield from _takeover_warnings(data, version, table)
-    for problem in unmet:
+    for problem in (*unmet, *requirements.version_warnings(major)):
         yield OptionProblem(
             _WHERE, problem.cause, "a failover or a rejoin may fail", problem.remedy
         )

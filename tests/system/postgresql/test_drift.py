@@ -15,7 +15,8 @@ from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.servers import Servers, wait
 from tests.system.postgresql.test_cluster import site
 from tests.system.versions import major_version
-from watchdog.resources.postgresql.rules import drift
+from watchdog.resources.postgresql import untested
+from watchdog.resources.postgresql.rules import drift, requirements
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.tasks.drift_probe import DriftProbe
 from watchdog.status import postgresql
@@ -221,3 +222,13 @@ def test_every_node_warns_of_a_difference_and_stays_ready():
         ask("alter system reset timezone")
         ask("select pg_reload_conf()")
         wait("one warning", partial(all_warn, WARNINGS[0]))
+
+
+@pytest.mark.postgresql_min(17)
+def test_an_untested_version_is_only_a_warning_if_it_passes_the_checks(servers, monkeypatch):
+    pair = ComparedPair(servers)
+    monkeypatch.setattr(requirements, "NEWEST", major_version() - 1)
+    pair.expect("a untested_version", "b untested_version")
+    assert not pair.states["b"].problems
+    monkeypatch.setattr(untested, "WAIT_EVENTS", ("Renamed",))
+    pair.expect("a unsupported_version", "b unsupported_version")

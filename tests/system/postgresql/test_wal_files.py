@@ -31,6 +31,7 @@ def test_the_last_page_is_found_among_recycled_segments_and_old_timelines(server
         flushed, data = write(servers, name), servers.data(name)
         found = wal_files.written_end(data / "pg_wal")
         assert (found.system, found.timeline) == (files.control_of(data).system, timeline)
+        assert files.control_of(data).is_measured
         assert abs(found.position - flushed) <= PAGE_SIZE
         write(servers, name)
         servers.ask(name, "select pg_switch_wal(); checkpoint")

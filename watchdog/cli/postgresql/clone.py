@@ -37,7 +37,7 @@ from watchdog.resources.postgresql.admin.commands import AdminError, ExitStatusE
 from watchdog.resources.postgresql.admin.new_standby import CloneRequest, NewStandby
 from watchdog.resources.postgresql.admin.preparing import in_session
 from watchdog.resources.postgresql.registration import REPORT
-from watchdog.resources.postgresql.rules import conninfo, synchronous
+from watchdog.resources.postgresql.rules import conninfo, requirements, synchronous
 from watchdog.resources.postgresql.wal_volume import shrink_to_fit
 
 INTERRUPTED_CODE: Final = 130
@@ -387,6 +387,8 @@ def _plan(job: NewStandby, request: CloneRequest) -> Iterator[str]:
     if job.omitted:
         names = ", ".join(job.omitted)
         yield f"                except {names}, which may be secret; copy what this server needs"
+    for one in requirements.version_warnings(job.source.major):
+        yield f"warning: {one.cause}; {one.remedy}"
 
 
 def describe_synchronous(names: str, standby: str, primary: str) -> str:

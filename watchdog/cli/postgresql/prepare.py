@@ -276,6 +276,7 @@ class PrepareRun:
             if not is_new:
                 _propose_first([f"start the server{self._through}"], self._choices)
             preparing.start_primary(self._instance, self._unit)
+        _print(*(f"warning: {text}" for text in preparing.version_warnings(self._instance)))
         facts = server.facts()
         steps = preparation.plan(request, facts)
         restarts = bool(steps.restart_for) and not (self._choices.no_restart or request.is_standby)

@@ -13,12 +13,12 @@ import stat
 import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Final
 
 from watchdog.log.writer import LogWriter
-from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql import postmaster, wal_files
 from watchdog.resources.postgresql.rules import control_data, timelines
 from watchdog.resources.postgresql.rules.control_data import ControlData
 
@@ -92,7 +92,9 @@ def _content(data: Path) -> bytes:
 
 @lru_cache(maxsize=1)
 def _cached(data: Path, _key: bytes) -> ControlData:
-    return control_data.parse_control_data(run_controldata(data))
+    return control_data.parse_control_data(
+        run_controldata(data), partial(wal_files.read, data / "pg_wal")
+    )
 
 
 def run_controldata(data: Path) -> str:

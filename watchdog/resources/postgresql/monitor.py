@@ -60,7 +60,8 @@ REJECTED: Final = ("28", "53300")
 OWN_ERRORS: Final = (errno.EACCES, errno.EPERM, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 """Errors that concern the keeper's process, and show nothing about the server."""
 IS_CONFLICT: Final = (
-    "(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin'))"
+    "(wait_event LIKE 'RecoveryConflict%' OR wait_event IN ('BufferPin', 'BufferCleanup')"
+    " OR wait_event_type = 'Lock')"
 )
 """An SQL condition on the startup process's row in pg_stat_activity. It is true while a conflicting
 query blocks WAL replay."""

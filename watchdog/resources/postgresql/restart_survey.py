@@ -46,7 +46,7 @@ async def survey(data: Path, user: str) -> dict[str, object]:
 
 async def _read(session: PgSession, data: Path, pid: int) -> dict[str, object]:
     await session.ask(drift_probe.PREPARE)
-    _, flagged, _ = await drift_probe.read_settings(session)
+    _, flagged = await drift_probe.read_settings(session)
     rows = await session.rows(STATIC_SETTINGS)
     running, coming = ({row[0]: row[column] for row in rows} for column in (1, 2))
     in_recovery, position = await session.ask(POSITION)

@@ -4,7 +4,7 @@ Each WAL page begins with its own position (`XLogPageHeaderData`). A page that h
 yet has zeros there, or in a recycled segment an earlier position. Pages are written in order, so a
 binary search finds the last one. `pg_waldump` would have to read every record instead.
 
-All functions raise OSError.
+All functions but `read` raise OSError.
 """
 
 import os
@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql.rules.server import WalExtent
-from watchdog.resources.postgresql.rules.timelines import segment_number
+from watchdog.resources.postgresql.rules.timelines import segment_name, segment_number
 
 HEADER: Final = struct.Struct("@8xQ4xQII")
 """The position of a page. A segment's first page also has the system identifier, the segment size
@@ -56,6 +56,15 @@ def _segment(file: Path) -> _Segment | None:
 
 def _names(directory: Path) -> list[str]:
     return sorted(filter(_name.fullmatch, os.listdir(directory)))  # noqa: PTH208 thousands of names
+
+
+def read(directory: Path, timeline: int, position: int, length: int, size: int) -> bytes:
+    """Return bytes of one segment; nothing if that fails. A promotion may have renamed the file."""
+    name = segment_name(timeline, position // size, size)
+    for file in (name, f"{name}.partial", segment_name(timeline + 1, position // size, size)):
+        with suppress(OSError), (directory / file).open("rb", buffering=0) as opened:
+            return os.pread(opened.fileno(), length, position % size)
+    return b""
 
 
 def written_end(directory: Path) -> WalExtent | None:

@@ -73,7 +73,7 @@ def test_the_owner_of_a_missing_directory_is_unknown(tmp_path: Path) -> None:
         ("15\n", ""),
         ("17", ""),
         ("18", ""),
-        ("19", "PostgreSQL 19 is not supported"),
+        ("19", "PostgreSQL 19 is untested"),
         ("", "is damaged"),
     ],
 )

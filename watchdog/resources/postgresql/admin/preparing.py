@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from watchdog.observation import Unknown
-from watchdog.resources.postgresql import files, markers, postmaster, volumes, wal_volume
+from watchdog.resources.postgresql import files, markers, postmaster, untested, volumes, wal_volume
 from watchdog.resources.postgresql.admin import commands, destination, durable, lifecycle
 from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, as_root
 from watchdog.resources.postgresql.admin.installation import CONFIGURATION, DEBIAN, Installation
@@ -58,11 +58,12 @@ def planned_installation(data: Path) -> Installation:
     """Choose the binaries, owner and configuration path for a new database in `data`.
 
     The major version is taken from the path if it contains one. Otherwise it is the newest
-    supported version that is installed.
+    tested version that is installed, or else an untested one.
     """
-    supported = [str(major) for major in range(requirements.NEWEST, requirements.OLDEST - 1, -1)]
+    newest, oldest = requirements.NEWEST, requirements.OLDEST
+    majors = map(str, (*range(newest, oldest - 1, -1), *range(newest + 1, 2 * newest)))
     named = [part for part in data.parts if re.fullmatch(r"\d\d", part)][-1:]
-    for version in (one for one in named or supported if one in supported):
+    for version in (one for one in named or majors if int(one) >= oldest):
         with suppress(FileNotFoundError):
             programs = postmaster.bin_directory(version)
             if has_version(str(programs / "initdb"), version):
@@ -72,7 +73,7 @@ def planned_installation(data: Path) -> Installation:
                 return Installation(data, _new_owner(data), version, programs, config, name, (), {})
     raise AdminError(
         f"{' '.join(['PostgreSQL', *named])} is not installed, or not supported\n"
-        f"install the server package of version {supported[-1]} to {supported[0]}"
+        f"install the server package of version {oldest} or later"
     )
 
 
@@ -397,6 +398,17 @@ def in_session(
             "database postgres as a superuser without a password,\n"
             f"as with `local all {owner} peer` at the top of pg_hba.conf"
         ) from None
+
+
+def version_warnings(instance: Installation) -> Iterator[str]:
+    """Warn of an untested major version. Raises AdminError if the server fails its checks."""
+    major = int(instance.version)
+    for warning in requirements.version_warnings(major):
+        for one in in_session(
+            instance, partial(untested.problems, data=instance.data, major=major)
+        ):
+            raise AdminError(f"{one.cause}\n{one.remedy}")
+        yield f"{warning.cause}; {warning.remedy}"
 
 
 def copy_warnings(data: Path) -> Iterator[str]:

@@ -409,8 +409,6 @@ class Survey(NamedTuple):
 
     inventory: Inventory
     pending: Sequence[str] = ()
-    static: Collection[str] = ()
-    """The compared settings that only a restart changes."""
     locales: Sequence[DatabaseLocale] = ()
     clients: Clients = Clients()
     needs: Mapping[str, DatabaseNeeds] = {}
@@ -594,9 +592,8 @@ def _settings(own: Survey, wanted: Inventory, primary: str) -> Iterator[Report]:
         yield differences.SSL_OFF.report(primary=primary)
     for name in names[:DETAILED_MAX]:
         found = differences.SETTING_MISSING if theirs[name] == SET else differences.SETTING_DIFFERS
-        apply = "restart" if name in own.static else "reload"
         yield found.report(
-            setting=name, value=ours[name], primary_value=theirs[name], primary=primary, apply=apply
+            setting=name, value=ours[name], primary_value=theirs[name], primary=primary
         )
     if rest := names[DETAILED_MAX:]:
         yield differences.MORE_SETTINGS_DIFFER.report(primary=primary, settings=_listed(rest))

@@ -11,6 +11,7 @@ from watchdog.conditions.model import Report
 OLDEST: Final = 13
 """The oldest supported version: the first whose standbys switch primaries without a restart."""
 NEWEST: Final = 18
+"""The newest tested version. A later one must pass the checks of `untested`."""
 RECOVERY_TARGETS: Final = (
     "recovery_target",
     "recovery_target_lsn",
@@ -55,11 +56,13 @@ REJOIN_PROGRAMS: Final = {"copy": ("pg_rewind", "pg_basebackup"), "rewind": ("pg
 
 def version_problems(major: int) -> Iterator[Report]:
     """Yield a problem if the major version is unsupported. `major` is 0 if it is unknown."""
-    if major and not OLDEST <= major <= NEWEST:
-        product = "PostgreSQL" if major < OLDEST else "quorumdog"
-        yield conditions.UNSUPPORTED_VERSION.report(
-            major=major, oldest=OLDEST, newest=NEWEST, product=product
-        )
+    if 0 < major < OLDEST:
+        yield conditions.UNSUPPORTED_VERSION.report(major=major, oldest=OLDEST)
+
+
+def version_warnings(major: int) -> Iterator[Report]:
+    if major > NEWEST:
+        yield conditions.UNTESTED_VERSION.report(major=major, newest=NEWEST)
 
 
 def program_problems(installed: Collection[str], rejoin: str) -> Iterator[Report]:

@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.conditions.model import Report
-from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql import postmaster, untested
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
-from watchdog.resources.postgresql.rules import conninfo, drift, streaming
+from watchdog.resources.postgresql.rules import conninfo, drift, requirements, streaming
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.rules.drift import (
@@ -122,7 +122,7 @@ SELECT collname FROM used WHERE collversion <> pg_collation_actual_version(oid)
 
 
 async def read_survey(session: PgSession, version: int) -> Survey:
-    settings, pending, static = await read_settings(session)
+    settings, pending = await read_settings(session)
     rules, exempt = await _rules(session, version)
     providers = {row[0]: row[1] for row in await _optional(session, PROVIDERS) or ()}
     used, locales = await _locales(session, version, providers.get("c", ""))
@@ -130,7 +130,7 @@ async def read_survey(session: PgSession, version: int) -> Survey:
         await read_names(session, query) for query in (EXTENSIONS, LIBRARIES, PLUGINS)
     ]
     found = Inventory(settings, rules, extensions, libraries, plugins, locales, providers, exempt)
-    return Survey(found, pending, static, used)
+    return Survey(found, pending, used)
 
 
 async def read_clients(
@@ -175,24 +175,21 @@ def _array(texts: Sequence[str]) -> str:
     return f"ARRAY[{', '.join(map(literal, texts))}]::text[]"
 
 
-async def read_settings(session: PgSession) -> tuple[dict[str, str], list[str], list[str]]:
+async def read_settings(session: PgSession) -> tuple[dict[str, str], list[str]]:
     """Read the server's settings for the comparison with the primary.
 
-    Return their values, the names of those that await a restart, and the names of those that only a
-    restart can change.
+    Return their values, and the names of those that await a restart.
     """
     # This also sets pending_restart for changes that have not been reloaded.
     in_files = {row[0]: row[1] for row in await session.rows(IN_FILES)}
     values = {name: SET for name in in_files if "." in name}
-    pending, static = [], []
+    pending = []
     for row in await session.rows(SETTINGS.format(_array(drift.COMPARED_SETTINGS))):
         name, value, default, kind, unit, context, source, is_pending = row
         # The flag outlives a change that was taken back, and ignores the command line's precedence.
         is_from_file = name in in_files or source == "configuration file"
         if is_pending == "t" and is_from_file and source not in ("command line", "override"):
             pending.append(name)
-        if context == "postmaster":
-            static.append(name)
         if source in SESSION_SOURCES:
             value = in_files.get(name, default)
         if name in drift.COMMANDS:
@@ -201,7 +198,7 @@ async def read_settings(session: PgSession) -> tuple[dict[str, str], list[str], 
         elif name in drift.COMPARED_SETTINGS or (context == "user" and kind != "string"):
             values[name] = drift.normalized_value(value, kind, unit)
     compared = {name: value for name, value in values.items() if not name.startswith(UNCOMPARED)}
-    return compared, pending, static
+    return compared, pending
 
 
 async def _rules(session: PgSession, version: int) -> tuple[list[HbaRule] | None, list[str]]:
@@ -333,6 +330,7 @@ class DriftProbe:
         server = await in_thread(postmaster.find, self._data)
         if server is None or server.is_stopping:
             return False
+        await self._check_version(server)
         if primary != self._node:
             return await self._compare(server, primary)
         async with self._session(server) as session:
@@ -342,6 +340,13 @@ class DriftProbe:
         pending = drift.pending_restart(own.pending, is_primary=True)
         self._report([*pending, *map(drift.not_compared, omitted)])
         return True
+
+    async def _check_version(self, server: Postmaster) -> None:
+        found = [*requirements.version_warnings(server.version)]
+        if found:
+            async with self._session(server) as session:
+                found = await untested.problems(session, self._data, server.version) or found
+        self._report(found, "version")
 
     async def _compare(self, server: Postmaster, primary: str) -> bool:
         wanted = drift.decode_inventory(self._published_by(primary))
@@ -402,7 +407,7 @@ class DriftProbe:
         announced = (name.lower() for info in infos for name in (*info.addresses, *info.names))
         return {*self._servers, *self._servers.values(), *state.vips, *announced}
 
-    def _report(self, found: Sequence[Report]) -> None:
+    def _report(self, found: Sequence[Report], source: str = SOURCE) -> None:
         faults = [one for one in found if self._promotes and drift.is_fault(one)]
-        self._state.set_problems(SOURCE, faults)
-        self._state.set_warnings(SOURCE, self._node, (one for one in found if one not in faults))
+        self._state.set_problems(source, faults)
+        self._state.set_warnings(source, self._node, (one for one in found if one not in faults))

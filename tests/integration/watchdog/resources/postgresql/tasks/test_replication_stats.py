@@ -116,7 +116,7 @@ def test_problems_are_published_only_with_automatic_failover(tmp_path: Path) -> 
 
     async def story(server: FakeServer) -> None:
         server.write_pid_file(2**22 + 1)
-        (tmp_path / "PG_VERSION").write_text("19\n", encoding="ascii")
+        (tmp_path / "PG_VERSION").write_text("12\n", encoding="ascii")
         state = ClusterState()
         state.set_problems("slots", [Report("slot_missing", "cause", "remedy")])
         state.set_advice("slots", ["a notice"])
@@ -128,7 +128,7 @@ def test_problems_are_published_only_with_automatic_failover(tmp_path: Path) -> 
         assert codes == ["server_down", "slot_missing", "unsupported_version"]
         assert found == {"problems": state.published["problems"], "advice": ["a notice"]}
         assert manual["problems"] == []
-        assert "PostgreSQL 19 is not supported" in manual["advice"][0]
+        assert "PostgreSQL 12 is not supported" in manual["advice"][0]
 
     play(tmp_path, story)
 

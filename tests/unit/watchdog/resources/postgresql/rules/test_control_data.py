@@ -1,5 +1,7 @@
 """What `pg_control` says about a server that is down."""
 
+import struct
+
 import pytest
 
 from watchdog.resources.postgresql.rules import control_data
@@ -70,3 +72,27 @@ def test_control_data_of_another_version_is_refused(data: bytes) -> None:
     """Its fields may be elsewhere."""
     with pytest.raises(ValueError, match="pg_control"):
         control_data.parse_control_data(data.decode())
+
+
+def wal_with(checkpoint, redo):
+    """A reader of WAL that has a checkpoint record of 122 bytes."""
+    record = struct.pack("=IIQBBxxIBBQ", 122, 0, 1, 0, 0, 99, 255, 96, redo)
+    places = (x for x in range(checkpoint, checkpoint + 99) if x % PAGE >= 24 and x % FILE >= 40)
+    content = dict(zip(places, record, strict=False))
+    return lambda _, start, length, __: bytes(content[x] for x in range(start, start + length))
+
+
+@pytest.mark.parametrize(
+    ("start", "headers"),
+    [(40, 0), (PAGE - 128, 0), (PAGE - 120, 24), (PAGE - 32, 24), (FILE - 8, 40)],
+)
+def test_the_size_of_the_checkpoint_record_is_read_from_the_wal(start, headers):
+    output = pg_control(start, layout=1905).decode()
+    found = control_data.parse_control_data(output, wal_with(start, start))
+    assert found.end == start + 128 + headers
+
+
+@pytest.mark.parametrize("read", [lambda *_: b"", wal_with(40, redo=48)], ids=["missing", "other"])
+def test_the_final_position_of_an_untested_version_is_never_guessed(read):
+    with pytest.raises(ValueError, match="shutdown checkpoint"):
+        control_data.parse_control_data(pg_control(40, layout=1905).decode(), read)
