@@ -389,6 +389,7 @@ LOGICAL_SLOTS: Final = Condition(
     confirm="Query `pg_replication_slots` on the primary.",
     cause="a switchover or failover loses these logical replication slots, with their unread "
     "changes: {slots}",
-    remedy="on PostgreSQL 17 and later, enable their option `failover`; otherwise "
-    "resynchronize their consumers after each move",
+    remedy="on PostgreSQL 17 and later, stop each consumer and run `ALTER SUBSCRIPTION name SET "
+    "(failover = true)` on the subscriber, or `ALTER_REPLICATION_SLOT name (FAILOVER)` in a "
+    "replication connection; otherwise resynchronize the consumers after each move",
 )

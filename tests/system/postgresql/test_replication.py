@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.postgresql import postgresql
+from harness.postgresql import Instance, make_directory, postgresql, psql
 from harness.safety import expect_safe
 from tests.system.postgresql.replicating import KEEP_MIB, RECEIVER, VIP, ReplicatingPair
 from tests.system.postgresql.servers import Servers, wait
@@ -552,6 +552,55 @@ def test_a_logical_slot_that_a_failover_would_lose_is_named(pair) -> None:
     pair.until("a warning", lambda: "changes: cdc'" in str(state.published.get("warnings")))
     servers.ask("a", "SELECT pg_drop_replication_slot('cdc')")
     pair.until("no warning", lambda: not state.published["warnings"])
+
+
+@pytest.fixture
+def subscriber(pair):
+    """A third server, `c`."""
+    servers = pair.servers
+    make_directory(servers.folder / "c")
+    Instance(servers.data("c")).create()
+    servers.configure("c")
+    servers.start("c")
+    yield lambda statement: servers.ask("c", statement)
+    servers.stop("c", "immediate")
+
+
+@pytest.mark.postgresql_min(17)
+def test_after_the_remedy_a_subscriber_and_pg_recvlogical_survive_a_switchover(pair, subscriber):
+    servers, state = pair.servers, pair.keepers["a"].state
+    primary = f"host={servers.address('a')},{servers.address('b')} port={servers.port} "
+    primary += "user=postgres dbname=postgres target_session_attrs=primary"
+    capture = "pg_recvlogical", "--no-loop", "-S", "cdc", "-d", primary
+    servers.ask("a", "CREATE TABLE events (n int); CREATE PUBLICATION p FOR ALL TABLES")
+    servers.run(*capture, "--create-slot")
+    subscriber("CREATE TABLE events (n int)")
+    options = "enabled = false, copy_data = false"
+    subscriber(f"CREATE SUBSCRIPTION s CONNECTION '{primary}' PUBLICATION p WITH ({options})")
+    pair.until("a warning", lambda: "changes: cdc, s'" in str(state.published.get("warnings")))
+    subscriber("ALTER SUBSCRIPTION s SET (failover = true)")
+    alter = psql(f"{primary} replication=database", "ALTER_REPLICATION_SLOT cdc (FAILOVER)")
+    servers.run("psql", *alter[1:])
+    pair.until("no warning", lambda: not state.published["warnings"])
+    use_slot(pair, sync_replication_slots="on")
+    pair.restart("b")
+
+    def are_synced() -> bool:
+        servers.ask("a", "SELECT pg_current_xact_id(), pg_log_standby_snapshot()")
+        for name in ("cdc", "s"):
+            servers.ask("a", f"SELECT pg_replication_slot_advance('{name}', pg_current_wal_lsn())")
+        usable = "SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary"
+        return servers.ask("b", usable) == "2"
+
+    pair.until("copies of the slots", are_synced)
+    subscriber("ALTER SUBSCRIPTION s ENABLE")
+    servers.ask("a", "INSERT INTO events SELECT generate_series(1, 100)")
+    servers.wait("c", "SELECT count(*) FROM events", "100")
+    pair.switch_over()
+    servers.ask("b", "INSERT INTO events SELECT generate_series(101, 200)")
+    servers.wait("c", "SELECT count(*), count(DISTINCT n) FROM events", "200|200")
+    end = servers.ask("b", "SELECT pg_current_wal_lsn()")
+    assert servers.run(*capture, "--start", "-F0", "-f-", "-E", end).count("INSERT") == 200
 
 
 def test_a_stalled_logical_client_does_not_hold_up_a_shutdown(pair) -> None:

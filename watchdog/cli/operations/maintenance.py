@@ -229,7 +229,8 @@ def switchover_command(
 
 def lost_slots(status: StatusReply) -> list[FailoverProblem]:
     problems = status["failover"]["problems"] if status["failover"] else []
-    return [one for one in problems if one["code"] == PostgresqlCode.LOGICAL_SLOTS.prefixed]
+    codes = PostgresqlCode.LOGICAL_SLOTS.prefixed, PostgresqlCode.FAILOVER_SLOT_NOT_SYNCED.prefixed
+    return [one for one in problems if one["code"] in codes]
 
 
 def warn_of_lost_slots(status: StatusReply) -> bool:

@@ -227,8 +227,12 @@ def test_a_drain_needs_force_if_no_standby_would_work(tmp_path: Path) -> None:
         assert CliRunner().invoke(main, [*words, "--force"]).exit_code == 0
 
 
-def with_logical_slot():
-    problem = {"node": "a", "code": "postgresql_logical_slots", "severity": "warning"}
+def test_a_failover_slot_without_a_copy_on_a_standby_is_named_too():
+    assert maintenance.warn_of_lost_slots(with_logical_slot("postgresql_failover_slot_not_synced"))
+
+
+def with_logical_slot(code="postgresql_logical_slots"):
+    problem = {"node": "a", "code": code, "severity": "warning"}
     return led_by_a() | {"failover": {"problems": [problem | {"text": "loses cdc", "remedy": ""}]}}
 
 
