@@ -15,7 +15,6 @@ _PREVENTED: Final = {
     Impact.FAILOVER: "no node would take over",
 }
 _GENERIC: Final = {
-    "apply": "reload or restart",
     "ip": "ip",
     "product": "PostgreSQL or quorumdog",
     "repair": "repair the cause",

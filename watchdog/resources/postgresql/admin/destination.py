@@ -351,7 +351,8 @@ class StandbyConfiguration:
         if used is None or instance.config not in used.texts:
             raise AdminError(
                 "the replication role cannot read the primary's configuration\nrun `quorumdog "
-                "postgresql prepare` there, or name a superuser with --login user=NAME"
+                "postgresql prepare` there, name a superuser with --login user=NAME, or edit the "
+                "files yourself"
             )
         self.warnings += [f"{x} cannot be copied; compare it yourself" for x in used.unavailable]
         originals = dict.fromkeys(used.surplus, "") | self._in_use()
@@ -526,7 +527,8 @@ class StandbyConfiguration:
                 causes = re.findall(r"LOG: +(.*?)(?: in file .*)?$", error.output, re.MULTILINE)
                 raise AdminError(
                     f"the server would not start here: {'; '.join(causes) or error}\n"
-                    "install what is missing, such as a locale, or add -c NAME=VALUE"
+                    "correct it on the primary, install what is missing here, such as a locale, "
+                    "or add -c NAME=VALUE"
                 ) from None
 
 

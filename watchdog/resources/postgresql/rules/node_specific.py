@@ -57,7 +57,7 @@ def _inserted(lines: list[str], at: int, line: str) -> list[str]:
 def merged(theirs: str, ours: str, is_kept: Callable[[str], bool] = is_marked) -> str:
     """Return the primary's text with the local lines that must be kept.
 
-    Each goes behind the last preceding line that both files have, and so ahead of any new rule.
+    Each goes behind the last preceding line that both files have, ahead of new lines there.
     """
     lines, at = _lines(theirs), 0
     bare = [line.strip() for line in lines]

@@ -3,7 +3,8 @@
 At worst, pg_wal holds `wal_keep_size` in addition to `max_wal_size`. Too little old WAL costs a
 re-clone, but a full volume stops the server, so the space takes precedence over `wal_keep_mib`.
 
-A space before the unit marks a value as quorumdog's. An operator's value is never lowered.
+A space before the unit marks a value as quorumdog's. An operator's value is never lowered, even
+if it was put into postgresql.conf later.
 """
 
 import re
@@ -45,7 +46,7 @@ def fitted(wanted: int, kept: int, volume: WalVolume) -> int:
     target = wanted if wanted <= volume.spare * 3 // 4 else half - half % volume.segment
     if (is_ours and kept > volume.spare) or (is_marked and kept > wanted > 0):
         kept = min(kept, _mib(volume.inherited))
-    return max(kept, target)
+    return max(kept, target, _mib(volume.inherited) if is_marked else 0)
 
 
 def marked(size: int) -> str:

@@ -18,6 +18,7 @@ CASES = {
     "volume enlarged": (1024, 32, LARGE._replace(written="32 MB"), 1024, ""),
     "the operator's": (1024, 2048, SMALL._replace(written="2GB"), 2048, "stops the server"),
     "the operator's beneath": (1024, 1024, WalVolume(192, 48, 16, "1024MB", "96MB"), 96, "only"),
+    "raised beneath": (64, 64, LARGE._replace(written="64 MB", inherited="4GB"), 4096, ""),
     "option off": (0, 1024, SMALL._replace(written="1024MB"), 1024, "stops the server"),
 }
 

@@ -1,0 +1,166 @@
+"""The configuration of a standby, for generated hosts and without a server."""
+
+import os
+import re
+import shutil
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from tests.integration.postgresql_hosts import RULE, append, move_and_link, seeds, vary
+from watchdog.resources.postgresql.admin import clone
+from watchdog.resources.postgresql.admin.commands import AdminError
+from watchdog.resources.postgresql.admin.destination import StandbyConfiguration
+from watchdog.resources.postgresql.admin.primary_files import PrimaryFiles
+from watchdog.resources.postgresql.rules import node_specific, settings
+from watchdog.resources.postgresql.rules.cloning import ExportedConfiguration
+
+OWN = {"primary_conninfo": "host=a", "cluster_name": "b", "shared_buffers": "1GB"}
+REJECT = "host all all 10.9.0.7/32 reject  # node-specific\n"
+REPLICATION = "host replication repl 10.0.0.1/32 md5\n"
+
+
+def parsed(file):
+    """The settings as the server reads them. A missing include is an error."""
+    found = {}
+    for line in file.read_text().splitlines():
+        for name, value in settings.read(line).items():
+            path = file.parent / value
+            if name == "include_dir":
+                for one in sorted(x for x in path.iterdir() if x.suffix == ".conf"):
+                    found |= parsed(one)
+            elif not name.startswith("include"):
+                found[name] = value
+            elif name == "include" or path.exists():
+                found |= parsed(path)
+    return found
+
+
+class Host:
+    """Stands in for the local installation, or for the primary's server."""
+
+    def __init__(self, root, is_debian):
+        self.root, self.data, self.programs = root, root / "data", root / "bin"
+        self.home = root / "etc" if is_debian else self.data
+        self.config, self.hba = self.home / "postgresql.conf", self.home / "pg_hba.conf"
+        self.owner = SimpleNamespace(name="postgres", uid=os.geteuid())
+        append(self.config, "# settings\n")
+        append(self.hba, "local all all peer\n")
+        append(self.home / "pg_ident.conf", "")
+        append(self.data / settings.AUTO_CONF, "")
+
+    def run(self, *_):
+        """Accept any settings."""
+
+    def query(self, statement):
+        path = Path(re.search(r"'(/.*?)'", statement)[1])
+        if "pg_ls_dir" in statement:
+            return "\n".join(one.name for one in path.glob("*"))
+        return f"{path.read_bytes().hex()}\n" if path.is_file() else ""
+
+    def settings(self):
+        return parsed(self.config) | parsed(self.data / settings.AUTO_CONF)
+
+    def configuration_from(self, primary, is_own_rule=None):
+        home, data = primary.home, primary.data
+        outside = [x for x in home.rglob("*") if x.is_file() and home != data]
+        files = {str(x.relative_to(home)): x.read_bytes().decode() for x in outside}
+        export = ExportedConfiguration(
+            str(home), "postgresql.conf", str(data), primary.settings(), files
+        )
+        used = PrimaryFiles(self, primary, export)
+        return StandbyConfiguration(self, export, used, lambda _: OWN, is_own_rule, is_kept=False)
+
+    def clone(self, primary):
+        def links(directory, names):
+            return [name for name in names if Path(directory, name).is_symlink()]
+
+        configuration = self.configuration_from(primary)
+        configuration.check()
+        backup = shutil.copytree(primary.data, self.root / "backup", ignore=links)
+        install(configuration.files(backup), configuration.modes)
+
+    def copy_config(self, primary):
+        configuration = self.configuration_from(
+            primary, lambda line: node_specific.admits_primary(line, "repl", ["10.0.0.1"])
+        )
+        writes, altered = configuration.updates({})
+        install(writes, configuration.modes)
+        return writes | altered
+
+
+def install(writes, modes):
+    for path, text in writes.items():
+        clone.write_file(path, text, modes.get(path, clone.ANY_MODE))
+
+
+@pytest.fixture(autouse=True)
+def _without_flushes(monkeypatch):
+    monkeypatch.setattr(os, "fsync", lambda _: None)
+
+
+@pytest.mark.parametrize("seed", seeds(20))
+def test_a_generated_host_is_cloned_and_later_changes_are_copied_both_ways(tmp_path, seed):
+    random = Random(seed)
+    a, b = (Host(tmp_path / name, random.random() < 0.5) for name in "ab")
+    tuning = vary(random, a.home, a.data, a.root / "git")
+    linked = random.choice((b.config, b.hba))
+    move_and_link(linked, b.root / "git")
+    b.clone(a)
+    assert b.settings().items() >= (OWN | {"work_mem": "7MB"}).items()
+    script = Path(b.settings()["archive_command"].removesuffix(" %p"))
+    assert script.is_relative_to(b.root)
+    assert script.stat().st_mode & 0o100
+    for name in re.findall(r"@(\S+)", b.hba.read_text()):
+        assert (b.home / name).read_text() == "app\n"
+    copies = filter(Path.is_file, (*b.home.rglob("*"), *b.data.rglob("*")))
+    assert not [x for x in copies if re.search(f"an earlier line|{a.root}/", x.read_text())]
+    assert b.copy_config(a) == {}
+
+    append(tuning, "work_mem = 9MB\nshared_buffers = 8GB\nport = 5433\n")
+    append(a.hba, RULE.format("all"))
+    append(b.hba, REJECT + REPLICATION + RULE.format("former"))
+    b.hba.chmod(0o660)
+    b.copy_config(a)
+    assert b.settings().items() >= (OWN | {"work_mem": "9MB"}).items()
+    assert "port" not in b.settings()
+    assert b.hba.read_text().endswith(REJECT + REPLICATION + RULE.format("all"))
+    assert b.hba.stat().st_mode & 0o777 == 0o660
+    assert linked.is_symlink()
+    assert b.copy_config(a) == {}
+
+    own = {name: a.settings()[name] for name in ("port", "cluster_name", "shared_buffers")}
+    a.copy_config(b)
+    assert a.settings().items() >= own.items()
+    assert REJECT not in a.hba.read_text()
+    append(b.config, "shared_buffers = 2GB\n")
+    assert b.settings()["shared_buffers"] == "2GB"
+
+
+@pytest.mark.parametrize("is_rule", [False, True])
+def test_a_missing_include_is_found_before_the_copy(tmp_path, is_rule):
+    a, b = Host(tmp_path / "a", True), Host(tmp_path / "b", True)
+    append(a.root / "site", "")
+    append(*((a.hba, RULE.format("@../site")) if is_rule else (a.config, "include '../site'\n")))
+    with pytest.raises(AdminError, match="b/site, which is missing here"):
+        b.configuration_from(a).check()
+
+
+def test_a_file_that_the_primary_has_deleted_loses_its_effect(tmp_path):
+    a, b = Host(tmp_path / "a", False), Host(tmp_path / "b", False)
+    append(a.config, "include_dir 'conf.d'\n")
+    append(a.home / "conf.d/old.conf", "work_mem = 7MB\n")
+    b.clone(a)
+    (a.home / "conf.d/old.conf").unlink()
+    b.copy_config(a)
+    assert "work_mem" not in b.settings()
+
+
+def test_a_linked_file_that_the_primary_shares_is_not_changed(tmp_path):
+    a, b = Host(tmp_path / "a", False), Host(tmp_path / "b", False)
+    for host in (a, b):
+        move_and_link(host.config, tmp_path / "nfs")
+    b.clone(a)
+    assert a.settings() == {}
