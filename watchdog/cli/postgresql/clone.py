@@ -387,8 +387,8 @@ def _plan(job: NewStandby, request: CloneRequest) -> Iterator[str]:
     if job.omitted:
         names = ", ".join(job.omitted)
         yield f"                except {names}, which may be secret; copy what this server needs"
-    for one in requirements.version_warnings(job.source.major):
-        yield f"warning: {one.cause}; {one.remedy}"
+    for warning in requirements.version_warnings(job.source.major):
+        yield f"warning: {warning.cause}; {warning.remedy}"
 
 
 def describe_synchronous(names: str, standby: str, primary: str) -> str:
