@@ -265,12 +265,12 @@ def wal_fault(data: Path, pid: int | None = None) -> VolumeFault | None:
     """Return a fault if the WAL volume is missing or stale. A restored backup needs no segment."""
     is_backup = (data / files.BACKUP_LABEL).exists()
     wal = as_seen_by(pid, data / "pg_wal")
-    path = os.path.realpath(data / "pg_wal")
     if not files.entries(wal, "archive_status" if pid or is_backup else "[0-9A-F]" * 24):
-        return VolumeFault(conditions.WAL_MISSING.report(path=path))
+        return VolumeFault(conditions.WAL_MISSING.report(path=os.path.realpath(data / "pg_wal")))
     mark = None if is_backup or files.is_blocked(data) else _wal_mark(data)
     if mark is None or wal_files.has_reached(wal, *mark):
         return None
+    path = os.path.realpath(data / "pg_wal")
     return VolumeFault(conditions.WAL_OUTDATED.report(path=path, file=str(data / PROBE)))
 
 

@@ -21,6 +21,9 @@ SELECT hashtext(ROW(
   (pg_stat_file(current_setting('ident_file'), true)).change,
   ARRAY(SELECT (name, setting, error)::text FROM pg_file_settings),
   ARRAY(SELECT xmin FROM pg_authid WHERE rolsuper OR rolreplication),
+  ARRAY(SELECT m.xmin FROM pg_auth_members m JOIN pg_authid r ON r.oid = member AND rolreplication),
+  ARRAY(SELECT xmin FROM pg_proc
+        WHERE proname IN ('pg_ls_dir', 'pg_stat_file', 'pg_read_binary_file')),
   ARRAY(SELECT xmin FROM pg_database),
   ARRAY(SELECT xmin FROM pg_db_role_setting),
   ARRAY(SELECT (slot_name, active, wal_status)::text FROM pg_get_replication_slots()),

@@ -34,6 +34,7 @@ from watchdog.resources.postgresql.session import (
 from watchdog.system import procfs
 
 PROBE_POLL_S: Final = 2.0
+REST_S: Final = 10.0
 PROBE_INTERVAL_S: Final = 60.0
 PROBE_LIMIT_S: Final = 30.0
 PROBE_LIMIT_SYNCS: Final = 10
@@ -101,19 +102,16 @@ class ArchiveProbe:
         probed, due = None, 0.0
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(PROBE_POLL_S):
+                async with asyncio.timeout(REST_S if state.steadiness.is_steady else PROBE_POLL_S):
                     await self._is_due.wait()
             is_urgent = self._is_due.is_set() or self._suspended_at is not None
             self._is_due.clear()
             self.was_suspended &= is_urgent or state.primary is None
-            is_due = bool(self._failures) or loop.time() >= due
-            if state.steadiness.is_steady and probed and not (is_urgent or is_due):
-                continue
             # Other tasks report an unreachable server.
             with contextlib.suppress(*PG_ERRORS):
                 server = await in_thread(postmaster.find, self._data)
                 subject = server, state.restore_command
-                is_due |= subject != probed
+                is_due = subject != probed or self._failures or loop.time() >= due
                 if server and not server.is_stopping and (is_urgent or (state.primary and is_due)):
                     probed = None
                     await self.probe(server)

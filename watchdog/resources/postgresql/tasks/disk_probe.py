@@ -63,6 +63,7 @@ class DiskProbe:
         self._warnings: list[str] = []
         self._is_failing = False
         self._on_wal_device = {self._data / "pg_wal"}
+        self._mark = (0, 0), b""
         self._progress: object = None
         self._volumes: tuple[int | None, VolumeFault | Unknown | None] = None, None
         """The postmaster's pid at the last probe, and what its data lacked."""
@@ -180,12 +181,19 @@ class DiskProbe:
             return [f"a missing volume might not be noticed: {error}"]
         return []
 
+    def _wal_mark(self, pid: int) -> bytes:
+        basis = pid, self._state.flushed
+        if basis != self._mark[0] or not self._state.steadiness.is_steady:
+            self._mark = basis, volumes.next_wal_mark(self._data, *basis)
+        return self._mark[1]
+
     def _test(self, pid: int, directory: Path, wal: Path, tested: set[int]) -> int:
         """Write to `directory` unless its device is in `tested`. Return the duration in ms."""
         self._access = _Access(wal, time.monotonic())
-        wal_device = as_seen_by(pid, wal).stat().st_dev
+        wal_path = as_seen_by(pid, wal)
+        wal_device = wal_path.stat().st_dev
         self._access = _Access(directory, time.monotonic())
-        path = as_seen_by(pid, directory)
+        path = wal_path if directory == wal else as_seen_by(pid, directory)
         status = path.stat()
         if status.st_dev == wal_device:
             self._on_wal_device.add(directory)
@@ -197,7 +205,7 @@ class DiskProbe:
         access = _Access(directory, time.monotonic(), status.st_dev, status.st_dev == wal_device)
         self._access = access
         is_home = directory == self._data
-        mark = volumes.next_wal_mark(self._data, pid, self._state.flushed) if is_home else b""
+        mark = self._wal_mark(pid) if is_home else b""
         if volumes.is_left_by_root(path / FILE):
             (path / FILE).unlink()
         durable.touch(path / FILE)

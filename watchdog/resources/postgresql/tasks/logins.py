@@ -437,6 +437,8 @@ class LoginProbe:
                 conditions.STANDBY_NAMES_NOT_STORED if is_primary else conditions.ROUTE_NOT_STORED
             )
             found(lost.report(peer=node, error=str(error)))
+        if replication.state.steadiness.is_steady and not self._failures:
+            return  # the peer's revision covers all else that the login of pg_rewind needs
         if self._rejoin != "off" and (
             failure := await _try_rewind(server, local, node, verified.route)
         ):
