@@ -18,6 +18,7 @@ from typing import Any, Final
 from harness.safety import UNSAFE, SafetyViolation
 from tests.nemesis import monitor_faults, pair_faults, plan, report
 from tests.nemesis.engine import Result, Run
+from tests.nemesis.fallback_faults import FALLBACK_FAULTS
 from tests.nemesis.faults import FAULTS
 from tests.nemesis.latent import command as latent
 from tests.nemesis.latent.trial import NOTICE_S
@@ -36,6 +37,7 @@ WITH_POSTGRESQL: Final = (*WITH_SERVERS, *STALE_PRIMARY, *POWER_FAULTS)
 CATALOGUES: Final = (
     FAULTS,
     WITH_POSTGRESQL,
+    FALLBACK_FAULTS,
     IN_PRODUCTION,
     WITH_POOLER,
     monitor_faults.WITH_MONITORS,
@@ -61,6 +63,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.service:
         return _run_mode(parser, options, "service", services.main)
     options.catalogue = WITH_POSTGRESQL if options.postgresql else FAULTS
+    if options.postgresql == "fallback":
+        options.nodes, options.catalogue = "2w", (*WITH_POSTGRESQL, *FALLBACK_FAULTS)
     if options.release:  # no release has `second_address`
         options.catalogue = [fault for fault in options.catalogue if fault.kind != "links"]
     short = plan.SHORT_SERVERS if options.postgresql else plan.SHORT
@@ -140,7 +144,10 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--timing", choices=tuple(PROFILES), default="default")
     parser.add_argument("--gate", choices=("auto", "none"), default="auto")
     parser.add_argument(
-        "--postgresql", choices=("sync", "async"), default="", help="with servers, and clients"
+        "--postgresql",
+        choices=("sync", "async", "fallback"),
+        default="",
+        help="with servers, and clients; `fallback` implies --nodes 2w",
     )
     variants = parser.add_mutually_exclusive_group()
     variants.add_argument(

@@ -93,6 +93,8 @@ class Fault:
             return (leader,)
         others = [name for name in testbed.names if name != leader]
         if self.strikes == "follower":
+            if testbed.site is not None:  # many of these faults need a server
+                others = [name for name in others if name != testbed.shape.witness]
             return (dice.choices(others)[0],)
         return (leader, *others)
 

@@ -24,7 +24,7 @@ from watchdog.cli.demo.lab import VIP, run
 NOTICE_S: Final = 30.0
 
 
-def _power_off(it: Injection) -> None:
+def power_off(it: Injection) -> None:
     testbed, lab = it.testbed, it.testbed.cluster.lab
     for name in it.victims:
         testbed.signal(name, signal.SIGSTOP)
@@ -59,7 +59,7 @@ def _power_off(it: Injection) -> None:
         canary.unlink(missing_ok=True)
 
 
-def _power_on(it: Injection) -> None:
+def power_on(it: Injection) -> None:
     for name in it.victims:
         it.testbed.cluster.lab.heal(name)
         it.testbed.start(name)
@@ -67,9 +67,9 @@ def _power_on(it: Injection) -> None:
 
 @contextmanager
 def power_cut(it: Injection) -> Iterator[None]:
-    _power_off(it)
+    power_off(it)
     yield
-    _power_on(it)
+    power_on(it)
 
 
 @contextmanager
@@ -96,10 +96,10 @@ def missing_volume(volume: str, it: Injection) -> Iterator[None]:
         expect_safe(not is_up, f"the server of {it.victim} accepts queries without {path}")
         return path in json.dumps(it.testbed.cluster.cluster.status(it.victim))
 
-    _power_off(it)
+    power_off(it)
     with databases.unmounted(it.victim, volume):
         site.disks[it.victim].sync()
-        _power_on(it)
+        power_on(it)
         it.testbed.wait(
             "the keeper runs", partial(pids_of, it.testbed, it.victim, "keeper"), START_S
         )
@@ -108,9 +108,9 @@ def missing_volume(volume: str, it: Injection) -> Iterator[None]:
         yield
         assert is_reported(), f"the status of {it.victim} no longer names {path}"
         site.disks[it.victim].sync()
-        _power_off(it)
+        power_off(it)
     site.disks[it.victim].sync()
-    _power_on(it)
+    power_on(it)
 
 
 def _fault(name: str, does: Does, moves: tuple[int, int], *nodes: str) -> Fault:

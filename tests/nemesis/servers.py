@@ -86,7 +86,7 @@ class DatabaseWorkload:
     ) -> None:
         """Start all servers, before the nodes."""
         self.is_synchronous = is_synchronous
-        names = ", ".join(self._cluster.names)
+        names = ", ".join(self._cluster.names[: -self._witnesses or None])
         setting = f"ANY 1 ({names})" if is_synchronous else ""
         settings += "fsync = on\n" if can_freeze or has_volumes else ""
         kind = ProductionDatabases if is_production else Databases

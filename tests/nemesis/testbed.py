@@ -77,7 +77,7 @@ class Topology:
     gate: str = "auto"
     timing: str = "default"
     postgresql: str = ""
-    """sync | async: with servers and this replication. Empty: without."""
+    """sync | async | fallback: with servers and this replication. Empty: without."""
     is_production: bool = False
     """The servers are those of production.py."""
     release: str = ""
@@ -304,6 +304,7 @@ def opened(
     """Run a cluster, and yield it once it is healthy. `prepare` runs before any daemon starts."""
     tables = monitors.TABLE if shape.has_monitors else CHECK
     tables += (HOOKS if shape.kind == "hooks" else "") + (TABLE if shape.postgresql else "")
+    tables += "synchronous_fallback = true\n" if shape.postgresql == "fallback" else ""
     tables += f"wal_keep_mib = {KEEP_MIB}\n" if shape.is_production else ""
     tables += pooler.TABLES if shape.has_pooler else ""
     fence = pooler.FENCE_OPTION if shape.has_pooler else ""
@@ -378,7 +379,7 @@ def _running(testbed: NemesisTestbed, cleanup: ExitStack) -> Iterator[NemesisTes
         if testbed.shape.postgresql:
             testbed.site = site
             site.create(
-                is_synchronous=testbed.shape.postgresql == "sync",
+                is_synchronous=testbed.shape.postgresql != "async",
                 is_production=testbed.shape.is_production,
                 can_freeze=testbed.shape.kind == "server-disks",
                 has_volumes=has_volumes,

@@ -10,7 +10,7 @@ from watchdog.guardian.rules.claim import CLAIMED, ClaimPhase, ClaimState
 from watchdog.resources.postgresql import keeper, monitor
 from watchdog.resources.postgresql.registration import PostmasterRegistration
 from watchdog.resources.postgresql.rules import choice
-from watchdog.resources.postgresql.rules.machine import flush_mark, replay, selection
+from watchdog.resources.postgresql.rules.machine import fallback, flush_mark, replay, selection
 from watchdog.resources.postgresql.rules.machine.pair_primary import PairPrimary
 from watchdog.resources.postgresql.rules.machine.pair_proof import PairProof
 
@@ -81,6 +81,13 @@ ABANDONED_PROMOTION: Final = Plant(
     "step",
     _never_stopped,
     "promotion_outlasts_its_timeout",
+)
+OUTDATED_STANDBY: Final = Plant(
+    "an outdated standby is promoted",
+    fallback,
+    "blocker",
+    lambda _: lambda *_: None,
+    "only_a_rebooted_witness_knows_that_the_standby_is_outdated",
 )
 POSTGRES_PLANTS: Final = {
     REPLAY_POSITION: checkers.SYNCHRONOUS_COMMITS,
@@ -176,4 +183,12 @@ POSTGRES_PLANTS: Final = {
         lambda _: lambda *_: None,
         "fence_becomes_possible_after_the_fallback",
     ): checkers.SYNCHRONOUS_COMMITS,
+    Plant(
+        "the primary falls back before a quorum has stored that",
+        fallback,
+        "is_stored_by_quorum",
+        lambda _: lambda *_: True,
+        "witness_cannot_store_the_fallback",
+    ): checkers.SYNCHRONOUS_COMMITS,
+    OUTDATED_STANDBY: checkers.SYNCHRONOUS_COMMITS,
 }

@@ -9,6 +9,7 @@ from tests.simulation.context import Violation
 from tests.simulation.planted import Plant
 from tests.simulation.planted_postgresql import (
     ABANDONED_PROMOTION,
+    OUTDATED_STANDBY,
     POSTGRES_PLANTS,
     REPLAY_POSITION,
 )
@@ -35,23 +36,25 @@ def test_a_scenario_finds_the_planted_bug(plant: Plant) -> None:
 
 
 @pytest.mark.parametrize(
-    ("plant", "kinds", "first"),
+    ("plant", "kinds", "first", "topology"),
     [
-        (REPLAY_POSITION, ("overload",), 56),
-        (ABANDONED_PROMOTION, ("promotion disturbed", "switchover", "slow server"), 2),
+        (REPLAY_POSITION, ("overload",), 56, "3"),
+        (ABANDONED_PROMOTION, ("promotion disturbed", "switchover", "slow server"), 2, "3"),
+        (OUTDATED_STANDBY, ("fallback disturbed",), 0, "2w"),
     ],
-    ids=["lost commits", "two primaries"],
+    ids=["lost commits", "two primaries", "outdated standby"],
 )
-def test_random_faults_find_the_planted_bug(plant: Plant, kinds, first: int) -> None:
-    """To save time, the seeds run three synchronous servers and only the relevant faults.
+def test_random_faults_find_the_planted_bug(plant: Plant, kinds, first: int, topology: str) -> None:
+    """To save time, the seeds run synchronous servers and only the relevant faults.
 
     The search starts at a seed that is known to find the bug.
     """
 
     def run_seeds():
         for seed in range(FIRST_SEED + first, FIRST_SEED + first + 200):
-            mix, _ = draw_cluster(seed, profile="default", topology="3")
-            PostgresWorld(replace(mix, kinds=kinds), DatabaseConfig()).run()
+            mix, _ = draw_cluster(seed, profile="default", topology=topology)
+            database = DatabaseConfig(falls_back=topology == "2w")
+            PostgresWorld(replace(mix, kinds=kinds), database).run()
 
     with plant.planted(), pytest.raises(Violation) as caught:
         run_seeds()

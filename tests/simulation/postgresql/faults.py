@@ -7,6 +7,7 @@ from tests.simulation.faults import Fault, cycle_power
 from tests.simulation.postgresql.server import FULL_SPEED, WRITE_MAX, PostgresServer
 from tests.simulation.victims import down_ns, holder_or_any, victim
 from watchdog.core.maintenance import PAUSE
+from watchdog.resources.postgresql.rules.server import KeeperRecord
 from watchdog.timing.instant import MS, SECOND
 
 World = Any
@@ -199,6 +200,36 @@ def _disturb(world: World, machine: Any, rng: Random) -> None:
         world.later(_duration_ns(rng), end)
 
 
+def fallback_disturbed(world: World, rng: Random) -> bool:
+    """The standby is away. A node fails around the start or the end of the fallback."""
+    if (standby := _standby(world, rng)) is None:
+        return False
+    away_ns, network = rng.randrange(2 * SECOND, 20 * SECOND), world.network
+    standby.is_cut_off = True
+    if rng.random() < 0.7:
+        network.isolate(standby.machine.index)
+        world.later(away_ns, network.restore, standby.machine.index)
+    world.later(away_ns + rng.choice((0, 5 * SECOND)), setattr, standby, "is_cut_off", False)
+    failure_ns = away_ns + rng.randrange(-2 * SECOND, 4 * SECOND)
+    world.later(failure_ns, cycle_power, world, holder_or_any(world, rng), _duration_ns(rng))
+    if rng.random() < 0.5:
+        world.later(rng.randrange(away_ns), _disturb, world, rng.choice(world.voters), rng)
+    return True
+
+
+def witness_wiped(world: World, rng: Random) -> bool:
+    """The witness boots without its keeper's state file."""
+    (witness,) = (machine for machine in world.machines if not machine.has_server)
+    cycle_power(world, witness, down_ns(rng))
+    witness.keeper.stored = KeeperRecord()
+    return True
+
+
+FALLBACK_FAULTS: Final[dict[str, Fault]] = {
+    "fallback disturbed": fallback_disturbed,
+    "witness wiped": witness_wiped,
+}
+"""For `synchronous_fallback` with a witness."""
 POSTGRES_FAULTS: Final[dict[str, Fault]] = {
     fault.__name__.replace("_", " "): fault
     for fault in (

@@ -7,7 +7,7 @@ from typing import Final
 from tests.simulation.files import NAMES
 from tests.simulation.mix import STOP_ALL, Mix, draw
 from tests.simulation.pairs.mix import BOOTS_ALONE, HANDOVER_CUT, OPERATOR
-from tests.simulation.postgresql.faults import HOUR_NS, POSTGRES_FAULTS
+from tests.simulation.postgresql.faults import FALLBACK_FAULTS, HOUR_NS, POSTGRES_FAULTS
 from watchdog.timing.instant import SECOND
 
 FIRST_SEED: Final = 1_000_000_000
@@ -93,6 +93,10 @@ def draw_cluster(
         kinds = [kind for kind in kinds if pair_rng.random() < 0.5]
         kinds += [kind for kind in PAIR_KINDS if pair_rng.random() < 0.6]
         mix = replace(mix, two_node=pair_rng.choice(("manual", "fence")))
+    falls_back = topology in ("2", "2w") and pair_rng.random() < 0.7
+    if falls_back and topology == "2w":
+        kinds = [kind for kind in kinds if pair_rng.random() < 0.3]
+        kinds += [kind for kind in FALLBACK_FAULTS if pair_rng.random() < 0.7]
     mix = replace(
         mix,
         kinds=tuple(kinds) or ("power loss",),
@@ -108,5 +112,5 @@ def draw_cluster(
         delayed_node=rng.choice(NAMES[1:servers]) if rng.random() < 0.25 else "",
         apply_delay_ns=rng.choice((10 * SECOND, HOUR_NS)),
         lag_max=rng.choice((None, 1 << 20, 64 << 20)),
-        falls_back=topology == "2" and pair_rng.random() < 0.7,
+        falls_back=falls_back,
     )

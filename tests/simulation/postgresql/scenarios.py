@@ -42,6 +42,7 @@ def run_scenario(name: str, seed: int) -> None:
         world.expect_replication()
         if mode:
             world.expect_promise()
+        world.expect_current_standby()
         world.advance(2 * SECOND)
         play(world, *world.servers)
         world.heal()
@@ -1250,3 +1251,135 @@ def the_replaced_first_primary_and_a_voter_have_lost_their_state(world, alpha, *
     voter.machine.keeper.stored = KeeperRecord(
         primary.machine.keeper.stored.record
     )  # from a backup
+
+
+# --- `synchronous_fallback` with a witness
+
+
+def _outdate(world: PostgresWorld, standby: PostgresServer) -> None:
+    standby.is_cut_off = True
+    world.network.isolate(standby.machine.index)
+    _stall_ns(world, 9 * SECOND)
+    world.advance(SECOND)
+
+
+def _expect_to_wait_for(world: PostgresWorld, lost: PostgresServer, other: PostgresServer) -> None:
+    lost.machine.lose_power()
+    world.network.heal()
+    _expect_refusal(world, other, f"waits for {lost.name}")
+
+
+@scenario("2w", falls_back=True)
+def each_server_beside_a_witness_loses_power(world, alpha, beta):
+    for lost, survivor in ((beta, alpha), (alpha, beta), (beta, alpha)):
+        lost.machine.lose_power()
+        _stall_ns(world, 8 * SECOND)
+        _expect_primary(world, survivor)
+        lost.machine.power_on()
+        world.expect_current_standby()
+
+
+@scenario("2w", falls_back=True)
+def only_a_rebooted_witness_knows_that_the_standby_is_outdated(world, alpha, beta):
+    _outdate(world, beta)
+    witness = world.machines[-1]
+    witness.lose_power()
+    witness.power_on()
+    _expect_to_wait_for(world, alpha, beta)
+    beta.machine.keeper.accept_loss()
+    _expect_primary(world, beta)
+
+
+@scenario("2w", falls_back=True)
+def witness_of_a_fallback_is_wiped(world, alpha, beta):
+    _outdate(world, beta)
+    witness = world.machines[-1]
+    _reinstall(witness.postgres)
+    witness.power_on()
+    _expect_to_wait_for(world, alpha, beta)
+
+
+@scenario("2w", falls_back=True)
+def witness_of_a_fallback_is_downgraded_and_upgraded(world, alpha, beta):
+    _outdate(world, beta)
+    witness = world.machines[-1]
+    witness.lose_power()
+    witness.keeper.stored = witness.keeper.stored._replace(fallback_no=None)
+    witness.power_on()
+    _expect_to_wait_for(world, alpha, beta)
+
+
+@scenario("2w", falls_back=True)
+def witness_cannot_store_the_fallback(world, alpha, beta):
+    witness, beta.is_cut_off = world.machines[-1], True
+    witness.disk.fails = True
+    world.network.isolate(beta.machine.index)
+    world.advance(12 * SECOND)
+    alpha.machine.lose_power()
+    witness.lose_power()
+    witness.disk.fails = False
+    witness.power_on()
+    world.network.heal()
+    _expect_primary(world, beta)
+
+
+@scenario("2w", falls_back=True)
+def stalled_standby_stores_the_fallback_without_the_witness(world, alpha, beta):
+    witness, beta.is_cut_off = world.machines[-1], True
+    witness.lose_power()
+    _stall_ns(world, 9 * SECOND)
+    beta.machine.keeper.stop()
+    beta.machine.keeper.start()
+    witness.power_on()
+    _expect_to_wait_for(world, alpha, beta)
+
+
+@scenario("2w", falls_back=True)
+def witness_misses_the_end_of_the_fallback(world, alpha, beta):
+    witness, beta.is_cut_off = world.machines[-1], True
+    _stall_ns(world, 9 * SECOND)
+    witness.lose_power()
+    beta.is_cut_off = False
+    world.wait_until(EXPECTATION, lambda: beta.machine.keeper.stored.fallback_no % 2 == 0)
+    alpha.machine.lose_power()
+    witness.power_on()
+    _expect_primary(world, beta)
+
+
+@scenario("2w", falls_back=True)
+def primary_restarts_in_each_way_during_a_fallback(world, alpha, beta):
+    _outdate(world, beta)
+    for fail in (alpha.machine.keeper.stop, alpha.kill, alpha.machine.lose_power):
+        fail()
+        alpha.machine.power_on()
+        alpha.machine.keeper.start()
+        world.advance(3 * SECOND)
+        world.expect_commits(2 * FAILOVER_NS)
+    _expect_to_wait_for(world, alpha, beta)
+
+
+@scenario("2w", falls_back=True)
+def primary_is_stopped_beside_an_outdated_standby(world, alpha, beta):
+    beta.is_cut_off = True
+    _stall_ns(world, 9 * SECOND)
+    alpha.machine.stop_service()
+    world.wait_until(EXPECTATION, lambda: alpha.machine.guardian is None)
+    _expect_refusal(world, beta, "--accept-loss")
+
+
+@scenario("2w", falls_back=True)
+def hung_disk_of_the_primary_does_not_outdate_the_standby(world, alpha, beta):
+    alpha.is_disk_hung = True
+    world.advance(4 * SECOND)
+    beta.is_cut_off = True
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 48 * SECOND)
+
+
+@scenario("2w", falls_back=True, synchronous_commit="remote_apply")
+def paused_standby_stays_paused_and_outdated(world, alpha, beta):
+    beta.instance.is_paused, alpha.has_clients = True, False
+    world.advance(15 * SECOND)
+    alpha.has_clients = True
+    world.expect_commits(SECOND)
+    if not beta.instance.is_paused:
+        raise Violation(EXPECTATION, "the pause was overridden")

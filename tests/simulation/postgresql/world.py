@@ -10,7 +10,7 @@ from tests.simulation.context import Violation
 from tests.simulation.faults import FAULTS
 from tests.simulation.mix import Mix
 from tests.simulation.postgresql.checkers import CommitChecker
-from tests.simulation.postgresql.faults import POSTGRES_FAULTS
+from tests.simulation.postgresql.faults import FALLBACK_FAULTS, POSTGRES_FAULTS
 from tests.simulation.postgresql.interfaces import simulated_io
 from tests.simulation.postgresql.keeper_process import DRAIN_MS
 from tests.simulation.postgresql.machine import PostgresMachine
@@ -26,6 +26,7 @@ from watchdog.timing.instant import MS, SECOND
 COMMITS_RESUME: Final = "commits resume"
 STANDBYS_FOLLOW: Final = "all standbys follow"
 DELAY_RESTORED: Final = "a suspended apply delay is restored"
+FALLBACK_ENDS: Final = "an outdated standby becomes promotable again"
 RECOVERY_NS: Final = 150 * SECOND
 """Covers a slow start that began before the healing, the keeper's backoff, and an election."""
 
@@ -33,7 +34,7 @@ RECOVERY_NS: Final = 150 * SECOND
 class PostgresWorld(World):
     """Starts with a primary on the first node, which all others follow. Close it after use."""
 
-    faults = FAULTS | POSTGRES_FAULTS
+    faults = FAULTS | POSTGRES_FAULTS | FALLBACK_FAULTS
     machine_class = PostgresMachine
 
     def __init__(self, mix: Mix, database: DatabaseConfig, *, outcomes_only: bool = False) -> None:
@@ -121,6 +122,15 @@ class PostgresWorld(World):
                 server.instance.is_paused, server.instance.query_until_ns = False, 0
         self.advance(2 * POLL_NS)
         self.expect_replication()
+        self.expect_current_standby()
+
+    def expect_current_standby(self) -> None:
+        """Wait until no keeper has stored that the standby is outdated."""
+
+        def is_current() -> bool:
+            return not any((one.keeper.stored.fallback_no or 0) % 2 for one in self.machines)
+
+        self.wait_until(FALLBACK_ENDS, is_current)
 
     def expect_commits(self, limit_ns: int = RECOVERY_NS) -> int:
         """Wait for a commit through the VIP, and return how long that took."""

@@ -23,11 +23,11 @@ TABLE = '[postgresql]\ndata = "{home}/pg"\nfailover = "%s"\n'
 
 @contextmanager
 def site(
-    failover: str, synchronous: str = "", witness: str = ""
+    failover: str, synchronous: str = "", witness: str = "", options: str = ""
 ) -> Iterator[tuple[SystemCluster, Databases]]:
     """Three nodes, the first with the primary."""
     nodes = {witness: 'role = "witness"'} if witness else {}
-    with run_cluster(3, start=False, tables=TABLE % failover, nodes=nodes) as cluster:
+    with run_cluster(3, start=False, tables=TABLE % failover + options, nodes=nodes) as cluster:
         databases = Databases(cluster, synchronous, witnesses=len(nodes))
         try:
             databases.create()

@@ -422,7 +422,7 @@ class Keeper:
             return False
         self._step(events.Saved(wanted))
         record, pair = describe_record(wanted.record), self.machine.view.cluster.two_node
-        more = {"alone": wanted.is_alone} if pair else {}
+        more = {"alone": wanted.is_alone} if pair or wanted.fallback_no is not None else {}
         if not is_routine:
             self._log.info("line_stored", line=record, fork=wanted.fork, **more)
         self._on_change()  # the state may have changed during the write

@@ -89,6 +89,25 @@ def pair_report_of(value: object) -> PairReport | None:
     return None
 
 
+# --- the part for `synchronous_fallback` with a witness
+
+
+class FallbackReport(NamedTuple):
+    number: int | None
+    """The sender's stored `KeeperRecord.fallback_no`."""
+    asked_in: int = 0
+    """The epoch of the latest failover that the sender has seen."""
+    obeys: bool = False
+    """The sender reports its standby's progress, and does not promote it while it is outdated."""
+
+
+def _fallback(value: object) -> FallbackReport | None:
+    match value:
+        case [int() | None as number, int(asked_in), bool(obeys), *_]:
+            return FallbackReport(number, asked_in, obeys)
+    return None
+
+
 # --- the payload and its text format
 
 _RECORD: Final = r"1 ([0-9]{1,19}) ([0-9a-f]{1,16}) ([0-9]{1,10}) ([a-z0-9][a-z0-9_.-]{0,62})"
@@ -150,7 +169,7 @@ class KeeperPayload(NamedTuple):
     lacks_standbys: bool = False
     """The sender's commits wait, because too few synchronous standbys confirm them."""
     pair: PairReport | None = None
-    """The tokens and the promise of a two-node cluster; None in other clusters."""
+    """None unless the primary may run without its only standby."""
     disk: StandbyDisk | None = None
     is_restored: bool = False
     """The sender's data conflicts with the recorded primary, for example after a restore from a
@@ -176,6 +195,7 @@ class KeeperPayload(NamedTuple):
     """The sender has the recorded primary, which is down, and `reached` is the end of its WAL."""
     replicated: int = 0
     """The highest position that a member has confirmed to the recorded primary; 0 if unknown."""
+    fallback: FallbackReport | None = None
 
     @property
     def is_keeper_down(self) -> bool:
@@ -230,6 +250,7 @@ def write(payload: KeeperPayload) -> str:
         "confirmed": payload.is_confirmed,
         "lacks_standbys": payload.lacks_standbys,
         "pair": payload.pair,
+        "fallback": payload.fallback,
         "restored": payload.is_restored,
         "declared": payload.is_declared,
         "declared_in": payload.declared_in,
@@ -319,6 +340,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         is_confirmed=extension.get("confirmed") is True,
         lacks_standbys=extension.get("lacks_standbys") is True,
         pair=pair_report_of(extension.get("pair")),
+        fallback=_fallback(extension.get("fallback")),
         is_restored=extension.get("restored") is True,
         is_declared=extension.get("declared") is True,
         declared_in=epoch if isinstance(epoch := extension.get("declared_in"), int) else 0,

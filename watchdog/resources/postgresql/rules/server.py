@@ -282,8 +282,7 @@ class KeeperRecord(NamedTuple):
     promoted_at: int = 0
     """The end of the server's WAL before the promotion in epoch `promoted_in`; 0 if unknown."""
     is_alone: bool = False
-    """In a pair: the local primary may have acknowledged any number of commits that its standby
-    lacks."""
+    """The local primary may have acknowledged any number of commits that its only standby lacks."""
     promise_ms: int = 0
     """In a pair: the longest time for which the primary may have promised not to run without its
     standby. A restarted keeper must honour that promise too."""
@@ -294,6 +293,10 @@ class KeeperRecord(NamedTuple):
     """The recorded primary was last seen while it was stopped on purpose, or during a pause."""
     flushed: int = 0
     """A position in the recorded primary's WAL that the local server has flushed; 0 if unknown."""
+    fallback_no: int | None = None
+    """Odd while the recorded primary's standby is outdated; None if that primary has sent none."""
+    is_fallback_obeyed: bool = False
+    """When they last reported, the other servers' keepers would not promote an outdated standby."""
 
 
 def describe_record(record: PrimaryRecord | None) -> str:

@@ -5,13 +5,22 @@ token with a *promise*: for a stated time, it acknowledges only commits that the
 that a failover is allowed to lose. The primary may exceed that limit (run *alone*) only after it
 has recorded this on disk, and all its promises have expired or been withdrawn. These are rules P1
 to P5 in docs/internals/postgresql.md, "Two nodes". `pair_proof` has the standby's side.
+
+Two servers with a witness use the same rules for `synchronous_fallback`, but make no promises.
+There a quorum must have stored that the primary is alone (`fallback`).
 """
 
 from typing import Final, NamedTuple, Self
 
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.actions import OverrideStandbys
-from watchdog.resources.postgresql.rules.machine.events import ActionBegun, ActionDone, Event
+from watchdog.resources.postgresql.rules.machine import fallback
+from watchdog.resources.postgresql.rules.machine.events import (
+    ActionBegun,
+    ActionDone,
+    Event,
+    Polled,
+)
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
 from watchdog.resources.postgresql.rules.payload import PairReport, Token
 from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole, is_same
@@ -57,6 +66,8 @@ class StandbyWatch(NamedTuple):
     """The last mark that the standby confirmed was a barrier."""
     absent_ms: int | None = None
     """Since when the primary has run without a standby that keeps up."""
+    first_barrier: int = 0
+    """The position with which `has_barrier` became true."""
 
     def after(self, view: KeeperView, new_mark: _Mark | None) -> Self:
         watch = self
@@ -69,7 +80,10 @@ class StandbyWatch(NamedTuple):
         if (mark := watch.mark) is not None:
             is_late = view.has_lasted(mark.since_ms, LAG_MS)
             if watch.is_heard(view, LAG_MS) and watch.report.streamed >= mark.position:
-                watch = watch._replace(mark=None, is_lagging=is_late, has_barrier=mark.is_barrier)
+                first = watch.first_barrier if watch.has_barrier else mark.position
+                watch = watch._replace(
+                    mark=None, is_lagging=is_late, has_barrier=mark.is_barrier, first_barrier=first
+                )
             elif is_late:
                 watch = watch._replace(is_lagging=True)
         absent_ms = view.since(watch.absent_ms, holds=not watch.keeps_up(view))
@@ -145,6 +159,8 @@ class PairPrimary(NamedTuple):
         match event:
             case ActionBegun(OverrideStandbys("")):
                 return self._replace(may_be_overridden=True, standby=self.standby.without_barrier())
+            case Polled(server) if server.names_override == "":  # the state file may have been lost
+                return self._replace(may_be_overridden=True)
             case ActionDone(OverrideStandbys(is_awaited=True)):
                 return self._replace(may_be_overridden=False)
         return self
@@ -184,6 +200,10 @@ class PairPrimary(NamedTuple):
 
     def _has_caught_up(self, view: KeeperView) -> bool:
         has_all_commits = self.standby.has_barrier and self._is_configured_list_in_effect(view)
+        count = len(view.other_servers)
+        if count > 1 and view.stored.fallback_no:  # a server was added, and all are outdated
+            ends = [report.streamed for report in view.pair_reports]
+            has_all_commits &= sum(end >= self.standby.first_barrier for end in ends) >= count
         return has_all_commits and self.standby.keeps_up(view)
 
     def _is_expired(self, view: KeeperView) -> bool:
@@ -191,10 +211,12 @@ class PairPrimary(NamedTuple):
         return view.cluster.peer_exited or view.has_lasted(self.expires_ms, 0)
 
     def _must_go_alone(self, view: KeeperView) -> bool:
-        is_running = view.poll.role is ServerRole.PRIMARY
-        if not (view.cluster.two_node and is_running) or self.is_alone(view):
+        if view.poll.role is not ServerRole.PRIMARY or self.is_alone(view):
             return False
         is_absent = view.has_lasted(self.standby.absent_ms, GRACE_MS)
+        if not view.cluster.two_node:
+            # If the primary's own disk holds replication up, the standby must stay promotable.
+            return is_absent and falls_back(view) and not view.poll.disk.stalled_ms
         return self._is_expired(view) or (is_absent and falls_back(view))
 
     def _is_released(self, view: KeeperView) -> bool:
@@ -220,7 +242,8 @@ class PairPrimary(NamedTuple):
         if record is None or record.node != view.node:
             return False
         is_new = not is_same(record, self.record)
-        return self.wants_alone or (is_new and bool(view.cluster.two_node))
+        has_one_standby = view.cluster.two_node or fallback.applies(view, view.server.policy.names)
+        return self.wants_alone or (is_new and bool(has_one_standby))
 
     def _wanted_ms(self, view: KeeperView) -> int:
         wanted_ms = self.standby.report.wanted_ms or view.stored.promise_ms
@@ -249,8 +272,7 @@ class PairPrimary(NamedTuple):
     def due_action(self, view: KeeperView) -> OverrideStandbys | None:
         if not view.server.is_known:
             return None
-        applies = view.is_primary and self.record is not None and view.cluster.two_node
-        wanted = self._override(view) if applies else None
+        wanted = self._override(view) if view.is_primary and self.record is not None else None
         if wanted != view.server.names_override:
             return OverrideStandbys(wanted)
         if wanted is not None or not view.is_primary or view.handover_request is not None:
@@ -265,10 +287,11 @@ class PairPrimary(NamedTuple):
     def _override(self, view: KeeperView) -> str | None:
         """Return the `synchronous_standby_names` to use instead of the configured value, if any."""
         lag_max = view.config.lag_max
-        if self._is_released(view):
+        is_pair = bool(view.cluster.two_node)
+        if self._is_released(view) and (is_pair or fallback.is_stored_by_quorum(view)):
             return "" if falls_back(view) and not self.standby.keeps_up(view) else None
         policy = view.server.policy if view.server.is_known else view.policy
-        if lag_max is None or synchronous.read(policy.names).need:
+        if not is_pair or lag_max is None or synchronous.read(policy.names).need:
             return None
         # Asynchronous commits wait as soon as the standby could underestimate its lag.
         is_close = self._is_known_lag_allowed(view) and not view.is_reached_outdated
@@ -281,7 +304,12 @@ class PairPrimary(NamedTuple):
 
 def falls_back(view: KeeperView) -> bool:
     """Return True if synchronous commits stop waiting for a standby that is gone."""
-    return view.config.may_fall_back and synchronous.read(view.server.policy.names).need > 0
+    names, stored = view.server.policy.names, view.stored
+    if not (view.config.may_fall_back and synchronous.read(names).need):
+        return False
+    # A fallback continues when a server is added, because that may be the standby's replacement.
+    applies = fallback.applies(view, names) or stored.is_alone
+    return bool(view.cluster.two_node) or (applies and stored.is_fallback_obeyed)
 
 
 def is_promise_short(view: KeeperView) -> bool:

@@ -44,6 +44,11 @@ def is_peer_alone(view: KeeperView) -> bool:
     return payload is not None and payload.pair is not None and payload.pair.is_alone
 
 
+def outdated_by(record: PrimaryRecord) -> Blocker:
+    why = f"waits for {record.node}: it has accepted writes without this standby"
+    return Blocker(f"{why}. If its server is lost, run {ACCEPT_LOSS} here")
+
+
 def can_ask_peer(view: KeeperView) -> bool:
     return view.cluster.pair_peer in view.payloads
 
@@ -80,8 +85,7 @@ class PairProof(NamedTuple):
         """
         cluster, peer = view.cluster, view.cluster.pair_peer
         if is_peer_alone(view):
-            why = f"waits for {record.node}: it has accepted writes without this standby"
-            return Blocker(f"{why}. If its server is lost, run {ACCEPT_LOSS} here")
+            return outdated_by(record)
         if not cluster.two_node:
             return None
         if record.node == view.node:

@@ -9,6 +9,7 @@ from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.cluster_state import PairState
 from watchdog.resources.postgresql.rules.machine import (
     eligibility,
+    fallback,
     handover,
     pair_primary,
     pair_proof,
@@ -31,6 +32,7 @@ COARSE: Final = 1 << 20
 """Outside a failover, nodes pass on the primary's WAL position rounded down to a multiple of this,
 so that their heartbeats rarely change. A standby that was cut off can then learn its lag from any
 node, even a witness."""
+HELD_BACK: Final = Drawback.DELAYED | Drawback.PAUSED
 
 
 def report_of(state: KeeperState, published: Mapping[str, object] | None = None) -> ResourceReport:
@@ -101,6 +103,7 @@ def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
         declared_in=stored.declared_in,
         is_stopped=stored.is_stopped,
         extent=view.server.extent if is_compared else None,
+        fallback=fallback.report(view, state.standby.last_asked),
     )
     if not view.config.is_automatic:
         is_contested = eligibility.record_blocker(view) is not None
@@ -124,27 +127,32 @@ def _lacks_standbys(view: KeeperView) -> bool:
     server = view.server
     if not view.is_primary or server.names_override is not None:
         return False
+    if fallback.is_enabled(view) and pair_primary.falls_back(view):
+        return False  # a deliberate delay or pause need not be overridden
     held_back = [
         peer.profile.application_name or node
         for node, peer in view.payloads.items()
-        if peer.profile and peer.profile.drawbacks & (Drawback.DELAYED | Drawback.PAUSED)
+        if peer.profile and peer.profile.drawbacks & HELD_BACK
     ]
     return server.policy.lacks_standbys(server.senders, held_back)
 
 
 def _pair_report(state: KeeperState, record: PrimaryRecord) -> PairReport | None:
-    """Return the report for the peer in a two-node cluster; None in other clusters.
+    """Return the report for the other server; None unless the primary may run without it.
 
-    After the cluster has left two-node mode, it is still sent until the standby has caught up.
+    After the cluster has left such a mode, it is still sent until the standby has caught up.
     """
     view, server, is_alone = state.view, state.view.server, state.pair.is_alone(state.view)
-    if not (view.cluster.two_node or is_alone or pair_proof.is_peer_alone(view)):
+    has_witness = fallback.applies(view, view.policy.names)
+    if not (view.cluster.two_node or has_witness or is_alone or pair_proof.is_peer_alone(view)):
         return None
     confirmed = server.position - (server.backlog if view.policy.awaits_replay else 0)
+    if has_witness and view.policy.awaits_replay and selection.profile(state).drawbacks & HELD_BACK:
+        confirmed = 0  # it catches up with an idle primary, but would hold up the next commit
     return PairReport(
         state.token,
         next((one.pair.token for one in view.payloads.values() if one.pair), Token()),
-        wanted_ms=pair_proof.needed_promise_ms(view),
+        wanted_ms=pair_proof.needed_promise_ms(view) if view.cluster.two_node else 0,
         streamed=confirmed if server.is_streaming and view.is_standby_on(record) else 0,
         promise_ms=state.pair.promise_ms(view) if view.peer_report else 0,
         is_alone=is_alone,
@@ -171,11 +179,11 @@ def restart_epoch(view: KeeperView) -> int | None:
 
 
 def pair_state(state: KeeperState) -> PairState:
-    """Return what keeps the standby of a pair from replacing the local primary."""
+    """Return what keeps the only standby from replacing the local primary."""
     view, mode = state.view, state.view.cluster.two_node
-    if not (view.config.is_automatic and mode):
+    if not view.config.is_automatic:
         return PairState()
-    pair = PairState(is_pair=True, falls_back=pair_primary.falls_back(view))
+    pair = PairState(is_pair=bool(mode), falls_back=pair_primary.falls_back(view))
     if not state.is_confirmed:
         return pair
     if state.pair.is_alone(view):

@@ -19,6 +19,7 @@ from watchdog.resources.postgresql.rules.choice import (
     choose,
 )
 from watchdog.resources.postgresql.rules.machine import (
+    fallback,
     flush_mark,
     pair_proof,
     phases,
@@ -49,6 +50,8 @@ def is_successor(state: KeeperState) -> bool:
         return False
     if record.node == view.node or not record.epoch == view.cluster.inherited < view.epoch:
         return False
+    if fallback.is_enabled(view) and view.epoch > record.epoch + 1:
+        return False  # the primary may have run alone in an epoch in between
     # In these phases, an unconfirmed timeline is the result of the successor's own promotion.
     is_promoted = isinstance(state.phase, phases.Committed | phases.Claiming | phases.Abandoning)
     return (is_promoted or not view.is_fork) and not _members_without_record(view)
@@ -214,10 +217,22 @@ def _choice_among(
         and 0 < one.position <= end.position
         for one in answers
     )
-    if chosen.node != view.node or has_its_wal:
+    if has_its_wal or chosen.transfer or chosen.node not in (None, view.node):
+        return chosen
+    return _with_proof(chosen, state, record, detached.epoch)
+
+
+def _with_proof(
+    chosen: CandidateChoice, state: KeeperState, record: PrimaryRecord, epoch: int
+) -> CandidateChoice | None:
+    """Return `chosen`, unless the last primary may have run without the local standby."""
+    view = state.view
+    if outdated := fallback.blocker(view, record):
+        return CandidateChoice(None, outdated.text)
+    if chosen.node is None:
         return chosen
     if (blocker := state.proof.blocker(view, record)) is None:
-        return chosen
+        return chosen if fallback.is_answered(view, record, epoch) else None
     is_proof_coming = pair_proof.can_ask_peer(view) and not pair_proof.is_peer_alone(view)
     return None if is_proof_coming else CandidateChoice(None, blocker.text)
 

@@ -113,8 +113,8 @@ class StandbyHistory(NamedTuple):
         history = self._replace(restored=record if payload.is_restored else None)
         if record.node != view.cluster.coordinator or not payload.has_primary(record):
             return history
-        # The primary of a pair keeps its epoch while it runs alone, so a consent would not lapse.
-        may_lose = None if view.cluster.two_node else self.may_lose
+        # A primary keeps its epoch while it runs alone, so a consent would not lapse.
+        may_lose = None if view.cluster.two_node or view.config.may_fall_back else self.may_lose
         return history._replace(seen_leading=record, may_lose=may_lose)
 
 

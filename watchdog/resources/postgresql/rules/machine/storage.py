@@ -5,8 +5,8 @@ from typing import Final
 from watchdog.resources.postgresql.rules.machine import (
     commit_policy,
     eligibility,
+    fallback,
     flush_mark,
-    pair_primary,
     phases,
     replay,
 )
@@ -55,6 +55,8 @@ def wanted_record(state: KeeperState) -> KeeperRecord:
         declared_in=declared_in,
         is_stopped=_is_stopped(state, record),
         flushed=flush_mark.to_store(state.standby.flush_sample, view, record, declared_in),
+        fallback_no=fallback.number_to_store(view, record, is_alone=is_alone) if record else None,
+        is_fallback_obeyed=view.config.is_automatic and fallback.is_obeyed(view),
     )
 
 
@@ -137,7 +139,7 @@ def _policy(state: KeeperState, record: PrimaryRecord, *, is_alone: bool) -> Com
     if is_same(record, view.own_record):
         policy = commit_policy.published(state.barrier, view, record)
         policy = policy.allowing_for(view.unpolled_lists)
-        has_fallen_back = is_alone and pair_primary.falls_back(view)
+        has_fallen_back = is_alone and view.config.may_fall_back and policy.is_synchronous
         return policy_of(policy._replace(waits=False) if has_fallen_back else policy)
     payload = view.payloads.get(record.node)
     if payload is not None and payload.record == record:
@@ -183,7 +185,7 @@ def _unshared_timeline(view: KeeperView, record: PrimaryRecord | None) -> int:
     The peer may never have seen that timeline, and may have reused its ID. So it is stored as
     unconfirmed, which forces a comparison of the WAL before the server follows.
     """
-    known = view.stored.record
+    known = view.stored.record if view.stored.fallback_no is None else None  # a quorum knew it
     is_replaced = record is not None and record.node != view.node and view.stored.is_alone
     return known.timeline if is_replaced and known and known.timeline > 1 else 0
 

@@ -167,11 +167,19 @@ class KeeperView(NamedTuple):
         return None if payload is None else payload.wal_position
 
     @property
-    def peer_report(self) -> PairReport | None:
-        """What the other node of a pair has sent, if it has stored the same primary."""
+    def other_servers(self) -> list[str]:
+        return [node for node in self.config.members if node != self.node]
+
+    @property
+    def pair_reports(self) -> list[PairReport]:
+        """What the other servers' keepers have sent, if they have stored the same primary."""
         record = self.stored.record
-        reports = (one.pair for one in self.payloads.values() if is_same(one.record, record))
-        return next(filter(None, reports), None)
+        return [x.pair for x in self.payloads.values() if x.pair and is_same(x.record, record)]
+
+    @property
+    def peer_report(self) -> PairReport | None:
+        """The report of the other server; if one was added, that of the most advanced."""
+        return max(self.pair_reports, key=lambda report: report.streamed, default=None)
 
     @property
     def policy(self) -> CommitPolicy:

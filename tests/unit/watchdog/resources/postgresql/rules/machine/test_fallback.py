@@ -1,0 +1,197 @@
+"""`synchronous_fallback` with the servers a and b, and the witness w."""
+
+from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    NEXT,
+    NOW,
+    OLDER,
+    POSITION,
+    RECORD,
+    answered,
+    cases,
+    elected,
+    leader,
+    standby,
+    successor,
+    vary,
+)
+from watchdog.resources.postgresql.rules import payload
+from watchdog.resources.postgresql.rules.actions import OverrideStandbys
+from watchdog.resources.postgresql.rules.machine import events, report, schedule, selection, storage
+from watchdog.resources.postgresql.rules.machine.pair_primary import GRACE_MS
+from watchdog.resources.postgresql.rules.machine.step import step
+from watchdog.resources.postgresql.rules.payload import FallbackReport, PairReport
+from watchdog.resources.postgresql.rules.server import ReplayState
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
+
+POLICY = CommitPolicy("ANY 1 (a, b)")
+CURRENT, OUTDATED = 2, 3
+RELEASED = {"fallback": None}
+THREE = ("a", "b", "c")
+
+
+def echo(number, asked_in=NEXT, *, obeys=True):
+    return {"fallback": FallbackReport(number, asked_in, obeys), "policy": POLICY}
+
+
+def with_witness(state, **changes):
+    state = vary(state, c=None, w=echo(CURRENT), members=("a", "b"), may_fall_back=True)
+    stored = {"policy": POLICY, "fallback_no": CURRENT, "is_fallback_obeyed": True}
+    return vary(vary(state, stored=stored, server={"policy": POLICY}), **changes)
+
+
+def polled(state):
+    return step(state, events.Polled(state.view.poll, NOW + 1))
+
+
+def sent(state):
+    return payload.read(report.report_of(state).payload, state.view.node)
+
+
+# --- the primary
+
+DESERTED = with_witness(
+    leader(), b=None, pair={"record": RECORD, "standby": {"absent_ms": NOW - GRACE_MS}}
+)
+ALONE = vary(
+    DESERTED, pair={"wants_alone": True}, is_alone=True, fallback_no=OUTDATED, w=echo(OUTDATED)
+)
+
+
+@cases(
+    ("changes", "number"),
+    standby_is_lost=({}, OUTDATED),
+    only_briefly=({"pair": {"standby": {"absent_ms": NOW}}}, CURRENT),
+    standby_would_not_obey=({"is_fallback_obeyed": False}, CURRENT),
+    own_disk_stalls=({"disk": {"stalled_ms": 1000}}, CURRENT),
+    three_servers=({"members": THREE}, CURRENT),
+    option_is_off=({"may_fall_back": False}, CURRENT),
+)
+def test_a_fallback_is_stored_before_it_is_sent_or_applied(changes, number):
+    state = polled(vary(DESERTED, **changes))
+    wanted = storage.wanted_record(state)
+    assert (wanted.fallback_no, wanted.policy.waits) == (number, number == CURRENT)
+    assert sent(state).fallback.number == CURRENT
+    assert schedule.next_action(state) is None
+
+
+@cases(
+    ("changes", "continues"),
+    witness_echoes=({}, True),
+    standby_echoes=({"w": None, "b": echo(OUTDATED)}, True),
+    server_was_added=({"members": THREE}, True),
+    no_echo=({"w": echo(CURRENT)}, False),
+    earlier_fallback=({"w": echo(OUTDATED - 2)}, False),
+    earlier_epoch=({"w": {"record": OLDER}}, False),
+    released_witness=({"w": RELEASED}, False),
+    too_few=({"need": 3}, False),
+    quorum_of_one=({"need": 1, "w": None}, False),
+    no_lease=({"epoch": 0}, False),
+    no_odd_number_yet=({"fallback_no": CURRENT, "w": echo(CURRENT)}, False),
+    end_is_being_stored=({"pair": {"wants_alone": False}}, False),
+)
+def test_commits_continue_only_when_a_quorum_has_stored_this_fallback(changes, continues):
+    state = vary(ALONE, **changes)
+    assert state.pair.due_action(state.view) == (OverrideStandbys("") if continues else None)
+
+
+@cases(
+    ("before", "peer", "after"),
+    upgraded=(False, echo(None), True),
+    downgraded=(True, RELEASED, False),
+    option_is_off_there=(True, echo(CURRENT, obeys=False), False),
+    absent=(True, None, True),
+    never_seen=(False, None, False),
+)
+def test_the_primary_remembers_whether_its_standby_obeys(before, peer, after):
+    state = vary(DESERTED, is_fallback_obeyed=before, b=peer)
+    assert storage.wanted_record(state).is_fallback_obeyed is after
+
+
+@cases(
+    ("changes", "obeys"),
+    enabled=({}, True),
+    option_is_off=({"may_fall_back": False}, False),
+    failover_is_off=({"is_automatic": False}, False),
+)
+def test_a_standby_reports_whether_it_obeys(changes, obeys):
+    assert sent(with_witness(standby(), **changes)).fallback == (CURRENT, 0, obeys)
+
+
+@cases(("state", "number"), outdated=(ALONE, OUTDATED), current=(DESERTED, None))
+def test_turning_the_option_off_does_not_make_the_standby_current(state, number):
+    state = vary(state, may_fall_back=False, epoch=NEXT)
+    assert storage.wanted_record(state).fallback_no == number
+
+
+def test_a_primary_that_has_lost_its_state_file_assumes_a_fallback():
+    state = vary(DESERTED, record=None, fallback_no=None, pair={"record": None}, names_override="")
+    assert storage.wanted_record(state).fallback_no == 1
+    assert polled(state).pair.may_be_overridden
+
+
+@cases(
+    ("changes", "number"),
+    only_standby=({}, OUTDATED + 1),
+    list_is_still_empty=({"names_override": ""}, OUTDATED),
+    added_server_lags=({"members": THREE, "c": {"pair": PairReport(streamed=1)}}, OUTDATED),
+    all_servers=({"members": THREE, "c": {"pair": PairReport(streamed=POSITION)}}, OUTDATED + 1),
+)
+def test_a_fallback_ends_when_every_standby_has_caught_up(changes, number):
+    watch = {"heard_ms": NOW, "has_barrier": True, "first_barrier": POSITION}
+    state = vary(ALONE, b={"pair": PairReport(streamed=POSITION)}, pair={"standby": watch})
+    assert storage.wanted_record(polled(vary(state, **changes))).fallback_no == number
+
+
+# --- the standby
+
+ELECTED = with_witness(elected())
+
+
+@cases(
+    "changes",
+    current={},
+    witness_missed_the_end={"w": echo(CURRENT - 1)},
+    fallback_of_an_earlier_primary={"w": echo(OUTDATED) | {"record": OLDER}},
+    released_witness={"w": RELEASED},
+    asynchronous={"w": RELEASED | {"policy": CommitPolicy(waits=False)}},
+    loss_accepted={"fallback_no": OUTDATED, "may_lose": RECORD},
+    has_all_wal={"fallback_no": OUTDATED, "a": answered("a", POSITION - 1)},
+)
+def test_the_standby_is_promoted(changes):
+    assert selection.due_promotion(vary(ELECTED, **changes)) is not None
+
+
+@cases(
+    "changes",
+    witness_knows={"w": echo(OUTDATED)},
+    standby_knows={"fallback_no": OUTDATED},
+    option_is_off_by_now={"w": echo(OUTDATED), "may_fall_back": False},
+    downgraded_witness={"w": RELEASED | {"policy": POLICY._replace(waits=False)}},
+    witness_without_policy={"w": RELEASED | {"policy": None}},
+    formed_alone={"w": None, "need": 1},
+)
+def test_a_standby_that_may_be_outdated_waits_for_an_operator(changes):
+    choice = selection.choice(vary(ELECTED, **changes))
+    assert choice.node is None
+    assert "takeover --accept-loss" in choice.why
+
+
+@cases("changes", both={}, no_number={"fallback_no": None}, other={"is_fallback_obeyed": False})
+def test_a_heartbeat_from_before_the_election_proves_nothing(changes):
+    assert selection.choice(vary(ELECTED, w=echo(CURRENT, NEXT - 1), **changes)) is None
+
+
+def test_a_successor_asks_the_quorum_if_the_primary_may_have_led_again():
+    assert selection.is_successor(with_witness(successor()))
+    assert not selection.is_successor(with_witness(successor(), epoch=NEXT + 1))
+
+
+def test_an_accepted_loss_lapses_when_the_primary_is_seen_again():
+    assert polled(with_witness(standby(), may_lose=RECORD)).standby.may_lose is None
+
+
+@cases("changes", delayed={"apply_delay": "1h"}, paused={"replay": ReplayState.PAUSED})
+def test_a_standby_that_holds_replay_back_counts_unless_commits_await_replay(changes):
+    state = with_witness(standby(), **changes)
+    assert sent(state).pair.streamed == POSITION
+    assert sent(vary(state, policy={"awaits_replay": True})).pair.streamed == 0

@@ -1,0 +1,126 @@
+"""Stores on a quorum that the standby is outdated, so that the primary may commit without it.
+
+This is `synchronous_fallback` with a witness. `pair_primary` decides when the primary runs alone,
+as in a pair, but a quorum's record takes the place of the promises.
+
+The primary counts each change between "alone" and "not alone", so an odd *fallback number* means
+that its standby is outdated. Every keeper stores the number together with the primary record, and
+echoes it. Commits stop waiting only when a quorum echoes the present odd number.
+
+A failover takes the highest number of a quorum, which includes one of those keepers. A heartbeat
+can be older than the fallback, so a keeper counts only once it has seen that failover's epoch.
+By then the old primary's lease has ended.
+"""
+
+from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules.machine.pair_proof import ACCEPT_LOSS, outdated_by
+from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
+from watchdog.resources.postgresql.rules.payload import FallbackReport, KeeperPayload
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
+
+
+def is_enabled(view: KeeperView) -> bool:
+    return view.config.may_fall_back and not view.cluster.two_node
+
+
+def applies(view: KeeperView, names: str) -> bool:
+    """Return True if a primary with the standby list `names` depends on a single standby."""
+    is_single = len(view.other_servers) <= 1
+    return is_enabled(view) and is_single and synchronous.read(names).need > 0
+
+
+# --- what every keeper stores and sends
+
+
+def number_to_store(view: KeeperView, record: PrimaryRecord, *, is_alone: bool) -> int | None:
+    stored = view.stored.fallback_no
+    if record.node == view.node:
+        if not is_enabled(view) and (stored is None or record != view.stored.record):
+            return stored if is_alone and _is_odd(stored) else None
+        return (stored or 0) + (is_alone != _is_odd(stored))
+    payload = view.payloads.get(record.node)
+    return _highest(view, record, [] if payload is None else [payload])
+
+
+def is_obeyed(view: KeeperView) -> bool:
+    """Return the value of `KeeperRecord.is_fallback_obeyed`."""
+    payloads = (view.payloads.get(node) for node in view.other_servers)
+    reports = [one.fallback for one in payloads if one is not None and not one.is_keeper_down]
+    if not reports:
+        return view.stored.is_fallback_obeyed
+    return all(report is not None and report.obeys for report in reports)
+
+
+def report(view: KeeperView, asked_in: int) -> FallbackReport | None:
+    number = view.stored.fallback_no
+    if number is None and not is_enabled(view):
+        return None
+    return FallbackReport(number, asked_in, is_enabled(view) and view.config.is_automatic)
+
+
+# --- the primary
+
+
+def is_stored_by_quorum(view: KeeperView) -> bool:
+    """Return True if every later failover will learn that the standby is outdated."""
+    record, number = view.stored.record, view.stored.fallback_no
+    peers = [n for n, one in view.payloads.items() if (one.record, _of(one)) == (record, number)]
+    return view.has_claimed and _is_odd(number) and _is_quorum(view, peers)
+
+
+# --- the standby
+
+
+def blocker(view: KeeperView, record: PrimaryRecord) -> Blocker | None:
+    """Return why the local standby may lack commits of the primary in `record`."""
+    if record.node == view.node or view.cluster.two_node:
+        return None
+    if _is_odd(_highest(view, record, [*view.payloads.values()])):
+        return outdated_by(record)
+    if not _needs_quorum(view, record) or _is_quorum(view, [*_informed(view)]):
+        return None
+    why = "too few nodes know whether it has accepted writes without this standby"
+    return Blocker(f"waits for {record.node}: {why}. If its server is lost, run {ACCEPT_LOSS} here")
+
+
+def is_answered(view: KeeperView, record: PrimaryRecord, epoch: int) -> bool:
+    """Return True if `blocker` rests on reports from after the election of `epoch`."""
+    reports = _informed(view).items()
+    current = [node for node, one in reports if one is None or one.asked_in >= epoch]
+    return not _needs_quorum(view, record) or _is_quorum(view, current)
+
+
+def _needs_quorum(view: KeeperView, record: PrimaryRecord) -> bool:
+    may_have_fallen_back = view.stored.is_fallback_obeyed or view.stored.fallback_no is not None
+    return may_have_fallen_back and record.node != view.node and not view.cluster.two_node
+
+
+def _informed(view: KeeperView) -> dict[str, FallbackReport | None]:
+    """Return the reports of the peers that cannot have forgotten a fallback.
+
+    Versions up to 0.4.0 echo no number, but a downgrade to them erases one. They do keep the commit
+    policy that was stored with it, whose commits do not wait for the listed standby.
+    """
+    return {
+        node: one.fallback
+        for node, one in view.payloads.items()
+        if _of(one) is not None or (one.policy and (one.policy.waits or not one.policy.names))
+    }
+
+
+def _is_quorum(view: KeeperView, peers: list[str]) -> bool:
+    """After `form --without`, one node is a quorum, but it knows no more than before."""
+    return bool(peers) and view.cluster.has_quorum({view.node, *peers}, view.node)
+
+
+def _highest(view: KeeperView, record: PrimaryRecord, payloads: list[KeeperPayload]) -> int | None:
+    known = [(view.stored.record, view.stored.fallback_no), *((x.record, _of(x)) for x in payloads)]
+    return max((no for of, no in known if of == record and no is not None), default=None)
+
+
+def _of(payload: KeeperPayload) -> int | None:
+    return None if payload.fallback is None else payload.fallback.number
+
+
+def _is_odd(number: int | None) -> bool:
+    return number is not None and number % 2 == 1
