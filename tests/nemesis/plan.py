@@ -113,14 +113,16 @@ def _all(nodes: str, dice: random.Random, count: int | None, faults: Sequence[Fa
     if count < len(fitting):
         raise PlanError(f"{count} faults are fewer than the floor, {len(fitting)} (or use --only)")
     found = [Step((fault,), dice.getrandbits(32)) for fault in fitting]
-    found += [_pair(dice, faults) for _ in range(count - len(fitting))]
+    found += [_pair(nodes, dice, faults) for _ in range(count - len(fitting))]
     dice.shuffle(found)
     return found
 
 
-def _pair(dice: random.Random, faults: Sequence[Fault]) -> Step:
+def _pair(nodes: str, dice: random.Random, faults: Sequence[Fault]) -> Step:
     able = [fault for fault in faults if fault.pairs]
     followers = [fault for fault in able if fault.strikes == "follower"]
+    if nodes == "2w":  # only one follower has a server
+        able = [fault for fault in able if fault.kind != SERVERS or fault not in followers]
     first = dice.choices(able)[0]
     second = dice.choices(followers)[0]
     return Step((first, second), dice.getrandbits(32))

@@ -18,9 +18,8 @@ WARNINGS_SIZE_MAX: Final = 3000
 
 
 class PairState(NamedTuple):
-    """What failover readiness needs to know about a two-node cluster."""
+    """What failover readiness needs to know about a cluster with two servers."""
 
-    is_pair: bool = False
     falls_back: bool = False
     """Synchronous commits stop waiting for a standby that is gone."""
     is_alone: bool = False

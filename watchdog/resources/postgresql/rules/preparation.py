@@ -512,7 +512,7 @@ def warnings(steps: Preparation, request: Request, facts: ServerFacts) -> Iterat
         yield (
             "while the standby is down, commits continue without it after a wait, and no "
             "automatic failover is possible (synchronous_fallback)"
-            if request.has_fallback
+            if request.has_fallback and request.synchronous == 1
             else f"with {len(request.members)} servers, all commits wait while one of them is "
             "down, also after a failover, and `quorumdog status` reports that risk. Another server "
             "avoids it. In an outage, `quorumdog postgresql prepare --synchronous 0` ends the wait"

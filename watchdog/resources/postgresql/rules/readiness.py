@@ -445,7 +445,7 @@ class ReadinessRules:
                 )
 
     def _pair(self) -> Iterator[ObservedProblem]:
-        """Yield why the standby of a two-node cluster would need an operator to take over."""
+        """Yield why the only standby would need an operator to take over."""
         for node in self._members.keys() - {self._node}:
             if self._state.pair.is_alone:
                 yield ObservedProblem(node, of_replication.STANDBY_INCOMPLETE.report())
@@ -481,6 +481,6 @@ class ReadinessRules:
         elif len(eligible) <= need and self._always_waits(facts):
             found = of_replication.SYNCHRONOUS_BLOCKS_COMMITS
             found = found if has_spare else of_replication.TWO_SERVERS_BLOCK_COMMITS
-            if self._state.pair.is_pair and not strangers:
+            if not (has_spare or strangers):
                 found = of_replication.PAIR_BLOCKS_COMMITS
             yield found.report(needed=need, count=len(eligible), members=members)

@@ -183,7 +183,7 @@ def pair_state(state: KeeperState) -> PairState:
     view, mode = state.view, state.view.cluster.two_node
     if not view.config.is_automatic:
         return PairState()
-    pair = PairState(is_pair=bool(mode), falls_back=pair_primary.falls_back(view))
+    pair = PairState(falls_back=pair_primary.falls_back(view))
     if not state.is_confirmed:
         return pair
     if state.pair.is_alone(view):

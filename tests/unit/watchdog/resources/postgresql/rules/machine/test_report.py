@@ -223,7 +223,7 @@ def test_an_operator_cannot_restart_a_server_as_a_primary_if(state):
 
 
 UNHELD = leader(two_node="fence", lag_max=1000, policy=CommitPolicy(waits=False))
-READY = PairState(is_pair=True)
+READY = PairState()
 
 
 @cases(
