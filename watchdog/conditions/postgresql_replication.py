@@ -109,7 +109,7 @@ STANDBY_INCOMPLETE: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="The standby of a two-node cluster may lack commits.",
+    meaning="The only standby may lack commits, because the primary has run without it.",
     confirm="Look for the standby in `pg_stat_replication` on the primary.",
     cause="the primary has run without this standby, which is not promoted until it has caught up",
     remedy="start its node and its server, or wait",
@@ -303,7 +303,7 @@ SYNCHRONOUS_BLOCKS_COMMITS: Final = Condition(
 )
 TWO_SERVERS_BLOCK_COMMITS: Final = SYNCHRONOUS_BLOCKS_COMMITS.variant(remedy=_THIRD)
 PAIR_BLOCKS_COMMITS: Final = SYNCHRONOUS_BLOCKS_COMMITS.variant(
-    remedy=f"set synchronous_fallback = true in [postgresql], {_THIRD}"
+    remedy=f"set synchronous_fallback = true in [postgresql] on all nodes, {_THIRD}"
 )
 SYNCHRONOUS_BLOCKS_FAILOVER: Final = Condition(
     Pg.SYNCHRONOUS_BLOCKS_FAILOVER,
