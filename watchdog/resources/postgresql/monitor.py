@@ -380,8 +380,12 @@ def _add_origin(server: ServerState, data: Path) -> ServerState:
         return server._replace(unreadable=access.explain(data, error))
 
 
-@_decoding()
 def _server(facts: dict[str, Any], data: Path) -> ServerState:
+    with _decoding():
+        return _decode(facts, data)
+
+
+def _decode(facts: dict[str, Any], data: Path) -> ServerState:
     names, override = split_override(facts["names"], facts.get("saved_names") or "")
     settings = {
         "primary_conninfo": facts["conninfo"],
