@@ -393,6 +393,8 @@ class ReplicationWatch:
             own = own._replace(is_diverged=True, why=own.why or DIVERGED)
         if not (isinstance(server, MariadbServer) and choice and choice.promoted):
             return own
+        if choice.instances[choice.promoted].row.state != "promoted":
+            return own  # its sample may predate the last writes of the former primary
         primary = choice.instances[choice.promoted].sample
         is_ahead = primary and primary.is_known and primary.lacks(server.own_writes)
         if not is_ahead or choice.promoted == self._planner.me:

@@ -120,6 +120,7 @@ def test_the_failure_of_a_frozen_primary_does_not_wait_for_a_query(monkeypatch):
         ({"written": "0-1-12", "applied": "0-2-5,0-1-12"}, 60, ""),
         ({"written": "0-2-5", "applied": "0-2-5"}, 60, ""),
         ({"written": "0-2-10", "applied": "0-1-9,0-2-10"}, 1, "that the primary lacks"),
+        ({"written": "0-2-10", "applied": "0-1-9,0-2-10", "peer": "promoting"}, 1, ""),
         (OWN_WRITE | {"Slave_SQL_Running": "No", "Last_SQL_Errno": "1950"}, 1, "save them"),
         (OWN_WRITE | {"Slave_IO_Running": "No", "Last_IO_Errno": "1236"}, 1, "save them"),
         ({"applied": "0-1-8", "obstacle": "MASTER_DELAY"}, 29, ""),
@@ -130,6 +131,7 @@ def test_the_failure_of_a_frozen_primary_does_not_wait_for_a_query(monkeypatch):
         "read later",
         "former primary",
         "own write",
+        "just demoted",
         "own write stops it",
         "own write is refused",
         "briefly held up",
@@ -146,10 +148,11 @@ def test_a_mariadb_replica_that_would_block_a_failover_counts_as_broken(
     service = ServiceState(MARIADB, phase=phases.Running("beta"))
     planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
     primary = ReplicationSample({"0-1": 9}, {"0-2": 5, "0-1": 9}, is_known=True)
+    peer = SimpleNamespace(state=status.get("peer", "promoted"))
     choice = SimpleNamespace(
         promoted="beta",
         source_position=primary.received,
-        instances={"beta": SimpleNamespace(sample=primary)},
+        instances={"beta": SimpleNamespace(sample=primary, row=peer)},
         rank=DataRank(1),
     )
     monkeypatch.setattr(ReplicationWatch, "_choice", choice)
