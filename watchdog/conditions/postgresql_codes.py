@@ -53,6 +53,7 @@ class PostgresqlCode(StrEnum):
     READ_ONLY = "read_only"
     RECOVERY_TARGET_SET = "recovery_target_set"
     REJOIN_IMPOSSIBLE = "rejoin_impossible"
+    DELAY_ON_PRIMARY = "delay_on_primary"
     RELOAD_PENDING = "reload_pending"
     REPLAY_BLOCKED = "replay_blocked"
     REPLAY_PAUSED = "replay_paused"

@@ -9,6 +9,7 @@ from watchdog.conditions.postgresql_codes import PostgresqlCode as Pg
 TITLE: Final = "PostgreSQL: latent faults"
 SAMPLES: Final = {
     "date": "2027-03-01",
+    "delay": "8h",
     "directories": ["pg_notify"],
     "names": ["db.example.com"],
     "percent": 5,
@@ -64,6 +65,10 @@ DATA_MODE_INVALID: Final = CONFIGURATION_INVALID.variant(
 START_FAILS: Final = CONFIGURATION_INVALID.variant(
     cause=f"{_NO_RESTART}{{error}}", remedy="correct that in its configuration or its installation"
 )
+RECEIVER_FAILS: Final = CONFIGURATION_INVALID.variant(
+    cause="the server could not restart as a standby: {error}",
+    remedy="reinstall PostgreSQL and libpq there",
+)
 MEMORY_LACKING: Final = CONFIGURATION_INVALID.variant(
     cause=f"{_NO_RESTART}it needs {{size_mib}} MiB of shared memory, more than the machine has",
     remedy="lower shared_buffers there",
@@ -83,6 +88,17 @@ SUBDIRECTORY_MISSING: Final = CONFIGURATION_INVALID.variant(
 RECOVERY_CONF_PRESENT: Final = CONFIGURATION_INVALID.variant(
     cause=f"{_NO_RESTART}{{data}} has a recovery.conf",
     remedy="delete that file, which PostgreSQL 12 and later refuse",
+)
+DELAY_ON_PRIMARY: Final = Condition(
+    Pg.DELAY_ON_PRIMARY,
+    Severity.WARNING,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="The primary would rejoin as a delayed standby. A drill refuses to begin, because it "
+    "could not switch back.",
+    confirm="Look for `recovery_min_apply_delay` in `pg_file_settings` on the primary.",
+    cause="it has recovery_min_apply_delay = {delay}, so a switchover could not return to it",
+    remedy="set that to 0 there, unless this server is meant to be a delayed standby",
 )
 RELOAD_PENDING: Final = Condition(
     Pg.RELOAD_PENDING,

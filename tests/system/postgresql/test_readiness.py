@@ -216,6 +216,14 @@ def test_a_trial_start_finds_what_no_single_setting_shows(pair, line, cause) -> 
         assert cause in pair.facts["b"]["problems"][0]["cause"]
 
 
+@pytest.mark.postgresql_min(15)
+def test_a_trial_start_loads_what_a_primary_needs_only_as_a_standby(pair) -> None:
+    (damaged := pair.servers.data("a").with_name("libpqwalreceiver.so")).touch()
+    damaged.chmod(0o644)
+    with pair.configured("a", f"dynamic_library_path = '{damaged.parent}:$libdir'"):
+        pair.expect("a configuration_invalid")
+
+
 def test_a_trial_start_without_a_result_is_no_problem_but_gives_a_drill_its_reason(pair) -> None:
     assert pair.retest("b") == ""
     with pytest.MonkeyPatch.context() as patch:
@@ -322,6 +330,12 @@ def test_an_archiver_is_reported_only_while_files_wait_in_vain(pair, monkeypatch
 def test_a_standby_that_could_not_archive_gets_a_warning(pair, command) -> None:
     with pair.configured("b", f"archive_mode = on\narchive_command = '{command}'"):
         pair.expect_warnings("b command_unusable")
+
+
+def test_a_primary_that_would_rejoin_as_a_delayed_standby_gets_a_warning(pair) -> None:
+    for delay, warnings in (("8h", ["a delay_on_primary"]), ("0min", [])):
+        with pair.configured("a", f"recovery_min_apply_delay = '{delay}'"):
+            pair.expect_warnings(*warnings)
 
 
 def test_a_replication_password_that_expires_soon_is_a_warning(pair) -> None:

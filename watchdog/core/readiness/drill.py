@@ -153,13 +153,13 @@ def refusal(body: StatusReply, targets: Sequence[str]) -> DrillFailure | None:
     return (
         _obstacle_to_return(body)
         or next(filter(None, obstacles), None)
-        or _obstacle_to_restart(body, (origin, *targets))
+        or _obstacle_to_rejoin(body, (origin, *targets))
     )
 
 
-def _obstacle_to_restart(body: StatusReply, route: Collection[str]) -> DrillFailure | None:
-    code = PostgresqlCode.CONFIGURATION_INVALID.prefixed
-    return _first(x for x in health.problems(body) if x["code"] == code and x["node"] in route)
+def _obstacle_to_rejoin(body: StatusReply, route: Collection[str]) -> DrillFailure | None:
+    codes = PostgresqlCode.CONFIGURATION_INVALID.prefixed, PostgresqlCode.DELAY_ON_PRIMARY.prefixed
+    return _first(x for x in health.problems(body) if x["code"] in codes and x["node"] in route)
 
 
 def _obstacle_to_return(body: StatusReply) -> DrillFailure | None:

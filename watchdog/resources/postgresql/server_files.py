@@ -29,6 +29,7 @@ NAMES: Final = (
     "archive_command",
     "archive_library",
     "recovery_end_command",
+    "recovery_min_apply_delay",
 )
 IN_FILES: Final = "SELECT lower(name), setting, error FROM pg_file_settings ORDER BY seqno"
 SETTINGS: Final = f"""

@@ -31,6 +31,8 @@ from watchdog.resources.postgresql.server_files import Configuration
 LIMIT_S: Final = 5.0
 COMPUTES_SINCE: Final = 15
 PRELOAD: Final = "shared_preload_libraries"
+RECEIVER: Final = "libpqwalreceiver"
+"""Every standby needs this library and its dependencies, but a primary never loads them."""
 PLAIN_MESSAGES: Final = (
     "lc_messages=C",
     "log_line_prefix=",
@@ -66,11 +68,12 @@ def problems(
             os.write(descriptor, content)
             copies[descriptor] = coming[name]
             values.append(f"{name}=/proc/self/fd/{descriptor}")
-        output, error = _run(data, server, copies, *values)
+        libraries = ",".join(filter(str.strip, (coming[PRELOAD], RECEIVER)))
+        output, error = _run(data, server, copies, *values, f"{PRELOAD}={libraries}")
         if error and not _unloadable.search(error):
             # An extension may miss its files in the scratch directory, or a read was torn.
             with_libraries = error
-            output, error = _run(data, server, copies, *values, f"{PRELOAD}=")
+            output, error = _run(data, server, copies, *values, f"{PRELOAD}={RECEIVER}")
             if not error and coming[PRELOAD] != config.running[PRELOAD]:
                 raise OSError(with_libraries)  # no real start has loaded this list either
     for descriptor, path in copies.items():
@@ -78,7 +81,8 @@ def problems(
     if _inconclusive.search(error):
         raise OSError(error)
     if error:
-        return [latent.START_FAILS.report(error=error)]
+        fault = latent.RECEIVER_FAILS if RECEIVER in error else latent.START_FAILS
+        return [fault.report(error=error)]
     if server.version < COMPUTES_SINCE or _may_overcommit(coming):
         return []
     rows = map(str.split, Path("/proc/meminfo").read_text(encoding="ascii").splitlines())

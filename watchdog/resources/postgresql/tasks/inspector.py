@@ -9,6 +9,7 @@ a failover. A test that cannot be completed keeps its last result.
 import asyncio
 import contextlib
 import os
+import re
 import shutil
 import socket
 import time
@@ -148,6 +149,7 @@ class ServerInspector:
                 latent.PASSWORD_EXPIRING.report(user=user, date=date)
                 for user, date in await session.rows(EXPIRING_ROLES)
             ]
+            self._found["delay"] = [*self._delay_problems(config.coming)]
             self._found["space"] = await self._listed(self._space_problems(server, config.running))
             doubt = await self._test_start(session, server, config, start)
             # This comes last, because an archive on NFS may hang.
@@ -193,6 +195,11 @@ class ServerInspector:
         return await self._in_thread(
             partial(trial_start.problems, self._data, server, config, hidden)
         )
+
+    def _delay_problems(self, coming: Mapping[str, str]) -> Iterator[Report]:
+        delay = coming["recovery_min_apply_delay"]
+        if self._state.primary == self._node and re.search("[1-9]", delay):
+            yield latent.DELAY_ON_PRIMARY.report(delay=delay)
 
     async def _directory_problems(
         self, session: PgSession, server: Postmaster, coming: Mapping[str, str]
