@@ -309,6 +309,14 @@ class CheckState:
         return ""
 
     @property
+    def is_failing(self) -> bool:
+        return self.is_counting and any(detector.is_failing for detector in self.detectors)
+
+    @property
+    def lost_pid(self) -> int:
+        return next((d.lost_pid for d in self.detectors if d.verdict is CheckVerdict.DOWN), 0)
+
+    @property
     def is_overdue(self) -> bool:
         """True if a probe has reached its configured failure limit, but is not DOWN.
 

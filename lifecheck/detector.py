@@ -50,6 +50,8 @@ class Detector:
         self.thresholds = thresholds
         self.verdict = CheckVerdict.UNKNOWN
         self.detail = ""
+        self.lost_pid = 0
+        """For a process probe: the process that has exited last; 0 if there is none."""
         self.last_ms: int | None = None
         self.runs = 0
         self.failures = 0
@@ -121,6 +123,11 @@ class Detector:
         if self._failing_since_ms is None:
             self._failing_since_ms = now_ms
         self.detail = detail[:DETAIL_MAX]
+
+    @property
+    def is_failing(self) -> bool:
+        """True if the latest outcome is a failure that the verdict does not reflect yet."""
+        return self._absent_until_ms is not None or not (self._was_ok or self.is_settled)
 
     def pending(self, now_ms: int) -> str:
         """Describe a verdict change in progress, such as `failing, 4 of 100`; "" if none."""

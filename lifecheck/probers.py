@@ -43,6 +43,10 @@ class ProcessCounts(Protocol):
     def detail(self) -> str:
         """A one-line description of the processes found or missing."""
 
+    @property
+    def lost_pid(self) -> int:
+        """The process that is exiting or has exited last; 0 if there is none."""
+
 
 class ProcessProber:
     def __init__(
@@ -72,6 +76,7 @@ class ProcessProber:
         # A restart must wait until the old process has exited, because it may still hold its port.
         counts_exiting = self._check.plan.on_fail.kind != "restart"
         result = self._rule.evaluate(now_ms, counts.alive, counts.exiting if counts_exiting else 0)
+        self._detector.lost_pid = counts.lost_pid
         if result.ok is not None:
             pause_ms = self.take(ProbeOutcome(result.ok, counts.detail))
             # The outcome may have triggered a restart, which suspends this probe.

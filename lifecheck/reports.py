@@ -137,6 +137,7 @@ def check_row(check: CheckState, now_ms: int) -> dict[str, object]:
         "verdict": check.verdict.value,
         "reason": check.latest_detail(),
         "pending": check.pending(now_ms),
+        "failing": check.is_failing,
         "overdue": check.is_overdue,
         "changed": str(check.overrides),
         "changed_left_s": None if left_ms is None else left_ms / 1000,

@@ -257,8 +257,8 @@ class CheckRunner:
             case CheckVerdict.DOWN if check.plan.on_fail.kind == "elsewhere":
                 self._log.info("check_elsewhere", check=name, reason=reason)
             case CheckVerdict.DOWN:
-                count = check.fail_count
-                self._log.warning("check_down", check=name, reason=reason, fail_count=count)
+                count, lost = check.fail_count, {"pid": check.lost_pid} if check.lost_pid else {}
+                self._log.warning("check_down", check=name, reason=reason, fail_count=count, **lost)
             case _:
                 self._log.info("check_undecided", check=name, verdict=check.verdict.value)
 

@@ -187,10 +187,10 @@ _EXIT_CODE_FIELD: Final = 49
 class ExitStatusReader:
     """Finds out how monitored processes have exited.
 
-    It calls `report(pid, text)` with a text such as "exit code 1" or "signal 9".
+    It calls `report(pid, status)` with a status in the format of waitpid(2).
     """
 
-    def __init__(self, report: Callable[[int, str], None]) -> None:
+    def __init__(self, report: Callable[[int, int], None]) -> None:
         self._report = report
         self._pending: dict[int, TrackedProcess] = {}
 
@@ -231,8 +231,13 @@ class ExitStatusReader:
         if status is None:
             status = process.status or zombie_status(process.pid, process.fd)
         if status is not None:
-            self._report(process.pid, describe_exit(status))
+            self._report(process.pid, status)
         self._schedule(process, delays_s if status is None else ())
+
+
+def exit_code(status: int) -> int:
+    """Return the exit code in a wait status, or the negated number of the fatal signal."""
+    return -os.WTERMSIG(status) if os.WIFSIGNALED(status) else os.WEXITSTATUS(status)
 
 
 def describe_exit(status: int) -> str:
@@ -288,6 +293,7 @@ class MatchCounts(NamedTuple):
     detail: str
     pids: tuple[int, ...]
     """The first 64 matching pids."""
+    lost_pid: int
 
 
 class ScanResult(NamedTuple):
@@ -469,7 +475,13 @@ class ProcessCounter:
         target = min(own, key=self._living)
         pids = tuple(itertools.islice(self.table.members[target], PIDS_MAX))
         count, exiting = len(self.table.members[target]), self.table.exiting[target]
-        return MatchCounts(count, exiting, self._detail(index, target, exiting), pids)
+        lost = self._lost_pid(target)
+        return MatchCounts(count, exiting, self._detail(index, target, exiting), pids, lost)
+
+    def _lost_pid(self, target: int) -> int:
+        if not self.table.exiting[target]:
+            return self._last_ended[target]
+        return next(pid for pid, one in self.table.members[target].items() if one.exiting)
 
     def _living(self, target: int) -> int:
         return len(self.table.members[target]) - self.table.exiting[target]
@@ -486,9 +498,8 @@ class ProcessCounter:
             first = next(pid for pid, process in members.items() if not process.exiting)
             parts.append(f"pid {first} (+{living - 1})" if living > 1 else f"pid {first}")
         if exiting:
-            first = next(pid for pid, process in members.items() if process.exiting)
             more = f", and {exiting - 1} more" if exiting > 1 else ""
-            parts.append(f"pid {first} is exiting{more}")
+            parts.append(f"pid {self._lost_pid(target)} is exiting{more}")
         if living < wanted:
             if living:
                 parts.append(f"{living} of {wanted} required processes: {what}")

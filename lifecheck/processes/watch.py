@@ -18,6 +18,8 @@ from lifecheck.processes.counter import (
     ProcessCounter,
     ScanResult,
     TrackedProcess,
+    describe_exit,
+    exit_code,
 )
 from lifecheck.processes.matching import ProcessRule
 from lifecheck.processes.new_pids import YOUNG_MAX
@@ -71,7 +73,9 @@ class ProcessWatch:
         )
         self._counter = ProcessCounter(rules, self._sources.forget, self._exited)
         self._exit_statuses = ExitStatusReader(
-            lambda pid, how: self._log.info("process_ended", pid=pid, how=how)
+            lambda pid, status: self._log.info(
+                "process_ended", pid=pid, how=describe_exit(status), code=exit_code(status)
+            )
         )
         self._has_scanned = False
         self._waiting: set[int] = set()

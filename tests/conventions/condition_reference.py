@@ -12,7 +12,7 @@ from watchdog.conditions import catalog, manual
 from watchdog.conditions.model import status_code
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.conditions.text import render
-from watchdog.status import legacy
+from watchdog.status import phrasing
 from watchdog.status.reason_meanings import MEANINGS
 
 PAGE = REPOSITORY / "docs/reference/conditions.md"
@@ -93,7 +93,7 @@ def samples():
                 yield f"\n{status_code(one.code)}: {one.meaning}\n  confirm: {one.confirm}"
             _, cause, remedy = one.report(**fields)
             if isinstance(one.code, PostgresqlCode):
-                cause, remedy = legacy.attributed_to_server("b", cause, remedy)
+                cause, remedy = phrasing.attributed_to_server("b", cause, remedy)
             yield f"  {one.severity}: {cause}" + (f"\n    remedy: {remedy}" if remedy else "")
 
 

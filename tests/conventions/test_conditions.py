@@ -32,6 +32,7 @@ DECIDING = tuple(
     )
 )
 DECODER = "watchdog/status/legacy.py"
+PHRASING = "watchdog/status/phrasing.py"
 CODES = {"code", "reason_code", "unfit_code", "alarms", "severity"}
 TEXTS = {"text", "cause", "remedy", "reason", "why", "detail", "waiting", "unfit", "pending"}
 SEARCHES = {"startswith", "endswith", "partition", "rpartition", "split", "find"}
@@ -150,7 +151,7 @@ def code_faults(module):
 
 
 def text_faults(module):
-    if module.path == DECODER or not module.path.startswith(DECIDING):
+    if module.path in (DECODER, PHRASING) or not module.path.startswith(DECIDING):
         return
     for node in module.nodes:
         match node:

@@ -45,6 +45,7 @@ class FakeCounts:
     alive: int
     exiting: int = 0
     detail: str = "no process matches `postgres -D`"
+    lost_pid: int = 0
 
 
 class FakeWatch:

@@ -371,8 +371,8 @@ class Machine:
                 self._restarts.stop()
                 self.reloads.stop()
                 self._helpers.stop(spares_keeper=True)
-            case act.WriteLog(name, text):
-                self._log.info(name, why=text)
+            case act.WriteLog(name, text, fields):
+                self._log.info(name, why=text, **dict(fields))
             case act.RaiseAlarm(name, text):
                 self._log.alarm(name, why=text)
             case act.ExitGuardian():

@@ -30,7 +30,7 @@ from watchdog.history.moves import (
 )
 from watchdog.history.resignations import KILLED, KILLED_HINT, REASONS
 from watchdog.log.history_format import HistoryEntry
-from watchdog.status import legacy
+from watchdog.status import legacy, phrasing
 from watchdog.status.legacy import VIP_ANSWERS
 from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
 from watchdog.status.two_node import FIREWALL_HINT
@@ -75,9 +75,9 @@ AT_MOST: Final = "at_most"
 _CLOCK: Final = "the load on {former}, what may have stopped its processes, and its CPU steal"
 _STEAL: Final = "the load on the hypervisor of {former}"
 REPORT_DELAYS: Final = (ReasonCode.LEASE_LOST, ReasonCode.GUARDIAN_WENT_OFF)
-"""The reasons for stepping down whose text mentions any scheduling delay that preceded them.
+"""The reasons for stepping down that are logged with any scheduling delay that preceded them.
 
-If the text mentions no such delay, a logged process stall is not reported as the cause.
+Without such a delay, a logged process stall is not reported as the cause.
 """
 
 
@@ -160,9 +160,7 @@ def explain(move: Move, histories: Sequence[NodeHistory]) -> Explanation:
     if earlier and _is_failed_switchover(context, earlier[-1]):
         result = result._replace(text=f"the switchover to {move.former} failed: {result.text}")
     state = histories[0].current
-    is_vip_answering = (
-        not move.winner and state is not None and legacy.is_vip_answering(state.waiting)
-    )
+    is_vip_answering = not move.winner and state is not None and state.vip_answers
     if is_vip_answering and move.reason.code is ReasonCode.SILENT:
         text = f"{move.former} stopped responding to {histories[0].name}, but is probably running"
         result = _Cause(text, FIREWALL_HINT.format(peer=move.former))
@@ -241,7 +239,7 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
         failures = tuple(entry for entry in context.entries if entry.event == "service_failed")
         hint = f"the log of the service on {former}; after the repair: `quorumdog service reset`"
         return _Cause(
-            f"on {former}, the service {legacy.detail(reason.text)}", hint, failures, former
+            f"on {former}, the service {phrasing.detail(reason.text)}", hint, failures, former
         )
     if reason.code is ReasonCode.DRAINED:
         return _Cause(f"{former} was {reason.text}", "", _maintenance_entries(context, "drain"))
@@ -259,7 +257,7 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
     why = REASONS.get(reason.code)
     if why is None:
         return _Cause(f"{former} stepped down: {reason.text}", f"the log of {former}")
-    events, delay = why.events, _relevant_delay(context, reason.text)
+    events, delay = why.events, _relevant_delay(context, reason)
     if reason.code in REPORT_DELAYS and not delay:
         events = tuple(name for name in events if not name.endswith("_stalled"))
     near = [e for e in _near(context) if e.entry.event in events and finding(e.entry)]
@@ -282,20 +280,24 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
         )
     votes = "; ".join(map(_reply_text, _voter_replies(context))) or _lease_report(context, "why")
     votes = f" ({votes})" if votes else ""
-    text = why.text.format(former=former, rest=legacy.detail(reason.text), votes=votes)
+    text = why.text.format(former=former, rest=phrasing.detail(reason.text), votes=votes)
     return _Cause(text, hint, (end,) if end else ())
 
 
-def _relevant_delay(context: _MoveContext, reason: str) -> str:
+def _relevant_delay(context: _MoveContext, reason: Reason) -> str:
     """Return how late the coordinator was scheduled, if that explains its lost lease; else "".
 
-    The delay is taken from `reason`, the text logged at the step-down. A busy machine often stalls
-    briefly. If the voters were silent for several times as long, the coordinator had time to ask
-    them again, so the cause lies with them or with the network.
+    A busy machine often stalls briefly. If the voters were silent for several times as long, the
+    coordinator had time to ask them again, so the cause lies with them or with the network.
     """
+    ends = (e for e in context.entries if e.event in ("lease_lost", "going_off"))
+    logged = ((e.integer("late_ms"), e.integer("stolen_ms")) for e in ends if e.integer("late_ms"))
+    late_ms, stolen_ms = next(logged, None) or legacy.scheduling_delay_ms(reason.text)
     ages = [one.age_ms for one in _voter_replies(context) if one.age_ms]
-    is_short = 4 * legacy.scheduling_delay_ms(reason) < min(ages, default=0)
-    return "" if is_short else legacy.scheduling_delay(reason)
+    if reason.code not in REPORT_DELAYS or 4 * late_ms < min(ages, default=1):
+        return ""
+    stolen = f", {stolen_ms} ms taken by its hypervisor" if stolen_ms else ""
+    return f"{late_ms} ms late{stolen}"
 
 
 def _lease_report(context: _MoveContext, field: str) -> str:
@@ -376,11 +378,11 @@ def _exit_status(event: NodeEvent) -> str:
     """Describe a failed check by how its process exited; "" if the kernel did not report that."""
     if event.entry.event != "check_down":
         return ""
-    pid = legacy.exited_process(event.entry.text("reason"))
+    pid = event.entry.text("pid") or legacy.exited_process(event.entry.text("reason"))
     exits = (e for e in event.history.entries if e.event == "process_ended") if pid else ()
     for entry in exits:
         if entry.text("pid") == pid and abs(entry.at_ms - event.entry.at_ms) < EXIT_MS:
-            how = f"process {pid} {ending(entry.text('how'))}"
+            how = f"process {pid} {ending(entry.text('how'), entry.fields.get('code'))}"
             return f"the check {event.entry.text('check')} went down: {how}"
     return ""
 
@@ -591,7 +593,7 @@ def _step_down_suffix(reason: Reason, former: str) -> str:
     """Return why an elected node stepped down, as the end of a sentence."""
     if reason.code is ReasonCode.NOT_ESCALATED:
         return " in time"
-    rest = legacy.detail(reason.text)
+    rest = phrasing.detail(reason.text)
     if reason.code in SERVICE_CODES:
         return f": the service {rest}"
     why = REASONS.get(reason.code)
@@ -765,7 +767,7 @@ def obstacles(local: NodeHistory) -> tuple[str, ...]:
         texts.append(f"{local.name} waits: {state.waiting}")
     implied = (ReasonCode.WITNESS, ReasonCode.NO_QUORUM) if texts else (ReasonCode.WITNESS,)
     texts += [
-        f"{name} cannot take over: {legacy.clause(reason.text)}"
+        f"{name} cannot take over: {phrasing.clause(reason.text)}"
         for name, reason in state.ineligible
         if reason.code not in implied
     ]

@@ -10,7 +10,7 @@ from typing import Final
 from watchdog.conditions.alarms import AlarmName
 from watchdog.log.events import AlarmEvent, EventName
 from watchdog.log.history_format import HistoryEntry
-from watchdog.status import legacy
+from watchdog.status import legacy, phrasing
 from watchdog.status.reasons import DRILL_REASON
 
 COMMANDS: Final = {
@@ -30,9 +30,13 @@ def finding(entry: HistoryEntry) -> str:
     return describe(entry) if describe else ""
 
 
-def ending(how: str) -> str:
-    """Describe an exit status such as `code -9`, `signal 9` or `exit code 1`."""
-    code = legacy.exit_code(how)
+def _exit_code(how: str, logged: object) -> int | None:
+    return logged if type(logged) is int else legacy.exit_code(how)
+
+
+def ending(how: str, logged_code: object = None) -> str:
+    """Describe the exit of a process. Up to 0.4.0, only the text `how` was logged."""
+    code = _exit_code(how, logged_code)
     if code is None:
         return f"ended ({how})"
     name = _SIGNALS.get(-code, f"signal {-code}")
@@ -63,8 +67,8 @@ _SIGNALS: Final = {
 
 
 def _node_exited(entry: HistoryEntry) -> str:
-    how = entry.text("why")
-    return "" if legacy.exit_code(how) == 0 else f"the node process {ending(how)}"
+    how, code = entry.text("why"), entry.fields.get("code")
+    return "" if _exit_code(how, code) == 0 else f"the node process {ending(how, code)}"
 
 
 def _network_lost(entry: HistoryEntry) -> str:
@@ -117,7 +121,7 @@ def is_cpu_steal(entry: HistoryEntry) -> bool:
 def failed_handover(entry: HistoryEntry) -> str:
     """Describe an attempt to hand over that left the VIPs in place; "" for any other entry."""
     if entry.event == "transfer_refused":
-        why = legacy.refusal_clause(entry.text("reason"))
+        why = phrasing.refusal_clause(entry.text("reason"))
         return f"a handover to {entry.text('to')} was refused: {why}"
     if entry.event == "alarm" and entry.text("name") in (
         AlarmName.HANDOVER_FAILED,
@@ -152,7 +156,7 @@ def _user(entry: HistoryEntry) -> str:
 def _inform(entry: HistoryEntry) -> str:
     if entry.text("verdict") != "dead":
         return ""
-    message = legacy.verdict_message(entry.text("reason"))
+    message = phrasing.verdict_message(entry.text("reason"))
     who = entry.text("source") if entry.event == "verdict" else _user(entry)
     return f"{who} reported {entry.text('subject')} as dead{message and f': {message}'}"
 

@@ -46,6 +46,7 @@ class CurrentState(NamedTuple):
 
     The text includes the remedy. It is empty if the node is not waiting.
     """
+    vip_answers: bool = False
 
 
 class NodeHistory(NamedTuple):
@@ -272,7 +273,7 @@ def _tenures(histories: Sequence[NodeHistory]) -> list[_Tenure]:
     for one, following in pairwise(tenures):
         texts = [reason.text for reason in following.formers.get(one.winner, ())]
         is_unused = all(legacy.is_release_without_vips(text, one.winner) for text in texts)
-        if texts and is_unused and not one.is_own_record:
+        if texts and is_unused and not (one.is_own_record or one.lost):  # those have `had_vips`
             one.delay_ms = None
     return tenures
 

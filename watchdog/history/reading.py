@@ -23,6 +23,7 @@ from watchdog.history.moves import (
     without_foreign,
 )
 from watchdog.log.history_format import MOVES, PageError, decompress_page
+from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing import clock
 
@@ -52,7 +53,8 @@ def _current(value: object) -> CurrentState | None:
             unfit, lost = (_reasons(rest.get(key)) for key in ("ineligible", "unreachable"))
             leader = str(rest.get("coordinator") or "")
             alarms, waiting = _alarms(rest.get("alarms")), str(rest.get("waiting") or "")
-            return CurrentState(at_ms, leader, votes, quorum, unfit, lost, alarms, waiting)
+            answers = rest.get("vip_answers", legacy.is_vip_answering(waiting)) is True
+            return CurrentState(at_ms, leader, votes, quorum, unfit, lost, alarms, waiting, answers)
     return None
 
 

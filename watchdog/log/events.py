@@ -209,7 +209,7 @@ _CheckWarning = Literal[
     # a `state_change` hook failed, or more than 16 were queued
     "hook_failed",
     "state_change_skipped",
-    # `check` is DOWN: `reason`, fail count
+    # `check` is DOWN: `reason`, `fail_count`, and the `pid` of a watched process that exited
     "check_down",
     # the restart action of `check` is requested for the `count`th time
     "restart_wanted",
@@ -310,7 +310,7 @@ _ElectionInfo = Literal[
     # the successor is not ready: `reason`
     "transfer_refused",
     # no quorum replied for `soft`. `voters` lists `NAME:AGE:STOPPED:REFUSAL`, with the age of each
-    # voter's last grant in ms
+    # voter's last grant in ms. `late_ms` and `stolen_ms` sum up any recent stalls
     "lease_lost",
     # the machine was suspended
     "clock_jumped",
@@ -322,7 +322,7 @@ _ElectionInfo = Literal[
     # the VIPs are up; are being released; are gone, with the hooks' processes. Besides a reason
     # code, `why` can be `lease_ended`, `gate_shut`, `node_gone` or `node_closed` (the node process
     # died), `clock_jump`, `vip_failed`, `backstop_lost` (sentinel, gate or watchdog failed) or
-    # `start` (cleanup)
+    # `start` (cleanup). After a stall, `late_ms` and `stolen_ms` are as in `lease_lost`
     "escalated",
     "going_off",
     "off",
@@ -451,7 +451,8 @@ _WorkloadInfo = Literal[
     # a restart action: `check`, `pid`, `detail`
     "restart_started",
     "restart_ended",
-    # a [watched process](../lifecheck.md#process-checks) (`pid`, `how`) or a stuck probe exited
+    # a [watched process](../lifecheck.md#process-checks) (`pid`, `how`, and `code`, which is
+    # negative for a signal) or a stuck probe exited
     "process_ended",
     "probe_freed",
     # a report or new verdict on a node: `subject`, `verdict`, `source`, `reason`

@@ -10,12 +10,20 @@ from collections.abc import Iterable, Iterator
 from watchdog.conditions import catalog, checks, cluster, configuration, vips
 from watchdog.conditions.codes import POSTGRESQL_PREFIX, Code, Severity
 from watchdog.conditions.model import Impact, Problem
-from watchdog.status import findings, legacy, postgresql, service_problems, services, two_node
+from watchdog.status import (
+    findings,
+    phrasing,
+    postgresql,
+    service_problems,
+    services,
+    two_node,
+)
 from watchdog.status.consequences import with_symptoms, without_consequences
 from watchdog.status.failover import FailoverState
 from watchdog.status.reasons import ANSWERING_CODES, ReasonCode
 from watchdog.status.reply import CheckStatus, FailoverProblem, NodeStatus, StatusReply
 from watchdog.status.symptoms import SETTLED, is_failing, is_removed
+from watchdog.status.workload_roles import RoleCode
 
 
 def of_reply(body: StatusReply, warnings: Iterable[tuple[str, str]]) -> Iterator[Problem]:
@@ -89,7 +97,8 @@ def _no_coordinator(body: StatusReply) -> Problem:
     if drained := next((row["name"] for row in rows if row["drained"]), None):
         return cluster.ONLY_DRAINED_LEFT.at(None, peer=drained)
     if servers := [row for row in rows if row["reason_code"] is ReasonCode.POSTGRESQL]:
-        if all(legacy.is_unprepared(row["reason"]) for row in servers):
+        states = (row["postgresql"] for row in servers)
+        if all(one and one["role_code"] is RoleCode.NOT_SET_UP for one in states):
             return cluster.DATABASE_NOWHERE.at(None)
         return cluster.PRIMARY_NOWHERE.at(None, reasons=_reasons(servers))
     if absent := [row for row in rows if row["reason_code"] is ReasonCode.ELSEWHERE]:
@@ -104,7 +113,7 @@ def _no_coordinator(body: StatusReply) -> Problem:
 def _reasons(rows: Iterable[NodeStatus]) -> str:
     nodes: dict[str, list[str]] = {}
     for row in rows:
-        nodes.setdefault(legacy.detail(row["reason"]), []).append(row["name"])
+        nodes.setdefault(phrasing.detail(row["reason"]), []).append(row["name"])
     return "; ".join(f"{', '.join(names)}: {reason}" for reason, names in nodes.items())
 
 
@@ -165,7 +174,7 @@ def _awaiting_peers(body: StatusReply) -> Problem:
 def _unreachable(body: StatusReply, row: NodeStatus) -> Problem:
     name, reason, local = row["name"], row["reason"], body["local"]
     if row["reason_code"] not in ANSWERING_CODES:
-        return cluster.CONNECTION_FAILED.at(name, error=legacy.without_subject(name, reason))
+        return cluster.CONNECTION_FAILED.at(name, error=phrasing.without_subject(name, reason))
     if "wrong_key" in body["refusals"]:
         stale = name if body["quorum"]["ok"] else local
         return cluster.PEER_HAS_OTHER_KEY.at(name, local=local, difference=reason, stale=stale)

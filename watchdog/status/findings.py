@@ -9,7 +9,7 @@ from watchdog.conditions import catalog
 from watchdog.conditions.alarms import AlarmName, code_of
 from watchdog.conditions.codes import Severity
 from watchdog.conditions.model import OWN_MESSAGE, SEE_LOG, Condition, Impact, Problem, Trait
-from watchdog.status import legacy
+from watchdog.status import phrasing
 
 ALARMS_OF_0_3: Final = (
     AlarmName.STORAGE_BAD,
@@ -36,13 +36,13 @@ If a peer sends no findings, the names of these alarms stand in for them.
 
 
 def problem(node: str, condition: Condition, text: str) -> Problem:
-    message, advice = legacy.attributed(node, text)
+    message, advice = phrasing.attributed(node, text)
     if Trait.OWN_REMEDY not in condition.traits:
         advice = ""
     elif condition.cause != OWN_MESSAGE:
-        text, advice = legacy.split_remedy(text)
+        text, advice = phrasing.split_remedy(text)
         advice = advice and f"on {node}, {advice}"
-    vip, mac = legacy.conflicting_addresses(text)
+    vip, mac = phrasing.conflicting_addresses(text)
     machine = f"the machine with MAC address {mac}" if mac else "another machine"
     found = condition.at(node, message=message, detail=text, vip=vip or "a VIP", machine=machine)
     return found._replace(remedy=advice) if advice else found
@@ -59,6 +59,6 @@ def of_alarm(node: str, alarm: str, text: str | None) -> Problem:
 
 def verbatim(node: str, code: str, text: str, severity: Severity) -> Problem:
     """Return a problem in the node's own words that prevents nothing, as for an unknown code."""
-    cause, remedy = legacy.attributed(node, text)
+    cause, remedy = phrasing.attributed(node, text)
     texts = cause, remedy or SEE_LOG.format(node=node)
     return catalog.received(node, code, texts, severity, Impact.NONE)

@@ -1,7 +1,7 @@
-"""The one decoder of English text, for what released versions send or store without a code.
+"""Decodes the text that released versions send or store in place of a code or a field.
 
-0.1.0 and 0.2.0 identify reasons by their text, so `reason` derives a code from it. The other
-functions extract details that the released formats carry only in a text, such as an alarm's remedy.
+Callers prefer the code or field, and use these functions only if it is absent. For example, 0.1.0
+and 0.2.0 identify reasons by their text, so `reason` derives a code from it.
 
 Released versions also match text in this version's peer messages, history pages and replies.
 The public constants below list that text, and must not be reworded while a cluster may contain an
@@ -47,13 +47,8 @@ FAILING: Final = "failing"
 RESET_REMEDY: Final = "; after the repair: quorumdog service reset "
 """The advice at the end of the alarm SERVICE_FAILED, which is not sent to the peers."""
 
-_REMEDY: Final = (
-    r"[;:] (?=(?:run `|set |check the |see |remove |stop it|install |make sure |put both |turn off "
-    r"|chown |chmod |switch off |correct |if this recurs|use |after the repair))"
-)
-_SERVER_SUBJECTS: Final = ("it ", "the server ", "the standby ")
 
-_PREFIXES: Final = {
+PREFIXES: Final = {
     POSTGRESQL: ReasonCode.POSTGRESQL,
     SERVICE: ReasonCode.SERVICE_FAILED,
     NOT_HERE: ReasonCode.ELSEWHERE,
@@ -83,7 +78,7 @@ def reason(code: str, text: str) -> Reason:
 def _derive_code(text: str) -> ReasonCode:
     if text.startswith(SERVICE) and " could not be stopped" in text.split(": ")[1]:
         return ReasonCode.SERVICE_STOP_FAILED
-    for prefix, code in _PREFIXES.items():
+    for prefix, code in PREFIXES.items():
         if text.startswith(prefix):
             return code
     if IS_LOST in text:
@@ -91,88 +86,14 @@ def _derive_code(text: str) -> ReasonCode:
     return _TEXTS.get(text) or ReasonCode(text.partition(WOKE_LATE)[0].partition(": ")[0])
 
 
-def detail(text: str) -> str:
-    """Return a reason's text without its category prefix and its "; it woke ... late" suffix."""
-    text = text.partition(WOKE_LATE)[0]
-    prefix = next((prefix for prefix in _PREFIXES if text.startswith(prefix)), None)
-    return text.removeprefix(prefix) if prefix else text.partition(": ")[2] or text
-
-
-def clause(text: str) -> str:
-    """Return why a node is ineligible, without the prefixes that only older versions need."""
-    if not text.startswith(POSTGRESQL):
-        return text.removeprefix(NOT_HERE)
-    why = text.removeprefix(POSTGRESQL)
-    if why.startswith(("a standby", "an old primary")):
-        return f"its PostgreSQL server is {why}"
-    if why.startswith(("it ", "waits ")):
-        return f"its PostgreSQL server {why.removeprefix('it ')}"
-    return f"{why} (PostgreSQL)"
-
-
 def has_pending_failure(pending: str) -> bool:
     return pending.startswith(FAILING)
 
 
-def is_unprepared(text: str) -> bool:
-    return NOT_PREPARED in text
-
-
-def is_about_a_vip(text: str) -> bool:
-    """Return whether the text of the alarm NOT_READY blames a VIP, rather than a hook or disk."""
-    return text.startswith("VIP ")
-
-
-def without_subject(node: str, text: str) -> str:
-    return text.removeprefix(f"{node} ")
-
-
-def without_reset_remedy(text: str) -> str:
-    return text.partition(RESET_REMEDY)[0]
-
-
-def start_error(why: str) -> str | None:
-    """Return the error in the reason of a service's failure; None unless its start failed."""
-    action, _, error = why.partition(": ")
-    return error if action == "start" else None
-
-
-def split_remedy(message: str) -> tuple[str, str]:
-    """Return the cause in an alarm or warning, and the remedy at its end; "" if it has none."""
-    cause, remedy, *_ = *re.split(_REMEDY, message, maxsplit=1), ""
-    return cause, remedy
-
-
-def attributed(node: str, message: str) -> tuple[str, str]:
-    """Split an alarm or warning into cause and remedy, and name `node` for readers elsewhere."""
-    cause, remedy = split_remedy(message)
-    named = re.sub(r"(?<= )here\b|(?<=^PostgreSQL)(?=:)", f" on {node}", cause)
-    named = named.replace("  on ", " on ").replace("this node", node)
-    return f"on {node}, {cause}" if named == cause else named, remedy.replace("this node", node)
-
-
-def attributed_to_server(node: str, cause: str, remedy: str) -> tuple[str, str]:
-    """Name `node` in the cause and the remedy that its PostgreSQL manager has published."""
-    subject = next(filter(cause.startswith, _SERVER_SUBJECTS), "")
-    text = f"PostgreSQL on {node}{'' if subject else ':'} {cause.removeprefix(subject)}"
-    return text, remedy.replace(" there", f" on {node}").replace("that node", node)
-
-
-def conflicting_addresses(text: str) -> tuple[str, str]:
-    """Return the VIP and the other machine's MAC address in an alarm's text; "" if not there."""
-    words = (word.strip("(),;") for word in text.split())
-    addresses = (word for word in words if word.count(".") == 3 or word.count(":") > 1)
-    return next(addresses, ""), next(addresses, "")
-
-
-def scheduling_delay(text: str) -> str:
-    """Return how late a process woke according to a reason's text, as in `900 ms late`; or ""."""
-    return text.partition(WOKE_LATE)[2]
-
-
-def scheduling_delay_ms(text: str) -> int:
-    found = re.match(r"\d{1,15}", scheduling_delay(text))
-    return int(found[0]) if found else 0
+def scheduling_delay_ms(text: str) -> tuple[int, int]:
+    """Return the stall and the CPU steal in a reason's text, if no log event has them as fields."""
+    found = re.match(r"(\d{1,15}) ms late(?:, (\d{1,15}))?", text.partition(WOKE_LATE)[2])
+    return (int(found[1]), int(found[2] or 0)) if found else (0, 0)
 
 
 def is_member_removal(text: str, node: str) -> bool:
@@ -192,16 +113,6 @@ def role_code(code: RoleCode, words: str) -> RoleCode:
 def is_vip_answering(waiting: str) -> bool:
     """Return whether a pair's standby is `waiting` because its peer seems to hold the VIPs."""
     return VIP_ANSWERS in waiting
-
-
-def refusal_clause(text: str) -> str:
-    """Return the reason of a `transfer_refused` log event as a clause."""
-    return clause(text.removeprefix("is not eligible: "))
-
-
-def verdict_message(text: str) -> str:
-    """Return the logged reason of a verdict; "" if it is only the placeholder for a missing one."""
-    return "" if re.fullmatch(r"reported dead by uid \d+", text) else text
 
 
 def exit_code(text: str) -> int | None:

@@ -66,6 +66,9 @@ def normalize(body: Mapping[str, object]) -> StatusReply:
         row["reason_code"] = legacy.reason(row["reason_code"], row["reason"]).code
     for server in filter(None, (node["postgresql"] for node in status["nodes"])):
         server["role_code"] = legacy.role_code(server["role_code"], server["role"])
+    for check in status["lifecheck"]["checks"]:
+        if check["failing"] is None:
+            check["failing"] = legacy.has_pending_failure(check["pending"])
     if (pair := status["two_node"]) and "vip_answers" not in cast("Any", body["two_node"]):
         pair["vip_answers"] = legacy.is_vip_answering(pair["waiting"])
     if len(status["warning_codes"]) != len(status["warnings"]):

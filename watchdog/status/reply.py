@@ -52,6 +52,8 @@ class CheckStatus(TypedDict):
     verdict: str
     reason: str
     pending: str
+    failing: bool | None
+    """A probe fails, but that has not changed the verdict yet."""
     on_fail: str
     when: str
     age_s: float | None

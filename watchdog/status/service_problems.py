@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from watchdog.conditions import services as conditions
 from watchdog.conditions.codes import Code
 from watchdog.conditions.model import Problem
-from watchdog.status import legacy
+from watchdog.status import phrasing
 from watchdog.status.reply import ServiceInstance, ServiceStatus, StatusReply
 from watchdog.status.services import BROKEN, UP, is_up, services, waiting
 from watchdog.status.workload_roles import InstanceState
@@ -49,7 +49,7 @@ def _failure(name: str, node: str, one: ServiceInstance, *, is_coordinator: bool
     if one["state"] == InstanceState.STOP_FAILED:
         usual = conditions.INSTANCE_NOT_STOPPED
         outage = conditions.INSTANCE_NOT_STOPPED_ON_COORDINATOR
-    elif (error := legacy.start_error(why)) is not None:
+    elif (error := phrasing.start_error(why)) is not None:
         usual, outage, why = conditions.START_FAILED, conditions.START_FAILED_ON_COORDINATOR, error
     else:
         usual, outage = conditions.INSTANCE_FAILED, conditions.INSTANCE_FAILED_ON_COORDINATOR

@@ -75,6 +75,11 @@ class LagAccumulator:
         self._late_ms += late_ms
         self._stolen_ms += stolen_ms
 
+    def log_fields(self, now: Instant) -> dict[str, int]:
+        """Return the recent scheduling delays as fields of a log event; none if there were none."""
+        is_late = self._is_fresh(now)
+        return {"late_ms": self._late_ms, "stolen_ms": self._stolen_ms} if is_late else {}
+
     def explain(self, why: str, now: Instant) -> str:
         """Return `why`, followed by the recent scheduling delays if there were any."""
         if not self._is_fresh(now):

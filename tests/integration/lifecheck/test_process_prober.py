@@ -21,6 +21,7 @@ class FakeCounts:
     alive: int = 1
     exiting: int = 0
     detail: str = "pid 7"
+    lost_pid: int = 0
 
 
 class ProberRig:

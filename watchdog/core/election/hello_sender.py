@@ -25,7 +25,7 @@ from watchdog.core.maintenance import split_for_0_2, with_short_texts
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import PROTOCOL, Hello, MaintenanceEntry, truncated
 from watchdog.core.resources import PAYLOAD_HEAD_SIZE, pieces
-from watchdog.status import legacy
+from watchdog.status import phrasing
 from watchdog.status.facts import TOPICS_MAX
 from watchdog.status.findings import ALARMS_OF_0_3
 from watchdog.status.reasons import NO_REASON, Reason, ReasonCode
@@ -66,7 +66,7 @@ def own_findings(parts: NodeComponents, now: Instant) -> Findings | None:
         found.append((Code.VIP_LINK_DOWN, eligibility.vip_links.why))
     codes = {code for code, _ in found}
     found += [
-        (code_of(name), legacy.without_reset_remedy(alarms[name]))
+        (code_of(name), phrasing.without_reset_remedy(alarms[name]))
         for name in ALARMS_OF_0_3
         if name in alarms and code_of(name) not in codes
     ]
@@ -98,7 +98,7 @@ def _workload_finding(parts: NodeComponents, now: Instant) -> tuple[str, str] | 
         return Code.LAST_RESORT if is_veto else Code.INELIGIBLE, why.text
     promotes = parts.ctx.settings.ready_wait_ns > 0
     if promotes and why and why.code is ReasonCode.POSTGRESQL:
-        return Code.NOT_FOLLOWING, legacy.detail(why.text)
+        return Code.NOT_FOLLOWING, phrasing.detail(why.text)
     return None
 
 

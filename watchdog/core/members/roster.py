@@ -15,7 +15,7 @@ from typing import Final
 from watchdog.core.members.membership import MemberRole, Membership
 from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.core.settings import Member, Settings, promise_covers
-from watchdog.status import external, legacy
+from watchdog.status import external, phrasing
 from watchdog.status.facts import Facts
 from watchdog.timing.instant import MS, Instant
 
@@ -365,7 +365,9 @@ class Roster:
             return "has not reported its state since it last resigned; try again in a moment"
         if not self._may_lead(peer.hello):
             why = (
-                "its daemon is stopping" if peer.hello.stopping else legacy.clause(peer.hello.unfit)
+                "its daemon is stopping"
+                if peer.hello.stopping
+                else phrasing.clause(peer.hello.unfit)
             )
             if why:
                 return f"is not eligible: {why}"

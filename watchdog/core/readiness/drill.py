@@ -24,7 +24,7 @@ from watchdog.core.readiness.probes import (
     unpack,
 )
 from watchdog.core.status import CoreNodeStatus
-from watchdog.status import facts, health, legacy, services, switchover
+from watchdog.status import facts, health, services, switchover
 from watchdog.status.drill import (
     DRILL,
     SERVED,
@@ -257,7 +257,7 @@ def doubtful_check(body: StatusReply) -> str:
     """Describe a local check that is not known to pass; "" if there is none."""
     suspended = services.suspended_checks(body)
     for check in body["lifecheck"]["checks"]:
-        is_passing = check["verdict"] == "up" and not legacy.has_pending_failure(check["pending"])
+        is_passing = check["verdict"] == "up" and not check["failing"]
         if not is_passing and check["name"] not in suspended:
             detail = check["pending"] or check["reason"] or "it has no result"
             return f"check {check['name']} does not pass on {body['local']}: {detail}"

@@ -20,7 +20,7 @@ from watchdog.core.members.roster import CALLED_DEAD_RANK
 from watchdog.core.readiness.evidence import Evidence, Workloads, hears
 from watchdog.core.states import State
 from watchdog.core.status import CoreNodeStatus
-from watchdog.status import diagnosis, facts, findings, legacy, symptoms
+from watchdog.status import diagnosis, facts, findings, inspection, phrasing, symptoms
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.status.role import CHECKS, ROLE, ChecksFact, RoleFact, checks_of
 
@@ -97,7 +97,7 @@ def of_member(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]:
         yield election.REACHES_NO_QUORUM.at(name)
     elif reason:
         unfit = election.JUST_RECOVERED if code is ReasonCode.RECOVERING else election.INELIGIBLE
-        yield unfit.at(name, reason=legacy.clause(reason))
+        yield unfit.at(name, reason=phrasing.clause(reason))
     else:
         yield election.STILL_RELEASING.at(name)
 
@@ -132,7 +132,6 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
 def _condition_of(code: str, row: CoreNodeStatus, workloads: Workloads) -> Condition | None:
     """Return the condition of a finding; None if only a newer version sends that code."""
     is_eligible = row["eligible"] or row["can_succeed"]
-    self_test = dict(row["findings"] or ()).get(Code.CANNOT_ESCALATE, "")
     match code:
         case Code.RUNNER_DOWN if workloads.has_fence:
             return services.RUNNER_DOWN_WITH_FENCE  # a quorum must store who runs the services
@@ -144,10 +143,15 @@ def _condition_of(code: str, row: CoreNodeStatus, workloads: Workloads) -> Condi
             return vips.GATEWAY_SILENT_BUT_ELIGIBLE
         case Code.ARP_CACHE if row["role"] != "coordinator":
             return vips.ARP_CACHE_AFTER_STEP_DOWN
-        case Code.VIP_LINK_DOWN if legacy.is_about_a_vip(self_test):
+        case Code.VIP_LINK_DOWN if not _has_unusable_hook(row):
             return vips.VIP_INTERFACE_MISSING  # the self-test finds it too, but later
         case _:
             return catalog.CONDITIONS.get(code)
+
+
+def _has_unusable_hook(row: CoreNodeStatus) -> bool:
+    fact = facts.read(row["facts"], inspection.TOPIC, inspection.InspectionFact)
+    return bool(fact and any(x["use"] == inspection.ProgramUse.POLLED for x in fact["programs"]))
 
 
 LISTED_MAX: Final = 3

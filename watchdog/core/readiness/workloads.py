@@ -9,7 +9,7 @@ from watchdog.conditions.model import Impact, Problem, Trait
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.status import CoreNodeStatus
-from watchdog.status import facts, legacy, postgresql
+from watchdog.status import facts, phrasing, postgresql
 from watchdog.status.postgresql import NodeProblem, ServerFact
 
 
@@ -45,7 +45,7 @@ def _has(found: NodeProblem, trait: Trait) -> bool:
 
 def _problem(found: NodeProblem, *, is_leader: bool) -> Problem:
     node, code, cause, remedy = found
-    text, remedy = legacy.attributed_to_server(node, cause, remedy)
+    text, remedy = phrasing.attributed_to_server(node, cause, remedy)
     if condition := catalog.CONDITIONS.get(prefixed := POSTGRESQL_PREFIX + code):
         problem = condition.at(node)._replace(text=text, remedy=remedy)
     else:  # a code of a newer version

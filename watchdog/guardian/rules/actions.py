@@ -546,6 +546,7 @@ class TerminateNode(NamedTuple):
 class WriteLog(NamedTuple):
     name: InfoEvent
     text: str
+    fields: tuple[tuple[str, int], ...] = ()
 
 
 class RaiseAlarm(NamedTuple):

@@ -735,7 +735,8 @@ class ClaimState:
             is_escalation_running=is_escalation_running,
             ticket=self._kill_ticket + 1,
         )
-        self.out.append(act.WriteLog("going_off", why))
+        delay = self.lateness.log_fields(self._now) if why in BY_TIME else {}
+        self.out.append(act.WriteLog("going_off", why, tuple(delay.items())))
         self.out += self._teardown.begin(self.epochs.server, has_services=self.epochs.has_services)
 
     def on_vips_removed(self, *, ok: bool, why: str) -> None:

@@ -456,7 +456,7 @@ class Deadline:
             self._out.append(act.TerminateNode())
 
     def _on_node_exited(self, code: int) -> None:
-        self._out.append(act.WriteLog("node_exited", f"code {code}"))
+        self._out.append(act.WriteLog("node_exited", f"code {code}", (("code", code),)))
         self._supervisor.on_exited(self._now, code)
         self._asked.clear()
         self._claims.epochs.last_no = None

@@ -201,6 +201,7 @@ def _current(core: CoreStatus) -> dict[str, object]:
         "votes": core["quorum"]["have"],
         "quorum": core["quorum"]["need"],
         "waiting": _waiting(core),
+        "vip_answers": bool(core["two_node"] and core["two_node"]["vip_answers"]),
         "ineligible": reasons(is_reachable=True),
         "unreachable": reasons(is_reachable=False),
         "alarms": {row["name"]: row["alarms"] for row in core["nodes"] if row["reachable"]},

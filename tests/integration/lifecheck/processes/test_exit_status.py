@@ -49,6 +49,7 @@ def test_the_signal_is_logged_after_the_exit_is_reported(names):
                 assert watched.log.fields_of["process_ended"] == {
                     "pid": child.pid,
                     "how": "signal 15",
+                    "code": -15,
                 }
                 assert at_report[0] is False
                 assert state(child.pid) == "Z"
@@ -71,6 +72,7 @@ def test_the_process_connector_has_the_status_on_a_kernel_without_pidfd_info(mon
                 assert watched.log.fields_of["process_ended"] == {
                     "pid": child.pid,
                     "how": "signal 9",
+                    "code": -9,
                 }
 
     asyncio.run(story())

@@ -63,6 +63,7 @@ def test_a_slow_exit_is_reported_when_it_begins(signum: int, cores: Path) -> Non
                 seen = [seen for _, seen in watched.history]
                 assert [(s.alive, s.exiting) for s in seen] == [(1, 0), (1, 1), (0, 0)]
                 assert f"pid {child.pid} is exiting; no other process: " in seen[1].detail
+                assert seen[1].lost_pid == child.pid
 
     asyncio.run(story())
 

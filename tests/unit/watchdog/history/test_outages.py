@@ -105,7 +105,9 @@ def test_a_dead_coordinator_without_a_successor_is_an_outage():
 def test_a_coordinator_whose_vip_still_answers_is_not_reported_as_dead():
     cluster = Cluster()
     cluster.c.say("coordinator_lost", was="a", epoch=5, reason="fell silent", silent_ms=1100)
-    state = CurrentState(cluster.clock.ms, "", 1, 2, waiting=f"{VIP_ANSWERS} (10.0.0.100)")
+    state = CurrentState(
+        cluster.clock.ms, "", 1, 2, waiting=f"{VIP_ANSWERS} (10.0.0.100)", vip_answers=True
+    )
     found = why(asked_on_c(cluster, state, a="down", b="down"))
     assert next(lines(found)).endswith(": no coordinator is reachable, but the VIP still answers")
     assert found.cause == "a stopped responding to c, but is probably running"

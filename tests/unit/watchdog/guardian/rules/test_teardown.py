@@ -321,7 +321,7 @@ def test_a_lease_expiry_is_attributed_to_scheduling_delays() -> None:
     got = rig.feed(act.TimerLate(500, 450))
     why = "lease_ended; it woke 500 ms late, 450 ms taken by its hypervisor"
     assert sent(got) == [Off(1, why)]
-    assert act.WriteLog("going_off", "lease_ended") in got, "the word in the log stays one word"
+    assert act.WriteLog("going_off", "lease_ended", (("late_ms", 500), ("stolen_ms", 450))) in got
 
 
 def test_other_teardown_reasons_are_not_attributed_to_scheduling_delays() -> None:
