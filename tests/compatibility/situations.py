@@ -13,6 +13,8 @@ from typing import NamedTuple
 from tests.integration.plans import changed, plan_for
 from tests.unit.watchdog.core.test_failover import SelfTestedCluster
 from watchdog.child.resource_api import KEEPER
+from watchdog.conditions.host import WARNING
+from watchdog.conditions.postgresql_failover import POSTGRESQL_WARNING
 from watchdog.core import events
 from watchdog.core.election.hello_sender import record_self_test
 from watchdog.core.readiness.probes import vips_digest
@@ -360,7 +362,7 @@ CLUSTER = {
     "assessment crashed": (_crashed_assessment, LEADER),
     "taking over": (partial(_core, coordinator_ready=False, hook_runs_ms=100), LEADER),
     "VIP absent": (partial(_process, absent=frozenset({"db"})), LEADER),
-    "process warning": (partial(_process, warnings=[TEXT]), OWN),
+    "process warning": (partial(_process, warnings=[WARNING.report(message=TEXT)]), OWN),
     "recovering its state": (partial(_core, memory="amnesiac"), ("standby",)),
     "loading": (partial(_row, state="LOADING", eligible=False), PEERS),
     "network trouble": (partial(_row, state="IN_NW_TROUBLE", eligible=False), PEERS),
@@ -468,7 +470,7 @@ SERVER = {
     "starting": (partial(_server, role="absent", action=StartPrimary(1)), LEADER),
     "disk stalled": (partial(_fact, topic="postgresql", role="primary", stalled_s=9), LEADER),
     "rejoining": (partial(_fact, topic="postgresql", role="rejoining", detail=TEXT), REPLICAS),
-    "advice": (partial(_process, warnings=[TEXT], keeper_warnings=[TEXT]), OWN),
+    "advice": (partial(_process, warnings=[POSTGRESQL_WARNING.report(message=TEXT)]), OWN),
     "not following": (partial(_finding, code="not_following"), REPLICAS),
     "last resort": (partial(also_reports, code="last_resort"), REPLICAS),
     "ineligible": (partial(also_reports, code="ineligible"), PEER),

@@ -59,6 +59,8 @@ def page():
     for subject in catalog.SUBJECTS:
         declared = catalog.declared_in(subject).values()
         codes = sorted(status_code(one.code) for one in declared if not one.is_variant)
+        if not codes:
+            continue
         lines += [f"## {subject.TITLE}", "", "| code | meaning | severity and effect |"]
         lines += ["|---|---|---|", *map(_row, codes), ""]
     lines += ["## Reason codes", ""]
@@ -86,7 +88,7 @@ def rules():
 
 def samples():
     for subject in catalog.SUBJECTS:
-        yield f"\n# {subject.TITLE}"
+        yield f"\n# {subject.__name__}"
         fields = {"node": "b", "message": "(the node's own message)", **subject.SAMPLES}
         for one in catalog.declared_in(subject).values():
             if not one.is_variant:

@@ -1,7 +1,7 @@
 """The names of alarms, as they appear in peer messages, status replies, metrics and the log.
 
-An alarm is a condition that a node has found in itself. Its text travels in peer messages and is
-compared when a recording is replayed, so the code that raises it also words it.
+An alarm is a condition that a node has found in itself. `alarm_texts` words those of the
+election. The others carry the text of the process or monitor that found the fault.
 """
 
 from enum import StrEnum
@@ -76,3 +76,7 @@ class AlarmName(StrEnum):
 def code_of(alarm: str) -> str:
     """Return the code under which `status` lists an alarm, which may be that of a newer peer."""
     return Code.CANNOT_ESCALATE if alarm == AlarmName.NOT_READY else alarm.lower()
+
+
+def alarm_of(code: str) -> AlarmName:
+    return AlarmName.NOT_READY if code == Code.CANNOT_ESCALATE else AlarmName(code.upper())

@@ -4,9 +4,11 @@ from types import ModuleType
 from typing import Final
 
 from watchdog.conditions import (
+    alarm_texts,
     checks,
     cluster,
     configuration,
+    daemon_warnings,
     external,
     host,
     inspection,
@@ -37,8 +39,10 @@ SUBJECTS: Final = (
     postgresql_replication,
     postgresql_drift,
     postgresql_latent,
+    alarm_texts,
+    daemon_warnings,
 )
-"""The modules that declare conditions. Each has a TITLE, and SAMPLES of its templates' fields."""
+"""The modules that declare conditions, with SAMPLES of their fields and a TITLE for their codes."""
 
 
 def declared_in(subject: ModuleType) -> dict[str, Condition]:

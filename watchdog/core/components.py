@@ -8,6 +8,7 @@ safe. Invariants that span nodes (one VIP holder, one winner per term) are check
 import random
 
 from watchdog.child.resource_api import KEEPER, RUNNER
+from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.effects import EffectBuffer, Exit, HardState
@@ -236,9 +237,7 @@ class NodeComponents:
 
     def yield_to_peer(self, peer: str, term: int, now: Instant) -> None:
         """Resign because `peer`, the other node of a two-node cluster, also leads."""
-        self.out.alarm(
-            AlarmName.SPLIT_BRAIN, f"{peer} leads too, from term {term}: this node resigns"
-        )
+        self.out.raise_alarm(alarm_texts.YIELDS_TO_RIVAL.report(peer=peer, term=term))
         self.deciding_vote.give_up(f"{peer} leads too")
         self.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, TypedDict, cast
 
 from watchdog.child.packets import NotifyState, StateReported
 from watchdog.child.resource_api import RUNNER, ClusterView, PeerFence, PeerView
+from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.hello_sender import Findings, own_findings
@@ -427,7 +428,8 @@ def update_mismatch_alarm(parts: NodeComponents, now: Instant) -> None:
     if parts.ctx.settings.two_node or AlarmName.TWO_NODE_MISMATCH in parts.out.alarms:
         why = _mismatch(parts, now) if parts.ctx.settings.two_node else ""
         parts.out.set_alarm(
-            AlarmName.TWO_NODE_MISMATCH, why and f"the two-node mode is not in effect: {why}"
+            AlarmName.TWO_NODE_MISMATCH,
+            why and alarm_texts.TWO_NODE_MISMATCH.report(detail=why).cause,
         )
 
 

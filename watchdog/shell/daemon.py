@@ -12,6 +12,7 @@ import os
 import secrets
 import signal
 import socket
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -22,6 +23,8 @@ from ipc import server as ipc_server
 from ipc.key import clean
 from watchdog.child import packets
 from watchdog.child.resource_api import KEEPER, RUNNER, ClusterView
+from watchdog.conditions import daemon_warnings, host
+from watchdog.conditions.model import Report
 from watchdog.core.effects import Effect
 from watchdog.core.events import (
     Command,
@@ -440,7 +443,6 @@ class NodeDaemon:
             now_s=clock.boot_ns() / SECOND,
             wall_ms=clock.wall_ms(),
             warnings=[*self._warnings(), *self._lifecheck.warnings()],
-            keeper_warnings=self._lifecheck.keeper_warnings(),
             last_reload=self._reloads.last,
         )
         core, move = self._core_status(), self._moves.last
@@ -664,30 +666,28 @@ class NodeDaemon:
             "peer_refused", kind=kind.value, address=address, count=count, detail=detail
         )
 
-    def _warnings(self) -> list[str]:
-        found = list(self._plan.node.notices)
-        found += self._reloads.warnings()
-        if self._rtt_monitor.warning:
-            found.append(self._rtt_monitor.warning)
+    def _warnings(self) -> Iterator[Report]:
+        for text in filter(
+            None, (*self._plan.node.notices, self._rtt_monitor.warning, self._unrecorded)
+        ):
+            yield host.WARNING.report(message=text)
+        yield from self._reloads.warnings()
         if self._damage:
-            found.append(f"at the start {self._damage}; if this recurs, check the disk (dmesg)")
+            yield daemon_warnings.STATE_DAMAGED.report(detail=self._damage)
         if os.geteuid() == 0:
-            remedy = "make sure that the user quorumdog exists, or see privileges_kept in the log"
-            found.append(f"the node process runs as root; {remedy}")
+            yield daemon_warnings.RUNS_AS_ROOT.report()
         if self._recorder is not None and self._recorder.has_failed:
-            why = "a write failed or was too slow"
-            found.append(f"the recording {self._plan.node.record} is incomplete: {why}")
-        if self._unrecorded:
-            found.append(self._unrecorded)
+            yield daemon_warnings.RECORDING_INCOMPLETE.report(path=str(self._plan.node.record))
         if lost := self._log.dropped:
-            found.append(f"{lost} lines of the log were lost: nobody reads it")
+            yield daemon_warnings.LOG_LINES_LOST.report(count=lost)
         if self._history.state:
-            found.append(f"the history cannot be written: {self._history.state}")
-        if self._maintenance_file.error:
-            found.append(f"maintenance is not stored on this node: {self._maintenance_file.error}")
-        if self._inbox.dropped:
-            found.append(f"messages dropped: {dict(self._inbox.dropped)}")
-        return found
+            yield daemon_warnings.HISTORY_FAILED.report(detail=self._history.state)
+        if error := self._maintenance_file.error:
+            yield daemon_warnings.MAINTENANCE_NOT_STORED.report(detail=error)
+        if dropped := self._inbox.dropped:
+            yield daemon_warnings.MESSAGES_DROPPED.report(
+                detail=[f"{count} ({kind})" for kind, count in dropped.items()]
+            )
 
 
 def scheduling_class() -> str:

@@ -7,9 +7,17 @@ same exit code.
 
 from collections.abc import Iterable, Iterator
 
-from watchdog.conditions import catalog, checks, cluster, configuration, vips
+from watchdog.conditions import (
+    catalog,
+    checks,
+    cluster,
+    configuration,
+    host,
+    postgresql_failover,
+    vips,
+)
 from watchdog.conditions.codes import POSTGRESQL_PREFIX, Code, Severity
-from watchdog.conditions.model import Impact, Problem
+from watchdog.conditions.model import Impact, Problem, Report
 from watchdog.status import (
     findings,
     phrasing,
@@ -26,8 +34,7 @@ from watchdog.status.symptoms import SETTLED, is_failing, is_removed
 from watchdog.status.workload_roles import RoleCode
 
 
-def of_reply(body: StatusReply, warnings: Iterable[tuple[str, str]]) -> Iterator[Problem]:
-    """Yield the problems in `body`, and one for each of the `warnings`, given as (code, text)."""
+def of_reply(body: StatusReply) -> Iterator[Problem]:
     if is_removed(body):
         yield configuration.REMOVED.at(body["local"])
         return
@@ -39,9 +46,17 @@ def of_reply(body: StatusReply, warnings: Iterable[tuple[str, str]]) -> Iterator
         if not row["drained"]:
             found = _of_node(body, row) if row["reachable"] else [_unreachable(body, row)]
             yield from (one for one in found if (one.node, one.code) not in described)
-    for kind, warning in warnings:
-        code = Code.POSTGRESQL_WARNING if kind == "postgresql" else Code.WARNING
-        yield findings.problem(body["local"], catalog.CONDITIONS[code], warning)
+
+
+def of_warnings(body: StatusReply, warnings: Iterable[Report]) -> Iterator[Problem]:
+    """Yield the warnings of the local daemon, except those whose code another rule reports."""
+    local = body["local"]
+    for code, cause, remedy in () if is_removed(body) else warnings:
+        if code in (Code.WARNING, Code.POSTGRESQL_WARNING):
+            problem = findings.problem(local, catalog.CONDITIONS[code], cause)
+            yield (
+                problem._replace(text=f"on {local}, {cause}", remedy=remedy) if remedy else problem
+            )
 
 
 def failed_check(node: str, check: CheckStatus, *, is_shared: bool = False) -> Problem:
@@ -215,7 +230,14 @@ def of_older_daemon(
     body: StatusReply, warnings: Iterable[tuple[str, str]]
 ) -> list[FailoverProblem]:
     """Derive the complete list of problems, which such a daemon does not send."""
-    symptoms = of_reply(body, (one for one in warnings if one[0] != "alarm"))
+    own = (
+        (postgresql_failover.POSTGRESQL_WARNING if kind == "postgresql" else host.WARNING).report(
+            message=text
+        )
+        for kind, text in warnings
+        if kind != "alarm"
+    )
+    symptoms = [*of_reply(body), *of_warnings(body, own)]
     merged = with_symptoms([*_listed_by_older_daemon(body)], symptoms)
     return [encoded(one) for one in without_consequences(merged)]
 

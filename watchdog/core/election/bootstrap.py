@@ -10,6 +10,7 @@ state file may be an old copy (docs/internals/election.md, "Bootstrap and lost s
 from enum import Enum
 from typing import Final
 
+from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.effects import BLOCKED
@@ -242,10 +243,7 @@ class Bootstrap:
         self._recover_if_possible(now)
 
     def _found_rolled_back(self, peer: str, now: Instant) -> None:
-        text = (
-            f"{peer} remembers a newer state of this node than its disk: an old copy was put back"
-        )
-        self._ctx.out.alarm(AlarmName.STATE_ROLLED_BACK, text)
+        self._ctx.out.raise_alarm(alarm_texts.STATE_ROLLED_BACK.report(peer=peer))
         if self._ctx.voter.is_sitting_out(now):
             self.recovery = RecoveryState.AMNESIAC
             self._ctx.voter.is_amnesiac = True
@@ -260,16 +258,16 @@ class Bootstrap:
             return  # one node will adopt the other's member list from its status message
         self._with_other_list.add(peer)
         others = ", ".join(sorted(self._with_other_list))
-        text = f"other members or weights in the state of {others}; this node waits for agreement"
-        self._ctx.out.alarm(AlarmName.MEMBERS_DIFFER, text)
+        self._ctx.out.raise_alarm(alarm_texts.MEMBERS_DIFFER.report(peers=others))
 
     def _compare_clocks(self, peer: str, reply: StateReply, now: Instant) -> None:
         """Raise an alarm if the peer's wall clock differs by more than the reply's delay."""
         asked_ms = self.unix_ms(self._asked_since.get(peer, now))
         spread_ms = max(reply.wall_ms - self.unix_ms(now), asked_ms - reply.wall_ms)
         if spread_ms > WALL_SPREAD_MAX_MS:
-            text = f"the wall clock of {peer} differs by {spread_ms / 1000:.1f} s"
-            self._ctx.out.alarm(AlarmName.WALL_CLOCKS_DIFFER, text)
+            self._ctx.out.raise_alarm(
+                alarm_texts.WALL_CLOCKS_DIFFER.report(peer=peer, seconds=spread_ms / 1000)
+            )
 
     def _recover_if_possible(self, now: Instant) -> None:
         if self.recovery is RecoveryState.ACCEPTING:

@@ -30,6 +30,7 @@ from typing import Final
 
 from watchdog.child.packets import STORE_EPOCH, VERIFY_PROVIDERS, CheckReady, ReadyChecked
 from watchdog.child.resource_api import KEEPER, RUNNER
+from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.effects import CommandReply
@@ -298,10 +299,10 @@ class HandoverPreparation:
         self._paused_until_ns = now.boot_ns + self._pause_ns
         self._verdict_retry_ns = now.boot_ns + self._pause_ns // CALLED_DEAD_DIVISOR
         self._pause_ns = min(2 * self._pause_ns, PAUSE_MAX_NS)
-        text = f"this node remains coordinator, but should hand over ({reason.text}): {why}"
+        alarm = alarm_texts.HANDOVER_FAILED
         if reason.code is ReasonCode.SWITCHOVER:  # it is not retried
-            text = f"the switchover was cancelled, and {self._ctx.me} remains coordinator: {why}"
-        self._ctx.out.alarm(AlarmName.HANDOVER_FAILED, text)
+            alarm = alarm_texts.SWITCHOVER_CANCELLED
+        self._ctx.out.raise_alarm(alarm.report(local=self._ctx.me, reason=reason.text, detail=why))
 
     def extend(self, by_ns: int) -> None:
         """Give a pending handover more time after a reload, unless the daemon is stopping."""
@@ -535,8 +536,9 @@ class Handover:
         self.failures[offer.target] += 1
         self._ctx.out.log("transfer_refused", to=offer.target, reason=failure)
         if offer.is_ordered:
-            text = f"this node remains coordinator: {offer.target} {failure}"
-            self._ctx.out.alarm(AlarmName.HANDOVER_FAILED, text)
+            self._ctx.out.raise_alarm(
+                alarm_texts.SUCCESSOR_FAILED.report(peer=offer.target, detail=failure)
+            )
 
     def expire(self, now: Instant) -> None:
         offer = self.offer

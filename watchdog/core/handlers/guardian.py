@@ -25,6 +25,7 @@ from watchdog.child.packets import (
     Warned,
     Welcome,
 )
+from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import BLOCKED, SealExitRelease
@@ -33,7 +34,6 @@ from watchdog.core.events import GuardianLost
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
-SILENT_TEXT: Final = "the guardian does not answer; is it stopped?"
 SELF_CHECK: Final = 0
 """The request ID of the periodic self-check. Readiness checks for a handover start at 1."""
 SELF_CHECK_GAP_NS: Final = 5 * SECOND
@@ -119,7 +119,7 @@ class GuardianHandler:
             return
         if parts.guardian.is_connected and parts.guardian.is_off:
             if parts.guardian.unanswered_ns(now) >= SELF_CHECK_GAP_NS:
-                parts.out.alarm(AlarmName.GUARDIAN_SILENT, SILENT_TEXT)
+                parts.out.raise_alarm(alarm_texts.GUARDIAN_SILENT.report())
             self._checked_ns = now.boot_ns
             parts.guardian.asked(now)
             parts.out.put(CheckReady(SELF_CHECK))
@@ -183,7 +183,7 @@ class GuardianHandler:
         parts = self._parts
         if not parts.guardian.failed_to_go_off(event.n, event.why):
             return
-        parts.out.alarm(AlarmName.OFF_FAILED, f"this node cannot de-escalate: {event.why}")
+        parts.out.raise_alarm(alarm_texts.OFF_FAILED.report(detail=event.why))
         if parts.leadership is not None:
             parts.end_without_release(now)
 
@@ -197,7 +197,7 @@ class GuardianHandler:
             parts.leadership.is_armed = True
             parts.out.clear_alarm(AlarmName.HOOK_FAILED)
         elif parts.leadership.phase is not LeadershipPhase.RESIGNING:
-            parts.out.alarm(AlarmName.HOOK_FAILED, f"the escalation hook failed: {event.detail}")
+            parts.out.raise_alarm(alarm_texts.HOOK_FAILED.report(detail=event.detail))
             parts.eligibility.start_penalty(now)
             parts.resign(Reason.of(ReasonCode.HOOK_FAILED), now)
 
@@ -227,7 +227,7 @@ class GuardianHandler:
 
     def _guardian_lost(self, now: Instant) -> None:
         parts = self._parts
-        parts.out.alarm(AlarmName.GUARDIAN_LOST, "the guardian is gone; this process exits")
+        parts.out.raise_alarm(alarm_texts.GUARDIAN_LOST.report())
         parts.candidacy.abandon(now)
         parts.resign(Reason.of(ReasonCode.GUARDIAN_LOST), now, releases=False)
         parts.guardian.lost()

@@ -8,7 +8,7 @@ two nodes are validated one after the other. Every wait has a timeout.
 from dataclasses import dataclass
 from typing import Final, assert_never
 
-from watchdog.conditions.alarms import AlarmName
+from watchdog.conditions import alarm_texts
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import CommandReply, SaveMaintenance
 from watchdog.core.election.bootstrap import RecoveryState
@@ -402,10 +402,7 @@ class OperatorHandler:
             return
         if now.boot_ns >= until_ns and parts.preparation.plan is None:
             self._due = None
-            parts.out.alarm(
-                AlarmName.SWITCHOVER_FAILED,
-                f"the planned switchover did not happen: {self._last_error}",
-            )
+            parts.out.raise_alarm(alarm_texts.SWITCHOVER_FAILED.report(detail=self._last_error))
         else:
             reason = Reason(
                 ReasonCode.SCHEDULED_SWITCHOVER, legacy.SCHEDULED_SWITCHOVER + attribution(work)

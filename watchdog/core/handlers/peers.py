@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Final, assert_never
 
 from watchdog.child.packets import Reannounce
+from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import CloseLink
@@ -295,11 +296,7 @@ class PeerHandler:
             self._ctx.out.clear_alarm(AlarmName.PROMISE_REFUSED)
             return
         names, hard_ms = ", ".join(refusing), self._ctx.timing.hard_ms
-        self._ctx.out.alarm(
-            AlarmName.PROMISE_REFUSED,
-            f"{names} supports no coordinator with a `hard` of {hard_ms} ms: install this node's "
-            f"timing there next, and restart it",
-        )
+        self._ctx.out.raise_alarm(alarm_texts.PROMISE_REFUSED.report(peers=names, hard_ms=hard_ms))
 
     @staticmethod
     def _own_term(leadership: Leadership, nack: Nack) -> int:
@@ -312,9 +309,7 @@ class PeerHandler:
         if self._parts.deciding_vote.mode:
             self._parts.yield_to_peer(peer, nack.term, now)
             return
-        self._ctx.out.alarm(
-            AlarmName.SPLIT_BRAIN, f"{peer} leads too, from term {nack.term}: both resign"
-        )
+        self._ctx.out.raise_alarm(alarm_texts.RIVAL_REPLIED.report(peer=peer, term=nack.term))
         if nack.reason != AlarmName.SPLIT_BRAIN:
             answer = Nack(nack.term + 1, leading=True, reason=AlarmName.SPLIT_BRAIN.value)
             self._ctx.send(peer, answer, now)
@@ -350,8 +345,11 @@ class PeerHandler:
             if parts.active and (beacon.term > leadership.term or peer < self._ctx.me):
                 parts.yield_to_peer(peer, beacon.term, now)
         elif leadership.phase is not LeadershipPhase.RESIGNING:
-            text = f"{peer} leads term {beacon.term} while this node leads {leadership.term}"
-            self._ctx.out.alarm(AlarmName.SPLIT_BRAIN, f"{text}: both resign")
+            self._ctx.out.raise_alarm(
+                alarm_texts.RIVAL_HEARD.report(
+                    peer=peer, term=beacon.term, own_term=leadership.term
+                )
+            )
             nack = Nack(beacon.term + 1, leading=True, reason=AlarmName.SPLIT_BRAIN.value)
             self._ctx.send(peer, nack, now)
             store.adopt(max(store.term, beacon.term + 1))
@@ -369,8 +367,7 @@ class PeerHandler:
         is_split = release.reason_code == ReasonCode.SPLIT_BRAIN.value and release.was_on
         is_first = not self._ctx.voter.is_released(release.tenure)
         if is_split and is_first and parts.deciding_vote.mode and parts.guardian.is_on:
-            text = f"{release.tenure.node} held the VIPs at the same time, and has released them"
-            parts.out.alarm(AlarmName.SPLIT_BRAIN, text)
+            parts.out.raise_alarm(alarm_texts.RIVAL_RELEASED.report(peer=release.tenure.node))
             parts.out.put(Reannounce())
         was_held = self._ctx.voter.release(release, now)
         if was_held:

@@ -13,6 +13,7 @@ delay.
 from collections import Counter, deque
 from typing import Final
 
+from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.election.handover import FAILBACK_DELAY_MAX_NS, FAILBACK_HOLDS_NS
@@ -125,10 +126,9 @@ class MoveBackoff:
         if is_repeated and is_leading and not self._is_stable(now):
             cause = self._common_cause()
             by_verdicts = cause.code is ReasonCode.CALLED_DEAD
-            text = f"the coordinator has changed {self._moves} times in quick succession"
-            if self._hold_ns:
-                text += f", and now stays for at least {self._hold_ns // SECOND} s"
-            text += f" (usual cause: {cause.text})"
+            alarm = alarm_texts.MOVES_DELAYED if self._hold_ns else alarm_texts.MOVES_REPEATED
+            hold_s = self._hold_ns // SECOND
+            text = alarm.report(count=self._moves, seconds=hold_s, reason=cause.text).cause
         elif is_leading:
             text = self._failbacks.alarm_text(now)
         self._ctx.out.set_alarm(AlarmName.VIP_FLAPPING, "" if by_verdicts else text)

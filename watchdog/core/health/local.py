@@ -12,6 +12,7 @@ from typing import Final
 
 from watchdog.child.packets import Reannounce
 from watchdog.child.resource_api import KEEPER
+from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.handover import TransferOffer
@@ -294,8 +295,7 @@ class LocalHealth:
     def _alarm(self, now: Instant, *, has_better_peer: bool) -> None:
         eligibility, out = self._parts.eligibility, self._parts.out
         if eligibility.veto and not has_better_peer and (veto := self._sources.check_veto):
-            text = f"{veto}; no eligible node is healthier, so the VIPs stay"
-            out.alarm(AlarmName.TARGETS_SILENT, text)
+            out.raise_alarm(alarm_texts.TARGETS_SILENT.report(detail=veto))
         else:
             out.clear_alarm(AlarmName.TARGETS_SILENT)
         links = eligibility.vip_links

@@ -23,6 +23,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
+from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import CommandReply, Send, UseMembers
@@ -46,7 +47,6 @@ from watchdog.quorum import Weights
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND, Instant
 
-BACK: Final = "when they run again, `quorumdog node replace NAME=ADDRESS` gives it back"
 NO_VOTE: Final = (
     "this node has no vote itself: run this on one that has; if none is left, see "
     'docs/operations.md, "Permanent loss of quorum"'
@@ -75,9 +75,7 @@ class VoteRemoval:
     def update_alarm(self) -> None:
         out = self._parts.out
         if names := _sorted_names(self._parts.roster.left_out):
-            out.alarm(
-                AlarmName.LEFT_OUT, f"{names}: no vote, since `quorumdog form --without`; {BACK}"
-            )
+            out.raise_alarm(alarm_texts.LEFT_OUT.report(peers=names))
         else:
             out.clear_alarm(AlarmName.LEFT_OUT)
 
@@ -181,8 +179,7 @@ class VoteRemoval:
             return
         parts.eligibility.give_way(peer, now.boot_ns + parts.voter.length_ms(asked.hard_ms) * MS)
         if parts.leadership is not None:
-            text = f"{peer} leads although its vote was removed; this node resigns"
-            parts.out.alarm(AlarmName.SPLIT_BRAIN, text)
+            parts.out.raise_alarm(alarm_texts.RIVAL_WITHOUT_VOTE.report(peer=peer))
             parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     # --- storing the list and restarting
@@ -230,13 +227,8 @@ def _sorted_names(names: Collection[str]) -> str:
     return ", ".join(sorted(names))
 
 
-REMOVED_TEXT: Final = (
-    "this machine is not a cluster member: stop and disable its service, or add it with "
-    "`quorumdog node add` on a member"
-)
-OUTDATED_TEXT: Final = (
-    "the file of this node has other members than the cluster: correct it, then `quorumdog reload`"
-)
+REMOVED_TEXT: Final = alarm_texts.NOT_A_MEMBER.report().cause
+OUTDATED_TEXT: Final = alarm_texts.FILE_OUTDATED.report().cause
 
 
 class MemberLists:

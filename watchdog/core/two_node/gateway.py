@@ -46,6 +46,7 @@ from watchdog.child.packets import (
     RivalSeen,
     VipAnswered,
 )
+from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.context import NodeContext
@@ -157,10 +158,7 @@ the delay of a handover is longer than that interval, so such a failure does not
 """
 MISSES_MAX: Final = 3
 """How many requests for a VIP in a row may be lost without raising an alarm."""
-_SILENT_TEXT: Final = (
-    "no gateway answers, so this node cannot hold the VIP without its peer: check that "
-    "cluster.gateway is a router on the VIP's network"
-)
+_SILENT_TEXT: Final = alarm_texts.GATEWAY_SILENT.report().cause
 
 
 class GatewayReadiness:
@@ -190,22 +188,13 @@ class GatewayReadiness:
             return
         parts.out.clear_alarm(AlarmName.TAKEOVER_BLOCKED)
         if is_expected and not self._probes.has_failed:
-            parts.out.alarm(
-                AlarmName.VIP_UNSEEN,
-                f"{peer.member.name} holds the VIP but does not answer this node's ARP or NDP "
-                "requests, so a firewall between the nodes would cause two holders: put both "
-                "on one layer-2 network, without port isolation",
-            )
+            parts.out.raise_alarm(alarm_texts.VIP_UNSEEN.report(peer=peer.member.name))
 
     def vip_answered(self, answer: VipAnswered) -> None:
         self._misses = 0
         self._parts.out.clear_alarm(AlarmName.VIP_UNSEEN)
         if answer.has_vips:
-            self._parts.out.alarm(
-                AlarmName.TAKEOVER_BLOCKED,
-                f"a switch, proxy or host answers for the VIP ({answer.detail}), so the standby "
-                "would not take over: turn off ARP suppression or proxy ARP for the VIP",
-            )
+            self._parts.out.raise_alarm(alarm_texts.TAKEOVER_BLOCKED.report(detail=answer.detail))
 
     def update_alarms(self, *, is_in_effect: bool) -> None:
         parts = self._parts
@@ -481,9 +470,7 @@ class GatewayMode:
             parts.yield_to_peer(peer, rival.epoch, now)
         elif rival.epoch != self._rival_epoch:
             self._rival_epoch = rival.epoch
-            parts.out.alarm(
-                AlarmName.SPLIT_BRAIN, f"{peer} holds the VIPs too, and must release them"
-            )
+            parts.out.raise_alarm(alarm_texts.RIVAL_HOLDS_VIPS.report(peer=peer))
             parts.out.put(Reannounce())
 
     def _gateway_answered(self, rid: int, now: Instant) -> None:

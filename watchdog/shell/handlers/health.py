@@ -42,7 +42,9 @@ from ipc.messages import (
     timed_out,
 )
 from ipc.words import DEAD_STATUS, NATIVE_PUSH, OK, STARTED_STATUS
+from watchdog.conditions import daemon_warnings, postgresql_failover
 from watchdog.conditions.codes import Code
+from watchdog.conditions.model import Report as ConditionReport
 from watchdog.core.events import (
     INFORM,
     LIFECHECK,
@@ -60,11 +62,6 @@ from watchdog.shell.handlers.pgpool_clients import PgpoolClients, watched_nodes
 from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.views.status import (
-    LIFECHECK_LATE,
-    NO_KEEPER,
-    NO_LIFECHECK,
-    NO_RUNNER,
-    NOT_RUNNING,
     LifecheckState,
     checks_fact,
 )
@@ -177,6 +174,7 @@ START_S: Final = 10.0
 MANAGER_SILENT_S: Final = 8.0
 """After this long without a report, a resource manager is missing. It reports every 5 s."""
 REPLACED: Final = "another lifecheck of this node has registered since"
+NOT_RUNNING: Final = "the built-in lifecheck does not run here, so no check can be changed"
 NO_CHECK: Final = (
     "this node has no check, so there is none to change: add a [check.NAME] to the configuration "
     "and run `quorumdog reload` (a witness never has one)"
@@ -564,7 +562,7 @@ class HealthRegistry:
     async def change(self, verb: str, fields: dict[str, object]) -> Reply:
         if self._builtin is None:
             is_missing = self._plan.node.lifecheck.is_expected
-            return bad(f"{NOT_RUNNING}, so no check can be changed" if is_missing else NO_CHECK)
+            return bad(NOT_RUNNING if is_missing else NO_CHECK)
         rid, pending = self._ask(self._builtin, verb, fields)
         await asyncio.wait({pending}, timeout=CHANGE_S)
         self._pending.pop(rid, None)
@@ -613,7 +611,7 @@ class HealthRegistry:
                 await asyncio.wait_for(self._runner_reported.wait(), RUNNER_WAIT_S)
         runner = self._current(self.resources.runner)
         if runner is None:
-            return in_transition(NO_RUNNER)
+            return in_transition(daemon_warnings.NO_RUNNER.report().cause)
         fields = asdict(order) | {"by": order.by or f"uid {client.uid}"}
         return await self._ask_manager(runner, "service", fields)
 
@@ -708,33 +706,33 @@ class HealthRegistry:
             ],
         )
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[ConditionReport]:
         lifecheck = self._plan.node.lifecheck
         found = []
         if self._is_starting:
             pass
         elif lifecheck.is_expected and self._builtin is None:
-            found.append(NO_LIFECHECK)
+            found.append(daemon_warnings.NO_LIFECHECK.report())
         elif lifecheck.is_expected and self._builtin and not self._builtin.is_current:
-            found.append(LIFECHECK_LATE)
+            found.append(daemon_warnings.LIFECHECK_LATE.report())
         found += self._manager_warnings()
         if lifecheck.method == "external" and not self._watched():
-            found.append(
-                "no lifecheck is registered ([lifecheck] method is external): "
-                "node health is not monitored and cannot trigger a failover"
-            )
+            found.append(daemon_warnings.NO_MONITOR.report())
         found += [
-            f"lifecheck {source.id}: {self._not_counted(source.non_members)}"
+            daemon_warnings.VERDICTS_IGNORED.report(
+                monitor=source.id, detail=self._not_counted(source.non_members)
+            )
             for source in self._sources.values()
             if source.is_current and source.non_members
         ]
         return found
 
-    def keeper_warnings(self) -> list[str]:
+    def _keeper_warnings(self) -> list[ConditionReport]:
         if keeper := self._current(self.resources.keeper):
             advice = [f"PostgreSQL: {text}" for text in self.resources.advice]
-            return [keeper.reason, *advice] if keeper.reason else advice
-        return [NO_KEEPER] if self.resources.keeper else []
+            texts = filter(None, (keeper.reason, *advice))
+            return [postgresql_failover.POSTGRESQL_WARNING.report(message=text) for text in texts]
+        return [daemon_warnings.NO_KEEPER.report()] if self.resources.keeper else []
 
     def overdue_managers(self) -> list[Code]:
         """Return a failover problem for each resource manager whose report is overdue."""
@@ -745,12 +743,12 @@ class HealthRegistry:
             if now_ns >= due_ns
         ]
 
-    def _manager_warnings(self) -> list[str]:
+    def _manager_warnings(self) -> list[ConditionReport]:
         runner = self.resources.runner
         if clock.boot_ns() - self._began_ns < START_S * SECOND:
             return []
-        found = [NO_RUNNER] if runner and not self._current(runner) else []
-        return found + self.keeper_warnings()
+        found = [daemon_warnings.NO_RUNNER.report()] if runner and not self._current(runner) else []
+        return found + self._keeper_warnings()
 
 
 def _reason(client: Client, inform: Inform) -> str:

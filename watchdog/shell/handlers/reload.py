@@ -17,7 +17,9 @@ from typing import Any, Final
 
 from ipc.messages import Client, Reload, Reply, bad, ok
 from watchdog import authkey
+from watchdog.conditions import daemon_warnings
 from watchdog.conditions.alarms import AlarmName
+from watchdog.conditions.model import Report
 from watchdog.core import key_rotation
 from watchdog.core.events import AlarmReported, Event, HooksSeen, MessageReceived, Reconfigured
 from watchdog.core.key_rotation import Key, KeyRing
@@ -168,15 +170,15 @@ class ReloadHandler:
         elif isinstance(event, (Reconfigured, HooksSeen)):
             self._may_have_changed = True
 
-    def warnings(self) -> Iterator[str]:
+    def warnings(self) -> Iterator[Report]:
         if self.last is None:
             return
         if not self.last["ok"]:
             error = self.last["faults"][0].partition("\n")[0]
-            yield f"the last reload has failed, so the daemon runs as before it: {error}"
+            yield daemon_warnings.RELOAD_FAILED.report(detail=error)
         if self.last["restart"]:
             options = "; ".join(self.last["restart"])
-            yield f"these changes of the file need a restart, standbys first: {options}"
+            yield daemon_warnings.RESTART_NEEDED.report(options=options)
 
     def _on_outcome(self, outcome: dict[str, Any]) -> None:
         self.has_gate = outcome.get("has_gate", False)

@@ -13,8 +13,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, cast
 
-from watchdog.conditions import host
-from watchdog.conditions.model import Problem
+from watchdog.conditions import daemon_warnings, host
+from watchdog.conditions.codes import Code
+from watchdog.conditions.model import Problem, Report
 from watchdog.core import failover, key_rotation
 from watchdog.core.events import FactReported
 from watchdog.core.key_rotation import Key, KeyRing, PeerKeys
@@ -66,16 +67,8 @@ NUMBER_MAX: Final = 10**15
 """The largest number accepted from the health-check process; larger ones may overflow a float."""
 SINCE: Final = "since_boot_s"
 LAST: Final = "last_boot_s"
-NOT_RUNNING: Final = "the built-in lifecheck does not run here"
-NO_RUNNER: Final = "the service runner does not answer, so no service is watched: see the log"
-NO_KEEPER: Final = "PostgreSQL is not monitored, because its manager (keeper) is down; see the log"
-NO_LIFECHECK: Final = f"{NOT_RUNNING}: its checks are not evaluated (see the guardian's log)"
-LIFECHECK_LATE: Final = "the built-in lifecheck has not reported for too long: see its log"
-SILENT_PROCESSES: Final = (NO_RUNNER, NO_KEEPER, NO_LIFECHECK, LIFECHECK_LATE)
-"""The warnings about missing helper processes.
-
-They are not copied into the list of problems, because other rules already report the same causes.
-"""
+POSTGRESQL_CODES: Final = (Code.POSTGRESQL_WARNING, Code.KEEPER_DOWN)
+"""The warnings whose entry in `warning_codes` is `postgresql`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,9 +192,7 @@ class ProcessState:
     refusals: Mapping[str, RefusalCount]
     scheduling: str
     """The effective scheduling class, which may differ from the configured one."""
-    warnings: Sequence[str] = ()
-    keeper_warnings: Sequence[str] = ()
-    """The warnings from the PostgreSQL manager; `status` gives them the code `postgresql`."""
+    warnings: Sequence[Report] = ()
     health: LifecheckState = NOTHING
     services: object = None
     """The services' states, as the service manager process last reported them."""
@@ -268,9 +259,8 @@ def view(
         }
         | {plan.node.name: [service.name for service in plan.node.services]},
     )
-    codes = dict.fromkeys(process.keeper_warnings, "postgresql")
-    own = [x for x in _own_warnings(plan, core, process) if x not in SILENT_PROCESSES]
-    found = diagnosis.of_reply(_validated(body), ((codes.get(x, "other"), x) for x in own))
+    found = [*diagnosis.of_reply(_validated(body))]
+    found += diagnosis.of_warnings(body, _own_warnings(plan, core, process))
     body["failover"] = failover.assess(
         core, workloads, [*found, *key_problems(plan.node.name, process.key)]
     )
@@ -302,9 +292,7 @@ def _unassessed(
     is_on, hook_ms = core["escalated"], core["hook_runs_ms"]
     election = {key: value for key, value in core.items() if key in ElectionStatus.__annotations__}
     beats = heartbeat(plan, rows, process.links, process.paths)
-    texts = warnings(plan, core, process)
-    codes = dict.fromkeys(process.keeper_warnings, "postgresql")
-    codes |= dict.fromkeys(_alarm_warnings(plan, core), "alarm")
+    coded = [*_coded_warnings(plan, core, process)]
     election["quorum"] = failover.voting_quorum(core)
     server, problems = plan.node.postgresql, _problems(process)
     undrained = {name for name, row in rows.items() if not row["drained"]}
@@ -357,8 +345,8 @@ def _unassessed(
             {**alarm, "at": timestamp(process.wall_ms - ago_ms), "times": times}
             for alarm, ago_ms, times in core["past_alarms"]
         ],
-        "warnings": texts,
-        "warning_codes": [codes.get(text, "other") for text in texts],
+        "warnings": [text for _, text in coded],
+        "warning_codes": [code for code, _ in coded],
     }
 
 
@@ -384,50 +372,36 @@ def _problems(process: ProcessState) -> list[NodeProblem]:
     )
 
 
-def _alarm_warnings(plan: Plan, core: CoreStatus) -> Iterator[str]:
-    yield from (f"{name}: {text}" for name, text in core["alarms"])
+def _coded_warnings(
+    plan: Plan, core: CoreStatus, process: ProcessState
+) -> Iterator[tuple[str, str]]:
+    yield from (("alarm", f"{name}: {text}") for name, text in core["alarms"])
     for row in core["nodes"]:
         if row["name"] != plan.node.name and row["alarms"]:
-            yield f"{row['name']}{legacy.HAS_ALARMS}{', '.join(row['alarms'])}"
-
-
-def warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
-    found = list(_alarm_warnings(plan, core))
+            yield "alarm", f"{row['name']}{legacy.HAS_ALARMS}{', '.join(row['alarms'])}"
     for row in core["nodes"]:
         differing = row["config_differs"]
         if groups := [name for name in differing if not name.startswith(HOOK)]:
-            found.append(f"{row['name']} has a different configuration in: {', '.join(groups)}")
+            yield "other", f"{row['name']} has a different configuration in: {', '.join(groups)}"
         if hooks := [name.removeprefix(HOOK) for name in differing if name.startswith(HOOK)]:
-            found.append(
-                f"{row['name']} has a different hook script: {', '.join(hooks)} "
-                f"(copy the file, unless they are meant to differ)"
-            )
-    found += _own_warnings(plan, core, process)
+            text = f"{row['name']} has a different hook script: {', '.join(hooks)}"
+            yield "other", f"{text} (copy the file, unless they are meant to differ)"
+    for own in _own_warnings(plan, core, process):
+        yield "postgresql" if own.code in POSTGRESQL_CODES else "other", own.cause
     for one in map(encoded, key_problems(plan.node.name, process.key)):
-        found.append(": ".join(filter(None, (one["text"], one["remedy"]))))
-    return found
+        yield "other", ": ".join(filter(None, (one["text"], one["remedy"])))
 
 
-def _own_warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
-    found = []
-    if process.scheduling != plan.node.scheduling:
-        found.append(
-            f"scheduling class is {process.scheduling}, "
-            f"but the configuration requests {plan.node.scheduling}"
-        )
-    found += _blocked(plan, core, process)
-    return [*found, *process.warnings]
-
-
-def _blocked(plan: Plan, core: CoreStatus, process: ProcessState) -> list[str]:
-    """Return a warning for each reachable peer that acknowledges no UDP datagrams."""
+def _own_warnings(plan: Plan, core: CoreStatus, process: ProcessState) -> Iterator[Report]:
+    if process.scheduling != (wanted := plan.node.scheduling):
+        yield daemon_warnings.SCHEDULING_DIFFERS.report(actual=process.scheduling, wanted=wanted)
     reachable = {row["name"] for row in core["nodes"] if row["reachable"]}
-    return [
-        f"UDP to {peer.name} ({peer.address} port {peer.port}) does not get through: is there a "
-        f"firewall? Heartbeats use only TCP, so packet loss may cause a failover"
-        for peer in plan.node.peers
-        if peer.name in reachable and process.paths.get(peer.name, {}).get("is_blocked")
-    ]
+    for peer in plan.node.peers:
+        if peer.name in reachable and process.paths.get(peer.name, {}).get("is_blocked"):
+            yield daemon_warnings.UDP_BLOCKED.report(
+                peer=peer.name, address=peer.address, port=peer.port
+            )
+    yield from process.warnings
 
 
 def _datagrams(process: ProcessState) -> dict[str, int]:

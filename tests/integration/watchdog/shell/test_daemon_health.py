@@ -31,9 +31,9 @@ from tests.integration.watchdog.shell.test_daemon import (
     play,
     stop,
 )
+from watchdog.conditions.daemon_warnings import NO_LIFECHECK
 from watchdog.plan.model import LifecheckPlan, Plan
 from watchdog.shell.handlers import health
-from watchdog.shell.views.status import NO_LIFECHECK
 
 __all__ = ["_signals"]
 
@@ -179,7 +179,7 @@ def test_status_shows_the_checks_and_warns_when_the_lifecheck_is_gone(
     async def story(rig: DaemonRig) -> None:
         await rig.until_escalated()
         body: Any = await asyncio.to_thread(call, plan.node.ipc.path, "status")
-        assert NO_LIFECHECK in body["warnings"]
+        assert NO_LIFECHECK.cause in body["warnings"]
         line = await registered(plan)
         await asyncio.to_thread(report, line, "alive")
         async with asyncio.TaskGroup() as tasks:

@@ -16,12 +16,12 @@ from tests.integration.health_registry_rig import (
     text,
 )
 from tests.integration.watchdog.shell.support import wait_for_event
+from watchdog.conditions.daemon_warnings import LIFECHECK_LATE, NO_KEEPER, NO_LIFECHECK
 from watchdog.core import events as ev
 from watchdog.core.events import LifecheckLost, LifecheckReported, StandingReported
 from watchdog.plan.model import LifecheckPlan, PostgresqlPlan
 from watchdog.shell.handlers import health
 from watchdog.shell.inbox import CROWDED
-from watchdog.shell.views.status import LIFECHECK_LATE, NO_LIFECHECK
 
 
 def test_each_verdict_of_a_report_reaches_the_core_with_its_source() -> None:
@@ -140,7 +140,7 @@ def test_verdicts_expire_without_reports_and_return_with_the_next_one() -> None:
         assert lost.source == "lifecheck"
         assert lost.why.endswith(" 0.03 s")
         assert rig.registry.health().own == (None, "")
-        assert rig.registry.warnings() == [LIFECHECK_LATE]
+        assert rig.registry.warnings() == [LIFECHECK_LATE.report()]
         rig.registry.report(client, report())
         assert rig.registry.health().own == ("alive", "own alive")
         assert rig.registry.warnings() == []
@@ -211,7 +211,7 @@ def test_a_verdict_on_an_unknown_node_does_not_affect_the_others() -> None:
             StandingReported("mine#1", 0, ""),
             LifecheckReported("beta", ev.Verdict.DEAD, "beta dead", "mine#1"),
         ]
-        assert "verdicts on delta are ignored" in rig.registry.warnings()[0]
+        assert "verdicts on delta are ignored" in rig.registry.warnings()[0].cause
         assert rig.registry.report(client, report()).body is None
         assert rig.registry.warnings() == []
         assert rig.logged().count("event=verdicts_not_counted") == 1
@@ -282,7 +282,7 @@ def test_the_newest_built_in_lifecheck_wins() -> None:
 @pytest.mark.parametrize(
     ("lifecheck", "warning"),
     [
-        (EXPECTED, NO_LIFECHECK),
+        (EXPECTED, NO_LIFECHECK.cause),
         (replace(EXPECTED, is_expected=False, method="external"), "no lifecheck is registered"),
         (replace(EXPECTED, is_expected=False), None),
         (replace(EXPECTED, is_expected=False, method="none"), None),
@@ -297,7 +297,7 @@ def test_a_missing_lifecheck_is_a_warning(
     async def story(rig: HealthRig) -> None:
         found = rig.registry.warnings()
         assert len(found) == (warning is not None)
-        assert warning is None or warning in found[0]
+        assert warning is None or warning in found[0].cause
         name = "mine" if lifecheck.method == "external" else "lifecheck"
         rig.registry.report(rig.join(name, 1), report())
         assert rig.registry.warnings() == []
@@ -317,7 +317,7 @@ def test_a_lifecheck_that_has_just_been_started_is_not_missing() -> None:
         assert not rig.registry.health().is_starting
         assert channel.channel is not None
         rig.registry.gone(channel.channel)
-        assert rig.registry.warnings() == [NO_LIFECHECK]
+        assert rig.registry.warnings() == [NO_LIFECHECK.report()]
 
     play(story, EXPECTED)
 
@@ -396,14 +396,14 @@ def test_a_missing_keeper_and_its_warning_are_shown(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(health, "START_S", 0)
 
     async def story(rig: HealthRig) -> None:
-        assert "PostgreSQL is not monitored" in " ".join(rig.registry.warnings())
+        assert NO_KEEPER.report() in rig.registry.warnings()
         keeper = rig.join("keeper", 1, uid=26)
         own = NodeHealth("alive", "", 0, "", 0, elsewhere="")
         rig.registry.report(keeper, Report(own, {}, 1000))
-        assert "keeper" not in " ".join(rig.registry.warnings())
+        assert NO_KEEPER.report() not in rig.registry.warnings()
         odd = replace(own, reason="PostgreSQL does not let the keeper in: no pg_hba.conf entry")
         rig.registry.report(keeper, Report(odd, {}, 1000))
-        assert odd.reason in rig.registry.warnings()
+        assert odd.reason in [one.cause for one in rig.registry.warnings()]
 
     play(story, postgresql=SERVER)
 

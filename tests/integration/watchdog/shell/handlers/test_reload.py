@@ -49,7 +49,7 @@ def test_a_reload_that_began_earlier_does_not_answer_the_request() -> None:
 
     assert asyncio.run(story()).body["faults"] == ["ours"]
     (warning,) = handler.warnings()
-    assert warning.endswith(": ours")
+    assert warning.cause.endswith(": ours")
 
 
 def test_a_request_for_another_node_or_file_starts_nothing() -> None:

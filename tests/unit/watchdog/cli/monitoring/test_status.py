@@ -13,6 +13,7 @@ from tests.unit.watchdog.status.normalizing import normalizing
 from watchdog.cli.common.output import rough_duration, wrapped
 from watchdog.cli.monitoring import status_details, status_text
 from watchdog.cli.monitoring.status_text import WIDTH
+from watchdog.conditions.host import WARNING
 from watchdog.plan.model import LifecheckPlan
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.views.status import LifecheckState, ProcessState, view
@@ -31,6 +32,10 @@ PROCESS = ProcessState({"beta": LINK, "gamma": LINK}, {}, "rt", paths={"beta": P
 MOVE = LastMove(
     "beta", "alpha", "2026-01-02T03:04:05.678Z", Reason(ReasonCode.SWITCHOVER, "kernel update")
 )
+
+
+def warned(*texts):
+    return [WARNING.report(message=text) for text in texts]
 
 
 def body(
@@ -114,7 +119,7 @@ def test_silent_member_is_explained_below_the_table() -> None:
 def test_all_problems_are_listed() -> None:
     """A lost quorum, missing nodes, refusals, alarms and warnings."""
     refusals = {"wrong_key": {"count": 3, "last_address": "10.0.0.99"}}
-    process = ProcessState({}, refusals, "rt", ["running as root"])
+    process = ProcessState({}, refusals, "rt", warned("running as root"))
     lines = verbose(
         body(
             process,
@@ -215,7 +220,7 @@ def test_a_cleared_alarm_is_shown_as_past() -> None:
 
 def test_no_line_is_wider_than_a_terminal() -> None:
     """Warnings end with the advice, so they are wrapped, not cut."""
-    text = render(body(ProcessState({}, {}, "rt", ["y " * 100 + "do this", "x" * 3000])))
+    text = render(body(ProcessState({}, {}, "rt", warned("y " * 100 + "do this", "x" * 3000))))
     lines = text.splitlines()
     assert max(map(len, lines)) == WIDTH
     assert any(line.startswith("    y") and line.endswith("do this") for line in lines)
@@ -225,7 +230,9 @@ def test_no_line_is_wider_than_a_terminal() -> None:
 @pytest.mark.parametrize("width", range(40, 100, 7))
 def test_a_command_is_never_wrapped(width: int) -> None:
     command = "`quorumdog node replace beta=10.0.0.12 --timeout 30s`"
-    assert command in render(body(ProcessState({}, {}, "rt", [f"{'y ' * 20}{command}"])), width)
+    assert command in render(
+        body(ProcessState({}, {}, "rt", warned(f"{'y ' * 20}{command}"))), width
+    )
 
 
 def test_the_takeover_command_is_never_wrapped() -> None:
@@ -246,7 +253,7 @@ def test_no_information_is_repeated() -> None:
 
 def test_terminal_escapes_in_received_text_are_replaced() -> None:
     """A reason may come from another machine."""
-    text = render(body(ProcessState({}, {}, "rt", ["\x1b[2Jnothing to see"])))
+    text = render(body(ProcessState({}, {}, "rt", warned("\x1b[2Jnothing to see"))))
     assert "?[2Jnothing to see" in text
 
 

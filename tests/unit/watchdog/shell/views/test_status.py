@@ -7,6 +7,8 @@ import pytest
 
 from tests.unit.watchdog.core.test_key_rotation import AWAY, DONE, SWITCHED
 from tests.unit.watchdog.shell.samples import core_status, plan
+from watchdog.conditions.host import WARNING
+from watchdog.conditions.postgresql_failover import POSTGRESQL_WARNING
 from watchdog.core.key_rotation import KeyRing
 from watchdog.plan.model import NO_LIFECHECK
 from watchdog.shell.monitors.moves import LastMove
@@ -20,7 +22,6 @@ from watchdog.shell.views.status import (
     lifecheck,
     rows,
     view,
-    warnings,
 )
 from watchdog.status.reasons import Reason, ReasonCode
 
@@ -36,6 +37,10 @@ PROCESS = ProcessState(
     refusals={"wrong_key": {"count": 2, "last_address": "10.0.0.99"}},
     scheduling="rt",
 )
+
+
+def warnings(*inputs):
+    return view(*inputs, None)["warnings"]
 
 
 def test_reply_has_every_field_that_is_documented() -> None:
@@ -117,7 +122,7 @@ def test_alarms_and_a_wrong_scheduling_class_become_warnings() -> None:
     """`warnings` has all that an operator should look at."""
     core = core_status() | {"alarms": [["SPLIT_BRAIN", "two leaders met"]]}
     core["nodes"][1] |= {"alarms": ["STORAGE_BAD"], "config_differs": ["timing", "vip"]}
-    process = ProcessState({}, {}, "normal", ["running as root"])
+    process = ProcessState({}, {}, "normal", [WARNING.report(message="running as root")])
     assert warnings(plan(), core, process) == [
         "SPLIT_BRAIN: two leaders met",
         "beta has alarms: STORAGE_BAD",
@@ -277,7 +282,12 @@ def test_before_anything_is_known_every_peer_has_its_row() -> None:
 
 def test_a_warning_gets_its_code_from_its_source_and_not_from_its_text() -> None:
     texts = ["no PostgreSQL in this file", "two primaries run"]
-    process = ProcessState({}, {}, "rt", texts, keeper_warnings=texts[1:])
+    process = ProcessState(
+        {},
+        {},
+        "rt",
+        [WARNING.report(message=texts[0]), POSTGRESQL_WARNING.report(message=texts[1])],
+    )
     body = view(plan(), core_status() | {"alarms": [["STORAGE_BAD", "full"]]}, process, None)
     assert body["warnings"] == ["STORAGE_BAD: full", *texts]
     assert body["warning_codes"] == ["alarm", "other", "postgresql"]

@@ -1,0 +1,91 @@
+"""The warnings about the local daemon, which only its own status reply contains."""
+
+from typing import Final
+
+from watchdog.conditions import (
+    checks,
+    host,
+    postgresql_failover,
+    services,
+)
+
+SAMPLES: Final = {
+    "actual": "normal",
+    "address": "192.0.2.11",
+    "count": 12,
+    "detail": "Permission denied",
+    "monitor": "site-1",
+    "options": "cluster.timing",
+    "path": "/var/log/quorumdog.jsonl",
+    "peer": "a",
+    "port": 9000,
+    "wanted": "rt",
+}
+
+RUNS_AS_ROOT: Final = host.WARNING.variant(
+    cause="the node process runs as root",
+    remedy="make sure that the user quorumdog exists, or see privileges_kept in the log",
+)
+SCHEDULING_DIFFERS: Final = host.WARNING.variant(
+    cause="scheduling class is {actual}, but the configuration requests {wanted}",
+    remedy="see `event=scheduling` in the log",
+)
+UDP_BLOCKED: Final = host.WARNING.variant(
+    cause="UDP to {peer} ({address} port {port}) does not get through: is there a firewall? "
+    "Heartbeats use only TCP, so packet loss may cause a failover",
+    remedy="open that port for UDP on both nodes",
+)
+MESSAGES_DROPPED: Final = host.WARNING.variant(
+    cause="messages dropped: {detail}", remedy="check whether the machine is overloaded"
+)
+RELOAD_FAILED: Final = host.WARNING.variant(
+    cause="the last reload failed, so the previous configuration is still in use: {detail}",
+    remedy="run `quorumdog check`, correct the errors, and reload again",
+)
+RESTART_NEEDED: Final = host.WARNING.variant(
+    cause="these configuration changes need a restart: {options}",
+    remedy="restart the daemons one at a time, standbys first",
+)
+STATE_DAMAGED: Final = host.WARNING.variant(
+    cause="at the start {detail}", remedy="if this recurs, check the disk (dmesg)"
+)
+MAINTENANCE_NOT_STORED: Final = host.WARNING.variant(
+    cause="drains and pauses cannot be stored: {detail}", remedy="check the disk of data_dir"
+)
+HISTORY_FAILED: Final = host.WARNING.variant(
+    cause="the history cannot be written: {detail}",
+    remedy="check the space and permissions of its directory",
+)
+LOG_LINES_LOST: Final = host.WARNING.variant(
+    cause="{count} log lines were lost, because they were not read in time",
+    remedy="check journald, or whichever program reads the log",
+)
+RECORDING_INCOMPLETE: Final = host.WARNING.variant(
+    cause="the recording {path} is incomplete: a write failed or was too slow",
+    remedy="check that disk, and restart the daemon to record again",
+)
+NO_MONITOR: Final = host.WARNING.variant(
+    cause="no lifecheck is registered ([lifecheck] method is external): node health is not "
+    "monitored and cannot trigger a failover",
+    remedy="start the external lifecheck",
+)
+VERDICTS_IGNORED: Final = host.WARNING.variant(
+    cause="lifecheck {monitor}: {detail}",
+    remedy="correct the node names in that lifecheck's configuration",
+)
+
+# The rules for readiness report these too, so they appear only in the field `warnings`.
+
+NO_RUNNER: Final = services.RUNNER_DOWN.variant(
+    cause="the service runner does not answer, so no service is watched: see the log"
+)
+NO_KEEPER: Final = postgresql_failover.KEEPER_DOWN.variant(
+    cause="PostgreSQL is not monitored, because its manager (keeper) is down; see the log"
+)
+NO_LIFECHECK: Final = checks.CHECKS_SILENT.variant(
+    cause="the built-in lifecheck does not run here: its checks are not evaluated (see the "
+    "guardian's log)"
+)
+LIFECHECK_LATE: Final = checks.CHECKS_SILENT.variant(
+    cause="the built-in lifecheck has not reported for too long: see its log"
+)
