@@ -19,11 +19,14 @@ set_working_mc 0x20
 startlan 1
   addr 127.0.0.1 {port}
   priv_limit admin
+  allowed_auths_user md5
+  allowed_auths_operator md5
   allowed_auths_admin md5
   guid a123456789abcdefa123456789abcdef
 endlan
 chassis_control "{folder}/chassis"
 user 2 true "admin" "sesame" admin 10 md5
+user 3 true "viewer" "sesame" user 10 md5
 """
 EMULATION: Final = """
 mc_setbmc 0x20

@@ -190,6 +190,17 @@ def parameter_flaw(action: str, params: Mapping[str, str], meta: FenceMetadata) 
     return None
 
 
+def privilege_error(params: Mapping[str, str]) -> str:
+    """Return why a BMC would answer every poll, but refuse to cut the power; or "".
+
+    IPMI requires the level Operator for chassis control, but only User for the chassis status. An
+    account below the requested level cannot open a session, which the polls do detect.
+    """
+    if _value(params, "privlvl", "") != "user":
+        return ""
+    return 'privlvl = "user" can query a BMC but not power off its machine; use "operator"'
+
+
 def apparent_flaw(argv: Sequence[str], params: Mapping[str, str]) -> FenceFlaw | None:
     """Look for unsafe options of an agent whose metadata is unknown, as behind `sudo`."""
     if not agent_name(argv).startswith("fence_"):

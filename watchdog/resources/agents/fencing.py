@@ -115,6 +115,11 @@ class FenceAgent:
         """Return what is wrong with the parameters for `node`, or "". No device is contacted."""
         if error := self.error_of(node):
             return error
+        # The fence is still attempted, because it succeeds for a machine that is already off.
+        if node in self.targets and (
+            error := fence_checks.privilege_error(self.targets[node].params)
+        ):
+            return error
         if "validate-all" not in self.actions:
             return ""
         result = await self._act("validate-all", node)

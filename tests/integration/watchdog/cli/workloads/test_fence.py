@@ -69,3 +69,19 @@ def test_only_a_node_that_can_be_fenced_is_tested(name, said, tmp_path):
 def test_a_cluster_without_a_fence_agent_fails_the_test(tmp_path):
     found = run(loaded(tmp_path))
     assert (found.exit_code, "has no fence agent" in found.output) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("account", "level", "works"),
+    [("viewer", "user", False), ("viewer", "operator", False), ("admin", "operator", True)],
+)
+def test_the_test_predicts_whether_a_login_may_cut_the_power(tmp_path, account, level, works):
+    with simulated_bmc(tmp_path / "beta") as port:
+        login = f'{LOGIN.replace("admin", account)}, privlvl = "{level}"'
+        login += "" if works else ", power_timeout = 1"
+        file = with_fence(
+            tmp_path, "fence_ipmilan", f"{login}, {tables('ipport = 1', f'ipport = {port}')}"
+        )
+        found = run(file, "beta")
+        assert (found.exit_code == 0) is works, found.output
+        assert asyncio.run(fence_agent(file.config, "alpha").fence("beta")).ok is works
