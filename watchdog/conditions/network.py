@@ -180,7 +180,8 @@ ARP_UNANSWERED: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="A node does not answer ARP or NDP on the interface of a VIP.",
+    meaning="A node does not answer ARP or NDP on the interface of a VIP. Or `arp_ignore` or "
+    "`NOARP` would silence the VIP.",
     confirm="Run `arping` or `ndisc6` for its address on another machine of that network.",
     cause="{node} does not answer {requests} on {interface}, so clients would not find it",
     remedy="check the firewall of {node}, and the VLAN and filters of its switch port",
@@ -209,7 +210,9 @@ ROUTE_MISSING: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="A node lacks a route by which another node would answer the clients of a VIP.",
+    meaning="A node lacks a route by which another node would answer the clients of a VIP. It is "
+    "only a warning if a wider route covers it, or if the coordinator uses another "
+    "interface.",
     confirm=_LOOK_UP,
     cause="{node} has no {route} for its answers, but {other} has one{via}",
     remedy=_COMPARE_ROUTES,
@@ -222,8 +225,10 @@ ROUTE_DIFFERS: Final = Condition(
     Impact.LEAD,
     blocks_switchover=True,
     meaning=(
-        "A node would not answer some clients through the VIP's interface. With strict reverse "
-        "path filtering, its kernel drops their requests."
+        "A node would not answer some clients through the VIP's interface. With strict "
+        "reverse path filtering, its kernel drops their requests. It is only a warning "
+        "without that filtering, or if both nodes use another interface and the coordinator "
+        "has seen no such TCP client."
     ),
     confirm=_LOOK_UP + " Also compare `sysctl -ar rp_filter`.",
     cause=(
@@ -276,7 +281,9 @@ FORWARDING_OFF: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="The cluster is a router for its clients, but IP forwarding is off on one node.",
+    meaning="The cluster is a router for its clients, but IP forwarding is off on one node. The "
+    "coordinator counts as a router if it has forwarded packets or has VIPs on several "
+    "interfaces, and has no container network.",
     confirm="Compare `sysctl -ar forwarding` on both nodes.",
     cause="{node} does not forward IPv{version} packets, but {other} is a router",
     remedy="set the sysctl net.ipv{version}.conf.all.forwarding = 1 on {node}",
@@ -287,7 +294,8 @@ MTU_SMALLER: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="A VIP's interface has a smaller MTU on one node, so large transfers could hang.",
+    meaning="A VIP's interface has a smaller MTU on one node, so large transfers could hang. It "
+    "is only a warning if that MTU is at least 1500.",
     confirm="Compare `ip link` on both nodes.",
     cause=(
         "{interface} on {node} has an MTU of {mtu}, and would drop packets that {other} receives "

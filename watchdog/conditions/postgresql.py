@@ -289,7 +289,8 @@ NO_SPACE: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="The primary's volume for data or WAL is full.",
+    meaning="The primary's volume for data or WAL is full. This is not tested if `failover` is "
+    "off.",
     confirm="Run `df` for the data directory and `pg_wal`.",
     cause="it cannot store new data, because its disk is full",
     remedy=_FREE,
@@ -329,7 +330,7 @@ CONNECTIONS_EXHAUSTED: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="The primary has only reserved connections left.",
+    meaning="The primary has had only reserved connections left for 3 s.",
     confirm="Compare the number of client backends in `pg_stat_activity` with `max_connections`.",
     cause="it refuses new clients, because all of max_connections are in use",
     remedy="end idle sessions (see pg_stat_activity), or raise max_connections; no failover "
@@ -354,7 +355,8 @@ READ_ONLY: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="Transactions are read-only by default for all clients.",
+    meaning="`default_transaction_read_only` is on for the server or all its databases, and no "
+    "role or database turns it off.",
     confirm="Run `SHOW default_transaction_read_only` in the application's database.",
     cause="it rejects writes, because default_transaction_read_only is on",
     remedy="set it to off there with ALTER SYSTEM, and reload the server",

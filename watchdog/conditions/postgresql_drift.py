@@ -37,7 +37,8 @@ CLIENTS_REJECTED: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="A standby's `pg_hba.conf` rejects an existing user whom the primary admits.",
+    meaning="A standby's `pg_hba.conf` rejects an existing user whom the primary admits from "
+    "outside the cluster.",
     confirm="Compare `pg_hba_file_rules` on both servers.",
     cause=f"it would reject clients, because it {_LACKS}",
     remedy=_COPY,
@@ -57,7 +58,9 @@ HBA_DIFFERS: Final = Condition(
     Severity.WARNING,
     Impact.NONE,
     blocks_switchover=False,
-    meaning="A standby would authenticate some clients differently than the primary.",
+    meaning="A client would need another authentication method or TLS mode on a standby. Or a "
+    "rule is missing for local clients, a host name, or a user or database that does not "
+    "exist.",
     confirm="Compare `pg_hba_file_rules` on both servers.",
     cause=f"it {_LACKS}",
     remedy=_COPY,
@@ -93,7 +96,8 @@ COLLATION_DIFFERS: Final = Condition(
     Impact.LEAD,
     blocks_switchover=True,
     meaning="A standby may sort text differently than the primary, so queries that use an index "
-    "can miss rows.",
+    "can miss rows. For an intended upgrade of the C library or ICU, force the switchover "
+    "and run `REINDEX`.",
     confirm="Compare `ldd --version` and the ICU packages on both nodes.",
     cause="it may misread the indexes of the database {database}: the collation {locale} has "
     "version {version}, but {primary_version} on {primary}",
@@ -135,7 +139,9 @@ SETTING_DIFFERS: Final = Condition(
     Severity.WARNING,
     Impact.NONE,
     blocks_switchover=False,
-    meaning="A setting that affects results or durability would change with a failover.",
+    meaning="A setting that affects results or durability would change with a failover, such as "
+    "`search_path`, `timezone`, a timeout or `fsync`. Or the standby offers less: "
+    "`wal_level`, slots, preloaded libraries, archiving or a custom setting.",
     confirm="Run `SHOW` for the setting on both servers.",
     cause="{setting} is '{value}', but '{primary_value}' on {primary}",
     remedy=_COPY,
@@ -151,7 +157,8 @@ RESTART_PENDING: Final = Condition(
     Severity.WARNING,
     Impact.NONE,
     blocks_switchover=False,
-    meaning="The configuration files have a change that takes effect at the next start.",
+    meaning="The configuration files have a change that takes effect at the next start. They need "
+    "not have been reloaded.",
     confirm="Query `pg_file_settings`, then `pending_restart` in `pg_settings`.",
     cause="it needs a restart to apply {settings}",
     remedy="run `quorumdog postgresql restart`",
@@ -161,7 +168,8 @@ NOT_COMPARED: Final = Condition(
     Severity.NOTE,
     Impact.NONE,
     blocks_switchover=False,
-    meaning="A part of the configuration is too large to compare, so differences go unnoticed.",
+    meaning="A part of the configuration is too large to compare, so differences go unnoticed. "
+    "The limit is several hundred rules or other items.",
     confirm="Compare that part of the configuration on all servers.",
     cause="it has too many {items} for a comparison with the other servers",
     remedy="compare them yourself",

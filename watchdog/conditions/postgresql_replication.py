@@ -277,7 +277,8 @@ COMMITS_WAIT: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="Too few synchronous standbys confirm commits, so clients hang.",
+    meaning="Too few synchronous standbys are connected, or a commit has waited for them for 7 s, "
+    "so clients hang.",
     confirm="Look for the wait event `SyncRep` in `pg_stat_activity`, and at `sync_state` in "
     "`pg_stat_replication`.",
     cause="it completes no commit, because it waits for a synchronous standby "
