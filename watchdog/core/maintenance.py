@@ -273,7 +273,7 @@ def attribution(work: MaintenanceEntry) -> str:
     return f"by {work.by}: {work.reason}" if work.reason else f"by {work.by}"
 
 
-def lasting(work: MaintenanceEntry) -> str:
+def lasting(work: MaintenanceEntry, prefix: str = "for ") -> str:
     """Describe the total duration of an entry, such as `for 1 h 30 min`."""
     if work.for_ms >= FOREVER_MS:
         return "indefinitely"
@@ -281,7 +281,7 @@ def lasting(work: MaintenanceEntry) -> str:
     hours, minutes = divmod(minutes, 60)
     days, hours = divmod(hours, 24)
     units = ((days, "d"), (hours, "h"), (minutes, "min"), (seconds, "s"))
-    return "for " + " ".join(f"{number} {unit}" for number, unit in units if number)
+    return prefix + " ".join(f"{number} {unit}" for number, unit in units if number)
 
 
 def _rank(work: MaintenanceEntry) -> tuple[int, str, bool]:

@@ -229,6 +229,7 @@ def test_a_failure_that_does_not_count_yet_is_in_the_row() -> None:
     subject.record(3000, 0, ok=False, detail="no process")
     found = check_row(subject, 5000)
     assert (found["verdict"], found["pending"]) == ("up", "failing, 1 of 100: no process")
+    assert found["failing"] is True
     assert (found["changed"], found["changed_left_s"]) == ("fails=100", 597.0)
     assert found["overdue"] is True, "by the file it would be DOWN"
 

@@ -369,7 +369,7 @@ class OperatorHandler:
                 node=after.node,
                 by=after.by,
                 on=after.author,
-                lasts=lasting(after).removeprefix("for "),
+                lasts=lasting(after, prefix=""),
                 reason=after.reason,
             )
             return

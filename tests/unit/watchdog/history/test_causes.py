@@ -520,3 +520,21 @@ def test_a_service_that_was_killed_during_the_handover_is_mentioned() -> None:
     cluster.resign("a", 5, "stop", "b")
     cluster.elect("b", 6, "a", "stop")
     assert why(cluster).besides == ("on a, the service pool was killed: stop: timed out after 15s",)
+
+
+def test_the_exit_of_a_process_is_explained_by_fields_and_not_by_words() -> None:
+    cluster = Cluster()
+    cluster.a.say("check_down", part="lifecheck", check="db", reason="reworded", pid=4711)
+    cluster.resign("a", 5, "unhealthy: db: reworded", "b")
+    cluster.elect("b", 6, "a", "unhealthy: db: reworded")
+    cluster.a.say("process_ended", part="lifecheck", pid=4711, how="reworded", code=-9)
+    assert why(cluster).cause.endswith("process 4711 was killed by SIGKILL")
+
+
+@pytest.mark.parametrize("event", ["lease_lost", "going_off"])
+def test_a_stall_is_explained_by_fields_and_not_by_words(event) -> None:
+    cluster = Cluster()
+    cluster.a.say(event, why="reworded", late_ms=950, stolen_ms=0)
+    cluster.resign("a", 5, "lease_lost")
+    cluster.elect("b", 6, "a", "fell silent")
+    assert why(cluster).cause == "a did not run in time: it woke 950 ms late"

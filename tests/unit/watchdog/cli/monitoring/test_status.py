@@ -1,5 +1,6 @@
 """The output of `status`: a table that fits the screen, and a meaningful exit code."""
 
+import json
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -18,6 +19,7 @@ from watchdog.plan.model import LifecheckPlan
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.views.status import LifecheckState, ProcessState, view
 from watchdog.status import health as health_module
+from watchdog.status import inspection
 from watchdog.status.reasons import Reason, ReasonCode
 
 NOW = datetime(2026, 1, 2, 6, 30, tzinfo=UTC)
@@ -923,3 +925,12 @@ def test_the_remedy_for_an_unsafe_hook_is_not_part_of_the_cause() -> None:
     why = "hook /opt/ha/up: /opt/ha belongs to uid 33, who could change it; chown it to root"
     text = piped(with_beta(findings=(("cannot_escalate", why),)))
     assert "who could change it\nremedy: on beta, chown it to root" in text
+
+
+@pytest.mark.parametrize("has_broken_hook", [False, True])
+def test_a_failed_link_explains_a_failed_self_test_unless_a_hook_is_broken(has_broken_hook):
+    findings = (("vip_link_down", "some words"), ("cannot_escalate", "other words"))
+    fact = {"programs": [{"use": inspection.ProgramUse.POLLED}] * has_broken_hook}
+    said = with_beta(findings=findings, facts={inspection.TOPIC: json.dumps(fact).encode()})
+    codes = {one["code"] for one in said["failover"]["problems"]}
+    assert ("cannot_escalate" in codes) is has_broken_hook

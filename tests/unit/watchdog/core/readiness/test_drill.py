@@ -210,3 +210,9 @@ def test_a_failed_script_counts_against_its_own_node() -> None:
 def test_a_drill_awaits_each_observer_but_not_the_turn_of_each_vip(observer, is_pending) -> None:
     rows = {"node": "a", "target": "80"}, {"node": observer, "target": "all", "pending": True}
     assert drill.is_pending(normalize({"vips": [{"probes": [row]} for row in rows]})) is is_pending
+
+
+@pytest.mark.parametrize(("pending", "failing"), [("reworded", True), ("failing", False)])
+def test_the_words_of_a_current_check_do_not_decide(pending, failing) -> None:
+    check = {"verdict": "up", "pending": pending, "failing": failing}
+    assert bool(drill.doubtful_check(normalize({"lifecheck": {"checks": [check]}}))) is failing
