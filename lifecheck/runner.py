@@ -243,7 +243,7 @@ class CheckRunner:
             self._reported = health
             self._node_link.send(report_body(health, self._valid_ms))
         verdicts: list[object] = [
-            (one.plan, one.verdict, one.is_overdue, one.overrides.is_muted) for one in self._checks
+            (one.plan, one.verdict, one.is_overdue, str(one.overrides)) for one in self._checks
         ]
         if verdicts != self._verdicts:  # the daemon passes them on to the other nodes
             self._verdicts = verdicts

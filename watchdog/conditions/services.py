@@ -35,7 +35,7 @@ REPLICA_STARTING: Final = STARTING.variant(
 )
 PROMOTION_PENDING: Final = STARTING.variant(
     blocks_switchover=False,
-    cause="{service} has no primary yet, and {node} may not be able to promote it either",
+    cause="the coordinator has not promoted {service:and} yet, and {node} may have to wait too",
     remedy="",
 )
 CHECK_PENDING: Final = STARTING.variant(

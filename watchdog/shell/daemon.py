@@ -227,7 +227,13 @@ class NodeDaemon:
             self._summary, self._nodes, self._cluster_view, self._lease_end_ns
         )
         self._feed = inputs.feed
-        self._reloads = ReloadHandler(self._feed, lambda: self._plan, self._core_status, log)
+        self._reloads = ReloadHandler(
+            self._feed,
+            lambda: self._plan,
+            self._core_status,
+            log,
+            lambda: status.rows(self._lifecheck.details, "checks"),
+        )
         self._inspection, self._serving = self._create_self_tests()
         self._drills = DrillHandler(
             ClusterAccess(self._inbox, self._core_status, self._reply, self._outage_meter.start),
@@ -456,7 +462,9 @@ class NodeDaemon:
                 preferences=status.node_preferences(self._plan, of_keepers, of_runners),
                 recovered=status.recovered_nodes(of_runners),
                 stopped_replicas=status.stopped_replicas(of_runners),
-                unpromoted=status.unpromoted_service(of_runners.get(cluster.coordinator or "", "")),
+                unpromoted=status.unpromoted_services(
+                    of_runners.get(cluster.coordinator or "", "")
+                ),
             )
             return view(self._plan, core, process, move)
         except Exception:  # noqa: BLE001 a bug in a prediction must not move the VIPs

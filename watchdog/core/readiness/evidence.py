@@ -30,8 +30,8 @@ class Workloads(NamedTuple):
     """Maps the key under which nodes report an external (cloud) address to that address."""
     stopped_replicas: Mapping[str, str] = {}
     """Maps a node to a replicated service that has a primary, but does not run on that node."""
-    unpromoted: str = ""
-    """A replicated service for which the coordinator waits. A successor may have to wait too."""
+    unpromoted: Sequence[str] = ()
+    """The replicated services that await promotion. A successor may have to wait too."""
 
 
 class Evidence(NamedTuple):

@@ -12,7 +12,7 @@ could rejoin. The same check finds a saved firewall ruleset that may not load at
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from ipc.messages import Client, Reload, Reply, bad, ok
@@ -98,10 +98,12 @@ class ReloadHandler:
         plan: Callable[[], Plan],
         core: Callable[[], CoreStatus],
         log: LogWriter,
+        checks: Callable[[], Iterable[Mapping[str, object]]] = tuple,
     ) -> None:
         self._feed = feed
         self._plan = plan
         self._core = core
+        self._checks = checks
         self._log = log
         self._waiting: dict[asyncio.Future[dict[str, Any]], tuple[bool, int]] = {}
         self._logged: dict[str, list[str]] = {}
@@ -124,6 +126,7 @@ class ReloadHandler:
         about: dict[str, object] = {"node": node.name, "file": node.file}
         if request.file not in (None, node.file):
             return ok(about)
+        overrides = [*self._override_notices()]
         outcome = await self._request(self._feed, client.uid, is_dry=request.dry_run)
         await asyncio.sleep(STEP_S)
         self._log_differences()
@@ -132,7 +135,8 @@ class ReloadHandler:
         return ok(
             about
             | {key: outcome[key] for key in (*SHOWN, "code", "dry_run", "warnings")}
-            | {"notices": list(self._notices(outcome)), "members_differ": members}
+            | {"notices": [*overrides, *self._notices(outcome)] if outcome["ok"] else []}
+            | {"members_differ": members}
             | {"cut_off": outcome.get("cut_off", [])}
             | {"differing": {} if request.dry_run else differing}
         )
@@ -189,9 +193,15 @@ class ReloadHandler:
             if is_answer and not finished.done():
                 finished.set_result(outcome)
 
+    def _override_notices(self) -> Iterator[str]:
+        for check in self._checks():
+            if settings := check.get("changed"):
+                yield (
+                    f"a reload ends the override of the check {check.get('name')} ({settings}); "
+                    "repeat `quorumdog check set` if you still need it"
+                )
+
     def _notices(self, outcome: Mapping[str, Any]) -> Iterator[str]:
-        if not outcome["ok"]:
-            return
         for name, text in self._core()["alarms"]:
             if name in (AlarmName.CONFIG_FILE_INVALID, AlarmName.KEY_FILE_OUTDATED):
                 yield text

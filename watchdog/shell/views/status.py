@@ -19,7 +19,7 @@ from watchdog.conditions.model import Problem, Report
 from watchdog.core import failover, key_rotation
 from watchdog.core.events import FactReported
 from watchdog.core.key_rotation import Key, KeyRing, PeerKeys
-from watchdog.core.maintenance import FOREVER_MS
+from watchdog.core.maintenance import FOREVER_MS, STOP
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.readiness import probes
 from watchdog.core.readiness.evidence import Workloads
@@ -222,7 +222,7 @@ class ProcessState:
     preferences: Mapping[str, Sequence[int]] = field(default_factory=dict)
     recovered: Sequence[str] = ()
     stopped_replicas: Mapping[str, str] = field(default_factory=dict)
-    unpromoted: str = ""
+    unpromoted: Sequence[str] = ()
     keeper_payload: str = ""
     """The encoded state that the local PostgreSQL manager has published."""
     primary_payload: str = ""
@@ -608,13 +608,14 @@ def stopped_replicas(runner_payloads: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def unpromoted_service(coordinator_payload: str) -> str:
-    """Return a replicated service that has no primary while the coordinator waits; or ""."""
+def unpromoted_services(coordinator_payload: str) -> list[str]:
+    """Return the replicated services that a waiting coordinator has yet to promote."""
     runner = runner_payload.read(coordinator_payload)
     if runner is None or not runner.waiting:
-        return ""
+        return []
     found = (name for name, row in runner.rows.items() if row.state != "promoted")
-    return next((name for name in found if name in runner.ranks), "")
+    stopped = {key for key, order in runner.orders.items() if order.value == "yes"}
+    return [name for name in found if name in runner.ranks and f"{STOP} {name}" not in stopped]
 
 
 def recovered_nodes(runner_payloads: Mapping[str, str]) -> list[str]:

@@ -105,3 +105,21 @@ def test_configurations_are_compared_after_a_change_and_until_all_peers_are_back
 
     asyncio.run(story())
     assert log.lines == [("config_differs", {"peer": "beta", "tables": "vip"})]
+
+
+@pytest.mark.parametrize("is_ok", [True, False])
+def test_a_reload_lists_the_overrides_that_it_ends(is_ok) -> None:
+    feed, checks = (
+        FakeFeed(),
+        [{"name": "web", "changed": "fails=9"}, {"name": "db", "changed": ""}],
+    )
+    handler = ReloadHandler(feed, samples.plan, samples.core_status, FakeLog(), checks.copy)
+
+    async def story() -> Any:
+        loop = asyncio.get_running_loop()
+        loop.call_soon(checks.clear)
+        loop.call_soon(lambda: feed.on_outcome(failed("", ok=is_ok, members=[])))
+        return await handler.ask(ROOT, Reload())
+
+    notices = [text for text in asyncio.run(story()).body["notices"] if "override" in text]
+    assert ["web (fails=9)" in text for text in notices] == [True] * is_ok

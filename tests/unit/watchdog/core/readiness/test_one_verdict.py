@@ -22,14 +22,19 @@ from watchdog.plan.services import ServicePlan
 from watchdog.resources.postgresql.rules import payload
 from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawback
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
-from watchdog.resources.services.rules.payload import DataRank, ServiceRow, ServicesPayload
+from watchdog.resources.services.rules.payload import (
+    DataRank,
+    LegacyOrder,
+    ServiceRow,
+    ServicesPayload,
+)
 from watchdog.shell.views.status import (
     ProcessState,
     node_preferences,
     recovered_nodes,
     role_fact,
     stopped_replicas,
-    unpromoted_service,
+    unpromoted_services,
     validated,
     view,
 )
@@ -347,7 +352,7 @@ def test_a_node_that_reports_itself_eligible_is_not_ready_without_its_replica(on
 )
 def test_a_failover_is_not_ready_while_the_coordinator_cannot_promote(on_a, waiting, state):
     sent = ServicesPayload({"db": ServiceRow(on_a)}, waiting=waiting, ranks={"db": DataRank()})
-    body = agreed(SelfTestedCluster(WITNESSED), unpromoted=unpromoted_service(sent.text))
+    body = agreed(SelfTestedCluster(WITNESSED), unpromoted=unpromoted_services(sent.text))
     assert body["failover"]["state"] == state
     assert not any(one["blocks_switchover"] for one in body["failover"]["problems"])
 
@@ -441,3 +446,14 @@ def test_arbitrary_facts_never_raise_an_error():
         body = view(plan, core, ProcessState({}, {}, "rt"), None)
         codes |= {one["code"] for one in body["failover"]["problems"]}
     assert codes >= {"vips_missing", "check_failed", "mtu_smaller", "postgresql_disk_hung"}
+
+
+def test_every_service_that_awaits_promotion_is_named_unless_an_operator_stopped_it():
+    rows = {
+        "old": ServiceRow("stopped"),
+        "cache": ServiceRow("running"),
+        "db": ServiceRow("running"),
+    }
+    orders = {"stop old": LegacyOrder(1, "yes"), "stop db": LegacyOrder(1, "a")}
+    sent = ServicesPayload(rows, orders, waiting="for data", ranks=dict.fromkeys(rows, DataRank()))
+    assert unpromoted_services(sent.text) == ["cache", "db"]
