@@ -30,9 +30,7 @@ SAMPLES: Final = {
 _HOSTS: Final = "set hosts.{peer} in [postgresql]"
 _CERTIFICATES: Final = "check the certificates in primary_conninfo on {observer}"
 _PASSWORD: Final = f"correct the user in primary_conninfo and the password in {{file}}, or {_HOSTS}"
-_NOT_COPIED: Final = (
-    "it cannot log in to {peer}, so synchronous_standby_names is not copied: {error}"
-)
+_NO_LOGIN_TO_PRIMARY: Final = "it cannot log in to the primary on {peer}: {error}"
 _LIST: Final = "set synchronous_standby_names = 'ANY 1 ({members})' on the primary"
 _THIRD: Final = "add a third server, or clear synchronous_standby_names on the primary"
 _COMPARE: Final = (
@@ -245,12 +243,14 @@ REPLICATION_LOGIN_FAILED: Final = Condition(
 )
 LOGIN_CERTIFICATE_WRONG: Final = REPLICATION_LOGIN_FAILED.variant(remedy=_CERTIFICATES)
 LOGIN_PASSWORD_WRONG: Final = REPLICATION_LOGIN_FAILED.variant(remedy=_PASSWORD)
-PRIMARY_LOGIN_FAILED: Final = REPLICATION_LOGIN_FAILED.variant(cause=_NOT_COPIED)
+PRIMARY_LOGIN_FAILED: Final = REPLICATION_LOGIN_FAILED.variant(cause=_NO_LOGIN_TO_PRIMARY)
 PRIMARY_CERTIFICATE_WRONG: Final = REPLICATION_LOGIN_FAILED.variant(
-    cause=_NOT_COPIED, remedy=_CERTIFICATES
+    cause=_NO_LOGIN_TO_PRIMARY, remedy=_CERTIFICATES
 )
 PRIMARY_PASSWORD_WRONG: Final = REPLICATION_LOGIN_FAILED.variant(
-    cause=_NOT_COPIED, remedy=_PASSWORD
+    cause=_NO_LOGIN_TO_PRIMARY,
+    remedy=f"{_PASSWORD}; after a change of password_file, run "
+    "`quorumdog postgresql prepare --standby` there",
 )
 PEERS_UNREACHABLE: Final = REPLICATION_LOGIN_FAILED.variant(
     cause="it cannot reach the servers on {peers}",

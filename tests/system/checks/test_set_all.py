@@ -21,7 +21,7 @@ def test_a_check_changes_on_all_nodes_until_a_reload_or_a_reset() -> None:
             assert done.returncode == 0, done.stdout + done.stderr
             assert f"{leader}: flag: fails=7 for " in done.stdout
             run.wait("three changed checks", lambda: changed() == set(cluster.names))
-            reload(cluster, leader)
+            assert "ends the override of the check flag (fails=7)" in reload(cluster, leader)
             run.wait("its end on one node", lambda: changed() == {asker, third})
             assert quorumdog(cluster, leader, "check", "reset", "flag", "--all").returncode == 0
             run.wait("its end on all nodes", lambda: not changed())

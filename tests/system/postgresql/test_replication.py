@@ -251,7 +251,7 @@ def test_an_outdated_inline_password_is_reported_until_the_file_has_the_new_one(
     receiver, standby = pair.connect(f"host=127.0.0.2 {LOGIN}"), pair.keepers["b"]
     pair.servers.ask("a", "ALTER ROLE repl PASSWORD 'new'")
     pair.until("a problem", lambda: standby.codes == ["replication_login_failed"])
-    assert "synchronous_standby_names is not copied" in standby.state.problems[0].cause
+    assert "cannot log in to the primary" in standby.state.problems[0].cause
     assert "the password in primary_conninfo" in standby.state.problems[0].remedy
     assert pair.receiver("b") == receiver
     file = pair.servers.data("b") / conninfo.PASSFILE

@@ -5,8 +5,10 @@ import zlib
 import pytest
 
 from tests.compatibility import problems, situations
+from tests.compatibility.situations import scene_of
 from watchdog.conditions import model, text
 from watchdog.conditions.catalog import CONDITIONS
+from watchdog.conditions.cluster import DATABASE_NOWHERE
 from watchdog.conditions.codes import Code
 from watchdog.status import health
 
@@ -31,3 +33,12 @@ def test_rewording_every_message_changes_no_decision(monkeypatch):
     for module in (text, model):
         monkeypatch.setattr(module, "render", lambda *x: str(zlib.crc32(render(*x).encode())))
     assert decisions() == before
+
+
+@pytest.mark.parametrize(("role", "is_unprepared"), [("not_set_up", True), ("stopped", False)])
+def test_the_roles_of_the_servers_tell_whether_any_database_was_prepared(role, is_unprepared):
+    scene = scene_of("server no coordinator, standby")
+    for name in scene.rows:
+        scene.publish("postgresql", {"role": "reworded", "role_code": role}, name)
+    texts = [one["text"] for one in scene.reply()["failover"]["problems"]]
+    assert (DATABASE_NOWHERE.cause in texts) is is_unprepared
