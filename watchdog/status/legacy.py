@@ -48,7 +48,7 @@ RESET_REMEDY: Final = "; after the repair: quorumdog service reset "
 """The advice at the end of the alarm SERVICE_FAILED, which is not sent to the peers."""
 
 
-PREFIXES: Final = {
+_PREFIXES: Final = {
     POSTGRESQL: ReasonCode.POSTGRESQL,
     SERVICE: ReasonCode.SERVICE_FAILED,
     NOT_HERE: ReasonCode.ELSEWHERE,
@@ -70,6 +70,11 @@ _TEXTS: Final = {
 }
 
 
+def prefix_of(text: str) -> str:
+    """Return the prefix by which older versions classify a reason; "" if it has none."""
+    return next(filter(text.startswith, _PREFIXES), "")
+
+
 def reason(code: str, text: str) -> Reason:
     """Return a received or stored reason. If `code` is empty, derive it from `text`."""
     return Reason(ReasonCode(code) if code else _derive_code(text), text)
@@ -78,9 +83,8 @@ def reason(code: str, text: str) -> Reason:
 def _derive_code(text: str) -> ReasonCode:
     if text.startswith(SERVICE) and " could not be stopped" in text.split(": ")[1]:
         return ReasonCode.SERVICE_STOP_FAILED
-    for prefix, code in PREFIXES.items():
-        if text.startswith(prefix):
-            return code
+    if prefix := prefix_of(text):
+        return _PREFIXES[prefix]
     if IS_LOST in text:
         return ReasonCode.SILENT
     return _TEXTS.get(text) or ReasonCode(text.partition(WOKE_LATE)[0].partition(": ")[0])

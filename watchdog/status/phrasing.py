@@ -8,7 +8,7 @@ the reader sees the sender's own words, and the remedy from the catalogue.
 import re
 from typing import Final
 
-from watchdog.status.legacy import NOT_HERE, POSTGRESQL, PREFIXES, RESET_REMEDY, WOKE_LATE
+from watchdog.status.legacy import NOT_HERE, POSTGRESQL, RESET_REMEDY, WOKE_LATE, prefix_of
 
 _REMEDY: Final = (
     r"[;:] (?=(?:run `|set |check the |see |remove |stop it|install |make sure |put both |turn off "
@@ -20,7 +20,7 @@ _SERVER_SUBJECTS: Final = ("it ", "the server ", "the standby ")
 def detail(text: str) -> str:
     """Return a reason's text without its category prefix and its "; it woke ... late" suffix."""
     text = text.partition(WOKE_LATE)[0]
-    prefix = next((prefix for prefix in PREFIXES if text.startswith(prefix)), None)
+    prefix = prefix_of(text)
     return text.removeprefix(prefix) if prefix else text.partition(": ")[2] or text
 
 

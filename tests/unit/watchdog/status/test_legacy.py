@@ -108,5 +108,5 @@ def test_every_code_is_documented():
     assert {"", *re.findall(r"^\| `(\w+)`", table, re.MULTILINE)} == set(ReasonCode)
 
 
-def test_the_guardians_errors_about_a_vip_are_recognized():
-    assert legacy.is_about_a_vip(vip._title(plan_for("a", ("a",), 9000).vips[0]))
+def test_the_guardians_errors_about_a_vip_keep_the_prefix_that_older_peers_match():
+    assert vip._title(plan_for("a", ("a",), 9000).vips[0]).startswith("VIP ")
