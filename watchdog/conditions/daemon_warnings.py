@@ -77,15 +77,17 @@ VERDICTS_IGNORED: Final = host.WARNING.variant(
 # The rules for readiness report these too, so they appear only in the field `warnings`.
 
 NO_RUNNER: Final = services.RUNNER_DOWN.variant(
-    cause="the service runner does not answer, so no service is watched: see the log"
+    cause="the service runner does not answer, so no service is watched: see the log", remedy=""
 )
 NO_KEEPER: Final = postgresql_failover.KEEPER_DOWN.variant(
-    cause="PostgreSQL is not monitored, because its manager (keeper) is down; see the log"
+    cause="PostgreSQL is not monitored, because its manager (keeper) is down; see the log",
+    remedy="",
 )
 NO_LIFECHECK: Final = checks.CHECKS_SILENT.variant(
     cause="the built-in lifecheck does not run here: its checks are not evaluated (see the "
-    "guardian's log)"
+    "guardian's log)",
+    remedy="",
 )
 LIFECHECK_LATE: Final = checks.CHECKS_SILENT.variant(
-    cause="the built-in lifecheck has not reported for too long: see its log"
+    cause="the built-in lifecheck has not reported for too long: see its log", remedy=""
 )

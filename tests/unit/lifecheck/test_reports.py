@@ -146,6 +146,7 @@ def test_a_row_has_the_verdict_and_its_time() -> None:
         "on_fail": "release",
         "when": "always",
         "pending": "",
+        "failing": False,
         "overdue": False,
         "changed": "",
         "changed_left_s": None,

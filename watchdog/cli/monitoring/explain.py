@@ -79,8 +79,9 @@ def _problem(code: str) -> Iterator[list[str]]:
 
 def _index() -> Iterator[list[str]]:
     for subject in catalog.SUBJECTS:
-        codes = {status_code(one.code) for one in catalog.declared_in(subject).values()}
-        yield [f"{subject.TITLE}: {', '.join(sorted(codes))}"]
+        declared = catalog.declared_in(subject).values()
+        if codes := {status_code(one.code) for one in declared if not one.is_variant}:
+            yield [f"{subject.TITLE}: {', '.join(sorted(codes))}"]
 
 
 def _fail_unknown(code: str) -> NoReturn:
