@@ -37,7 +37,7 @@ def test_the_reason_reports_the_delay_and_the_steal_time(stolen_ms: int, said: s
     late = LagAccumulator()
     late.record(300, stolen_ms, at(0))
     assert late.explain("lease_lost", at(1999)) == said
-    assert legacy.scheduling_delay_ms(said) == 300, "peers receive only this text"
+    assert legacy.scheduling_delay_ms(said) == (300, stolen_ms), "peers receive only this text"
 
 
 def test_consecutive_delays_add_up_and_old_ones_are_discarded() -> None:
