@@ -4,6 +4,7 @@ import subprocess
 from dataclasses import replace
 
 from harness.cluster import SystemCluster
+from watchdog.cli.demo.lab import TooLateError
 from watchdog.cli.demo.scenario import ClusterLayout
 
 VERB_S = 40.0
@@ -53,4 +54,20 @@ def is_back(cluster: SystemCluster, name: str) -> bool:
 def complaints(cluster, name) -> set[str]:
     """Return the codes of all problems and warnings, except for those about the test machine."""
     listed = cluster.status(name)["failover"]["problems"]
-    return {one["code"] for one in listed if one["severity"] != "note"} - {"warning"}
+    return {one["code"] for one in listed if one["severity"] != "note"} - {"warning", "disk_slow"}
+
+
+def expect_no_complaints(cluster) -> None:
+    """An ordinary healthy setup must have no problem and no warning on any node."""
+    found = set()
+
+    def is_clean() -> bool:
+        found.clear()
+        found.update(*(complaints(cluster, name) for name in cluster.names))
+        return not found
+
+    try:
+        cluster.wait("no problem or warning", is_clean, 60)
+    except TooLateError as error:
+        error.add_note(f"reported: {sorted(found)}")
+        raise

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import expect_no_complaints, quorumdog
 from watchdog.cli.demo.lab import VIP, run
 from watchdog.cli.demo.observer import inside
 
@@ -145,6 +145,7 @@ def test_a_move_waits_for_the_address_and_a_late_request_is_corrected() -> None:
         drill = quorumdog(cluster, new, "drill", "--yes", "--hold", "1s")
         assert f"verified by the provider: {VIP}" in drill.stdout, drill
         assert (drill.returncode, cloud.holder) == (0, new)
+        expect_no_complaints(cluster)
 
 
 def test_a_failing_provider_is_reported_and_neither_moves_nor_disqualifies_a_node() -> None:

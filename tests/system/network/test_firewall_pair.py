@@ -2,7 +2,7 @@
 
 from harness.pair import peer_of, run_pair, wait_settled
 from harness.processes import REPOSITORY
-from tests.system.operator_actions import complaints
+from tests.system.operator_actions import expect_no_complaints
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, VIP, run
 
 EXAMPLE = REPOSITORY / "examples/firewall-pair/quorumdog.conf"
@@ -32,7 +32,7 @@ def test_the_vips_leave_a_firewall_that_loses_its_default_route_or_its_outside_n
             ip(name, f"addr add 203.0.113.{host}/24 dev eth1", f"route add {DEFAULT_ROUTE}")
         pair.cluster.start_all()
         first, second = wait_settled(pair)
-        pair.wait("no problem or warning", lambda: not complaints(pair, first), 60)
+        expect_no_complaints(pair)
 
         ip(first, f"route del {DEFAULT_ROUTE}")
         expect_move(first)

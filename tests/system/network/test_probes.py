@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.operator_actions import complaints, quorumdog
+from tests.system.operator_actions import expect_no_complaints, quorumdog
 from watchdog.cli.demo.lab import run
 
 WITNESS = "gamma"
@@ -46,7 +46,7 @@ def test_a_fault_on_the_clients_network_is_attributed_to_the_node_that_has_it() 
         expect(cluster)
         before = cluster.status(leader)
         assert [row["ok"] for vip in before["vips"] for row in vip["probes"]] == [True] * 4
-        cluster.wait("no warning", lambda: not complaints(cluster, leader), 60)
+        expect_no_complaints(cluster)
 
         switch_port(cluster, standby, "master br0")  # where the coordinator answers ARP too
         expect(cluster, f"{standby} vip_network")

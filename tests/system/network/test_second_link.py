@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import expect_no_complaints, quorumdog
 from watchdog.cli.demo.lab import CLIENT_ADDRESS, run
 
 PAIR = ("alpha", "beta")
@@ -119,6 +119,7 @@ def test_a_silent_fault_of_either_link_raises_an_alarm_and_moves_nothing(
     """The witness is cut off from the coordinator, so the lease depends on the pair's links."""
     leader, standby = roles(cluster)
     there, back = (leader, standby), (standby, leader)
+    expect_no_complaints(cluster)
     with undisturbed(cluster):
         reconnect = drop(cluster, (leader, WITNESS), (WITNESS, leader), second=False)
         for ways, second in (([there, back], True), ([there], False), ([back], True)):

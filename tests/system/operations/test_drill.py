@@ -10,7 +10,7 @@ import pytest
 from harness.cluster import run_cluster
 from harness.gateway import ROUTER, ROUTER_ADDRESS
 from harness.safety import expect_rows
-from tests.system.operator_actions import complaints, quorumdog
+from tests.system.operator_actions import complaints, expect_no_complaints, quorumdog
 from tests.system.postgresql.test_cluster import all_follow, insert, rows, site
 from tests.system.programs import Nginx
 from tests.system.services.test_agents import machines, page, ready
@@ -74,6 +74,7 @@ def test_a_broken_configuration_and_an_occupied_port_fail_the_drill_until_repair
         assert refused["failure"]["text"].endswith("exited with code 2: no such user")
         assert drill(cluster, second, "--test", "true")["result"] == "passed"
         assert cluster.status(first)["failover"]["candidates"] == [second]
+        expect_no_complaints(cluster)
         assert "root ran `quorumdog drill`" in quorumdog(cluster, first, "why").stdout
 
 
@@ -148,6 +149,7 @@ def test_a_drill_first_tests_scripts_and_new_connections_and_an_ordinary_host_pa
         report = drill(cluster, first, "--test", "false")
         assert ("--test" in report["failure"]["text"], report["not_verified"]) == (True, [])
         assert (None, "peer_port_closed") not in codes(cluster, first)
+        expect_no_complaints(cluster)
 
         for name in cluster.names:
             run(cluster.lab.command(name, ["nft", "flush set inet firewall ports"]))
@@ -174,3 +176,12 @@ def test_a_drill_and_switchovers_wait_for_postgresql_to_rejoin_and_lose_no_row()
             done = quorumdog(cluster, name, "switchover", "--wait")
             assert done.stdout.endswith(f"coordinator is {name}\n"), done.stderr
         expect_rows({1}, rows(databases))
+        expect_no_complaints(cluster)
+        delay = "alter system set recovery_min_apply_delay = '8h'"
+        for statement in (delay, "select pg_reload_conf()"):
+            databases.ask(cluster.lab.places[first].address, statement)
+        warning = {"postgresql_delay_on_primary"}
+        cluster.wait("the warning", lambda: complaints(cluster, witness) == warning, 60)
+        report = drill(cluster, witness)
+        assert (report["result"], report["failure"]["node"]) == ("refused", first)
+        assert "recovery_min_apply_delay" in report["failure"]["text"]

@@ -17,7 +17,7 @@ from harness.databases import Databases
 from harness.safety import expect_safe
 from tests.system.interfaces.health import get
 from tests.system.interfaces.test_http_proxy import running
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import expect_no_complaints, quorumdog
 from tests.system.postgresql.test_cluster import TABLE, all_follow
 from watchdog.cli.demo.lab import VIP, TooLateError
 from watchdog.cli.demo.observer import inside, now_ns
@@ -243,6 +243,7 @@ def test_a_cluster_without_a_vip_is_ready_and_its_clients_follow_a_drill(site):
         site.run(primary, "drill", standby, "--yes", "--hold", "3s")
     retries = {row["wretr"] for row in site.proxy.servers("primary").values()}
     assert retries == {"0"}, "HAProxy 3.0 would leave these clients waiting"
+    expect_no_complaints(site.cluster)
 
 
 def test_a_primary_that_only_the_proxy_reaches_stops_before_the_next_one_starts(site):

@@ -14,7 +14,7 @@ import pytest
 
 from harness.cluster import run_cluster
 from harness.processes import put_script
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import expect_no_complaints, quorumdog
 from tests.system.services.managed import AGENT, FENCE, Managed, table
 from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.scenario import RunningNode
@@ -169,6 +169,7 @@ def test_nginx_moves_with_its_disk(disk: str) -> None:
         file.write_text("shared")
         file.chmod(0o644)
         assert (page(lab), mounted()) == ("shared", [first])
+        expect_no_complaints(lab.cluster)
 
         config = lab.cluster.cluster.config(first)
         config.write_text(config.read_text().replace('"{node}"]', '"{node}", "reloaded"]'))

@@ -13,7 +13,7 @@ from harness.cluster import SystemCluster
 from harness.gateway import ROUTER, ROUTER_ADDRESS, run_gateway_pair
 from harness.pair import has_deciding_vote, peer_of, power_off, power_on, wait_settled
 from tests.system.observers import HolderEvents
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import expect_no_complaints, quorumdog
 from watchdog.cli.demo.lab import INTERFACE, SUBNET, VIP, VIP6, bridge_port, run
 from watchdog.cli.demo.observer import inside
 from watchdog.guardian.network.arp import ETH_ARP, ETH_IP
@@ -86,6 +86,7 @@ def rates_of(pair: SystemCluster, seconds: float) -> dict[tuple[str, str], float
 
 def test_a_firewall_moves_nothing_until_the_coordinator_stops(pair) -> None:
     leader, standby = wait_settled(pair)
+    expect_no_complaints(pair)
     with firewall(pair):
         with unmoved(pair):
             pair.wait("alone", lambda: pair.status(leader)["quorum"]["have"] == 1, PATIENCE_S)
