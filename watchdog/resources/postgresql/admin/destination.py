@@ -240,7 +240,7 @@ def _entries(file: Path, writes: Writes, depth: int = 0) -> Iterator[tuple[str, 
                 if not path.is_dir():
                     writes[path] = None
                 for one in sorted({*path.glob("*"), *(x for x in writes if x.parent == path)}):
-                    if one.match(INCLUDED):
+                    if one.match(INCLUDED) and not one.is_dir() and writes.get(one, "") is not None:
                         yield from _entries(one, writes, depth + 1)
             elif name == "include" and path not in writes and not path.exists():
                 raise AdminError(f"{file.name} includes {path}, which is missing here\ncopy it")
@@ -425,7 +425,10 @@ class StandbyConfiguration:
         for entry in filter(clone.is_node_file, backup.iterdir()):
             for file in filter(_is_configuration, (entry, *entry.rglob("*"))):
                 is_moved = is_inside and file.suffix == ".conf" and file.name != AUTO_CONF
-                path = (home if is_moved else instance.data) / file.relative_to(backup)
+                relative = file.relative_to(backup)
+                if is_inside and found.keys() & {home / relative, instance.data / relative}:
+                    is_moved = home / relative in found  # where the configuration refers to it
+                path = (home if is_moved else instance.data) / relative
                 found[path] = os.fsdecode(file.read_bytes())
                 self.modes[path] = file.stat().st_mode & 0o777
         for name, text in export.files.items() if export else ():

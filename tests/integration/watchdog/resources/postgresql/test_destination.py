@@ -29,7 +29,7 @@ def parsed(file):
         for name, value in settings.read(line).items():
             path = file.parent / value
             if name == "include_dir":
-                for one in sorted(x for x in path.iterdir() if x.suffix == ".conf"):
+                for one in sorted(x for x in path.iterdir() if x.suffix == ".conf" and x.is_file()):
                     found |= parsed(one)
             elif not name.startswith("include"):
                 found[name] = value
@@ -101,7 +101,7 @@ def _without_flushes(monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda _: None)
 
 
-@pytest.mark.parametrize("seed", seeds(20))
+@pytest.mark.parametrize("seed", sorted({*seeds(20), 81, 82}))
 def test_a_generated_host_is_cloned_and_later_changes_are_copied_both_ways(tmp_path, seed):
     random = Random(seed)
     a, b = (Host(tmp_path / name, random.random() < 0.5) for name in "ab")
