@@ -70,11 +70,13 @@ class Reader:
     def __init__(self, machines: dict[str, Systemd]) -> None:
         self.machines = machines
         self.outdated: list[str] = []
+        self.outputs: dict[str, str] = {}
 
     def follow(self, listed: list[Step]) -> None:
         for step in listed:
             for node in step.nodes:
                 output = self.run(node, step.command, "".join(QUESTION.findall(step.output)))
+                self.outputs[step.command] = output
                 self.outdated += missing_lines(step.output, output)
 
     def run(self, node: str, command: str, answers: str = "") -> str:

@@ -1,5 +1,6 @@
 """The commands of the PostgreSQL guide, from clean machines with Debian's default clusters."""
 
+import re
 import time
 
 import pytest
@@ -22,18 +23,21 @@ def reader(tmp_path, packages):
 
 def test_the_guide_leads_from_empty_machines_to_a_passed_drill_and_a_third_server(reader, capsys):
     tutorial, start = steps("Tutorial"), time.monotonic()
-    assert tutorial[-1].command == "quorumdog drill"
     reader.follow(tutorial)
+    (advice,) = (text for command, text in reader.outputs.items() if "quorumdog init" in command)
+    printed = re.findall(r"(?m)(?:^  |: )(\w.*)$", advice.partition("next steps:")[2])
+    typed = (part for step in tutorial for part in step.command.split(" && "))
+    assert printed[-1] == "quorumdog drill"
+    assert [command for command in printed if command not in typed] == []  # in this order
     with capsys.disabled():
         print(
-            f"\nfrom empty machines to a passed drill: {time.monotonic() - start:.0f} s, "
+            f"\nfrom empty machines to an application: {time.monotonic() - start:.0f} s, "
             f"{len(tutorial)} commands ({sum(len(step.nodes) for step in tutorial)} over all nodes)"
         )
 
     def as_application(sql):
         return reader.run("d", f"PGPASSWORD=change-me psql -h {VIP} -U app -Atqc '{sql}'").strip()
 
-    reader.follow(steps("Admit an application"))
     as_application("create table rows as select 1 as n")
     reader.follow(steps("Add a standby"))
     reader.follow(steps("Synchronous replication"))

@@ -152,7 +152,9 @@ def _ask(servers: list[LocalServer]) -> LocalServer:
     return servers[chosen - 1]
 
 
-def postgresql_tables(server: LocalServer, node: str, secret: Path, config: Config) -> str:
+def postgresql_tables(
+    server: LocalServer, node: str, secret: Path, config: Config, *, falls_back: bool = False
+) -> str:
     """Return the text of the `[postgresql]` table for `server`.
 
     A killed server needs time to free its shared memory before another node may take over. If the
@@ -161,6 +163,8 @@ def postgresql_tables(server: LocalServer, node: str, secret: Path, config: Conf
     lines = ["", "[postgresql]", f"data = {json.dumps(str(server.data), ensure_ascii=False)}"]
     lines.append(f'password_file = "{secret}"  # not needed on a witness')
     lines.append(f'first_primary = "{node}"  # the node whose database the cluster starts with')
+    if falls_back:
+        lines.append("synchronous_fallback = true  # commits continue while no standby runs")
     timing = timing_of(config.cluster, config.hooks, config.timing)
     limits = stats.LeaseTimes(timing.soft_ns // MS, timing.slack_ns // MS, timing.hard_ms)
     if (hard := stats.hard_needed(server.memory, limits)) > limits.hard:
@@ -259,6 +263,11 @@ class TwoNodeOptions(TypedDict):
     help="Its data directory, if it is not found or there are several. Implies --postgresql.",
 )
 @click.option(
+    "--synchronous",
+    is_flag=True,
+    help="Lose no commit in a failover: each waits for a standby. Implies --postgresql.",
+)
+@click.option(
     "--name", multiple=True, callback=once, help=f"The cluster's name.  [default: {NAME}]"
 )
 @click.option(
@@ -275,7 +284,7 @@ class TwoNodeOptions(TypedDict):
     callback=once,
     help=f"Where to write.  [default: {clusters.DIRECTORY}, or its subdirectory NAME]",
 )
-def command(
+def command(  # noqa: PLR0913 - one for each option
     *,
     nodes: tuple[str, ...],
     vips: tuple[str, ...],
@@ -283,6 +292,7 @@ def command(
     watch: str | None,
     postgresql: bool,
     pgdata: str | None,
+    synchronous: bool,
     name: str | None,
     timing: str | None,
     directory: str | None,
@@ -302,7 +312,7 @@ def command(
     two_node = _two_node_lines(pair, members)
     target = _directory(directory, name)
     file, key = target / clusters.FILE_NAME, target / KEY_NAME
-    secrets = [key, *([target / SECRET_NAME] if postgresql or pgdata else [])]
+    secrets = [key, *([target / SECRET_NAME] if postgresql or pgdata or synchronous else [])]
     for existing in (file, *secrets):
         if os.path.lexists(existing):
             _refuse_existing(existing, is_named=name is not None)
@@ -315,8 +325,9 @@ def command(
     loaded, server = _validated_text(text), None
     if secrets[1:]:
         server = choose_server(pgdata)
-        first = _servers(members, roles)[0]
-        text += postgresql_tables(server, first, secrets[1], loaded.config)
+        first, *standbys = _servers(members, roles)
+        falls_back = synchronous and len(standbys) == 1 and bool(roles or two_node)
+        text += postgresql_tables(server, first, secrets[1], loaded.config, falls_back=falls_back)
         loaded = _validated_text(text)
         click.echo(f"using {server}")
     _refuse_unwritable(target)
@@ -333,7 +344,7 @@ def command(
         click.echo(f"open to the nodes and the applications: port {server.port} (TCP, PostgreSQL)")
     if server and not floating:
         click.echo("without a VIP, clients need a load balancer: docs/postgresql-load-balancer.md")
-    _print_next_steps(members, roles, file, secrets, server)
+    _print_next_steps(members, roles, file, secrets, server, synchronous=synchronous)
 
 
 def render(
@@ -640,6 +651,8 @@ def _print_next_steps(
     file: Path,
     secrets: Sequence[Path],
     server: LocalServer | None,
+    *,
+    synchronous: bool,
 ) -> None:
     """Print the commands that copy the files to the other nodes and start the cluster.
 
@@ -662,7 +675,8 @@ def _print_next_steps(
         template, unit = f"quorumdog {{}} --config {shlex.quote(str(file))}", ""
     if server:
         names = _servers(members, witnesses)
-        prepare = template.format("postgresql prepare" + ("" if server.version else " --initdb"))
+        options = " --initdb" * (not server.version) + " --synchronous 1" * synchronous
+        prepare = template.format(f"postgresql prepare{options}")
         click.echo(f"then on {names[0]}:\n  {prepare}" if others else f"  {prepare}")
         if standbys := " and ".join(names[1:]):
             click.echo(f"then on {standbys}:\n  {template.format('postgresql clone')}")

@@ -88,6 +88,7 @@ def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
         )
     if directory not in ("", str(data)):
         state.remember_start(LastStart([], {}))
+        state.update(unit="", guarded="")  # after a major upgrade, they belong to the old server
     state.update(owner=f"{owner.uid}:{data}")
     return owner
 

@@ -371,6 +371,13 @@ def test_the_servers_get_the_password_and_the_witness_does_not_need_it(root):
     assert run("check", "--config", str(root / "new/quorumdog.conf"), "--node", "c").exit_code == 0
 
 
+@pytest.mark.parametrize(("words", "fallback"), [(("--witness", "c"), True), ((), None)])
+def test_synchronous_commits_get_a_fallback_if_there_is_only_one_standby(root, words, fallback):
+    debian(root)
+    assert "prepare --synchronous 1" in init(root / "new", "--synchronous", *words)[1]
+    assert written(root)["postgresql"].get("synchronous_fallback") is fallback
+
+
 @pytest.mark.parametrize("place", ["var/lib/pgsql/16/data", "var/lib/pgsql/data"])
 def test_the_empty_directory_of_an_rpm_is_used_unless_a_database_exists(root, place):
     (root / place).mkdir(parents=True)
