@@ -128,7 +128,9 @@ class RollingRestart:
             raise RestartError("no node reports a PostgreSQL server", "see `quorumdog status`")
         if _has_own_pause(self._body) and not dry_run:
             click.echo("completing an interrupted restart")
-            self._await_keeper(self._body["coordinator"] or self._body["local"])
+            if leader := self._body["coordinator"]:
+                self._await_keeper(leader)
+                self._await_health(leader)
             self._resume()
         servers = self._settled(SETTLE_S)
         if everything:
@@ -168,6 +170,7 @@ class RollingRestart:
             self._daemon.command("pause", fields)
             try:
                 self._restart(step.node, pid)
+                self._await_health(step.node)
             finally:
                 self._resume()  # if the primary is down, a standby now takes over
         else:
@@ -198,6 +201,13 @@ class RollingRestart:
             if not (survey := self._surveys([node])[node])["is_restarting"]:
                 return survey
         raise RestartError(f"PostgreSQL on {node} has not restarted within {STEP_S} s", SEE_STATUS)
+
+    def _await_health(self, node: str) -> None:
+        """Let the primary and its health checks recover, or the end of the pause would move it."""
+        for _ in _attempts(SETTLE_S):
+            rows = (row for row in self._daemon.status()["nodes"] if row["name"] == node)
+            if self._surveys([node])[node]["pid"] and all(x["healthy"] is not False for x in rows):
+                return
 
     def _resume(self) -> None:
         if _has_own_pause(self._daemon.status()):

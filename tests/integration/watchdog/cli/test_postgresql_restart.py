@@ -20,6 +20,7 @@ class Cluster:
         self.socket = folder / "s"
         self.surveys = {x: {"pid": 1, "running": [100], "configured": [50]} for x in "abc"}
         self.planned, self.changes, self.objections = [], [], {}
+        self.health = []
         self.on_restart = lambda node: self.surveys[node].update(pid=2, running=[50])
 
     def run(self, *words):
@@ -34,6 +35,8 @@ class Cluster:
             body = led_by_a() | {"coordinator_ready": True, "planned_work": self.planned}
             for row, role in zip(body["nodes"], ("primary", "standby", "standby"), strict=True):
                 row |= {"reachable": True, "postgresql": {"role_code": role}}
+            if self.health and self.planned:
+                body["nodes"][0]["healthy"] = self.health.pop(0)
             return ok(body)
         if verb in ("pause", "resume"):
             self.changes.append(verb)
@@ -52,6 +55,7 @@ class Cluster:
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
     monkeypatch.setattr(restart, "POLL_S", 0)
+    monkeypatch.setattr(restart, "SURVEY_GAP_S", 0)
     return Cluster(tmp_path)
 
 
@@ -93,3 +97,8 @@ def test_an_interruption_completes_the_step_and_the_next_run_continues(cluster):
     cluster.on_restart = lambda node: (normal(node), os.kill(os.getpid(), signal.SIGINT))
     assert [cluster.run("--yes").exit_code for _ in range(4)] == [1, 1, 1, 0]
     assert cluster.changes == ["pause", "a", "resume", "b", "c"]
+
+
+def test_the_pause_lasts_until_the_checks_of_the_primary_pass_again(cluster):
+    cluster.health = [False, False, False, True]
+    assert (cluster.run("--yes").exit_code, cluster.health) == (0, [])
