@@ -168,7 +168,7 @@ def restore_node_files(data: Path) -> None:
 
 
 def _put_back(saved: Path, target: Path) -> None:
-    if target.is_symlink() or not target.is_mount():
+    if target.is_symlink() or not durable.is_mount(target):
         durable.remove(target)
         durable.copy(saved, target, may_link=True)
         return
@@ -322,7 +322,7 @@ class BaseBackup:
         contents must therefore not be removed."""
         for name in _entries(self._data) - node_file_names(instance):
             entry = self._data / name
-            if (entry.is_symlink() or entry.is_mount()) and not _holds_wal(entry):
+            if (entry.is_symlink() or durable.is_mount(entry)) and not _holds_wal(entry):
                 raise AdminError(
                     f"{entry} is a link or a mount point, which a clone cannot "
                     "replace; make it an ordinary directory"

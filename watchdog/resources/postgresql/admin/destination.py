@@ -554,7 +554,9 @@ def back_up(instance: Installation, paths: Iterable[Path]) -> Path | None:
 
 def _is_replaceable(path: Path) -> bool:
     parent = next(filter(Path.exists, path.parents))
-    return os.access(parent, os.W_OK, effective_ids=True) and not (path.is_dir() or path.is_mount())
+    return os.access(parent, os.W_OK, effective_ids=True) and not (
+        path.is_dir() or durable.is_mount(path)
+    )
 
 
 def _assumed_mode(path: Path, text: str) -> int:

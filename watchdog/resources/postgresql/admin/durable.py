@@ -157,3 +157,12 @@ def copy(source: Path, target: Path, *, may_link: bool = False) -> None:
     if status.st_uid != os.geteuid() and not status.st_mode & stat.S_IROTH:
         target.chmod(status.st_mode & 0o700)  # PostgreSQL accepts a key of 0640 only from root
     sync(target)
+
+
+def is_mount(path: Path) -> bool:
+    """Like `Path.is_mount`, which since Python 3.12 is true for every file on some overlayfs."""
+    if path.is_dir() or path.is_symlink():
+        return path.is_mount()
+    escaped = bytes(path.resolve()).replace(b" ", rb"\040")
+    lines = Path("/proc/self/mountinfo").read_bytes().splitlines()
+    return any(line.split(b" ")[4] == escaped for line in lines)
