@@ -1,4 +1,7 @@
-"""A year of administration on the tutorial's cluster, under a writer whose commits must survive."""
+"""A year of administration on the tutorial's cluster, under a writer whose commits must survive.
+
+Run it with `-s` to see the outage of each step.
+"""
 
 import itertools
 import subprocess
@@ -10,7 +13,7 @@ import pytest
 
 from harness.safety import expect_rows
 from tests.boot.guide import LOGIN, PAGE, VIP, site, steps
-from tests.packages.systems import WITH_POSTGRESQL, create_default_cluster, unpack
+from tests.packages.systems import WITH_POSTGRESQL, unpack
 from tests.system.manager import INTERFACE
 
 MIRRORS = tuple(f"deb http://deb.debian.org/debian {x} main" for x in ("trixie", "bookworm"))
@@ -102,13 +105,11 @@ class Year:
 
 
 @pytest.fixture
-def year(tmp_path, packages, capsys):
+def year(tmp_path, packages):
     system = unpack("trixie", tmp_path, f"{WITH_POSTGRESQL},postgresql-15", MIRRORS)
     with site(tmp_path, system, packages[0], "abc") as reader:
         for node in "ab":
-            reader.run(node, "[ ! -d /etc/postgresql/17/main ] || pg_dropcluster --stop 17 main")
-            reader.run(node, "[ -d /etc/postgresql/15/main ] || pg_createcluster 15 main")
-            create_default_cluster(reader.machines[node])
+            reader.run(node, "pg_dropcluster --stop 17 main && pg_createcluster --start 15 main")
             reader.run(node, BUILD_MINOR_VERSION)
         reader.follow([step for step in steps("Tutorial") if step.command != "quorumdog drill"])
         found = Year(reader)
@@ -119,10 +120,9 @@ def year(tmp_path, packages, capsys):
             yield found
         finally:
             found.writer.stopped.set()
-            with capsys.disabled():
-                print(f"\n{len(found.writer.commits)} commits; longest gap, and all over 0.5 s")
-                for name, gaps in found.outages.items():
-                    print(f"{name:28}{max(gaps):6.1f} s{sum(x for x in gaps if x > 0.5):6.1f} s")
+            print(f"\n{len(found.writer.commits)} commits; longest gap, and all over 0.5 s")
+            for name, gaps in found.outages.items():
+                print(f"{name:28}{max(gaps):6.1f} s{sum(x for x in gaps if x > 0.5):6.1f} s")
 
 
 def test_a_year_of_maintenance_and_failures_loses_no_acknowledged_commit(year):

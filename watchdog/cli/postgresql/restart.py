@@ -206,7 +206,9 @@ class RollingRestart:
         """Let the primary and its health checks recover, or the end of the pause would move it."""
         for _ in _attempts(SETTLE_S):
             rows = (row for row in self._daemon.status()["nodes"] if row["name"] == node)
-            if self._surveys([node])[node]["pid"] and all(x["healthy"] is not False for x in rows):
+            if self._surveys([node])[node]["pid"] and all(
+                x["healthy"] and x["eligible"] for x in rows
+            ):
                 return
 
     def _resume(self) -> None:

@@ -35,6 +35,7 @@ class Cluster:
             body = led_by_a() | {"coordinator_ready": True, "planned_work": self.planned}
             for row, role in zip(body["nodes"], ("primary", "standby", "standby"), strict=True):
                 row |= {"reachable": True, "postgresql": {"role_code": role}}
+                row |= {"healthy": True, "eligible": True}
             if self.health and self.planned:
                 body["nodes"][0]["healthy"] = self.health.pop(0)
             return ok(body)
