@@ -422,6 +422,7 @@ class StandbyConfiguration:
         instance, export, home = self._instance, self._export, self._instance.config.parent
         found = self._in_use()
         is_inside = not (export and export.files) and (backup / CONFIGURATION).exists()
+        is_inside |= export is not None and export.home == export.data  # the file may be a link
         for entry in filter(clone.is_node_file, backup.iterdir()):
             for file in filter(_is_configuration, (entry, *entry.rglob("*"))):
                 is_moved = is_inside and file.suffix == ".conf" and file.name != AUTO_CONF

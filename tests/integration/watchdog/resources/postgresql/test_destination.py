@@ -101,7 +101,7 @@ def _without_flushes(monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda _: None)
 
 
-@pytest.mark.parametrize("seed", sorted({*seeds(20), 81, 82}))
+@pytest.mark.parametrize("seed", sorted({*seeds(20), 81, 82, 229}))
 def test_a_generated_host_is_cloned_and_later_changes_are_copied_both_ways(tmp_path, seed):
     random = Random(seed)
     a, b = (Host(tmp_path / name, random.random() < 0.5) for name in "ab")
