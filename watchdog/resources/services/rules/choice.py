@@ -79,6 +79,8 @@ class PromotionChoice(NamedTuple):
     """The unreachable peer of a two-node cluster, if it may have newer data than this node."""
     record: ServiceRecord = ServiceRecord()
     certainty: Certainty = Certainty.UNKNOWN
+    has_match: bool = False
+    """Some reachable data matches the record, even if a doubt keeps it from being admitted."""
     is_uncovered: bool = False
     """The last primary is reachable, and may have gone on without its listed replicas."""
     admitted: Collection[str] = ()
@@ -155,7 +157,7 @@ class PromotionChoice(NamedTuple):
         if holders := self.absent_holders:
             cause = Cause.HOLDER_ABSENT if len(holders) == 1 else Cause.NODES_ABSENT
             return Blocker(cause, name, ", ".join(holders))
-        cause = Cause.NOT_COMPARABLE if self.is_uncovered else Cause.DATA_LOST
+        cause = Cause.NOT_COMPARABLE if self.has_match else Cause.DATA_LOST
         return Blocker(cause, name, self.record.primary)
 
     def better_than(self, node: str) -> str:

@@ -124,6 +124,19 @@ def admitted(
     return found
 
 
+def without_positions(
+    record: ServiceRecord, found: set[str], instances: Mapping[str, Instance]
+) -> set[str]:
+    """Narrow the admitted nodes `found` to the matching ones, for an unknown kind of server.
+
+    It may save each write at once, or after a minute. So a restarted instance and a live one that
+    has left the record may each have writes that the other lacks, and an operator must choose.
+    """
+    matching = {node for node in found if matches(record, node, instances[node].rank)}
+    is_clear = matching == found or any(instances[node].rank.is_live for node in matching)
+    return matching if is_clear else set()
+
+
 def without_cover(
     primary: str, found: set[str], instances: Mapping[str, Instance], *, keeps_position: bool
 ) -> set[str]:

@@ -98,6 +98,9 @@ def _with_record(
     complete = records.admitted(record, instances, emptied, rank.saved)
     if not rank.newest:
         complete = {node for node in complete if not records.first_rivals(node, instances)}
+    has_match = bool(complete)
+    if not service.plan.lag_unit:
+        complete = records.without_positions(record, complete, instances)
     is_uncovered = (
         record.primary in instances
         and bool(complete)
@@ -116,6 +119,7 @@ def _with_record(
     return choice._replace(
         record=record,
         certainty=certainty,
+        has_match=has_match,
         is_uncovered=is_uncovered,
         admitted=admitted,
         complete=complete,

@@ -15,6 +15,7 @@ from watchdog.resources.services.rules.choice import (
     SETTLE_MS,
 )
 from watchdog.resources.services.rules.rank import SAVED_AFTER_MS
+from watchdog.resources.services.rules.recorder import GRACE_MS
 from watchdog.resources.services.rules.state import Failures
 
 DB = service("db", where="promoted", notify_timeout_ms=90_000, restarts=100)
@@ -144,6 +145,22 @@ def test_a_running_replica_beats_a_killed_instance_that_was_promoted_only_briefl
     cluster.run_elections()
     cluster.crash("b", "db")
     assert promoted(cluster) == "a"
+
+
+@pytest.mark.parametrize("chosen", ["a", "b"])
+def test_an_operator_chooses_between_a_killed_primary_and_a_replica_that_left_the_record(chosen):
+    cluster = filled(is_durable=True)
+    cluster.hanging = {"a follow db", "c follow db"}
+    switch_over(cluster, "b")
+    cluster.run_elections()
+    cluster.run_elections(GRACE_MS)
+    cluster.crash("b", "db")
+    cluster.run_elections()
+    assert "b start db" not in cluster.run_elections(3 * SAVED_AFTER_MS)
+    assert promoted(cluster) == ""
+    assert "cannot be compared: b " in cluster.nodes[cluster.election.coordinator].waiting
+    assert cluster.order(chosen, "promote", "db")[0]
+    assert promoted(cluster) == chosen
 
 
 def test_a_restarted_instance_beats_a_running_replica_that_is_long_outdated():

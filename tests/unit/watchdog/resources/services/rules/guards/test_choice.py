@@ -159,7 +159,7 @@ def test_a_lone_server_counts_as_emptied_if_no_stamp_supports_it():
         ({"admitted": "b", "is_uncovered": True}, "POSSIBLY_OLDER_DATA"),
         ({"absent": {"b": 0, "c": 0}}, "HOLDER_ABSENT"),
         ({"absent": {"b": 0, "c": 0}, "record": ServiceRecord(G)}, "NODES_ABSENT"),
-        ({"is_uncovered": True}, "NOT_COMPARABLE"),
+        ({"has_match": True}, "NOT_COMPARABLE"),
         ({}, "DATA_LOST"),
     ],
 )
