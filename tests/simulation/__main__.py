@@ -61,7 +61,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--services",
         action="store_true",
-        help=f"only Redis and MariaDB seeds: count from {FIRST_SERVICE_SEED}",
+        help=f"only replicated services: count from {FIRST_SERVICE_SEED}",
     )
     return parser
 

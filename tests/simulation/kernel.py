@@ -43,6 +43,8 @@ class Kernel:
         """Whether that server takes writes because of a claim."""
         self.has_services = False
         """Whether exclusive services run."""
+        self.awaits_promotion = False
+        """Whether a replicated service has not yet been promoted under the current lease."""
         self.exempt = False
         self.has_vip = False
         self.is_vip_stuck = False

@@ -16,6 +16,7 @@ BY_HEALTH: Final = (
     "called_dead",
 )
 """How the reasons begin with which a coordinator leaves because of checks and priorities."""
+BY_SERVICE: Final = "not here: service "
 
 
 class PlannedWorkIsObeyed:
@@ -38,7 +39,10 @@ class PlannedWorkIsObeyed:
 
     def saw_end(self, process: NodeProcess, why: str) -> None:
         """A node releases the VIP."""
-        if process.settings.has_replicated_data and not process.machine.kernel.has_vip:
+        kernel = process.machine.kernel
+        if process.settings.has_replicated_data and not kernel.has_vip:
             return  # one that cannot promote its service hands over even in a pause
+        if why.startswith(BY_SERVICE) and kernel.awaits_promotion:
+            return  # the VIP precedes the promotion, and better data can appear in between
         if why.startswith(BY_HEALTH) and self._has(process, PAUSE):
             raise Violation("planned work is obeyed", f"{process.name} gives up in a pause: {why}")

@@ -11,9 +11,14 @@ import pytest
 from tests.simulation.__main__ import main
 from tests.simulation.context import Violation
 from tests.simulation.services.checker import ONE_PRIMARY
-from tests.simulation.services.mix import MARIADB, MYSQL, REDIS
+from tests.simulation.services.mix import MARIADB, MYSQL, OPAQUE, REDIS
 from tests.simulation.services.planted import SERVICE_PLANTS
 from tests.simulation.services.scenarios import SCENARIOS, Scenario, boot_in_order, run_scenario
+from watchdog.core.maintenance import PAUSE
+from watchdog.resources.services.rules.choice import PromotionChoice
+from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.timing.instant import SECOND
 
 ENGINES = {
     "one replica lags": MARIADB,
@@ -31,6 +36,10 @@ ENGINES = {
     "witness forgets": REDIS,
     "replica forgets": REDIS,
     "switchover while promoting": REDIS,
+    "better data in a pause": REDIS,
+    "crash in a pause": REDIS,
+    "replica cut off": OPAQUE,
+    "replica restarts": OPAQUE,
     "link slow": REDIS,
     "link broken and runner hung": REDIS,
     "pair loses its primary": REDIS,
@@ -67,6 +76,29 @@ def test_a_scenario_finds_the_planted_bug(plant):
     with plant.planted(), pytest.raises(Violation) as caught:
         run_scenario(SCENARIOS[plant.scenario], REDIS)
     assert caught.value.checker == SERVICE_PLANTS[plant]
+
+
+def test_the_record_alone_cannot_choose_among_its_replicas(monkeypatch):
+    monkeypatch.setattr(PromotionChoice, "better_than", lambda *_: "")
+    with pytest.raises(Violation):
+        run_scenario(SCENARIOS["replica restarts"], OPAQUE)
+
+
+def test_a_handover_after_a_promotion_violates_the_pause(monkeypatch):
+    def ineligible(planner):
+        if planner.election.is_paused and planner.election.epoch:
+            return Reason(ReasonCode.SERVICE_DATA, "service db has more recent data elsewhere")
+        return None
+
+    def story(world):
+        world.expect_service()
+        world.advance(2 * SECOND)
+        world.primary.machine.plan_work(PAUSE, None, 60_000)
+        world.advance(15 * SECOND)
+
+    monkeypatch.setattr(ServicePlanner, "ineligible", property(ineligible))
+    with pytest.raises(Violation, match="gives up in a pause"):
+        run_scenario(Scenario(story), REDIS)
 
 
 def test_a_second_primary_is_a_violation():

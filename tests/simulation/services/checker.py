@@ -5,7 +5,8 @@ must have each acknowledged write that still exists on some disk, if
 
 - the write is older than the cluster, or the server itself had held it for `NOTICE_NS`;
 - the server has not received it for `NOTICE_NS`, while the primary served with a quorum;
-- or a server that has been running and within reach for `NOTICE_NS` has received it.
+- or a server that has been running and within reach for `NOTICE_NS` has received it, and
+  the runner can read its position.
 
 What remains is the documented loss: the last seconds.
 """
@@ -109,7 +110,7 @@ class WriteChecker:
 
     def _broken_rule(self, server: Server, write: Write) -> str:
         servers, written_ns = self._world.servers, self.acknowledged[write]
-        for other in servers:
+        for other in servers if self._world.engine.plan.lag_unit else ():
             is_heard = self._has_lasted("hears", server.machine, other.machine)
             if is_heard and other.process in self._current and write.is_in(other.process.received):
                 return BEST_REPLICA

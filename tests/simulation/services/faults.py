@@ -126,13 +126,9 @@ def replica_left_behind(world: World, rng: Random) -> bool:
     server = rng.choice([x for x in world.servers if x is not primary])
     machine, network, away_ns = server.machine, world.network, _duration_ns(rng)
     link = partial(setattr, server, "is_link_broken")
-    begin, end = rng.choice(
-        (
-            (partial(network.isolate, machine.index), partial(network.restore, machine.index)),
-            (partial(link, True), partial(link, False)),
-            (machine.lose_power, machine.power_on),
-        )
-    )
+    isolation = partial(network.isolate, machine.index), partial(network.restore, machine.index)
+    breakage = [(partial(link, True), partial(link, False))] if world.engine.plan.lag_unit else []
+    begin, end = rng.choice((isolation, *breakage, (machine.lose_power, machine.power_on)))
     begin()
     world.later(away_ns, end)
     failure_ns = away_ns + rng.randrange(-SECOND, 2 * SECOND)
@@ -172,6 +168,9 @@ def service_command(world: World, rng: Random) -> bool:
     return runner.link is not None
 
 
+DAMAGE_FAULTS: Final = {how.__name__.replace("_", " "): partial(_damaged, how) for how in DAMAGES}
+NEED_EVIDENCE: Final = "broken link", "slow link", *DAMAGE_FAULTS
+"""The faults that only a position or a stamp can reveal."""
 SERVICE_FAULTS: Final[dict[str, Fault]] = {
     "broken link": partial(_set_for_a_while, "is_link_broken", True, False),
     "slow link": partial(_set_for_a_while, "is_link_slow", True, False),
@@ -179,7 +178,7 @@ SERVICE_FAULTS: Final[dict[str, Fault]] = {
     "slow apply": partial(_set_for_a_while, "is_apply_slow", True, False),
     "slow agent": partial(_set_for_a_while, "slowness_s", 8.0, 0.0),
     "no clients": partial(_set_for_a_while, "has_clients", False, True),
-    **{how.__name__.replace("_", " "): partial(_damaged, how) for how in DAMAGES},
+    **DAMAGE_FAULTS,
     **{
         fault.__name__.replace("_", " "): fault
         for fault in (

@@ -51,7 +51,9 @@ class ServiceGuardian(GuardianProcess):
         self.machine.keeper.start()
 
     def _permit_services(self, epoch: int) -> None:
-        self.machine.kernel.permitted_epoch = epoch
+        kernel = self.machine.kernel
+        kernel.awaits_promotion |= epoch != kernel.permitted_epoch
+        kernel.permitted_epoch = epoch
 
     async def ask(self, request: VipsWanted) -> str:
         self.context.heap.after(GUARD_DELAY_NS, self.post, act.ServicesReady(request.epoch))

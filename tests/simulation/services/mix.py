@@ -8,7 +8,7 @@ from tests.simulation.mix import Mix, draw
 from tests.simulation.pairs.mix import OPERATOR
 from tests.simulation.postgresql.mix import GENERAL_KINDS, SWITCHOVERS
 from tests.simulation.services.agents import SERVICE, Agent, MariadbAgent, MysqlAgent, RedisAgent
-from tests.simulation.services.faults import SERVICE_FAULTS
+from tests.simulation.services.faults import NEED_EVIDENCE, SERVICE_FAULTS
 from tests.simulation.services.mariadb import Mariadb, SemiSyncMariadb
 from tests.simulation.services.redis import Redis
 from tests.simulation.services.server import Server
@@ -37,6 +37,9 @@ class Engine(NamedTuple):
 REDIS: Final = Engine("redis", RedisAgent, Redis)
 MYSQL: Final = Engine("mysql", MysqlAgent, Mariadb)
 MARIADB: Final = Engine("mariadb", MariadbAgent, SemiSyncMariadb)
+OPAQUE: Final = Engine("opaque", RedisAgent, Redis)
+"""Redis under a name that the runner does not know: it has neither a position nor a stamp."""
+MEASURED_SHARE: Final = 0.85
 
 
 def draw_service(
@@ -62,4 +65,8 @@ def draw_service(
         two_node="manual" if is_pair else "",
     )
     existing = [rng.randint(1, 20) * (rng.random() < 0.15) for _ in range(mix.size)]
-    return mix, rng.choice((REDIS, REDIS, MARIADB, MYSQL)), existing
+    engine = rng.choice((REDIS, REDIS, MARIADB, MYSQL))
+    if rng.random() >= MEASURED_SHARE:
+        visible = tuple(kind for kind in mix.kinds if kind not in NEED_EVIDENCE)
+        return replace(mix, kinds=visible or ("blackout",)), OPAQUE, []
+    return mix, engine, existing

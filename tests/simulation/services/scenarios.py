@@ -13,7 +13,8 @@ from tests.simulation.services.mix import Engine, draw_service
 from tests.simulation.services.server import Server
 from tests.simulation.services.world import ServiceWorld
 from watchdog.core.events import Command
-from watchdog.timing.instant import SECOND
+from watchdog.core.maintenance import PAUSE
+from watchdog.timing.instant import MS, SECOND
 
 FAILS_OVER: Final = "a complete replica replaces a lost primary"
 AWAITS_UNREAD: Final = "a replica of unknown lag is not promoted"
@@ -58,6 +59,43 @@ def switchover_while_promoting(world: ServiceWorld) -> None:
     world.advance(2 * TAKEOVER_NS)
     if not (world.primary and last.is_in(world.primary.data.written)):
         raise Violation(BEST_REPLICA, world.describe())
+
+
+def better_data_in_a_pause(world: ServiceWorld) -> None:
+    """The new coordinator has the VIP, but no primary yet, when it learns of a better replica."""
+    primary, lagging, best = _roles(world)
+    world.take_backups()
+    primary.machine.plan_work(PAUSE, None, 3 * TAKEOVER_NS // MS)
+    lagging.is_link_slow = True
+    world.advance(2 * SECOND)
+    best.ignores_queries = True
+    primary.machine.lose_power()
+    assert world.wait_until(lambda: lagging.machine.kernel.has_vip, TAKEOVER_NS), world.describe()
+    best.ignores_queries = False
+    if not world.wait_until(lambda: best.is_primary, TAKEOVER_NS):
+        raise Violation(FAILS_OVER, world.describe())
+
+
+def crash_in_a_pause(world: ServiceWorld) -> None:
+    primary, replica = _roles(world)
+    primary.machine.plan_work(PAUSE, None, 2 * TAKEOVER_NS // MS)
+    world.advance(SECOND)
+    primary.kill()
+    assert not _allow_takeover(world), world.describe()
+    if not world.wait_until(lambda: replica.is_primary, 2 * TAKEOVER_NS):
+        raise Violation(FAILS_OVER, world.describe())
+
+
+def replica_restarts(world: ServiceWorld) -> None:
+    """The record lists both replicas, but the preferred one has lost its unsaved writes."""
+    primary, restarted, best = _roles(world)
+    saved = restarted.data.written
+    world.take_backups()
+    primary.machine.lose_power()
+    restarted.kill()
+    restarted.data.written = restarted.data.synced = saved
+    if not world.wait_until(lambda: best.is_primary, 6 * TAKEOVER_NS):
+        raise Violation(FAILS_OVER, world.describe())
 
 
 def replica_cut_off(world: ServiceWorld) -> None:
@@ -197,7 +235,9 @@ def primary_frozen(world: ServiceWorld) -> None:
     run.is_frozen = True
     world.advance(NOTICE_NS)
     replica.is_link_broken = True
-    if not world.wait_until(lambda: replica.is_primary, 10 * TAKEOVER_NS):
+    _, every_ms, timeout_ms = world.engine.plan.monitors[0]
+    limit_ns = (every_ms + timeout_ms) * MS + TAKEOVER_NS - NOTICE_NS
+    if not world.wait_until(lambda: replica.is_primary, limit_ns):
         raise Violation(FAILS_OVER, world.describe())
 
 
@@ -327,6 +367,9 @@ SCENARIOS: Final = {
     "primary lost": Scenario(primary_lost),
     "one replica lags": Scenario(primary_lost, "3"),
     "switchover while promoting": Scenario(switchover_while_promoting, "3"),
+    "better data in a pause": Scenario(better_data_in_a_pause, "3"),
+    "crash in a pause": Scenario(crash_in_a_pause),
+    "replica restarts": Scenario(replica_restarts, "3"),
     "replica cut off": Scenario(replica_cut_off),
     "link broken": Scenario(link_broken),
     "link slow": Scenario(link_slow),

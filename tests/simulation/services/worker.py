@@ -44,6 +44,8 @@ class SimulatedWorker:
         goals = {"monitor": state, "promote": "promoted", "stop": "stopped"}
         if state != goals.get(job.verb, "running"):
             return "failed", f"after {job.verb}, monitor reports {state}"
+        if state == "promoted":
+            self._kernel.awaits_promotion = False
         if job.verb in ("demote", "stop"):
             self._kernel.held_epoch = 0
         if self._server.process:

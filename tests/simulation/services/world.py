@@ -18,6 +18,7 @@ from tests.simulation.services.interfaces import simulated_io
 from tests.simulation.services.machine import ServiceMachine
 from tests.simulation.services.mariadb import Mariadb
 from tests.simulation.services.mix import Engine
+from tests.simulation.services.redis import Redis
 from tests.simulation.services.server import Server
 from tests.simulation.world import World
 from watchdog.timing.instant import MS, SECOND
@@ -163,7 +164,7 @@ class ServiceWorld(World):
     def _is_incomparable(self) -> bool:
         """No voter saw the end of the primary, which has since lost its position or its files."""
         waits = self.describe()
-        suspects = self.servers if self.engine.plan.is_redis else self.damaged
+        suspects = self.servers if self.engine.server is Redis else self.damaged
         return any(f"cannot be compared: {server.name} " in waits for server in suspects)
 
     def describe(self) -> str:
