@@ -23,7 +23,8 @@ def of_promotion(me: str, service: ServiceStatus) -> Iterator[str]:
     if me in record["empty"]:
         yield f"  {me} is empty"
     elif record["primary"] and me not in record["matching"]:
-        yield f"  {me} has outdated, incomplete or replaced data"
+        verb = "has" if record["matching"] else "may have"
+        yield f"  {me} {verb} outdated, incomplete or replaced data"
     if record["unapplied"]:
         yield f"  {me} would discard what it has not applied ({unit}: {record['unapplied']:,})"
     for node in sorted({*service["nodes"], *record["absent"]} - {me}):
@@ -46,6 +47,8 @@ def of_fencing(node: str, body: StatusReply) -> Iterator[str]:
     if node not in (members := [row["name"] for row in body["nodes"]]):
         # A removed member may still need a fence, so only the daemon can refuse the name.
         yield f"warning: {node} is not a member; the members are {', '.join(members)}"
+    if any(row["name"] == node and row["reachable"] for row in body["nodes"]):
+        yield f"warning: {node} is reachable, so this is refused unless it cannot stop its services"
     names = [x["name"] for x in services.services(body) if x["where"] != "everywhere"]
     yield f"{', '.join(names) or 'the workloads'} would start without proof that {node} has stopped"
     yield f"  if {node} still runs, both nodes write, which destroys data on shared storage"

@@ -58,9 +58,10 @@ def test_the_preview_of_a_promotion_names_what_would_be_lost(tmp_path) -> None:
 
 
 @pytest.mark.parametrize(("node", "is_unknown"), [("beta", False), ("btea", True)])
-def test_the_preview_of_a_fence_points_out_an_unknown_node(tmp_path, node, is_unknown) -> None:
+def test_the_preview_of_a_fence_points_out_a_wrong_node(tmp_path, node, is_unknown) -> None:
     found = run(tmp_path, [waiting_for_beta()], "fenced", node, "--dry-run")
     assert (f"{node} is not a member" in found.stdout) == is_unknown
+    assert (f"{node} is reachable" in found.stdout) != is_unknown
 
 
 @pytest.mark.parametrize("words", ["promote app", "fenced beta"])
