@@ -92,6 +92,15 @@ def test_only_a_primary_that_lost_its_state_file_may_be_a_generation_behind():
     assert not record.matches(RECORD, "b", rank._replace(stamp=5))
 
 
+@pytest.mark.parametrize(
+    ("listed", "found", "expected"),
+    [(live(), "abc", "ab"), (restarted(), "ab", "ab"), (restarted(), "abc", "")],
+)
+def test_without_positions_an_unlisted_replica_is_never_admitted(listed, found, expected):
+    instances = {"a": listed, "b": restarted(), "c": live(G - 1)}
+    assert record.without_positions(RECORD, {*found}, instances) == {*expected}
+
+
 def test_an_unlisted_instance_is_admitted_only_beside_a_matching_one():
     def admits(other, sample=None, last=RECORD):
         return "c" in record.admitted(last, {"b": restarted(G, sample), "c": other}, (), G - 1)

@@ -63,6 +63,14 @@ def sending(other, **changes):
     return other._replace(payload=other.payload._replace(**changes))
 
 
+@pytest.mark.parametrize(("plan", "admitted"), [(PLAIN, ""), (REDIS, "ab")])
+def test_only_a_known_server_may_replace_a_primary_that_has_just_lost_it(plan, admitted):
+    last = RECORD._replace(replicas=())
+    crashed = peer("b", restarted(state="stopped", saved=G - 1, is_source=True), last)
+    found = seen(live(G - 1, saved=G - 1), crashed, last=last, service=local(plan))
+    assert (found.has_match, found.admitted) == (True, {*admitted})
+
+
 def test_waiting_time_counts_only_with_a_quorum_and_while_nothing_changes():
     def waited(*peers, **changes):
         found = stepped(first(live()), *peers, now=NOW + 7, **changes)
