@@ -17,7 +17,7 @@ from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents.agent_files import provide_tools
 from watchdog.resources.agents.calls import AgentContext, CloneEvent, call_for
 from watchdog.resources.services.installation import local_only
-from watchdog.resources.services.mariadb import MariadbServer
+from watchdog.resources.services.mariadb import SEMI_SYNC_LINKS, MariadbServer
 from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.rules.durability import (
     MARIADB_SETTINGS,
@@ -41,6 +41,16 @@ def running(*argv, **options):
             yield process
         finally:
             process.kill()
+
+
+def wait_for_socket(path):
+    """The file exists before the server listens."""
+
+    def is_listening():
+        with socket.socket(socket.AF_UNIX) as client:
+            return client.connect_ex(str(path)) == 0
+
+    until("the server", is_listening, WAIT_S)
 
 
 def free_port():
@@ -69,7 +79,7 @@ class Mariadb:
     def _start(self, *more):
         command = "/usr/sbin/mariadbd", *self._options, *more
         self._process = self._stack.enter_context(running(*command))
-        until("the server", Path(self.socket).exists, WAIT_S)
+        wait_for_socket(self.socket)
 
     @contextmanager
     def crashed(self, *options):
@@ -381,6 +391,30 @@ def test_the_checksum_of_mariadb_finds_a_row_that_the_binary_log_lacks(pair):
         one.sql(f"{unlogged} DROP TABLE {table}")
 
 
+@pytest.fixture
+def semi_sync_link(pair):
+    def reconnect(count):
+        pair[1].sql(f"STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = {count}; START SLAVE")
+        until("the link", lambda: pair[0].sql(SEMI_SYNC_LINKS).split()[1] == str(count), WAIT_S)
+
+    pair[0].sql("SET GLOBAL rpl_semi_sync_master_enabled = ON")
+    reconnect(1)
+    pair[0].sql("FLUSH LOCAL STATUS")  # this must not hide the link
+    yield
+    reconnect(0)
+    pair[0].sql("SET GLOBAL rpl_semi_sync_master_enabled = OFF")
+
+
+def test_no_connection_is_ended_unless_one_is_semi_synchronous(pair):
+    primary = pair[0]
+    kills = partial(primary.sql, "SHOW GLOBAL STATUS LIKE 'Com_kill'")
+    until("the end of old links", lambda: primary.sql(SEMI_SYNC_LINKS).endswith("\t0"), WAIT_S)
+    before = kills()
+    primary.run(primary.server.admit_replica(["localhost", "127.0.0.1"]))
+    assert kills() == before
+
+
+@pytest.mark.usefixtures("semi_sync_link")
 def test_only_the_connection_of_the_starting_replica_is_ended(pair):
     primary = pair[0]
     dumps = partial(primary.sql, WAITING.format("Master has sent all%"))
@@ -392,6 +426,7 @@ def test_only_the_connection_of_the_starting_replica_is_ended(pair):
     until("its end", lambda: dumps() != before, WAIT_S)
 
 
+@pytest.mark.usefixtures("semi_sync_link")
 def test_a_starting_replica_does_not_disconnect_a_backup_of_the_binary_log(pair):
     primary = pair[0]
     dumps = "SELECT id FROM information_schema.processlist WHERE command = 'Binlog Dump'"
@@ -471,7 +506,7 @@ def test_mariadb_reports_its_tables_directory_and_settings(pair):
 def test_the_directory_of_redis_is_found_even_without_config(tmp_path, options):
     words = f"--port 0 --unixsocket {tmp_path}/redis.sock --dir {tmp_path} {options}"
     with running("redis-server", *words.split()):
-        until("the server", (tmp_path / "redis.sock").exists, WAIT_S)
+        wait_for_socket(tmp_path / "redis.sock")
         server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": str(tmp_path)}))
         assert asyncio.run(server.stamp_path()).parent.samefile(tmp_path)
         assert asyncio.run(server.settings())["appendonly"] == ("" if options else "no")
@@ -490,7 +525,7 @@ def test_older_files_of_redis_have_an_earlier_extent(tmp_path, appendonly, comma
         return extent_of(tmp_path / asyncio.run(server.index_name()))
 
     with running("redis-server", *words.split(), "--appendfilename", "two words"):
-        until("the server", path.exists, WAIT_S)
+        wait_for_socket(path)
         server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": str(tmp_path)}))
         extent_after("INCR key")
         old = extent_after("SAVE")
@@ -579,7 +614,7 @@ def test_redis_with_a_password_holds_a_write_until_the_handover_ends(steps, repl
             f"port 0\ndir {home}\nunixsocket redis.sock\nrequirepass secret\n"
         )
         with running("redis-server", home / "conf"):
-            until("the server", (home / "redis.sock").exists, WAIT_S)
+            wait_for_socket(home / "redis.sock")
             asyncio.run(asyncio.wait_for(story(home), WAIT_S))
 
 
@@ -588,7 +623,7 @@ def test_the_errors_of_a_client_do_not_make_redis_look_empty(tmp_path):
     path, codes = tmp_path / "redis.sock", (f"E{number:029}" for number in range(5000))
     commands = "".join(f"EVAL 'return redis.error_reply(ARGV[1])' 0 '{x} y'\n" for x in codes)
     with running("redis-server", "--port", "0", "--unixsocket", path, "--dir", tmp_path):
-        until("the server", path.exists, WAIT_S)
+        wait_for_socket(path)
         server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": str(tmp_path)}))
         assert asyncio.run(server.sample()).is_empty
         client = "redis-cli", "-s", path
@@ -606,7 +641,7 @@ def test_a_paused_redis_replica_has_a_backlog():
         for home, more in ((primary, port), (replica, f"0 --replicaof 127.0.0.1 {port}")):
             own = f"--dir {home} --unixsocket redis.sock --bind 127.0.0.1 --port {more}"
             stack.enter_context(running("redis-server", *own.split(), "--repl-diskless-sync", "no"))
-            until("the server", Path(home, "redis.sock").exists, WAIT_S)
+            wait_for_socket(Path(home, "redis.sock"))
         server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": replica}))
         until("the link", lambda: asyncio.run(server.sample()).is_receiving, WAIT_S)
         cli(replica, "CLIENT", "PAUSE", "600000", "WRITE")
@@ -631,7 +666,7 @@ def test_redis_in_protected_mode_is_found_by_a_connection(
     remote = partial(asyncio.open_connection, local_addr=("127.0.0.2", 0))
     monkeypatch.setattr(asyncio, "open_connection", remote)
     with running("redis-server", *words.split()):
-        until("the server", path.exists, WAIT_S)
+        wait_for_socket(path)
         assert asyncio.run(RedisServer(plan).denies_clients_at("127.0.0.1")) == is_denied
 
 

@@ -63,6 +63,7 @@ PRIVILEGED_EVENTS: Final = """SELECT COUNT(*) AS Value FROM information_schema.e
 FLUSHED: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_lsn_flushed'"
 WAITING: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'"
 CONFIRMED: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_yes_tx'"
+SEMI_SYNC_LINKS: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_clients'"
 CONNECTED: Final = "SHOW GLOBAL STATUS LIKE 'Threads_connected'"
 CONNECTIONS_MAX: Final = 100_000
 REPLICAS: Final = "command = 'Binlog Dump' AND user = SUBSTRING_INDEX(USER(), '@', 1)"
@@ -138,7 +139,8 @@ class MariadbServer:
 
         A replica that lost its power has left a connection behind. If the server itself ends that
         when the replica returns, it waits for its ACK thread, which sleeps on the silent socket,
-        and no client can connect any more (10.11.19). KILL closes the socket first.
+        and no client can connect any more (10.11.19). KILL closes the socket first. That thread
+        has only semi-synchronous connections, but the process list does not show which those are.
 
         Commits that wait for a replica can occupy all connections. They must not be killed: the
         others of their group could then return without a replica.
@@ -146,7 +148,8 @@ class MariadbServer:
         names = "|".join(map(re.escape, hosts))
         pattern = f"^({names})[.:]".encode().hex()
         stale = f"{REPLICAS} AND host RLIKE _utf8 x'{pattern}'"
-        await self._read(KILL.format(stale))
+        if (await self._read(SEMI_SYNC_LINKS)).get("Value") != "0":
+            await self._read(KILL.format(stale))
         if await self.has_waiting_commits():
             usual, connected = await self._usual_limit(), await self._query(CONNECTED)
             self._limit.store(usual, min(usual + int(connected["Value"]), CONNECTIONS_MAX))
