@@ -258,6 +258,8 @@ _WorkloadWarning = Literal[
     "service_killed",
     # zeros that a power failure left at the end of Redis's append-only file were removed
     "service_log_trimmed",
+    # such zeros could not be removed, so Redis may not start: `why`
+    "service_log_not_trimmed",
     # see the alarms
     "service_stray",
     "service_uncontained",

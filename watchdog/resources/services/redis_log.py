@@ -28,6 +28,10 @@ INCLUDE_DEPTH_MAX: Final = 8
 BLOCK_SIZE: Final = 1 << 16
 
 
+class NotTrimmedError(OSError):
+    """The log ends in zeros, which cannot be removed safely."""
+
+
 def trim(config: Path, user: str) -> int:
     """Repair the log of a stopped server, and return the number of bytes removed. Raises OSError.
 
@@ -40,15 +44,25 @@ def trim(config: Path, user: str) -> int:
         return 0
     descriptor = os.open(log[0], os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK)
     try:
-        if os.fstat(descriptor).st_uid != _uid_of(user):
-            return 0
-        with _exclusive(descriptor):
-            size = os.fstat(descriptor).st_size
-            if (end := _end_of_data(descriptor, size)) < size:
-                os.ftruncate(descriptor, end)
-        return size - end
+        last = os.pread(descriptor, 1, max(0, os.fstat(descriptor).st_size - 1))
+        return _remove_zeros(descriptor, user) if last == b"\0" else 0
+    except OSError as error:
+        raise NotTrimmedError(
+            f"cannot remove the zeros at the end of {log[0]}: {error.strerror or error}; "
+            f"if Redis does not start, run `redis-check-aof --fix` on that file"
+        ) from error
     finally:
         os.close(descriptor)
+
+
+def _remove_zeros(descriptor: int, user: str) -> int:
+    if os.fstat(descriptor).st_uid != _uid_of(user):
+        raise OSError(f"it does not belong to {user}")
+    with _exclusive(descriptor):
+        size = os.fstat(descriptor).st_size
+        if (end := _end_of_data(descriptor, size)) < size:
+            os.ftruncate(descriptor, end)
+    return size - end
 
 
 @contextmanager
@@ -58,7 +72,12 @@ def _exclusive(descriptor: int) -> Iterator[None]:
     A server that someone else has started may be halfway through writing a value with zeros.
     """
     fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)  # SIGIO would kill this process
-    fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    try:
+        fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    except BlockingIOError:
+        raise OSError("another process has it open") from None
+    except OSError as error:
+        raise OSError(f"a file lease, which needs CAP_LEASE, failed ({error.strerror})") from None
     try:
         yield
     finally:

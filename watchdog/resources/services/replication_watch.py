@@ -21,6 +21,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.resources.services import stamp_file
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
+from watchdog.resources.services.redis_log import NotTrimmedError
 from watchdog.resources.services.rules import durability, events
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.payload import DataRank, cut
@@ -242,12 +243,18 @@ class ReplicationWatch:
             self._server.close()
         self._stamps.before(job)
         if job.verb == "start" and isinstance(self._server, RedisServer):
-            with suppress(OSError):  # there is no log, or the start fails and is reported
-                async with asyncio.timeout(TIMEOUT_S):
-                    size = await self._server.trim_log()
-                if size:
-                    self._log.warning("service_log_trimmed", service=self._name, bytes=size)
+            await self._trim_log(self._server)
         return await self._compare_rows(job.leader) if job.verb == "follow" else ""
+
+    async def _trim_log(self, server: RedisServer) -> None:
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                if size := await server.trim_log():
+                    self._log.warning("service_log_trimmed", service=self._name, bytes=size)
+        except NotTrimmedError as error:
+            self._log.warning("service_log_not_trimmed", service=self._name, why=str(error))
+        except OSError:
+            pass  # there is no log, or the start fails and is reported
 
     async def _replicates_from(self, leader: str) -> bool:
         """Return True if the agent mariadb need not connect this replica to `leader` again.

@@ -1,11 +1,13 @@
 """Only zeros are removed, and only from the current log of the server's own account."""
 
+import errno
+import fcntl
 import os
 from types import SimpleNamespace
 
 import pytest
 
-from watchdog.resources.services.redis_log import BLOCK_SIZE, trim
+from watchdog.resources.services.redis_log import BLOCK_SIZE, NotTrimmedError, trim
 
 COMMAND = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\n\0\0\r\n"
 
@@ -31,13 +33,28 @@ def test_the_zeros_after_the_last_command_are_removed(log, commands, zeros):
 
 @pytest.mark.parametrize("user", ["daemon", "no such user"])
 def test_the_file_of_another_account_is_not_changed(log, user):
-    assert (trim(log.with_name("conf"), user), log.read_bytes()) == (0, b"\0")
+    with pytest.raises(NotTrimmedError, match="does not belong"):
+        trim(log.with_name("conf"), user)
+    assert log.read_bytes() == b"\0"
+
+
+def test_a_refused_lease_is_an_error_only_if_there_are_zeros(log, monkeypatch):
+    def refuse(_descriptor, command, _value):
+        if command == fcntl.F_SETLEASE:
+            raise OSError(errno.EACCES, "Permission denied")
+
+    monkeypatch.setattr(fcntl, "fcntl", refuse)
+    with pytest.raises(NotTrimmedError, match=r"CAP_LEASE.*redis-check-aof --fix"):
+        trim(log.with_name("conf"), "redis")
+    assert log.read_bytes() == b"\0"
+    log.write_bytes(COMMAND)
+    assert trim(log.with_name("conf"), "redis") == 0
 
 
 def test_the_log_of_a_server_that_is_writing_a_value_of_zeros_is_not_changed(log):
     with log.open("wb", buffering=0) as server:
         server.write(COMMAND[:-2])
-        with pytest.raises(BlockingIOError):
+        with pytest.raises(NotTrimmedError, match="has it open"):
             trim(log.with_name("conf"), "redis")
     assert log.read_bytes() == COMMAND[:-2]
 

@@ -11,6 +11,7 @@ from watchdog.plan.services import ServicePlan
 from watchdog.resources.services import stamp_file
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
+from watchdog.resources.services.redis_log import NotTrimmedError
 from watchdog.resources.services.replication_watch import HUNG_STOP_MS, ReplicationWatch
 from watchdog.resources.services.rules import events, phases
 from watchdog.resources.services.rules.payload import DataRank, ServicesPayload
@@ -91,6 +92,20 @@ def test_a_log_on_a_hung_disk_does_not_keep_the_agent_from_failing_the_start(mon
         log.close()
 
     asyncio.run(story())
+
+
+def test_zeros_that_stay_in_the_log_are_reported_and_the_start_is_tried(monkeypatch):
+    async def refuse(_):
+        raise NotTrimmedError("no lease")
+
+    monkeypatch.setattr(RedisServer, "trim_log", refuse)
+    service, logged = ServiceState(ServicePlan("db", "", "ocf", "/redis", where="promoted")), []
+    log = SimpleNamespace(warning=lambda event, why, **_: logged.append((event, why)))
+    planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
+    watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
+    start = watch.execute(AgentJob("start"), lambda: asyncio.sleep(0, ("failed", "bad file")))
+    assert asyncio.run(start) == ("failed", "bad file")
+    assert logged == [("service_log_not_trimmed", "no lease")]
 
 
 def test_the_failure_of_a_frozen_primary_does_not_wait_for_a_query(monkeypatch):
