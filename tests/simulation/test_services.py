@@ -39,6 +39,7 @@ ENGINES = {
     "better data in a pause": REDIS,
     "crash in a pause": REDIS,
     "replica cut off": OPAQUE,
+    "replica just back": OPAQUE,
     "replica restarts": OPAQUE,
     "link slow": REDIS,
     "link broken and runner hung": REDIS,

@@ -108,6 +108,19 @@ def replica_cut_off(world: ServiceWorld) -> None:
     _allow_takeover(world)
 
 
+def replica_just_back(world: ServiceWorld) -> None:
+    """Its first report is from before it noticed that it must catch up."""
+    primary, replica = _roles(world)
+    world.network.isolate(replica.machine.index)
+    replica.is_link_broken = True
+    world.advance(NOTICE_NS + 2 * SECOND)
+    world.network.heal()
+    world.wait_until(lambda: len(primary.machine.node.node.cluster_view().others) > 1, TAKEOVER_NS)
+    world.advance(SECOND)
+    primary.machine.lose_power()
+    _allow_takeover(world)
+
+
 def link_broken(world: ServiceWorld) -> None:
     """The daemons stay in contact."""
     primary, replica = _roles(world)
@@ -371,6 +384,7 @@ SCENARIOS: Final = {
     "crash in a pause": Scenario(crash_in_a_pause),
     "replica restarts": Scenario(replica_restarts, "3"),
     "replica cut off": Scenario(replica_cut_off),
+    "replica just back": Scenario(replica_just_back),
     "link broken": Scenario(link_broken),
     "link slow": Scenario(link_slow),
     "link broken and runner hung": Scenario(link_broken_and_runner_hung),

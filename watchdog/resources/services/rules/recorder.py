@@ -219,7 +219,10 @@ def serve(
     if state.is_confirmed(election, silent):
         phase = replace(phase, confirmed_ms=now)
     replicas = {node: x for node, x in phase.replicas.items() if now - x.seen_ms < GRACE_MS}
-    replicas |= {n: Listing(x.rank.generation, now) for n, x in instances.items() if x.follows(own)}
+    for node, one in instances.items():
+        # A returning replica reports itself complete until it sees the primary again.
+        if one.follows(own) and (node in replicas or one.rank.generation == own.rank.generation):
+            replicas[node] = Listing(one.rank.generation, now)
     record = ServiceRecord(
         generation=own.rank.generation,
         serial=last.serial,

@@ -282,6 +282,18 @@ def test_a_replica_leaves_the_record_after_a_grace_period_and_only_with_a_quorum
     assert served(kept(phase=SERVING), GRACE_MS, election()).wanted == OURS
 
 
+def test_a_replica_needs_the_current_generation_to_enter_the_record_but_not_to_stay():
+    def listed(node, instance):
+        instances, view = {"a": primary(), node: instance}, election(peer("c", record=OURS))
+        state = recorder.serve(kept(phase=SERVING), instances, view, (), NOW + 1)
+        return state.phase.replicas.get(node) == (instance.rank.generation, NOW + 1)
+
+    assert listed("b", live(G - 1))
+    assert listed("c", live(G))
+    assert not listed("c", live(G - 1))
+    assert not listed("c", live(G, is_syncing=True))
+
+
 def test_a_primary_continues_only_its_own_record_and_overwrites_no_newer_one():
     older = OURS._replace(oldest=G - 1, stamp=3)
     assert served(kept(older)).wanted == older
