@@ -130,7 +130,7 @@ def promote(name: str, *, dry_run: bool, yes: bool, **where: Any) -> None:
     """
     daemon = local.find(**where)
     body = daemon.status()
-    preview = service_preview.of_promotion(body["local"], _service_or_exit(body, name))
+    preview = service_preview.of_promotion(_service_or_exit(body, name), body)
     _confirm_or_exit(preview, dry_run=dry_run, yes=yes)
     click.echo(_send(daemon, "promote", name))
 

@@ -7,8 +7,8 @@ from watchdog.status.reply import ServiceRecordStatus, ServiceStatus, StatusRepl
 from watchdog.status.workload_roles import InstanceState
 
 
-def of_promotion(me: str, service: ServiceStatus) -> Iterator[str]:
-    name, record, unit = service["name"], service["record"], service["lag_unit"]
+def of_promotion(service: ServiceStatus, body: StatusReply) -> Iterator[str]:
+    me, name, record, unit = body["local"], service["name"], service["record"], service["lag_unit"]
     if service["where"] != "promoted":
         yield f"{name} is not a promotable service, so this would be refused"
         return
@@ -16,6 +16,8 @@ def of_promotion(me: str, service: ServiceStatus) -> Iterator[str]:
         state = "stopped" if service["stopped"] else "promoted"
         yield f"{name} is {state}, so this would be refused"
         return
+    if not body["quorum"]["ok"]:
+        yield f"warning: this is refused until {me} has a quorum"
     yield f"the data of {name} on {me} would replace that of all other nodes"
     if record is None:
         yield "  the running daemon is too old to report what they have"

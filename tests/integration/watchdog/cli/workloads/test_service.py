@@ -57,6 +57,14 @@ def test_the_preview_of_a_promotion_names_what_would_be_lost(tmp_path) -> None:
     assert "beta, the last primary, is unreachable" in found.stdout
 
 
+@pytest.mark.parametrize("has_quorum", [True, False])
+def test_the_preview_of_a_promotion_points_out_a_missing_quorum(tmp_path, has_quorum) -> None:
+    body = waiting_for_beta()
+    body["quorum"] = body["quorum"] | {"ok": has_quorum}
+    found = run(tmp_path, [body], "promote", "app", "--dry-run")
+    assert ("refused until" in found.stdout) != has_quorum
+
+
 @pytest.mark.parametrize(("node", "is_unknown"), [("beta", False), ("btea", True)])
 def test_the_preview_of_a_fence_points_out_a_wrong_node(tmp_path, node, is_unknown) -> None:
     found = run(tmp_path, [waiting_for_beta()], "fenced", node, "--dry-run")
