@@ -391,24 +391,26 @@ def test_the_checksum_of_mariadb_finds_a_row_that_the_binary_log_lacks(pair):
         one.sql(f"{unlogged} DROP TABLE {table}")
 
 
+def reconnect(primary, replica, semi_sync):
+    replica.sql(f"STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = {semi_sync}; START SLAVE")
+    until("the link", lambda: primary.sql(SEMI_SYNC_LINKS).split()[1] == str(semi_sync), WAIT_S)
+
+
 @pytest.fixture
 def semi_sync_link(pair):
-    def reconnect(count):
-        pair[1].sql(f"STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = {count}; START SLAVE")
-        until("the link", lambda: pair[0].sql(SEMI_SYNC_LINKS).split()[1] == str(count), WAIT_S)
-
+    reconnect(*pair, semi_sync=0)  # the agent of another test may have enabled it
     pair[0].sql("SET GLOBAL rpl_semi_sync_master_enabled = ON")
-    reconnect(1)
+    reconnect(*pair, semi_sync=1)
     pair[0].sql("FLUSH LOCAL STATUS")  # this must not hide the link
     yield
-    reconnect(0)
+    reconnect(*pair, semi_sync=0)
     pair[0].sql("SET GLOBAL rpl_semi_sync_master_enabled = OFF")
 
 
 def test_no_connection_is_ended_unless_one_is_semi_synchronous(pair):
     primary = pair[0]
     kills = partial(primary.sql, "SHOW GLOBAL STATUS LIKE 'Com_kill'")
-    until("the end of old links", lambda: primary.sql(SEMI_SYNC_LINKS).endswith("\t0"), WAIT_S)
+    reconnect(*pair, semi_sync=0)
     before = kills()
     primary.run(primary.server.admit_replica(["localhost", "127.0.0.1"]))
     assert kills() == before
