@@ -12,6 +12,7 @@ can be older than the fallback, so a keeper counts only once it has seen that fa
 By then the old primary's lease has ended.
 """
 
+from watchdog.child.resource_api import NO_VIEW
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.machine.pair_proof import ACCEPT_LOSS, outdated_by
 from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
@@ -20,7 +21,8 @@ from watchdog.resources.postgresql.rules.server import PrimaryRecord
 
 
 def is_enabled(view: KeeperView) -> bool:
-    return view.config.may_fall_back and not view.cluster.two_node
+    """Until the election has reported, the cluster may be a pair."""
+    return view.config.may_fall_back and view.cluster != NO_VIEW and not view.cluster.two_node
 
 
 def applies(view: KeeperView, names: str) -> bool:

@@ -185,7 +185,9 @@ def _unshared_timeline(view: KeeperView, record: PrimaryRecord | None) -> int:
     The peer may never have seen that timeline, and may have reused its ID. So it is stored as
     unconfirmed, which forces a comparison of the WAL before the server follows.
     """
-    known = view.stored.record if view.stored.fallback_no is None else None  # a quorum knew it
+    if view.stored.fallback_no is not None and not view.cluster.two_node:
+        return 0  # a quorum has stored that timeline
+    known = view.stored.record
     is_replaced = record is not None and record.node != view.node and view.stored.is_alone
     return known.timeline if is_replaced and known and known.timeline > 1 else 0
 

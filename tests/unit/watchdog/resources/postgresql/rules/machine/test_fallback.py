@@ -14,6 +14,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     successor,
     vary,
 )
+from watchdog.child.resource_api import NO_VIEW
 from watchdog.resources.postgresql.rules import payload
 from watchdog.resources.postgresql.rules.actions import OverrideStandbys
 from watchdog.resources.postgresql.rules.machine import events, report, schedule, selection, storage
@@ -121,6 +122,10 @@ def test_a_standby_reports_whether_it_obeys(changes, obeys):
 def test_turning_the_option_off_does_not_make_the_standby_current(state, number):
     state = vary(state, may_fall_back=False, epoch=NEXT)
     assert storage.wanted_record(state).fallback_no == number
+
+
+def test_a_starting_keeper_does_not_take_a_pair_for_a_cluster_with_a_witness():
+    assert storage.wanted_record(vary(ALONE, fallback_no=None, cluster=NO_VIEW)).fallback_no is None
 
 
 def test_a_primary_that_has_lost_its_state_file_assumes_a_fallback():
