@@ -163,6 +163,12 @@ def pair(servers):
     return servers
 
 
+def wait_for_replication(primary, replica):
+    """START SLAVE returns before the link is up and the SQL thread has read its position."""
+    primary.sql("DROP TABLE IF EXISTS test.absent")
+    replica.sql(f"DO MASTER_GTID_WAIT('{primary.sql('SELECT @@gtid_binlog_pos')}')")
+
+
 def write_backlog(primary, replica):
     insert = "INSERT INTO test.t VALUES"
     primary.sql(f"{insert} (1); {insert} (2); SET gtid_domain_id = 7; {insert} (3)")
@@ -304,6 +310,7 @@ def test_mariadb_keeps_a_relay_log_that_it_has_fetched_without_gtids(pair, worke
         f"STOP SLAVE; SET GLOBAL slave_parallel_threads = {workers};"
         f"CHANGE MASTER TO MASTER_LOG_FILE = '{file}', MASTER_LOG_POS = {offset}; START SLAVE"
     )
+    wait_for_replication(primary, replica)
     with replica.backup():
         primary.sql("INSERT INTO test.t VALUES (1)")
         until("the lock", lambda: "lock" in replica.sample().why, WAIT_S)
@@ -393,6 +400,7 @@ def test_the_checksum_of_mariadb_finds_a_row_that_the_binary_log_lacks(pair):
 
 def reconnect(primary, replica, semi_sync):
     replica.sql(f"STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = {semi_sync}; START SLAVE")
+    wait_for_replication(primary, replica)
     until("the link", lambda: primary.sql(SEMI_SYNC_LINKS).split()[1] == str(semi_sync), WAIT_S)
 
 
@@ -403,8 +411,8 @@ def semi_sync_link(pair):
     reconnect(*pair, semi_sync=1)
     pair[0].sql("FLUSH LOCAL STATUS")  # this must not hide the link
     yield
-    reconnect(*pair, semi_sync=0)
     pair[0].sql("SET GLOBAL rpl_semi_sync_master_enabled = OFF")
+    reconnect(*pair, semi_sync=0)
 
 
 def test_no_connection_is_ended_unless_one_is_semi_synchronous(pair):
