@@ -131,7 +131,9 @@ class PromotionChoice(NamedTuple):
                     return Blocker(Cause.NOT_RUNNING, name, node)
                 return Blocker(Cause.SYNCING, name, node, note=one.sample.why if one.sample else "")
         elif better := self.better_than(node) or self._ahead_of(node):
-            return Blocker(Cause.OLDER_DATA, name, node, better)
+            is_incomparable = self.has_match and not self.admitted
+            cause = Cause.POSSIBLY_OLDER_DATA if is_incomparable else Cause.OLDER_DATA
+            return Blocker(cause, name, node, better)
         elif self._is_excluded(node):
             return self._mismatch(node)
         if (score := one.row.score) is not None and score < 0 and not one.rank.is_forced:

@@ -301,3 +301,12 @@ def test_only_a_certain_record_without_replicas_spares_the_comparison_of_gtids()
 def test_the_primary_and_the_best_data_that_is_left_keep_the_lead():
     assert not objection(primary(), seat=Occupied("a", {}))
     assert not objection(live(), admitted="")
+
+
+@pytest.mark.parametrize(
+    ("has_match", "admitted", "expected"),
+    [(True, "", "POSSIBLY_OLDER_DATA"), (False, "", "OLDER_DATA"), (True, "ab", "OLDER_DATA")],
+)
+def test_data_that_cannot_be_compared_is_not_called_older(has_match, admitted, expected):
+    found = choice(restarted(), live(), has_match=has_match, admitted={*admitted})
+    assert cause(found.objection("a")) == expected
