@@ -101,7 +101,11 @@ class SimulatedSession:
                 return ("t" if instance.in_recovery else "f",)
             case controller.WRITERS:
                 return "0", "0"
-            case controller.LOGICAL_SENDERS | controller.TERMINATE_SLOT_SYNC:
+            case (
+                controller.LOGICAL_SENDERS
+                | controller.TERMINATE_SLOT_SYNC
+                | controller.WAKE_STARTUP
+            ):
                 return (None,)
             case "SHOW synchronous_standby_names":
                 return (server.machine.database.standby_names,)

@@ -37,6 +37,10 @@ from watchdog.resources.postgresql.tasks.archive_probe import ArchiveProbe, rest
 RECOVERY_POLL_S: Final = 0.005
 ARCHIVE_EVERY_S: Final = 1.0
 HANGS_IN_ARCHIVE: Final = "it hangs in restore_command, and is restarted without the archive"
+WAKE_STARTUP: Final = "SELECT pg_reload_conf()"
+WAKE_EVERY_S: Final = 0.25
+"""A startup process that has seen the request for a promotion may still sleep for
+`wal_retrieve_retry_interval`. A reload wakes it."""
 TERMINATE_EVERY_S: Final = 0.05
 """How often a promotion looks for sessions that hold it up. Searching more often would compete with
 the promotion for CPU time."""
@@ -123,8 +127,11 @@ async def promote(session: PgSession, archive: ArchiveProbe) -> None:
     if await session.ask(IN_RECOVERY) == ("t",):
         await session.ask("SELECT pg_promote(false)")
     loop, due = asyncio.get_running_loop(), 0.0
-    archive_due = loop.time() + ARCHIVE_EVERY_S
+    archive_due, wake_due = loop.time() + ARCHIVE_EVERY_S, loop.time() + WAKE_EVERY_S
     while await session.ask(IN_RECOVERY) == ("t",):
+        if loop.time() >= wake_due:
+            await session.ask(WAKE_STARTUP)
+            wake_due = loop.time() + WAKE_EVERY_S
         if loop.time() >= archive_due:
             if await archive.blocks_replay(session):
                 raise OSError(HANGS_IN_ARCHIVE)
