@@ -531,6 +531,26 @@ def node_is_cut_off_while_its_keeper_restarts_the_primary(world, alpha, *_):
 
 
 @scenario()
+def primary_is_started_after_the_lease_and_its_node_is_cut_off(world, alpha, *_):
+    """No guardian would kill this server, so it is not enough that it is locked again."""
+    _pause(world, alpha)
+    alpha.kill()
+    world.advance(SECOND)
+    alpha.machine.lose_power()
+    alpha.machine.power_on()
+    alpha.start()
+    beta = world.servers[1].machine.keeper
+    world.advance(50 * MS)
+    world.wait_until(
+        EXPECTATION,
+        lambda: "primary is on" in beta.ineligibility or alpha.machine.is_serving,
+        FAILOVER_NS,
+    )
+    world.network.isolate(alpha.machine.index)
+    world.advance(FAILOVER_NS)
+
+
+@scenario()
 def keeper_dies_while_it_restarts_the_primary(world, alpha, *_):
     _pause(world, alpha)
     _await_planned_stop(world, alpha)

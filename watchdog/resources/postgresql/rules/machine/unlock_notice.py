@@ -2,7 +2,8 @@
 
 A pause lifts the start lock of a primary that stops. Before that, its keeper publishes a *notice*,
 a number that a quorum must echo. Every failover hears one of those keepers, and waits until the
-primary's node withdraws the notice: its server is locked again, or has `standby.signal`.
+primary's node withdraws the notice: its server is locked again under a lease, or has
+`standby.signal`.
 
 A restart leaves no time to store the notice. But a keeper has already stored that there is a pause
 (`is_stopped`), so its next process assumes a notice until it hears from the primary's node.
@@ -31,13 +32,15 @@ def after(notice: int | None, event: Event, view: KeeperView) -> int | None:
     match event:
         case UnlockWanted(now_ms) if notice in (None, ASSUMED):
             return now_ms  # an echo of an earlier notice must not count
-        case Polled(server) if _is_harmless(server) or not view.config.is_automatic:
+        case Polled(server) if _is_harmless(server, view) or not view.config.is_automatic:
             return None
     return notice
 
 
-def _is_harmless(server: ServerState) -> bool:
-    """Return True if no new postmaster would become a primary."""
+def _is_harmless(server: ServerState, view: KeeperView) -> bool:
+    """Return True if no primary can outlive the lease, and no new postmaster would become one."""
+    if server.role is ServerRole.PRIMARY and not view.has_claimed:
+        return False  # it was started after the lease had ended, so no guardian would kill it
     if server.is_unlocked:
         return server.role is ServerRole.STANDBY
     if server.role is not ServerRole.ABSENT or server.unreadable is not None:

@@ -78,3 +78,8 @@ def test_a_keeper_that_starts_during_a_pause_assumes_a_notice(is_automatic):
 def test_a_standby_forgets_a_withdrawn_notice_so_that_its_pause_can_end():
     view = successor(a={"unlock_notice": 0}).view
     assert unlock_notice.after(NOW, Polled(STANDBY, NOW), view) is None
+
+
+def test_a_primary_without_a_lease_keeps_the_notice_although_it_is_locked():
+    view = leader(epoch=0, coordinator=None).view
+    assert unlock_notice.after(7, Polled(view.server, view.now_ms), view) == 7
