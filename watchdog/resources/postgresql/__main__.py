@@ -113,6 +113,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
     log.info("keeper_started", data=data, line=describe_record(stored.record))
     stats_source = _stats_source(plan, user, servers, state, log) if data else None
     if stats_source is not None:
+        stats_source.rare_probes = [x for x in background if isinstance(x, LoginProbe | DriftProbe)]
         background.append(stats_source.inspector)
     keeper = Keeper(
         machine, file, monitor, log, controller, stats_source, servers, state, background

@@ -29,17 +29,29 @@ def with_includes(file: Path, seen: set[Path]) -> dict[str, str]:
     return found
 
 
-def standby_names(data: Path) -> str | None:
-    """Return the `synchronous_standby_names` that a reload sets, if known. Raises ValueError."""
+def _deciding(data: Path, name: str) -> dict[str, str] | None:
+    """Return all settings in the files; None if they may not determine `name`."""
     arguments = postmaster.last_start(data, data.stat().st_uid)[1:]
     options = settings.options_of(arguments)
-    if options != settings.options_of(arguments, without=[settings.STANDBY_NAMES]):
+    if options != settings.options_of(arguments, without=[name]):
         return None  # the command line overrules the files
     directory = Path(options.directory) if options.directory.startswith("/") else data
     main = directory / (options.config_file or "postgresql.conf")
     values = with_includes(main, set()) | with_includes(data / settings.AUTO_CONF, set())
+    return values if name in values or main.is_file() else None
+
+
+def unset(data: Path, names: set[str]) -> set[str]:
+    """Return those of `names` that the next start is known not to set. Raises ValueError."""
+    return {x for x in names if (values := _deciding(data, x)) is not None and not values.get(x)}
+
+
+def standby_names(data: Path) -> str | None:
+    """Return the `synchronous_standby_names` that a reload sets, if known. Raises ValueError."""
+    if (values := _deciding(data, settings.STANDBY_NAMES)) is None:
+        return None
     if (names := values.get(settings.STANDBY_NAMES)) is None:
-        return "" if main.is_file() else None
+        return ""
     names, _ = settings.split_override(names, values.get(settings.SAVED_STANDBY_NAMES, ""))
     synchronous.read(names)
     return names

@@ -96,6 +96,9 @@ class ClusterState:
         """Replace the problems that one task has found on this node."""
         self._problems[source] = tuple(problems)
 
+    def problems_of(self, source: str) -> Sequence[Report]:
+        return self._problems.get(source, ())
+
     @property
     def problems(self) -> list[Report]:
         return [problem for found in self._problems.values() for problem in found]

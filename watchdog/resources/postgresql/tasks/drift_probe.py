@@ -304,6 +304,7 @@ class DriftProbe:
         self._surplus: list[str] = []
         self._compared: tuple[Survey, Inventory, str] | None = None
         self._found: list[Report] = []
+        self._turn = asyncio.Lock()
 
     async def run(self) -> None:
         """Probe at intervals, and after a reload here or a change on the primary."""
@@ -320,10 +321,21 @@ class DriftProbe:
             elif inputs != seen or loop.time() >= due:
                 is_settled = False
                 with contextlib.suppress(*PG_ERRORS):  # the sampler reports an unusable server
-                    is_settled = await self.probe(primary)
+                    async with self._turn:
+                        is_settled = await self.probe(primary)
                 seen, due = inputs, loop.time() + (INTERVAL_S if is_settled else RETRY_S)
                 if is_settled:
                     await rest(state, REST_S)
+
+    async def retest(self, limit_s: float) -> list[Report]:
+        state = self._state
+        with contextlib.suppress(*PG_ERRORS):
+            async with asyncio.timeout(limit_s), self._turn:
+                if state.primary != self._node:
+                    await asyncio.sleep(POLL_S)  # the primary is renewing its inventory too
+                if state.primary is not None and state.loaded_at is not None:
+                    await self.probe(state.primary)
+        return [*state.problems_of(SOURCE)]
 
     async def probe(self, primary: str) -> bool:
         """Publish the findings. Return False if the next probe should come soon."""

@@ -322,6 +322,8 @@ class LoginProbe:
         self._finder = finder
         self._rejoin = rejoin
         self._failures: Counter[tuple[str, str]] = Counter()
+        self._findings: Mapping[tuple[str, str], Report] = {}
+        self._turn = asyncio.Lock()
 
     async def run(self) -> None:
         """Probe at intervals, and soon after a change in the cluster, until cancelled."""
@@ -329,7 +331,8 @@ class LoginProbe:
         while True:
             seen, pause_s = self._inputs(), RETRY_S
             with contextlib.suppress(*PG_ERRORS):  # other tasks report an unreachable local server
-                is_conclusive = await self.probe()
+                async with self._turn:
+                    is_conclusive = await self.probe()
                 if is_conclusive and all(
                     count >= FAILURES_MIN for count in self._failures.values()
                 ):
@@ -342,6 +345,19 @@ class LoginProbe:
                 await asyncio.sleep(RETRY_S if is_unconfirmed else POLL_S)
                 if loop.time() >= due or self._inputs() != seen:
                     break
+
+    async def retest(self, limit_s: float) -> list[Report]:
+        """Probe now. A failure counts unless a second attempt succeeds within the limit."""
+        state, is_conclusive = self._replication.state, False
+        with contextlib.suppress(*PG_ERRORS):
+            async with asyncio.timeout(limit_s), self._turn:
+                is_conclusive = await self.probe()
+                if self._failures:
+                    await asyncio.sleep(RETRY_S)
+                    is_conclusive = await self.probe()
+        if is_conclusive:
+            self._report(self._findings, weight=FAILURES_MIN)
+        return [*state.problems_of(SOURCE), *state.peer_problems.values()]
 
     def _inputs(self) -> object:
         replication = self._replication
@@ -527,8 +543,9 @@ class LoginProbe:
         target = conninfo.route_of(local.conninfo) if route == direct else route
         return streaming.pointed_at(local, target)
 
-    def _report(self, findings: Mapping[tuple[str, str], Report]) -> None:
-        self._failures = Counter({key: self._failures[key] + 1 for key in findings})
+    def _report(self, findings: Mapping[tuple[str, str], Report], weight: int = 1) -> None:
+        self._findings = findings
+        self._failures = Counter({key: self._failures[key] + weight for key in findings})
         state = self._replication.state
         keys = (key for key in sorted(findings) if self._failures[key] >= FAILURES_MIN)
         lasting, state.peer_problems = streaming.attribute_login_problems(

@@ -10,16 +10,17 @@ In a steady cluster it relies on the monitor, which also tests new logins and re
 import asyncio
 import contextlib
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from watchdog.conditions import postgresql as conditions
 from watchdog.conditions.model import Report
 from watchdog.log.writer import LogWriter
 from watchdog.observation import UnknownError
 from watchdog.plan.model import PostgresqlPlan
-from watchdog.resources.postgresql import files, postmaster, restart_survey
+from watchdog.resources.postgresql import config_files, files, postmaster, restart_survey
 from watchdog.resources.postgresql.monitor import in_thread, unreadable_problem
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import (
@@ -118,6 +119,8 @@ class ServerSampler:
             self.server = None
             return conditions.DATA_MISSING.report(path=str(self._data), error=error.strerror or "")
         if self.server is None:
+            with contextlib.suppress(OSError, ValueError):
+                await self._forget_removed_targets()
             return conditions.SERVER_DOWN.report()
         if self.server.is_warm_standby:
             self.settings = ServerSettings({"hot_standby": "off"})
@@ -125,6 +128,21 @@ class ServerSampler:
         if self.server.is_stopping or self.server.is_warm_standby:
             return conditions.SERVER_STARTING.report()
         return None
+
+    async def _forget_removed_targets(self) -> None:
+        """A rejoin removes the recovery target while the server is down."""
+        running, in_files, _ = self.settings
+        known = (*running.items(), *in_files.items())
+        targets = {k for k, v in known if k in requirements.RECOVERY_TARGETS and v}
+        if in_files.get("recovery_target_timeline", "latest") != "latest":
+            targets.add("recovery_target_timeline")
+        if targets:
+            async with asyncio.timeout(TIMEOUT_S):
+                gone = await in_thread(partial(config_files.unset, names=targets), self._data)
+            self.settings = self.settings._replace(
+                running={k: v for k, v in running.items() if k not in gone},
+                in_files={k: v for k, v in in_files.items() if k not in gone},
+            )
 
     async def _query(self) -> dict[str, Any]:
         text, self.loaded_at = await self._ask(stats.QUERY)
@@ -160,6 +178,12 @@ class ServerSampler:
 
 INSPECT_EVERY_MS: Final = 10_000
 INSPECT_S: Final = 5.0
+PROBES_S: Final = 10.0
+
+
+class RareProbe(Protocol):
+    async def retest(self, limit_s: float) -> list[Report]:
+        """Probe now, and return the problems. Without a result in time, the last one stands."""
 
 
 class ReplicationStats:
@@ -188,6 +212,9 @@ class ReplicationStats:
         self._sampler = ServerSampler(self._data, user)
         self.inspector = ServerInspector(plan.data, user, node, state, promotes=plan.takes_over)
         """It must run as a background task."""
+        self.rare_probes: Sequence[RareProbe] = ()
+        self._confirmed: set[Report] = set()
+        """The problems that a retest has found. A drill does not wait for a grace period."""
         self._rules = readiness.ReadinessRules(node, members, state, plan.lag_max_bytes)
         self._grace = readiness.GraceFilter()
         self._since = stats.SynchronousSince()
@@ -240,7 +267,10 @@ class ReplicationStats:
         return await restart_survey.survey(self._data, self._user)
 
     async def retest(self) -> str:
-        doubt = await self.inspector.inspect(afresh=True)
+        async with asyncio.TaskGroup() as group:
+            probes = [group.create_task(one.retest(PROBES_S)) for one in self.rare_probes]
+            doubt = await self.inspector.inspect(afresh=True)
+        self._confirmed = {problem for probe in probes for problem in probe.result()}
         self._inspect_due_ms = 0
         self._sampler.expire()
         return doubt if self._plan.takes_over else ""  # no move stops that server
@@ -299,12 +329,16 @@ class ReplicationStats:
 
     def _publish_problems(self, facts: Mapping[str, Any], now_ms: int) -> list[dict[str, str]]:
         state = self._state
+        of_tasks = [*((self._node, one) for one in state.problems), *state.peer_problems.items()]
+        self._confirmed &= {one for _, one in of_tasks if not state.is_paused}
         findings = [
             *(ObservedProblem(self._node, problem) for problem in self._installation),
             *(ObservedProblem(self._node, problem) for problem in state.latent),
             *self._rules.findings(facts, self._sampler.settings, self._sampler.failure),
-            *(ObservedProblem(self._node, one, readiness.BRIEF_MS) for one in state.problems),
-            *(ObservedProblem(*one, readiness.BRIEF_MS) for one in state.peer_problems.items()),
+            *(
+                ObservedProblem(node, one, 0 if one in self._confirmed else readiness.BRIEF_MS)
+                for node, one in of_tasks
+            ),
         ]
         if not self._plan.takes_over:
             is_primary = state.primary == self._node

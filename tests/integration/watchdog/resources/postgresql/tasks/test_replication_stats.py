@@ -147,3 +147,14 @@ def test_what_keeps_a_stopped_server_down_is_reported(tmp_path, monkeypatch, mod
     monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
     found = asyncio.run(survey(tmp_path, ends_it=True).poll(0))
     assert [row["code"] for row in found["problems"]] == codes
+
+
+@pytest.mark.parametrize("file", ["postgresql.conf", "postgresql.auto.conf", "removed"])
+def test_a_stopped_server_has_a_recovery_target_only_while_its_files_do(tmp_path, file):
+    (tmp_path / "postmaster.opts").write_text("/usr/bin/postgres\n", encoding="ascii")
+    (tmp_path / "postgresql.conf").touch()
+    (tmp_path / file).write_text("recovery_target_name = 'x'\n", encoding="ascii")
+    one, target = survey(tmp_path, ends_it=True), {"recovery_target_name": "x"}
+    one._sampler.settings = one._sampler.settings._replace(running=target, in_files=target)
+    codes = [row["code"] for row in asyncio.run(one.poll(0))["problems"]]
+    assert codes == ([] if file == "removed" else ["recovery_target_set"])
