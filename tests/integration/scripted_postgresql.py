@@ -70,13 +70,14 @@ class FakeServer:
         writer.write(self.login)
         prepared: dict[str, str] = {}
         is_let_in = not self.login or self.login.endswith(READY)
-        while is_let_in and (data := await reader.read(4096)):
-            if self.is_silent:
-                continue
-            answer = self._answer_to(data[5:-1].decode(), prepared)
-            if not answer:
-                break
-            writer.write(answer)
+        with suppress(ConnectionError):  # the client need not await its last answer
+            while is_let_in and (data := await reader.read(4096)):
+                if self.is_silent:
+                    continue
+                answer = self._answer_to(data[5:-1].decode(), prepared)
+                if not answer:
+                    break
+                writer.write(answer)
         writer.close()
 
     def _answer_to(self, question: str, prepared: dict[str, str]) -> bytes:

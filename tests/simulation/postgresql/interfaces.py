@@ -41,7 +41,7 @@ from watchdog.resources.postgresql.rules.server import (
     WalExtent,
     text_of,
 )
-from watchdog.resources.postgresql.session import PgRefusedError, PgSession
+from watchdog.resources.postgresql.session import PgRefusedError, PgSession, SessionPool
 from watchdog.timing.instant import MS, SECOND
 
 SYSTEM: Final = 7_000_000_000_000_000_001
@@ -132,6 +132,9 @@ class SimulatedSession:
         """Return when the server has closed the connection."""
         await self._closed.wait()
 
+    def is_reusable(self) -> bool:
+        return not self._closed.is_set()
+
     def close(self) -> None:
         """Disconnect."""
         if not self._closed.is_set():
@@ -209,6 +212,13 @@ class SimulatedArchiveProbe:
 
 class SimulatedReplication:
     """Has the interface of the keeper's `Replication`, without slots and connection options."""
+
+    def __init__(self) -> None:
+        self.sessions = SessionPool()
+
+    async def run(self) -> None:
+        with self.sessions.keeping():
+            await asyncio.Event().wait()
 
     async def follow(self, session: SimulatedSession, _: object, node: str) -> None:
         """Set `primary_conninfo`."""

@@ -130,13 +130,14 @@ class KeeperProcess(ManagerProcess):
             registration = PostmasterRegistration(
                 *parts, may_be_promoting=self.stored.promoted_in > 0
             )
-            background.append(registration)
+            replication = SimulatedReplication()
+            background += [registration, replication]
             marks = machine.postgres.data.setup is not None
             monitor = ServerMonitor(DATA, USER, registration, setup_of if marks else None)
             controller = ServerController(
                 DATA,
                 USER,
-                SimulatedReplication(),
+                replication,
                 registration,
                 machine.jobs,
                 SimulatedArchiveProbe(),

@@ -439,7 +439,7 @@ class ServerController:
             pause_s = min(1.25 * pause_s, LEASE_POLL_MAX_S)
 
     async def _by_sql(self, action: Action, limit_s: float, syncs: int = 0) -> DetachResult | None:
-        """Perform `action` in a new SQL session, within `limit_s` seconds.
+        """Perform `action` by SQL, within `limit_s` seconds.
 
         If the disk is or becomes slow, the limit grows to the time that `syncs` fsync calls take.
         """
@@ -460,13 +460,11 @@ class ServerController:
             async with timeout:
                 if isinstance(action, actions.Promote | actions.Follow | actions.Fetch):
                     await self._await_archive(is_promoting=isinstance(action, actions.Promote))
-                session = await PgSession.log_in(await self._running(), self._user)
-                try:
+                sessions = self._replication.sessions
+                async with sessions.borrow(await self._running(), self._user) as session:
                     # The postmaster is looked up after the login, so the session cannot belong to a
                     # newer postmaster.
                     return await self._perform(session, await self._running(), action)
-                finally:
-                    session.close()
         except TimeoutError as error:
             raise TimeoutError(str(error) or f"not done within {limit_s:g} s") from None
         finally:

@@ -10,7 +10,7 @@ import pytest
 from tests.integration.scripted_postgresql import play, standby_row
 from tests.unit.watchdog.resources.postgresql.server_messages import READY, row_of
 from watchdog.core.election.voter import MANAGER_SYNCS
-from watchdog.resources.postgresql import controller
+from watchdog.resources.postgresql import controller, postmaster
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.rules.actions import (
     AwaitLease,
@@ -23,6 +23,7 @@ from watchdog.resources.postgresql.rules.actions import (
 )
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 from watchdog.resources.postgresql.rules.synchronous import SynchronousStandbys
+from watchdog.resources.postgresql.session import SessionPool
 
 
 class Recorder:
@@ -32,6 +33,7 @@ class Recorder:
 
     def __init__(self):
         self.calls = {}
+        self.sessions = SessionPool()
 
     def __getattr__(self, name):
         async def record(*arguments, **_):
@@ -97,6 +99,31 @@ def test_a_promotion_that_takes_too_long_or_outlasts_the_tenure_has_failed(tmp_p
         monkeypatch.setattr(controller, "PROMOTE_S", 0.1)
         with pytest.raises(TimeoutError, match="not done within"):
             await make_controller(tmp_path).execute(Promote(9), wanted)
+
+    play(tmp_path, story)
+
+
+def test_a_promotion_that_sleeps_is_woken_by_a_reload(tmp_path, monkeypatch):
+    monkeypatch.setattr(controller, "WAKE_EVERY_S", 0)
+
+    async def story(server):
+        yes, no = row_of("t") + READY, row_of("f") + READY
+        server.answer, server.answers = yes, {"pg_is_in_recovery": [yes, yes, no]}
+        await make_controller(tmp_path).execute(Promote(9), wanted)
+        assert any("pg_reload_conf" in text for text in server.asked)
+
+    play(tmp_path, story)
+
+
+def test_a_promotion_uses_the_spare_session_instead_of_starting_a_backend(tmp_path):
+    async def story(server):
+        recorder, server.answer = Recorder(), row_of("f") + READY
+        subject = make_controller(tmp_path, recorder)
+        with recorder.sessions.keeping():
+            async with recorder.sessions.borrow(postmaster.find(tmp_path), "postgres") as spare:
+                assert spare.is_reusable()
+            await subject.execute(Promote(9), wanted)
+        assert recorder.calls["prepare_promotion"] is spare
 
     play(tmp_path, story)
 
