@@ -18,9 +18,15 @@ from watchdog.resources.postgresql.admin.config_copy import Changes
 from watchdog.resources.postgresql.admin.new_standby import CloneRequest, NewStandby
 from watchdog.resources.postgresql.rules.settings import AUTO_CONF, quoted_value, split_lines
 
+SENSITIVE: Final = r"(?:pass(?:w(?:or)?d|phrase\w*)?|pwd|secret\w*|token|key)"
+_unprinted: Final = re.compile(r"^#!|-----BEGIN")
 _secret: Final = re.compile(
-    r"((?:passw(?:or)?d|passphrase\w*|secret\w*|token|key)\s*=\s*|://[^\s:/]+:(?=\S*@)).*",
-    re.IGNORECASE,
+    rf"""( {SENSITIVE} \s*=\s*
+         | (?: ^[-+][\#\s]* | \s-- ) [\w.-]* {SENSITIVE} \s+ (?![\s=])  # the = is optional
+         | ://[^\s:/]*:(?=\S*@) | \s(?:-u\s*|--user[\s=])[^\s:]+:
+         | sshpass\s | authorization: | [?&]sig=
+         ).*""",
+    re.IGNORECASE | re.VERBOSE,
 )
 
 
@@ -95,11 +101,14 @@ def _plan(job: NewStandby, request: CloneRequest) -> Changes:
 
 
 def describe(changes: Changes) -> Iterator[str]:
-    """Yield the differences, without keys and recognizable passwords."""
+    """Yield the differences, without keys, scripts and recognizable passwords."""
     for path, text in sorted(changes.writes.items()):
         yield f"{path}:" if path in changes.previous else f"{path} (new)"
-        if text is not None and "-----BEGIN" not in text:
-            old, new = split_lines(changes.previous.get(path, "")), split_lines(text)
+        versions = changes.previous.get(path, ""), text or ""
+        if any(map(_unprinted.search, versions)):
+            yield "  (contents hidden)"
+        else:
+            old, new = map(split_lines, versions)
             yield from map(_shown, [*difflib.unified_diff(old, new, n=0, lineterm="")][2:])
     if changes.altered:
         yield f"{AUTO_CONF}:"

@@ -260,7 +260,9 @@ def _set_for_node(main: Path, writes: Writes, name: str, value: str | None) -> N
         writes[file] = settings.changed(text, {name: None}) if value is None else text
     if value is not None:
         last = entries[-1][2] if entries else main
-        file = last if last in writes else main
+        # A linked directory may be shared with the primary.
+        is_linked = any(map(Path.is_symlink, {*last.parents} - {*main.parents}))
+        file = last if last in writes and _is_replaceable(last) and not is_linked else main
         text = node_specific.with_value(_text(file, writes), name, value, is_last=file != last)
         writes[file] = text
         if _values(main, writes)[name] != value:  # an `include` further down sets it too
@@ -332,11 +334,12 @@ class StandbyConfiguration:
         if passfile:
             writes[instance.data / conninfo.PASSFILE] = passfile
         stored = _values(auto, {})
+        is_editable = instance.config in writes and _is_replaceable(instance.config)
         for name, value in changes.items():
             is_altered = name in ("primary_conninfo", conninfo.TOPOLOGY_SETTING) or (
                 name in node_specific.NEVER_COPIED and name in stored
             )
-            if value is None or (instance.config in writes and not is_altered):
+            if value is None or (is_editable and not is_altered):
                 _set_for_node(instance.config, writes, name, value)
                 changes[name] = None
         writes[auto] = settings.changed(
@@ -391,7 +394,9 @@ class StandbyConfiguration:
             path = name
             if name.is_symlink():
                 # A target with the primary's contents may be the primary's file, on shared storage.
-                if _is_replaceable(name.resolve()) and durable.read(name) != originals.get(name):
+                # One that the primary does not include may still have other users.
+                is_shared = originals.get(name) in (durable.read(name), "")
+                if _is_replaceable(name.resolve()) and not is_shared:
                     path = name.resolve()
                     self.modes[path] = self.modes.get(name, clone.ANY_MODE)
                 else:
@@ -548,6 +553,8 @@ def back_up(instance: Installation, paths: Iterable[Path]) -> Path | None:
     for path in replaced:
         home = next(filter(path.is_relative_to, (instance.data, instance.config.parent, Path("/"))))
         copy = target / path.relative_to(home)
+        if copy.exists():  # both directories have a file of this name
+            copy = target / path.relative_to("/")
         durable.make_directory(copy.parent)
         durable.write(copy, path.read_bytes())
     return target

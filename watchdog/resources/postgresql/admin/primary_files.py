@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql.admin.commands import AdminError
-from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.installation import DEBIAN, Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.rules import node_specific, requirements, settings
 from watchdog.resources.postgresql.rules.cloning import ExportedConfiguration
@@ -76,6 +76,8 @@ class PrimaryFiles:
             self._include(how, *paths, has_rules=True)
         for value in self._named():
             theirs, ours = self._pair(value, data, instance.data)
+            if value in export.settings.get(node_specific.PASSPHRASE, "") and ours.exists():
+                continue  # it unlocks this node's key
             text = self._read(theirs, ours) or ""
             if text.startswith("#!") or "-----BEGIN" in text:
                 self.texts[ours] = text
@@ -114,8 +116,15 @@ class PrimaryFiles:
     def _list(self, directory: Path) -> list[str]:
         if directory.is_relative_to(self._export.data):
             return self._source.query(LIST.format(literal(str(directory)))).splitlines()
-        paths = (Path(self._export.home, name) for name in self._export.files)
+        paths = (
+            Path(self._export.home, name) for name in (*self._export.files, *self._export.omitted)
+        )
         return [path.name for path in paths if path.parent == directory]
+
+    def _is_listed(self, theirs: Path) -> bool:
+        """False if `theirs` may exist unseen: the export searches only Debian's directory."""
+        export = self._export
+        return theirs.is_relative_to(export.data) or Path(export.home).parent.parent == DEBIAN
 
     def _include(self, how: str, theirs: Path, ours: Path, *, has_rules: bool) -> None:
         if len(self.texts) > FILES_MAX:
@@ -127,6 +136,8 @@ class PrimaryFiles:
             self.unavailable[ours] = how == "include"
         elif how == "include_dir":
             self.directories.add(ours)
+            if has_rules and not self._is_listed(theirs):
+                self.unavailable[ours] = False
             for name in sorted({*self._list(theirs), *(one.name for one in ours.glob("*"))}):
                 if (ours / name).match(INCLUDED):
                     self._include("", theirs / name, ours / name, has_rules=has_rules)
@@ -139,5 +150,8 @@ class PrimaryFiles:
         elif how == "include":
             self.unavailable[ours] = True
         elif ours.is_file():
-            kind.add(ours)
-            self.surplus.add(ours)
+            if self._is_listed(theirs) and theirs.name not in self._list(theirs.parent):
+                kind.add(ours)
+                self.surplus.add(ours)
+            else:
+                self.unavailable[ours] = False

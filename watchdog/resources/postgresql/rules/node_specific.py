@@ -14,6 +14,7 @@ from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.rules.streaming import AWAITED_SLOTS
 
 MARK: Final = "node-specific"
+PASSPHRASE: Final = "ssl_passphrase_command"  # noqa: S105 the name of a setting
 NEVER_COPIED: Final = (
     *cloning.OF_THE_MACHINE,
     *cloning.OF_THE_STANDBY,
@@ -40,6 +41,10 @@ def _lines(text: str) -> list[str]:
     return re.findall(r"[^\n]*\n|[^\n]+", text)
 
 
+def _fields(line: str) -> list[str]:
+    return line.partition("#")[0].split()
+
+
 def marked_names(text: str) -> set[str]:
     return {*settings.read("".join(filter(is_marked, _lines(text))))}
 
@@ -58,13 +63,20 @@ def merged(theirs: str, ours: str, is_kept: Callable[[str], bool] = is_marked) -
     """Return the primary's text with the local lines that must be kept.
 
     Each goes behind the last preceding line that both files have, ahead of new lines there.
+    A `reject` rule also stays ahead of the rules that followed it, because the first match wins.
     """
     lines, at = _lines(theirs), 0
     bare = [line.strip() for line in lines]
-    for line in _lines(ours):
+    local = _lines(ours)
+    for number, line in enumerate(local):
         if is_kept(line) and line.strip() not in bare:
-            lines = _inserted(lines, at, line)
-            bare.insert(at, line.strip())
+            place = at
+            if _fields(line)[-1:] == ["reject"]:
+                earlier = [*map(_fields, local[:number])]
+                later = [x for x in map(_fields, local[number:]) if x and x not in earlier]
+                place = next((n for n in range(at) if _fields(lines[n]) in later), at)
+            lines = _inserted(lines, place, line)
+            bare.insert(place, line.strip())
             at += 1
         elif bare[at : at + 1] == [line.strip()]:
             at += 1
@@ -83,7 +95,7 @@ def with_value(text: str, name: str, value: str, *, is_last: bool) -> str:
 
 def admits_primary(line: str, user: str, addresses: Collection[str]) -> bool:
     """True for a rule that lets the primary's node replicate, which that node itself may lack."""
-    match line.partition("#")[0].split():
+    match _fields(line):
         case [_, databases, users, address, *_] if address.partition("/")[0] in addresses:
             is_managed = users.startswith('"') and databases == "replication,postgres"
             return not is_managed and ("replication" in databases.split(",") or users == user)
@@ -93,7 +105,8 @@ def admits_primary(line: str, user: str, addresses: Collection[str]) -> bool:
 def kept_names(primary: Mapping[str, str], local: Mapping[str, str]) -> set[str]:
     """Return the settings that keep their `local` values even without a mark."""
     own = (name for name in (*primary, *local) if name.startswith("quorumdog."))
-    return {*NEVER_COPIED, *own, *requirements.tls_files(local), *{*FOR_STANDBYS} - primary.keys()}
+    tls = *requirements.tls_files(local), *filter(local.get, [PASSPHRASE])
+    return {*NEVER_COPIED, *own, *tls, *{*FOR_STANDBYS} - primary.keys()}
 
 
 def auto_changes(

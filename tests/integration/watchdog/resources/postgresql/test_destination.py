@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.integration.postgresql_hosts import RULE, append, move_and_link, seeds, vary
-from watchdog.resources.postgresql.admin import clone
+from watchdog.resources.postgresql.admin import clone, destination, durable
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.destination import StandbyConfiguration
 from watchdog.resources.postgresql.admin.primary_files import PrimaryFiles
@@ -164,3 +164,77 @@ def test_a_linked_file_that_the_primary_shares_is_not_changed(tmp_path):
         move_and_link(host.config, tmp_path / "nfs")
     b.clone(a)
     assert a.settings() == {}
+
+
+def test_a_linked_directory_that_the_primary_shares_gets_no_setting_of_this_node(tmp_path):
+    a, b = Host(tmp_path / "a", False), Host(tmp_path / "b", False)
+    append(tmp_path / "nfs/site.conf", "shared_buffers = 8GB\n")
+    append(a.config, "include_dir 'conf.d'\n")
+    for host in (a, b):
+        (host.home / "conf.d").symlink_to(tmp_path / "nfs")
+    b.clone(a)
+    assert [host.settings()["shared_buffers"] for host in (a, b)] == ["8GB", "1GB"]
+    assert b.copy_config(a) == {}
+
+
+@pytest.mark.parametrize("name", ["postgresql.conf", "site.conf"])
+def test_a_read_only_file_that_equals_the_primarys_allows_a_clone(tmp_path, monkeypatch, name):
+    a, b = Host(tmp_path / "a", False), Host(tmp_path / "b", False)
+    for host in (a, b):
+        append(host.config, "include 'site.conf'\n")
+        append(host.home / "site.conf", "shared_buffers = 8GB\n")
+    monkeypatch.setattr(durable, "is_mount", lambda path: path == b.home / name)
+    b.clone(a)
+    assert b.settings().items() >= OWN.items()
+
+
+def test_the_target_of_a_link_that_the_primary_lacks_is_not_emptied(tmp_path):
+    a, b = Host(tmp_path / "a", False), Host(tmp_path / "b", False)
+    append(a.config, "include_dir 'conf.d'\n")
+    (a.home / "conf.d").mkdir()
+    append(b.home / "conf.d/old.conf", "work_mem = 7MB\n")
+    move_and_link(b.home / "conf.d/old.conf", tmp_path / "available")
+    b.copy_config(a)
+    assert "work_mem" not in b.settings()
+    assert (tmp_path / "available/old.conf").read_text() == "work_mem = 7MB\n"
+
+
+@pytest.mark.parametrize("line", ["include_dir rules", "include_if_exists rules/deny.conf"])
+def test_rules_that_the_primary_does_not_export_are_kept_with_a_warning(tmp_path, line):
+    a, b = Host(tmp_path / "a", True), Host(tmp_path / "b", True)
+    for host in (a, b):
+        append(host.hba, f"{line}\n")
+        append(host.home / "rules/deny.conf", "host all all 10.9.0.7/32 reject\n")
+    files = {file.name: file.read_text() for file in a.home.glob("*.conf")}
+    export = ExportedConfiguration(str(a.home), a.config.name, str(a.data), {}, files)
+    used = PrimaryFiles(b, a, export)
+    assert not used.surplus
+    assert b.home / line.split()[1] in used.unavailable
+
+
+def test_a_marked_rejection_stays_ahead_of_a_rule_that_the_primary_has_moved_up():
+    first, second = RULE.format("app"), RULE.format("all")
+    text = node_specific.merged(second + first, first + REJECT + second)
+    assert text == REJECT + second + first
+    assert node_specific.merged(second + first, text) == text
+
+
+def test_a_key_that_is_kept_keeps_its_passphrase(tmp_path):
+    a, b = Host(tmp_path / "a", False), Host(tmp_path / "b", False)
+    for name, host in {"a": a, "b": b}.items():
+        append(host.config, f"ssl = on\nssl_passphrase_command = './unlock {name}'\n")
+        append(host.data / "unlock", f"#!/bin/sh\necho {name}\n")
+        for file in ("server.crt", "server.key"):
+            append(host.data / file, f"-----BEGIN {name}\n")
+    b.copy_config(a)
+    assert b.settings()["ssl_passphrase_command"] == "./unlock b"
+    assert (b.data / "unlock").read_text().endswith("echo b\n")
+
+
+def test_files_of_the_same_name_are_both_saved(tmp_path):
+    host = Host(tmp_path, True)
+    host.make_workspace = lambda: None
+    append(host.data / "archive.sh", "one")
+    append(host.home / "archive.sh", "two")
+    saved = destination.back_up(host, [host.data / "archive.sh", host.home / "archive.sh"])
+    assert {file.read_text() for file in saved.rglob("archive.sh")} == {"one", "two"}
