@@ -154,6 +154,7 @@ class RollingRestart:
                 if not rolling_restart.is_next(step, _plan(servers)):
                     raise RestartError("the servers have changed since the plan", SEE_STATUS)
                 self._ask("test", [step.node])
+                _require_no_interference(self._daemon.status(), "")  # the test takes seconds
                 self._check_interruption()
                 click.echo(printable(describe(step, servers)))
                 self._perform(step, servers.surveys[step.node]["pid"])

@@ -103,3 +103,22 @@ def test_an_interruption_completes_the_step_and_the_next_run_continues(cluster):
 def test_the_pause_lasts_until_the_checks_of_the_primary_pass_again(cluster):
     cluster.health = [False, False, False, True]
     assert (cluster.run("--yes").exit_code, cluster.health) == (0, [])
+
+
+def test_the_pause_of_a_killed_run_also_lasts_until_the_checks_pass(cluster):
+    cluster.on_restart("a")
+    cluster.planned = [{"kind": "pause", "reason": restart.REASON}]
+    cluster.health = [False, False, False, True]
+    assert (cluster.run("--yes").exit_code, cluster.health) == (0, [])
+
+
+def test_a_pause_that_an_operator_begins_during_the_last_test_is_kept(cluster):
+    normal = cluster.answer
+
+    def answer(request):
+        if (request.get("action"), request.get("node")) == ("test", "a"):
+            cluster.planned = [{"kind": "pause", "reason": "a backup"}]
+        return normal(request)
+
+    cluster.answer = answer
+    assert (cluster.run("--yes").exit_code, cluster.changes) == (1, [])
