@@ -39,7 +39,9 @@ def number_to_store(view: KeeperView, record: PrimaryRecord, *, is_alone: bool) 
     if record.node == view.node:
         if not is_enabled(view) and (stored is None or record != view.stored.record):
             return stored if is_alone and _is_odd(stored) else None
-        return (stored or 0) + (is_alone != _is_odd(stored))
+        # Peers know a higher number only if the state file was lost during this epoch.
+        last = max(stored or 0, _highest(view, record, [*view.payloads.values()]) or 0)
+        return last + (is_alone != _is_odd(last))
     payload = view.payloads.get(record.node)
     return _highest(view, record, [] if payload is None else [payload])
 
@@ -48,7 +50,8 @@ def is_obeyed(view: KeeperView) -> bool:
     """Return the value of `KeeperRecord.is_fallback_obeyed`."""
     payloads = (view.payloads.get(node) for node in view.other_servers)
     reports = [one.fallback for one in payloads if one is not None and not one.is_keeper_down]
-    if not reports:
+    record = view.stored.record
+    if not reports or (record is not None and record.node not in (view.node, *view.payloads)):
         return view.stored.is_fallback_obeyed
     return all(report is not None and report.obeys for report in reports)
 
@@ -57,7 +60,9 @@ def report(view: KeeperView, asked_in: int) -> FallbackReport | None:
     number = view.stored.fallback_no
     if number is None and not is_enabled(view):
         return None
-    return FallbackReport(number, asked_in, is_enabled(view) and view.config.is_automatic)
+    # A starting keeper obeys too. If it dies, the primary goes by this report until it returns.
+    obeys = view.config.may_fall_back and view.config.is_automatic and not view.cluster.two_node
+    return FallbackReport(number, asked_in, obeys)
 
 
 # --- the primary
@@ -66,6 +71,8 @@ def report(view: KeeperView, asked_in: int) -> FallbackReport | None:
 def is_stored_by_quorum(view: KeeperView) -> bool:
     """Return True if every later failover will learn that the standby is outdated."""
     record, number = view.stored.record, view.stored.fallback_no
+    if record is None or number != _highest(view, record, [*view.payloads.values()]):
+        return False
     peers = [n for n, one in view.payloads.items() if (one.record, _of(one)) == (record, number)]
     return view.has_claimed and _is_odd(number) and _is_quorum(view, peers)
 

@@ -111,6 +111,7 @@ def test_the_primary_remembers_whether_its_standby_obeys(before, peer, after):
 @cases(
     ("changes", "obeys"),
     enabled=({}, True),
+    keeper_is_starting=({"cluster": NO_VIEW}, True),
     option_is_off=({"may_fall_back": False}, False),
     failover_is_off=({"is_automatic": False}, False),
 )
@@ -130,8 +131,14 @@ def test_a_starting_keeper_does_not_take_a_pair_for_a_cluster_with_a_witness():
 
 def test_a_primary_that_has_lost_its_state_file_assumes_a_fallback():
     state = vary(DESERTED, record=None, fallback_no=None, pair={"record": None}, names_override="")
-    assert storage.wanted_record(state).fallback_no == 1
+    assert storage.wanted_record(vary(state, w=echo(None))).fallback_no == 1
     assert polled(state).pair.may_be_overridden
+
+
+def test_a_primary_that_has_lost_count_continues_from_the_number_of_its_peers():
+    state = vary(ALONE, b=echo(OUTDATED + 1))
+    assert state.pair.due_action(state.view) is None
+    assert storage.wanted_record(state).fallback_no == OUTDATED + 2
 
 
 @cases(
@@ -184,6 +191,13 @@ def test_a_standby_that_may_be_outdated_waits_for_an_operator(changes):
 @cases("changes", both={}, no_number={"fallback_no": None}, other={"is_fallback_obeyed": False})
 def test_a_heartbeat_from_before_the_election_proves_nothing(changes):
     assert selection.choice(vary(ELECTED, w=echo(CURRENT, NEXT - 1), **changes)) is None
+
+
+def test_the_loss_of_a_primary_without_the_option_does_not_make_a_fallback_possible():
+    peer = echo(None) | {"policy": POLICY._replace(waits=False)}
+    state = vary(elected(), may_fall_back=True, c=peer)
+    state = vary(state, is_fallback_obeyed=storage.wanted_record(state).is_fallback_obeyed)
+    assert selection.due_promotion(state) is not None
 
 
 def test_a_successor_asks_the_quorum_if_the_primary_may_have_led_again():
