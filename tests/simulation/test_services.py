@@ -13,6 +13,7 @@ from tests.simulation.context import Violation
 from tests.simulation.services.checker import ONE_PRIMARY
 from tests.simulation.services.mix import MARIADB, MYSQL, OPAQUE, REDIS
 from tests.simulation.services.planted import SERVICE_PLANTS
+from tests.simulation.services.redis import SnapshotRedis
 from tests.simulation.services.scenarios import SCENARIOS, Scenario, boot_in_order, run_scenario
 from watchdog.core.maintenance import PAUSE
 from watchdog.resources.services.rules.choice import PromotionChoice
@@ -77,6 +78,31 @@ def test_a_scenario_finds_the_planted_bug(plant):
     with plant.planted(), pytest.raises(Violation) as caught:
         run_scenario(SCENARIOS[plant.scenario], REDIS)
     assert caught.value.checker == SERVICE_PLANTS[plant]
+
+
+@pytest.mark.parametrize(("alone_s", "saves"), [(20, True), (130, False)])
+def test_an_operator_chooses_between_a_snapshot_and_a_replica_that_left_the_record(alone_s, saves):
+    def story(world):
+        world.expect_service()
+        replica, primary = sorted(world.servers, key=lambda server: server.is_primary)
+        primary.save()
+        world.advance(12 * SECOND)
+        world.network.isolate(replica.machine.index)
+        world.advance(alone_s * SECOND)
+        if saves:
+            primary.save()
+        primary.machine.lose_power()
+        world.network.heal()
+        primary.machine.power_on()
+        assert not world.wait_until(lambda: world.primary, 40 * SECOND)
+        assert f"cannot be compared: {primary.name} " in world.describe()
+
+    run_scenario(Scenario(story), REDIS._replace(server=SnapshotRedis))
+
+
+@pytest.mark.parametrize("name", ["primary lost", "primary frozen"])
+def test_redis_fails_over_without_an_append_only_file(name):
+    run_scenario(SCENARIOS[name], REDIS._replace(server=SnapshotRedis))
 
 
 def test_the_record_alone_cannot_choose_among_its_replicas(monkeypatch):

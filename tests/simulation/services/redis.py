@@ -83,3 +83,20 @@ class Redis(Server):
     def _work(self) -> None:
         if self.heap.now >= self._sync_ns:
             self.data.synced, self._sync_ns = self.data.written, self.heap.now + SECOND
+
+
+class SnapshotRedis(Redis):
+    """With `appendonly no`. It saves only for a full copy, at a clean stop, or on request."""
+
+    def save(self) -> None:
+        self.data.synced = self.data.written
+
+    def kill(self) -> None:
+        self.data.written = self.data.synced
+        super().kill()
+
+    def _info(self) -> list[str]:
+        return [*super()._info(), "aof_enabled:0"]
+
+    def _work(self) -> None:
+        pass

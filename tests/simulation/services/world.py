@@ -164,7 +164,7 @@ class ServiceWorld(World):
     def _is_incomparable(self) -> bool:
         """No voter saw the end of the primary, which has since lost its position or its files."""
         waits = self.describe()
-        suspects = self.servers if self.engine.server is Redis else self.damaged
+        suspects = self.servers if issubclass(self.engine.server, Redis) else self.damaged
         return any(f"cannot be compared: {server.name} " in waits for server in suspects)
 
     def describe(self) -> str:

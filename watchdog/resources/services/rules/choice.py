@@ -81,6 +81,8 @@ class PromotionChoice(NamedTuple):
     certainty: Certainty = Certainty.UNKNOWN
     has_match: bool = False
     """Some reachable data matches the record, even if a doubt keeps it from being admitted."""
+    is_snapshot_in_doubt: bool = False
+    """Only snapshots of Redis match the record, and a live replica may have more than those."""
     is_uncovered: bool = False
     """The last primary is reachable, and may have gone on without its listed replicas."""
     admitted: Collection[str] = ()
@@ -257,7 +259,8 @@ class PromotionChoice(NamedTuple):
     def _quality(self, node: str) -> tuple[bool, int, bool, bool]:
         """Return a sort key for the data on `node`; greater is better."""
         rank = self.instances[node].rank
-        is_sufficient = rank.is_live and rank.generation >= self.rank.saved
+        saved = 0 if self.is_snapshot_in_doubt else self.rank.saved
+        is_sufficient = rank.is_live and rank.generation >= saved
         return is_sufficient, rank.generation, rank.is_live, rank.is_live and not rank.is_syncing
 
     def _lacks_score(self, node: str) -> bool:
@@ -390,7 +393,7 @@ class PromotionChoice(NamedTuple):
         rank = self.rank
         if not rank.is_source or rank.is_forced:
             return False
-        if not self.has_quorum:
+        if not self.has_quorum or self.is_snapshot_in_doubt:
             return True
         if not self.promoted:
             better = self.better_than(self.me)

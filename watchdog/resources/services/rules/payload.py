@@ -82,6 +82,9 @@ class DataRank(NamedTuple):
     """For a replica: the last `stamp` that it has seen of the primary of `generation`."""
     was_empty: bool = False
     """The instance had no keys or tables when it was last live."""
+    unlogged: int = 0
+    """For Redis without an append-only file: the last generation that it has had for some seconds.
+    Its snapshot may have all of that, or be hours older. It is 0 after a clean stop."""
 
 
 class ServiceRecord(NamedTuple):

@@ -139,6 +139,8 @@ class LocalData(NamedTuple):
     """Redis had an append-only file when it last answered."""
     unsaved: tuple[int, int] | None = None
     """A generation that may still be only in memory, and since when the instance has had it."""
+    unlogged: tuple[int, int] | None = None
+    """The same for the next value of `DataRank.unlogged`."""
 
     @property
     def lagging(self) -> frozenset[str]:
@@ -176,7 +178,8 @@ def tracked(data: LocalData, facts: DataFacts) -> LocalData:
         rank, role = _as_replica(data, facts)
     else:
         rank, role = _as_neither(data, facts, was_live=was_live)
-    return _with_saving(data._replace(rank=rank, role=role, now=facts.now), service)
+    data = _with_saving(data._replace(rank=rank, role=role, now=facts.now), service)
+    return _with_unlogged(data, service)
 
 
 def forced(data: LocalData, epoch: int) -> LocalData:
@@ -321,15 +324,14 @@ def _as_neither(data: LocalData, facts: DataFacts, *, was_live: bool) -> tuple[D
     if service.status == "stopping" and (is_saving or (was_live and service.is_up)):
         return rank, Saving()
     if service.status == "stopped" and is_saving:
-        rank = rank._replace(saved=max(rank.saved, rank.generation))
+        rank = rank._replace(saved=max(rank.saved, rank.generation), unlogged=0)
     return rank, Idle()
 
 
 def _with_saving(data: LocalData, service: ServiceState) -> LocalData:
     rank, sample, unsaved = data.rank, service.replication, data.unsaved
     has_aof = not sample.is_volatile if sample.is_known else data.has_aof
-    may_serve = service.status == "promoted" and not data.receipts.is_quiet
-    is_logged = not service.plan.is_redis or (has_aof and (sample.is_known or may_serve))
+    is_logged = not service.plan.is_redis or (has_aof and _may_write(data, service))
     after_ms = LOGGED_AFTER_MS if service.plan.lag_unit and is_logged else SAVED_AFTER_MS
     if not rank.is_live or rank.generation <= rank.saved:
         unsaved = None
@@ -338,3 +340,20 @@ def _with_saving(data: LocalData, service: ServiceState) -> LocalData:
     elif data.now - unsaved[1] >= after_ms:
         rank, unsaved = rank._replace(saved=max(rank.saved, unsaved[0])), None
     return data._replace(rank=rank, has_aof=has_aof, unsaved=unsaved)
+
+
+def _with_unlogged(data: LocalData, service: ServiceState) -> LocalData:
+    rank, pending = data.rank, None
+    is_volatile = service.replication.is_volatile or rank.unlogged > 0
+    if rank.is_live and data.has_aof:
+        rank = rank._replace(unlogged=0)
+    elif rank.is_live and is_volatile and rank.generation > rank.unlogged:
+        pending = data.unlogged or (rank.generation, data.now)
+        if data.now - pending[1] >= LOGGED_AFTER_MS and _may_write(data, service):
+            rank, pending = rank._replace(unlogged=pending[0]), None
+    return data._replace(rank=rank, unlogged=pending)
+
+
+def _may_write(data: LocalData, service: ServiceState) -> bool:
+    may_serve = service.status == "promoted" and not data.receipts.is_quiet
+    return service.replication.is_known or may_serve

@@ -137,6 +137,23 @@ def without_positions(
     return matching if is_clear else set()
 
 
+def without_log(
+    record: ServiceRecord, found: set[str], instances: Mapping[str, Instance]
+) -> set[str]:
+    """Narrow the admitted nodes `found`, if Redis has left a live replica behind and has no log.
+
+    A snapshot may be older or newer than that replica, and a start to find out would overwrite the
+    replica. So if only snapshots match the record, an operator must choose.
+    """
+    ranks = {node: one.rank for node, one in instances.items()}
+    matching = {node: ranks[node] for node in found if matches(record, node, ranks[node])}
+    unlogged = max((x.unlogged for x in matching.values()), default=0)
+    behind = {node for node, x in ranks.items() if x.is_live and x.generation < unlogged}
+    behind -= {*matching, *_with_all_of(matching, instances)}
+    is_clear = any(x.is_live or x.is_forced or not x.unlogged for x in matching.values())
+    return found - behind if is_clear or not behind else set()
+
+
 def without_cover(
     primary: str, found: set[str], instances: Mapping[str, Instance], *, keeps_position: bool
 ) -> set[str]:

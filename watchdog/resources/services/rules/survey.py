@@ -99,6 +99,8 @@ def _with_record(
     if not rank.newest:
         complete = {node for node in complete if not records.first_rivals(node, instances)}
     has_match = bool(complete)
+    complete = records.without_log(record, complete, instances)
+    is_snapshot_in_doubt = has_match and not complete
     if not service.plan.lag_unit:
         complete = records.without_positions(record, complete, instances)
     is_uncovered = (
@@ -120,6 +122,7 @@ def _with_record(
         record=record,
         certainty=certainty,
         has_match=has_match,
+        is_snapshot_in_doubt=is_snapshot_in_doubt,
         is_uncovered=is_uncovered,
         admitted=admitted,
         complete=complete,

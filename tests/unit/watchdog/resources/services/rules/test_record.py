@@ -260,7 +260,7 @@ def test_the_members_do_not_change_while_a_newer_record_may_exist(cluster):
     assert (cluster.report("b").record, cluster.record) == (None, ServiceRecord())
 
 
-@pytest.mark.parametrize(("is_volatile", "promoted"), [(False, "a"), (True, "b")])
+@pytest.mark.parametrize(("is_volatile", "promoted"), [(False, "a"), (True, "")])
 def test_a_restarted_redis_beats_an_outdated_replica_only_with_a_log(is_volatile, promoted):
     cluster = WitnessedCluster("redis")
     cluster.away, cluster.samples["a"] = {"b"}, at(20, is_volatile=is_volatile)

@@ -101,6 +101,22 @@ def test_without_positions_an_unlisted_replica_is_never_admitted(listed, found, 
     assert record.without_positions(RECORD, {*found}, instances) == {*expected}
 
 
+@pytest.mark.parametrize(
+    ("listed", "unlisted", "expected"),
+    [
+        (restarted(unlogged=G), live(G - 1), ""),
+        (restarted(unlogged=G), restarted(G - 1), "abc"),
+        (restarted(unlogged=G - 1), live(G - 1), "abc"),
+        (restarted(unlogged=G, is_forced=True), live(G - 1), "ab"),
+        (live(unlogged=G), live(G - 1), "ab"),
+        (restarted(), live(G - 2), "ab"),
+    ],
+)
+def test_snapshots_cannot_be_compared_with_a_replica_left_behind(listed, unlisted, expected):
+    instances = {"a": listed, "b": restarted(unlogged=G - 1), "c": unlisted}
+    assert record.without_log(RECORD, {*instances}, instances) == {*expected}
+
+
 def test_an_unlisted_instance_is_admitted_only_beside_a_matching_one():
     def admits(other, sample=None, last=RECORD):
         return "c" in record.admitted(last, {"b": restarted(G, sample), "c": other}, (), G - 1)
