@@ -130,7 +130,7 @@ POSTGRES_PLANTS: Final = {
     Plant(
         "a pause unlocks a primary that the guardian has killed",
         PostmasterRegistration,
-        "_has_lease",
+        "has_lease",
         _skipped_beside_older_peers,
         "primary_is_killed_during_a_pause_and_started",
     ): checkers.ONE_WRITER,

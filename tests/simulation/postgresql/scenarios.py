@@ -551,6 +551,26 @@ def primary_is_started_after_the_lease_and_its_node_is_cut_off(world, alpha, *_)
 
 
 @scenario()
+def primary_is_started_after_a_lease_that_its_keeper_still_assumes(world, alpha, beta, _):
+    """The node process hangs, so only the guardian knows that the lease has ended."""
+    _pause(world, alpha)
+    alpha.kill()
+    world.advance(SECOND)
+    alpha.machine.node.freeze(3 * SECOND)
+    world.wait_until(EXPECTATION, lambda: not alpha.machine.is_serving, FAILOVER_NS)
+    world.advance(200 * MS)
+    alpha.start()
+    keeper = beta.machine.keeper
+    world.wait_until(
+        EXPECTATION,
+        lambda: "primary is on" in keeper.ineligibility or alpha.machine.is_serving,
+        FAILOVER_NS,
+    )
+    world.network.isolate(alpha.machine.index)
+    world.advance(FAILOVER_NS)
+
+
+@scenario()
 def keeper_dies_while_it_restarts_the_primary(world, alpha, *_):
     _pause(world, alpha)
     _await_planned_stop(world, alpha)

@@ -352,6 +352,9 @@ class ServerController:
         """The progress of the current action, for operators; "" if there is none."""
         return self._progress or self._admin.progress
 
+    async def has_lease(self, epoch: int) -> bool:
+        return await self._registration.has_lease(epoch)
+
     async def allow_vips(self, epoch: int) -> None:
         """Let the guardian process add the VIPs, which it withholds during a promotion."""
         await self._registration.allow_vips(epoch)

@@ -124,6 +124,9 @@ class Controller(Protocol):
     async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:
         """Run `action`. Raises OSError, PgRefusedError, PgProtocolError or ValueError."""
 
+    async def has_lease(self, epoch: int) -> bool:
+        """Return True if the guardian will kill the confirmed primary when `epoch` ends."""
+
     async def allow_vips(self, epoch: int) -> None:
         """Let the guardian process add the VIPs, which it withholds during a promotion."""
 
@@ -303,9 +306,20 @@ class Keeper:
     async def _poll(self, source: Monitor | Controller) -> None:
         async with self._polling:
             timer = asyncio.get_running_loop().call_later(POLL_INTERVAL_S, self._is_overdue.set)
-            self._on_poll(await source.poll())
+            server = await source.poll()
+            self._on_poll(server, is_bound=await self._is_bound(server))
             timer.cancel()
             self._is_overdue.clear()
+
+    async def _is_bound(self, server: ServerState) -> bool:
+        """Ask the guardian about the primary that a poll has registered, if a notice needs that."""
+        machine, epoch = self.machine, self.machine.view.epoch
+        is_needed = machine.unlock_notice is not None and server.role is ServerRole.PRIMARY
+        if is_needed and self._controller and epoch and epoch == machine.confirmed_epoch:
+            with contextlib.suppress(OSError):
+                async with asyncio.timeout(POLL_INTERVAL_S):
+                    return await self._controller.has_lease(epoch)
+        return False
 
     async def _overdue_loop(self, monitor: Monitor) -> None:
         """Read the files while a poll hangs, because open sessions may still commit."""
@@ -334,12 +348,12 @@ class Keeper:
             self._sleep_timeout.reschedule(0)
             self._sleep_timeout = None
 
-    def _on_poll(self, server: ServerState) -> None:
+    def _on_poll(self, server: ServerState, *, is_bound: bool) -> None:
         self._state.flushed = server.position or self._state.flushed
         server = server._replace(
             announced_lists=self._state.announced_lists, is_unlocked=self._state.is_unlocked
         )
-        self._step(events.Polled(server._replace(disk=self._state.disk), clock.now_ms()))
+        self._step(events.Polled(server._replace(disk=self._state.disk), clock.now_ms(), is_bound))
 
     async def _sleep(self, monitor: Monitor) -> None:
         """Wait for the next poll of the server, which comes sooner if other nodes wait for it."""

@@ -169,7 +169,7 @@ class PostmasterRegistration:
                 return
             # The guardian may have killed the server, and the view of the cluster may be stale.
             was_echoed = self._state.may_unlock  # an echo counts only before the lease ends
-            if not await self._has_lease(epoch) or epoch != self._state.restart_epoch:
+            if not await self.has_lease(epoch) or epoch != self._state.restart_epoch:
                 return
             self._state.announce_unlock()
             if was_echoed and self._state.may_unlock:
@@ -186,7 +186,8 @@ class PostmasterRegistration:
             # With `standby.signal`, an operator's interrupted recovery would never end.
             self._start_lock.remove(as_standby=self._state.restore_problem != UNFINISHED)
 
-    async def _has_lease(self, epoch: int) -> bool:
+    async def has_lease(self, epoch: int) -> bool:
+        """Return True if the guardian will kill the confirmed primary when `epoch` ends."""
         if not self._has_guardian_support:
             return True
         # The first request also withholds VIPs that are not up yet, and the second undoes that.

@@ -14,6 +14,8 @@ class Polled(NamedTuple):
 
     server: ServerState
     now_ms: int
+    is_bound: bool = False
+    """The guardian has since confirmed a lease for this primary. Only `unlock_notice` asks."""
 
 
 class PollOverdue(NamedTuple):

@@ -13,12 +13,7 @@ from typing import Final
 
 from watchdog.resources.postgresql.rules.machine.events import Event, Polled, UnlockWanted
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
-from watchdog.resources.postgresql.rules.server import (
-    PrimaryRecord,
-    ServerRole,
-    ServerState,
-    is_same,
-)
+from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerRole, is_same
 
 ASSUMED: Final = -1
 
@@ -32,15 +27,16 @@ def after(notice: int | None, event: Event, view: KeeperView) -> int | None:
     match event:
         case UnlockWanted(now_ms) if notice in (None, ASSUMED):
             return now_ms  # an echo of an earlier notice must not count
-        case Polled(server) if _is_harmless(server, view) or not view.config.is_automatic:
+        case Polled() if _is_harmless(event) or not view.config.is_automatic:
             return None
     return notice
 
 
-def _is_harmless(server: ServerState, view: KeeperView) -> bool:
+def _is_harmless(poll: Polled) -> bool:
     """Return True if no primary can outlive the lease, and no new postmaster would become one."""
-    if server.role is ServerRole.PRIMARY and not view.has_claimed:
-        return False  # it was started after the lease had ended, so no guardian would kill it
+    server = poll.server
+    if server.role is ServerRole.PRIMARY and not poll.is_bound:
+        return False  # the lease may have ended before its start, even if the view still has it
     if server.is_unlocked:
         return server.role is ServerRole.STANDBY
     if server.role is not ServerRole.ABSENT or server.unreadable is not None:

@@ -53,7 +53,7 @@ def test_the_lock_is_lifted_only_once_every_failover_would_know(state, is_lifted
     being_restored=(CRASHED._replace(origin=DataOrigin(is_restoring=True)), NOW),
 )
 def test_the_notice_lasts_until_no_start_gives_a_primary(server, notice):
-    assert unlock_notice.after(NOW, Polled(server, NOW), STOPPING.view) == notice
+    assert unlock_notice.after(NOW, Polled(server, NOW, is_bound=True), STOPPING.view) == notice
 
 
 @cases(
@@ -80,6 +80,7 @@ def test_a_standby_forgets_a_withdrawn_notice_so_that_its_pause_can_end():
     assert unlock_notice.after(NOW, Polled(STANDBY, NOW), view) is None
 
 
-def test_a_primary_without_a_lease_keeps_the_notice_although_it_is_locked():
-    view = leader(epoch=0, coordinator=None).view
+@cases("state", known=leader(epoch=0, coordinator=None), view_is_stale=leader())
+def test_a_primary_without_a_lease_keeps_the_notice_although_it_is_locked(state):
+    view = state.view
     assert unlock_notice.after(7, Polled(view.server, view.now_ms), view) == 7
