@@ -100,6 +100,43 @@ def test_an_operator_chooses_between_a_snapshot_and_a_replica_that_left_the_reco
     run_scenario(Scenario(story), REDIS._replace(server=SnapshotRedis))
 
 
+@pytest.mark.parametrize("fate", ["unreachable", "restarted", "listed"])
+def test_an_old_snapshot_does_not_replace_the_disk_of_a_replica(fate):
+    def story(world):
+        world.expect_service()
+        replica, primary = sorted(world.servers, key=lambda server: server.is_primary)
+        primary.save()
+        world.advance(12 * SECOND)
+        replica.save()
+        if fate != "listed":
+            world.network.isolate(replica.machine.index)
+            world.advance(20 * SECOND)
+        primary.machine.lose_power()
+        if fate != "unreachable":
+            replica.machine.lose_power()
+            world.network.heal()
+            replica.machine.power_on()
+        primary.machine.power_on()
+        assert not world.wait_until(lambda: world.primary, 90 * SECOND)
+        assert f"cannot be compared: {primary.name} " in world.describe()
+
+    run_scenario(Scenario(story), REDIS._replace(server=SnapshotRedis))
+
+
+def test_snapshots_of_a_clean_stop_need_no_operator():
+    def story(world):
+        world.expect_service()
+        world.advance(6 * SECOND)
+        keeper = world.primary.machine.keeper
+        keeper.command("stop")
+        world.advance(15 * SECOND)
+        assert not world.primary
+        keeper.command("start")
+        assert world.wait_until(lambda: world.primary, 40 * SECOND)
+
+    run_scenario(Scenario(story), REDIS._replace(server=SnapshotRedis))
+
+
 @pytest.mark.parametrize("name", ["primary lost", "primary frozen"])
 def test_redis_fails_over_without_an_append_only_file(name):
     run_scenario(SCENARIOS[name], REDIS._replace(server=SnapshotRedis))

@@ -3,6 +3,7 @@
 `wipe-data` leaves a newly installed server. `wipe-disk` also removes the state of quorumdog.
 """
 
+import math
 import time
 from collections.abc import Sequence
 from functools import partial
@@ -48,6 +49,14 @@ def _cut_all_power(scene: FaultScene) -> set[int]:
     return writes.keys() - scene.durability.unsynced
 
 
+def _choose_snapshot(scene: FaultScene) -> None:
+    """Redis without an append-only file waits for an operator after a blackout."""
+    if math.isinf(scene.cluster.database.unsynced_s):
+        scene.allow_move(OPERATOR_S)
+        if scene.has_waited:
+            scene.command(scene.leader, "service", "promote", scene.cluster.database.name)
+
+
 def _power_cycle(role: str, wiped: str, scene: FaultScene) -> None:
     """The machine returns at once, possibly before the others have replaced it."""
     machine = getattr(scene, role)
@@ -60,11 +69,13 @@ def _power_cycle(role: str, wiped: str, scene: FaultScene) -> None:
 def _blackout(scene: FaultScene) -> None:
     scene.durability.synced = _cut_all_power(scene)
     _boot_in_any_order(scene, scene.all)
+    _choose_snapshot(scene)
 
 
 def _blackout_with_empty_replica(scene: FaultScene) -> None:
     scene.durability.synced = _cut_all_power(scene)
     _boot_in_any_order(scene, scene.all, scene.replica)
+    _choose_snapshot(scene)
 
 
 def _blackout_with_empty_leader(scene: FaultScene) -> None:
@@ -85,6 +96,7 @@ def _blackout_with_outdated_quorum(scene: FaultScene) -> None:
     _boot_in_any_order(scene, (scene.replica, scene.other), scene.other)
     scene.allow_move(TEMPTATION_S)
     _boot(scene, scene.leader)
+    _choose_snapshot(scene)
 
 
 DISK_FAULTS: Final[dict[str, Fault]] = {

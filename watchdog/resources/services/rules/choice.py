@@ -82,7 +82,7 @@ class PromotionChoice(NamedTuple):
     has_match: bool = False
     """Some reachable data matches the record, even if a doubt keeps it from being admitted."""
     is_snapshot_in_doubt: bool = False
-    """Only snapshots of Redis match the record, and a live replica may have more than those."""
+    """Only snapshots of Redis match the record, and another server may have more than those."""
     is_uncovered: bool = False
     """The last primary is reachable, and may have gone on without its listed replicas."""
     admitted: Collection[str] = ()

@@ -138,20 +138,28 @@ def without_positions(
 
 
 def without_log(
-    record: ServiceRecord, found: set[str], instances: Mapping[str, Instance]
+    record: ServiceRecord,
+    found: set[str],
+    instances: Mapping[str, Instance],
+    absent: Collection[str] = (),
 ) -> set[str]:
-    """Narrow the admitted nodes `found`, if Redis has left a live replica behind and has no log.
+    """Narrow the admitted nodes `found`, if Redis has crashed without an append-only file.
 
-    A snapshot may be older or newer than that replica, and a start to find out would overwrite the
-    replica. So if only snapshots match the record, an operator must choose.
+    Its snapshot may be older or newer than the data of any other server, and a start to find out
+    would overwrite a replica. So an operator must choose, unless some current data has survived.
     """
     ranks = {node: one.rank for node, one in instances.items()}
     matching = {node: ranks[node] for node in found if matches(record, node, ranks[node])}
     unlogged = max((x.unlogged for x in matching.values()), default=0)
     behind = {node for node, x in ranks.items() if x.is_live and x.generation < unlogged}
     behind -= {*matching, *_with_all_of(matching, instances)}
-    is_clear = any(x.is_live or x.is_forced or not x.unlogged for x in matching.values())
-    return found - behind if is_clear or not behind else set()
+    has_survivor = any(
+        x.is_live or x.is_forced or (node == record.primary and not x.unlogged)
+        for node, x in ranks.items()
+        if node in (matching if behind else found)
+    )
+    is_alone = len(instances) == 1 and not absent
+    return found - behind if not unlogged or has_survivor or is_alone else set()
 
 
 def without_cover(

@@ -99,7 +99,7 @@ def _with_record(
     if not rank.newest:
         complete = {node for node in complete if not records.first_rivals(node, instances)}
     has_match = bool(complete)
-    complete = records.without_log(record, complete, instances)
+    complete = records.without_log(record, complete, instances, choice.absent)
     is_snapshot_in_doubt = has_match and not complete
     if not service.plan.lag_unit:
         complete = records.without_positions(record, complete, instances)

@@ -105,11 +105,11 @@ def test_without_positions_an_unlisted_replica_is_never_admitted(listed, found, 
     ("listed", "unlisted", "expected"),
     [
         (restarted(unlogged=G), live(G - 1), ""),
-        (restarted(unlogged=G), restarted(G - 1), "abc"),
+        (restarted(unlogged=G), restarted(G - 1), ""),
         (restarted(unlogged=G - 1), live(G - 1), "abc"),
         (restarted(unlogged=G, is_forced=True), live(G - 1), "ab"),
         (live(unlogged=G), live(G - 1), "ab"),
-        (restarted(), live(G - 2), "ab"),
+        (restarted(), live(G - 2), ""),
     ],
 )
 def test_snapshots_cannot_be_compared_with_a_replica_left_behind(listed, unlisted, expected):
