@@ -7,6 +7,7 @@ Call everything as the data's owner. Errors are raised as AdminError or one of P
 """
 
 import json
+import os
 from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
@@ -70,7 +71,8 @@ def apply(instance: Installation, changes: Changes) -> list[str]:
             for path in sorted(changes.writes, key=changes.previous.__contains__):
                 if (text := changes.writes[path]) is not None:
                     link = path.readlink() if path.is_symlink() else None
-                    undo.callback(_restore, path, link or changes.previous.get(path))
+                    status = path.stat() if path.exists() else None
+                    undo.callback(_restore, path, link or changes.previous.get(path), status)
                 clone.write_file(path, text, changes.modes.get(path, clone.ANY_MODE))
             await _require_valid_rules(session, int(instance.version))
             for name, (old, new) in changes.altered.items():
@@ -90,9 +92,11 @@ def apply(instance: Installation, changes: Changes) -> list[str]:
     return in_session(instance, change)
 
 
-def _restore(path: Path, previous: Path | str | None) -> None:
+def _restore(path: Path, previous: Path | str | None, status: os.stat_result | None) -> None:
     if isinstance(previous, str):
         durable.write(path, previous)
+        if status is not None:
+            durable.set_access(path, status)
         return
     path.unlink(missing_ok=True)
     if previous is not None:

@@ -40,6 +40,7 @@ from watchdog.resources.postgresql.admin.primary_files import (
     LOCATIONS,
     TLS_DEFAULTS,
     PrimaryFiles,
+    command_words,
     relocated,
 )
 from watchdog.resources.postgresql.rules import (
@@ -308,7 +309,13 @@ class StandbyConfiguration:
         if self._is_kept:
             values = read_settings(self._instance, {})
         elif self._used:
-            values = read_settings(self._instance, self._adapted(self._in_use()))
+            originals = self._in_use()
+            writes = self._adapted(originals)
+            values = read_settings(self._instance, writes)
+            for name, value in self._node_settings(values).items():
+                if value is None:
+                    _set_for_node(self._instance.config, writes, name, None)
+            self._require_unshared(writes, originals)
         else:
             inherited = self._export.settings if self._export else {}
             values = {name: self._relocated(value) for name, value in inherited.items()}
@@ -345,6 +352,8 @@ class StandbyConfiguration:
         writes[auto] = settings.changed(
             settings.with_override(_text(auto, writes), "", None), changes
         )
+        if node_specific.PASSPHRASE not in changes:
+            self._keep_passphrase(writes)
         self._check(read_settings(instance, writes), writes)
         return self._differing(writes, originals)
 
@@ -385,8 +394,35 @@ class StandbyConfiguration:
         names = node_specific.marked_names("\n".join(texts))
         return {x: value for x, value in read_settings(self._instance, {}).items() if x in names}
 
+    def _keep_passphrase(self, writes: Writes) -> None:
+        """If this node keeps its TLS key, keep the command and the files that unlock it."""
+        instance, name = self._instance, node_specific.PASSPHRASE
+        local, coming = (TLS_DEFAULTS | read_settings(instance, x) for x in ({}, writes))
+        key, new_key = (instance.data / x["ssl_key_file"] for x in (local, coming))
+        if not (command := local.get(name)) or key != new_key or key in writes or not key.exists():
+            return
+        for word in command_words(command):
+            path = Path(os.path.normpath(instance.data / word))
+            if path in writes and path.is_file():
+                del writes[path]
+        if command != coming.get(name):  # it may be secret, and postgresql.conf may be public
+            writes[self._auto] = settings.changed(_text(self._auto, writes), {name: command})
+
+    def _require_unshared(self, writes: Writes, originals: Mapping[Path, str]) -> None:
+        """Refuse to edit a file in a linked directory that has exactly the primary's contents."""
+        own = {*self._instance.config.parents, *self._auto.parents}
+        for path, text in originals.items():
+            link = next((x for x in path.parents if x not in own and x.is_symlink()), None)
+            if link and text and writes.get(path, text) != text and _is_present(path, text):
+                raise AdminError(
+                    f"{path} must differ on this node, but may be shared with the primary\n"
+                    f"replace the link {link} with a directory, or move the paths and "
+                    "settings of a single node out of that file"
+                )
+
     def _differing(self, writes: Writes, originals: Mapping[Path, str]) -> Writes:
         """Return the `writes` that change something, with each link replaced by its target."""
+        self._require_unshared(writes, originals)
         found, owner = Writes(), self._instance.owner
         for name, text in writes.items():
             if _is_present(name, text):

@@ -87,14 +87,24 @@ def write(file: Path, content: str | bytes, mode: int = 0) -> None:
     rename(new, file)
 
 
-def _copy_access(old: Path, new: Path) -> None:
-    """Give `new` the group, ACL and mode of `old`. Another group gets only what everyone had."""
-    status = old.stat()
+def set_access(file: Path, status: os.stat_result) -> None:
+    """Give `file` the group and mode in `status`."""
+    file.chmod(_adopt_group(file, status))
+
+
+def _adopt_group(new: Path, status: os.stat_result) -> int:
+    """Try to set the group, and return the mode. Another group gets only what everyone had."""
     mode = status.st_mode & 0o777
     try:
         os.chown(new, -1, status.st_gid)
     except PermissionError:
         mode &= 0o707 | (mode & 0o007) << 3
+    return mode
+
+
+def _copy_access(old: Path, new: Path) -> None:
+    """Give `new` the group, ACL and mode of `old`."""
+    mode = _adopt_group(new, old.stat())
     with _without_acl():
         os.removexattr(new, ACL)  # inherited from the directory
     with _without_acl():

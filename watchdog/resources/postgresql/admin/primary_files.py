@@ -41,6 +41,10 @@ def relocated(text: str, export: ExportedConfiguration | None, instance: Install
     return re.sub(rf"(?<![\w/.-])({known})(?![\w.-])", lambda found: places[found[1]], text)
 
 
+def command_words(command: str) -> list[str]:
+    return re.split(r"""[\s;&|()"']+""", command)
+
+
 def _references(text: str, *, has_rules: bool) -> Iterator[tuple[str, str]]:
     """Yield each directive with its path. An `@` list is like `include`."""
     for line in settings.split_lines(text if has_rules else node_specific.unmarked(text)):
@@ -88,7 +92,7 @@ class PrimaryFiles:
         yield from requirements.tls_files(TLS_DEFAULTS | {**export.settings}).values()
         for name, value in export.settings.items():
             if name.endswith("_command"):
-                words = re.split(r"""[\s;&|()"']+""", value)
+                words = command_words(value)
                 yield from (x for x in words if x.startswith(("./", export.home, export.data)))
             elif name == "ssl_dh_params_file":
                 yield value

@@ -1,5 +1,6 @@
 """The configuration of a standby, for generated hosts and without a server."""
 
+import asyncio
 import os
 import re
 import shutil
@@ -10,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.integration.postgresql_hosts import RULE, append, move_and_link, seeds, vary
-from watchdog.resources.postgresql.admin import clone, destination, durable
+from watchdog.resources.postgresql.admin import clone, config_copy, destination, durable
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.destination import StandbyConfiguration
 from watchdog.resources.postgresql.admin.primary_files import PrimaryFiles
@@ -73,11 +74,11 @@ class Host:
         used = PrimaryFiles(self, primary, export)
         return StandbyConfiguration(self, export, used, lambda _: OWN, is_own_rule, is_kept=False)
 
-    def clone(self, primary):
+    def clone(self, primary, is_own_rule=None):
         def links(directory, names):
             return [name for name in names if Path(directory, name).is_symlink()]
 
-        configuration = self.configuration_from(primary)
+        configuration = self.configuration_from(primary, is_own_rule)
         configuration.check()
         backup = shutil.copytree(primary.data, self.root / "backup", ignore=links)
         install(configuration.files(backup), configuration.modes)
@@ -219,14 +220,18 @@ def test_a_marked_rejection_stays_ahead_of_a_rule_that_the_primary_has_moved_up(
     assert node_specific.merged(second + first, text) == text
 
 
-def test_a_key_that_is_kept_keeps_its_passphrase(tmp_path):
+@pytest.mark.parametrize("is_clone", [False, True])
+def test_a_key_that_is_kept_keeps_its_passphrase(tmp_path, is_clone):
     a, b = Host(tmp_path / "a", False), Host(tmp_path / "b", False)
     for name, host in {"a": a, "b": b}.items():
         append(host.config, f"ssl = on\nssl_passphrase_command = './unlock {name}'\n")
         append(host.data / "unlock", f"#!/bin/sh\necho {name}\n")
         for file in ("server.crt", "server.key"):
             append(host.data / file, f"-----BEGIN {name}\n")
-    b.copy_config(a)
+    if is_clone:
+        b.clone(a, lambda _: False)
+    else:
+        b.copy_config(a)
     assert b.settings()["ssl_passphrase_command"] == "./unlock b"
     assert (b.data / "unlock").read_text().endswith("echo b\n")
 
@@ -238,3 +243,33 @@ def test_files_of_the_same_name_are_both_saved(tmp_path):
     append(host.home / "archive.sh", "two")
     saved = destination.back_up(host, [host.data / "archive.sh", host.home / "archive.sh"])
     assert {file.read_text() for file in saved.rglob("archive.sh")} == {"one", "two"}
+
+
+@pytest.mark.parametrize(
+    "line", ["primary_slot_name = a", "archive_command = '{}/x'", "port = 1  # node-specific"]
+)
+def test_a_clone_refuses_to_edit_a_directory_that_may_be_shared(tmp_path, monkeypatch, line):
+    monkeypatch.setitem(OWN, "primary_slot_name", None)
+    a, b = Host(tmp_path / "a", False), Host(tmp_path / "b", False)
+    append(tmp_path / "nfs/site.conf", f"{line.format(a.data)}\n")
+    append(a.config, "include_dir 'conf.d'\n")
+    for host in (a, b):
+        (host.home / "conf.d").symlink_to(tmp_path / "nfs")
+    with pytest.raises(AdminError, match="may be shared"):
+        b.configuration_from(a).check()
+    with pytest.raises(AdminError, match="may be shared"):
+        b.configuration_from(a).files(a.data)
+
+
+def test_a_rollback_restores_the_permissions(tmp_path, monkeypatch):
+    file = tmp_path / "pg_hba.conf"
+    file.write_text("old")
+    file.chmod(0o644)
+    rows = iter([(), ("t",), ("line 1",)])
+    session = SimpleNamespace(ask=lambda _: asyncio.sleep(0, next(rows)))
+    monkeypatch.setattr(config_copy, "in_session", lambda _, work: asyncio.run(work(session)))
+    monkeypatch.setattr(config_copy, "reload_settings", lambda *_: asyncio.sleep(0))
+    changes = config_copy.Changes({file: "new"}, {file: 0o600}, {file: "old"}, {}, ())
+    with pytest.raises(AdminError, match="is invalid"):
+        config_copy.apply(SimpleNamespace(version="15"), changes)
+    assert (file.read_text(), file.stat().st_mode & 0o777) == ("old", 0o644)
