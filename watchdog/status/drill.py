@@ -55,6 +55,10 @@ class DrillFact(TypedDict):
     """Whether the nodes are to repeat their self-tests, and to answer with only the result."""
 
 
+INCOMPLETE: Final = "incomplete"
+"""The keeper's reply to a retest if the server could restart, but a probe had no result."""
+
+
 class Retest(TypedDict):
     is_complete: bool
     objection: str

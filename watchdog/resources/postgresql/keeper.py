@@ -45,7 +45,7 @@ from watchdog.resources.postgresql.rules.synchronous import encoded_policy, poli
 from watchdog.resources.postgresql.session import PG_ERRORS
 from watchdog.resources.postgresql.tasks.resting import rest
 from watchdog.status import postgresql
-from watchdog.status.drill import unproven_start
+from watchdog.status.drill import INCOMPLETE, unproven_start
 from watchdog.system.slot_file import SlotFile
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
@@ -136,6 +136,9 @@ class Controller(Protocol):
 
 
 class StatsSource(Protocol):
+    is_retest_complete: bool
+    """The login and drift probes of the last `retest` had a result."""
+
     async def poll(self, now_ms: int) -> dict[str, Any]:
         """Return the current statistics."""
 
@@ -398,6 +401,8 @@ class Keeper:
             problems = postgresql.decode(self._state.published.get(postgresql.KEY))
             if fault := next(filter(prevents_start, problems), None):
                 node.reply(command, f"{fault.cause}; {fault.remedy}", ok=False)
+            elif not doubt and self._stats_source and not self._stats_source.is_retest_complete:
+                node.reply(command, INCOMPLETE, ok=True)
             else:
                 node.reply(command, doubt and unproven_start(doubt), ok=not doubt)
 

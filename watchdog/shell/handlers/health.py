@@ -66,7 +66,7 @@ from watchdog.shell.views.status import (
     checks_fact,
 )
 from watchdog.status import facts, monitors
-from watchdog.status.drill import unproven_start
+from watchdog.status.drill import INCOMPLETE, Retest, unproven_start
 from watchdog.status.role import CHECKS
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
@@ -581,15 +581,12 @@ class HealthRegistry:
             return bad("no keeper runs here: this node has no [postgresql], or it has just started")
         return await self._ask_manager(keeper, verb, {"accept_loss": accept_loss})
 
-    async def retest_server(self) -> str:
-        """Have the keeper repeat its tests. The caller must limit the wait.
-
-        Return why PostgreSQL must not be stopped, or "".
-        """
+    async def retest_server(self) -> Retest:
+        """Have the keeper repeat its tests. The caller must limit the wait."""
         if (reply := await self.ask_keeper("retest", {})) is None:
-            return unproven_start("the keeper is not running") if self.resources.keeper else ""
-        is_passed, objection = reply
-        return "" if is_passed else objection
+            reply = not self.resources.keeper, unproven_start("the keeper is not running")
+        is_passed, text = reply
+        return Retest(is_complete=text != INCOMPLETE, objection="" if is_passed else text)
 
     async def ask_keeper(self, verb: str, fields: dict[str, object]) -> tuple[bool, str] | None:
         """Return the keeper's verdict and text; None without one. The caller limits the wait."""

@@ -57,7 +57,7 @@ class InspectionMonitor:
     async def retest(
         self,
         programs: Callable[[], Coroutine[None, None, bool]],
-        server: Callable[[], Coroutine[None, None, str]],
+        server: Callable[[], Coroutine[None, None, Retest]],
     ) -> Retest:
         """Repeat the infrequent tests for a drill. Their findings are published as usual."""
         with contextlib.suppress(TimeoutError):
@@ -65,9 +65,11 @@ class InspectionMonitor:
                 inspected, tested = tasks.create_task(programs()), tasks.create_task(server())
                 tasks.create_task(self.test_connections())
         late = unproven_start(f"its test took more than {RETEST_S:g} s")
-        objection = late if tested.cancelled() else tested.result()
-        is_complete = not inspected.cancelled() and inspected.result()
-        return Retest(is_complete=is_complete, objection=shortened(objection))
+        result = (
+            Retest(is_complete=False, objection=late) if tested.cancelled() else tested.result()
+        )
+        is_complete = not inspected.cancelled() and inspected.result() and result["is_complete"]
+        return Retest(is_complete=is_complete, objection=shortened(result["objection"]))
 
     async def test_connections(self) -> None:
         async with asyncio.TaskGroup() as tasks:

@@ -327,15 +327,15 @@ class DriftProbe:
                 if is_settled:
                     await rest(state, REST_S)
 
-    async def retest(self, limit_s: float) -> list[Report]:
-        state = self._state
+    async def retest(self, limit_s: float) -> tuple[list[Report], bool]:
+        state, is_settled = self._state, False
         with contextlib.suppress(*PG_ERRORS):
             async with asyncio.timeout(limit_s), self._turn:
                 if state.primary != self._node:
                     await asyncio.sleep(POLL_S)  # the primary is renewing its inventory too
                 if state.primary is not None and state.loaded_at is not None:
-                    await self.probe(state.primary)
-        return [*state.problems_of(SOURCE)]
+                    is_settled = await self.probe(state.primary)
+        return [*state.problems_of(SOURCE)], is_settled
 
     async def probe(self, primary: str) -> bool:
         """Publish the findings. Return False if the next probe should come soon."""

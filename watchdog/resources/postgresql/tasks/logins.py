@@ -346,7 +346,7 @@ class LoginProbe:
                 if loop.time() >= due or self._inputs() != seen:
                     break
 
-    async def retest(self, limit_s: float) -> list[Report]:
+    async def retest(self, limit_s: float) -> tuple[list[Report], bool]:
         """Probe now. A failure counts unless a second attempt succeeds within the limit."""
         state, is_conclusive = self._replication.state, False
         with contextlib.suppress(*PG_ERRORS):
@@ -357,7 +357,7 @@ class LoginProbe:
                     is_conclusive = await self.probe()
         if is_conclusive:
             self._report(self._findings, weight=FAILURES_MIN)
-        return [*state.problems_of(SOURCE), *state.peer_problems.values()]
+        return [*state.problems_of(SOURCE), *state.peer_problems.values()], is_conclusive
 
     def _inputs(self) -> object:
         replication = self._replication

@@ -182,8 +182,8 @@ PROBES_S: Final = 10.0
 
 
 class RareProbe(Protocol):
-    async def retest(self, limit_s: float) -> list[Report]:
-        """Probe now, and return the problems. Without a result in time, the last one stands."""
+    async def retest(self, limit_s: float) -> tuple[list[Report], bool]:
+        """Probe now. Return the known problems, and whether this probe was conclusive."""
 
 
 class ReplicationStats:
@@ -213,6 +213,7 @@ class ReplicationStats:
         self.inspector = ServerInspector(plan.data, user, node, state, promotes=plan.takes_over)
         """It must run as a background task."""
         self.rare_probes: Sequence[RareProbe] = ()
+        self.is_retest_complete = False
         self._confirmed: set[Report] = set()
         """The problems that a retest has found. A drill does not wait for a grace period."""
         self._rules = readiness.ReadinessRules(node, members, state, plan.lag_max_bytes)
@@ -270,7 +271,9 @@ class ReplicationStats:
         async with asyncio.TaskGroup() as group:
             probes = [group.create_task(one.retest(PROBES_S)) for one in self.rare_probes]
             doubt = await self.inspector.inspect(afresh=True)
-        self._confirmed = {problem for probe in probes for problem in probe.result()}
+        results = [probe.result() for probe in probes]
+        self._confirmed = {problem for problems, _ in results for problem in problems}
+        self.is_retest_complete = all(is_conclusive for _, is_conclusive in results)
         self._inspect_due_ms = 0
         self._sampler.expire()
         return doubt if self._plan.takes_over else ""  # no move stops that server

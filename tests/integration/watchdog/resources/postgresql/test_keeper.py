@@ -417,7 +417,7 @@ def test_a_retest_passes_only_with_fresh_evidence_that_the_server_would_start(
             keeper._state.publish("problems", [*found])
             return {}
 
-        keeper._stats_source = SimpleNamespace(retest=retest, poll=poll)
+        keeper._stats_source = SimpleNamespace(retest=retest, poll=poll, is_retest_complete=True)
         node = SimpleNamespace(
             send_status=lambda _: has_sampled.set(), reply=lambda *_, ok: sent.append(ok)
         )

@@ -34,7 +34,7 @@ def test_a_hung_test_does_not_hide_the_result_of_another(monkeypatch) -> None:
     monkeypatch.setattr(inspection, "RETEST_S", 0.05)
 
     async def server():
-        return "no key"
+        return {"is_complete": True, "objection": "no key"}
 
     retest = InspectionMonitor(FakeInbox(), list, None).retest(partial(asyncio.sleep, 600), server)
     assert asyncio.run(retest) == {"is_complete": False, "objection": "no key"}
@@ -65,3 +65,10 @@ def test_a_local_shortage_is_not_a_closed_port(monkeypatch, name) -> None:
     monkeypatch.setattr(asyncio.SelectorEventLoop, "sock_connect", fail)
     is_closed = asyncio.run(sockets.is_closed(sockets.Route("127.0.0.1", "127.0.0.1", 0)))
     assert is_closed is (name not in ("EMFILE", "ENOBUFS", "EADDRINUSE"))
+
+
+@pytest.mark.parametrize("is_complete", [False, True])
+def test_a_retest_is_complete_only_if_that_of_the_server_is(is_complete) -> None:
+    result = {"is_complete": is_complete, "objection": ""}
+    tests = partial(asyncio.sleep, 0, True), partial(asyncio.sleep, 0, result)
+    assert asyncio.run(InspectionMonitor(FakeInbox(), list, None).retest(*tests)) == result

@@ -61,3 +61,26 @@ def test_a_removed_library_is_reported_at_once_except_in_a_pause(tmp_path, monke
     monkeypatch.setattr(drift_probe, "POLL_S", 0)
     found = problems_after_retest(tmp_path, state, probe)
     assert found == ([] if is_paused else [("a", "library_missing")])
+
+
+@pytest.mark.parametrize("is_login", [False, True])
+@pytest.mark.parametrize("result", [True, False, TimeoutError, ConnectionError])
+def test_a_probe_without_a_result_leaves_the_retest_incomplete(tmp_path, is_login, result):
+    replication = Replication("a", {})
+    state = replication.state
+    state.primary, state.loaded_at = "a", "2026"
+    if is_login:
+        probe = logins.LoginProbe(str(tmp_path), "postgres", replication, None, "off")
+    else:
+        probe = drift_probe.DriftProbe(str(tmp_path), "postgres", "a", {}, state, promotes=True)
+
+    async def attempt(*_):
+        if isinstance(result, bool):
+            return result
+        raise result
+
+    probe.probe = attempt
+    stats = survey(tmp_path, ends_it=True, state=state)
+    stats.rare_probes = [probe]
+    asyncio.run(stats.retest())
+    assert stats.is_retest_complete is (result is True)
