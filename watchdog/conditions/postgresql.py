@@ -432,6 +432,17 @@ START_LOCK_FAILED: Final = Condition(
     remedy="check the file's owner and the SELinux or AppArmor log; restart quorumdog if the "
     "server's group has changed",
 )
+PRIMARY_NOT_FENCED: Final = Condition(
+    Pg.PRIMARY_NOT_FENCED,
+    Severity.PROBLEM,
+    Impact.FAILOVER,
+    blocks_switchover=False,
+    meaning="After a restart during a pause, the guardian does not confirm that it would fence "
+    "the primary when the lease expires. No standby is promoted while that node is unreachable.",
+    confirm="Look for `port_not_gated` or `ledger_failed` in that node's log.",
+    cause="a failover would wait for an operator, because this primary may outlive its lease",
+    remedy="correct the other problems of that node",
+)
 SETTINGS_NOT_STORED: Final = Condition(
     Pg.SETTINGS_NOT_STORED,
     Severity.PROBLEM,

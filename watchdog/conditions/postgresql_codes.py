@@ -50,6 +50,7 @@ class PostgresqlCode(StrEnum):
     PASSWORD_EXPIRING = "password_expiring"  # noqa: S105 only a code
     PORT_DIFFERS = "port_differs"
     PROGRAMS_MISSING = "programs_missing"
+    PRIMARY_NOT_FENCED = "primary_not_fenced"
     READ_ONLY = "read_only"
     RECOVERY_TARGET_SET = "recovery_target_set"
     REJOIN_IMPOSSIBLE = "rejoin_impossible"

@@ -158,6 +158,7 @@ class KeeperProcess(ManagerProcess):
         log = SimpleNamespace(info=self._log, warning=self._log, error=self._log)
         file = SimpleNamespace(save=self._save)
         keeper = Keeper(rules, file, monitor, log, controller, state=state, background=background)
+        self.keeper = keeper
         await ManagerLink(keeper, KEEPER, SimpleNamespace(path="", authkey_file=None), log).run()
 
     def connect(self, listener: ManagerLink) -> "ControlConnection":

@@ -459,6 +459,17 @@ def primary_is_killed_during_a_pause_and_started(world, alpha, *_):
 
 
 @scenario()
+def unlock_notice_is_withdrawn_without_waiting_for_a_regular_poll(world, alpha, *_):
+    _pause(world, alpha)
+    alpha.kill()
+    world.advance(1200 * MS)
+    alpha.start()
+    world.wait_until(EXPECTATION, lambda: alpha.accepts_writes, FAILOVER_NS)
+    keeper = alpha.machine.keeper.keeper
+    world.wait_until(EXPECTATION, lambda: keeper.machine.unlock_notice is None, 300 * MS)
+
+
+@scenario()
 def primary_is_restarted_during_a_pause(world, alpha, *_):
     _pause(world, alpha)
     alpha.shut_down()

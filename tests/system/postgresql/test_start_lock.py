@@ -86,7 +86,7 @@ def test_a_primary_that_was_killed_with_its_daemon_cannot_be_started(is_paused):
         until(
             "a successor", lambda: f"a standby of {first}" in str(cluster.status(second)["unfit"])
         )
-        cluster.pause(2 if is_paused else 1)  # withdrawing the unlock notice may take two polls
+        cluster.pause(1)
         cluster.kill(first, "guardian")
         until("the failover", lambda: databases.name_at(VIP) == second, 60)
         try:

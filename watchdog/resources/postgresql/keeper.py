@@ -94,6 +94,8 @@ SAVE_RETRY_MAX_S: Final = 2.0
 """The longest delay before a failed write of the state file is repeated. It is short, because the
 VIPs may be waiting for that write."""
 UNPREPARED: Final = conditions.NOT_PREPARED.report()
+NOTICE_POLLS: Final = 40
+"""How many urgent polls try to withdraw an unlock notice, which blocks every failover."""
 RETESTS_MAX: Final = 4
 ERROR_SIZE_MAX: Final = 200
 ANSWER_S: Final = 2.0
@@ -183,6 +185,8 @@ class Keeper:
         self._state = state or ClusterState()
         self._state.on_publish = self._report
         self._state.announce_unlock = self._announce_unlock
+        self._state.on_locked_again = self._request_poll
+        self._notice_polls = 0
         self._servers = servers or ServerMembers()
         self.machine = machine
         """Only `_step` replaces this."""
@@ -357,10 +361,22 @@ class Keeper:
             announced_lists=self._state.announced_lists, is_unlocked=self._state.is_unlocked
         )
         self._step(events.Polled(server._replace(disk=self._state.disk), clock.now_ms(), is_bound))
+        self._count_notice_poll(server)
+
+    def _count_notice_poll(self, server: ServerState) -> None:
+        """Count the polls that find the server locked again, but cannot withdraw the notice."""
+        machine = self.machine
+        is_up = server.role in (ServerRole.STARTING, ServerRole.PRIMARY)
+        is_waiting = is_up and machine.unlock_notice is not None and not server.is_unlocked
+        self._notice_polls = self._notice_polls + 1 if is_waiting else 0
+        is_stuck = self._notice_polls > NOTICE_POLLS and machine.is_confirmed
+        problems = [conditions.PRIMARY_NOT_FENCED.report()] if is_stuck else []
+        self._state.set_problems("unlock_notice", problems)
 
     async def _sleep(self, monitor: Monitor) -> None:
         """Wait for the next poll of the server, which comes sooner if other nodes wait for it."""
-        self._is_sleep_short = schedule.is_poll_urgent(self.machine)
+        is_withdrawing = 0 < self._notice_polls <= NOTICE_POLLS
+        self._is_sleep_short = is_withdrawing or schedule.is_poll_urgent(self.machine)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(None) as self._sleep_timeout:
                 await monitor.sleep(URGENT_INTERVAL_S if self._is_sleep_short else POLL_INTERVAL_S)

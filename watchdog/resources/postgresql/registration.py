@@ -201,8 +201,10 @@ class PostmasterRegistration:
         if running is None or (running.is_stopping and self._state.restart_epoch):
             return
         if running.pid == self._known.pid and postmaster.has_recorded_options(self._data):
-            self._state.is_unlocked = False
+            was_unlocked, self._state.is_unlocked = self._state.is_unlocked, False
             await self._start_lock.acquire(running.pid)
+            if was_unlocked:
+                self._state.on_locked_again()
 
     async def may_promote(self, epoch: int) -> bool:
         """Ask the privileged guardian process to hold back the VIPs for a promotion.

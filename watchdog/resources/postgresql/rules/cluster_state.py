@@ -39,6 +39,7 @@ class ClusterState:
         local primary as a primary; otherwise 0."""
         self.on_restart_allowed: Callable[[], None] = lambda: None
         self.announce_unlock: Callable[[], None] = lambda: None
+        self.on_locked_again: Callable[[], object] = lambda: None
         self.may_unlock = False
         """A quorum knows that the start lock is about to be lifted for such a restart."""
         self.is_unlocked = False

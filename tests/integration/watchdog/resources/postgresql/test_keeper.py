@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
+from tests.unit.watchdog.resources.postgresql.rules.machine.situations import leader
 from watchdog.log.writer import LogWriter
-from watchdog.resources.postgresql.keeper import Keeper, KeeperStateFile
+from watchdog.resources.postgresql.keeper import NOTICE_POLLS, Keeper, KeeperStateFile
 from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartStandby
 from watchdog.resources.postgresql.rules.machine import schedule
 from watchdog.resources.postgresql.rules.machine.events import Polled, Saved
@@ -427,5 +428,21 @@ def test_a_retest_passes_only_with_fresh_evidence_that_the_server_would_start(
             await has_sampled.wait()
             task.cancel()
         assert sent == replies
+
+    play(descriptor, story)
+
+
+def test_an_unlock_notice_that_cannot_be_withdrawn_is_a_problem(descriptor):
+    async def story(harness):
+        keeper = harness.keeper
+        for notice, polls, codes in (
+            (7, NOTICE_POLLS, []),
+            (7, 1, ["primary_not_fenced"]),
+            (None, 1, []),
+        ):
+            keeper.machine = leader()._replace(unlock_notice=notice)
+            for _ in range(polls):
+                keeper._count_notice_poll(PRIMARY)
+            assert [one.code for one in keeper._state.problems] == codes
 
     play(descriptor, story)
