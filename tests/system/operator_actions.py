@@ -59,15 +59,13 @@ def complaints(cluster, name) -> set[str]:
 
 def expect_no_complaints(cluster) -> None:
     """An ordinary healthy setup must have no problem and no warning on any node."""
-    found = set()
 
     def is_clean() -> bool:
-        found.clear()
-        found.update(*(complaints(cluster, name) for name in cluster.names))
-        return not found
+        return not any(complaints(cluster, name) for name in cluster.names)
 
     try:
         cluster.wait("no problem or warning", is_clean, 60)
     except TooLateError as error:
-        error.add_note(f"reported: {sorted(found)}")
+        for name in cluster.names:
+            error.add_note(f"{name} reports {cluster.status(name)['failover']['problems']}")
         raise

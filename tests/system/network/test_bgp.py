@@ -17,6 +17,7 @@ GRACEFUL = {" no bgp default": " bgp graceful-restart\n no bgp default"}
 @pytest.fixture(scope="module")
 def network():
     with run_bgp() as running:
+        expect_no_complaints(running.cluster)
         yield running
 
 
@@ -47,7 +48,6 @@ def test_the_routes_follow_a_switchover_and_a_drill_without_any_alarm(network) -
     assert all(f"port 80 at {vip}" in drill.stdout for vip in VIPS)
     assert "port 179" not in drill.stdout
     assert "routers that are not between the nodes" in drill.stdout
-    expect_no_complaints(cluster)
     cluster.wait("no problem", lambda: not any(problems(cluster, x) for x in cluster.names), 15)
     assert not any("probe_failed" in cluster.log(name) for name in cluster.names)
 

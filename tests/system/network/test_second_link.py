@@ -27,6 +27,7 @@ def cluster() -> Iterator[SystemCluster]:
             for name in PAIR:
                 set_second_addresses(made, name, 6)
             wait_links_up(made)
+        expect_no_complaints(made)
         yield made
 
 
@@ -119,7 +120,6 @@ def test_a_silent_fault_of_either_link_raises_an_alarm_and_moves_nothing(
     """The witness is cut off from the coordinator, so the lease depends on the pair's links."""
     leader, standby = roles(cluster)
     there, back = (leader, standby), (standby, leader)
-    expect_no_complaints(cluster)
     with undisturbed(cluster):
         reconnect = drop(cluster, (leader, WITNESS), (WITNESS, leader), second=False)
         for ways, second in (([there, back], True), ([there], False), ([back], True)):

@@ -28,6 +28,8 @@ ETH_ALL: Final = 3
 def pair() -> Iterator[SystemCluster]:
     gateways = UNUSED_ADDRESS, ROUTER_ADDRESS
     with run_gateway_pair(gateways, vips=(f"{VIP}/24",), ask_every_ms=100) as made:
+        wait_settled(made)
+        expect_no_complaints(made)
         yield made
 
 
@@ -86,7 +88,6 @@ def rates_of(pair: SystemCluster, seconds: float) -> dict[tuple[str, str], float
 
 def test_a_firewall_moves_nothing_until_the_coordinator_stops(pair) -> None:
     leader, standby = wait_settled(pair)
-    expect_no_complaints(pair)
     with firewall(pair):
         with unmoved(pair):
             pair.wait("alone", lambda: pair.status(leader)["quorum"]["have"] == 1, PATIENCE_S)
