@@ -17,6 +17,7 @@ GRACEFUL = {" no bgp default": " bgp graceful-restart\n no bgp default"}
 @pytest.fixture(scope="module")
 def network():
     with run_bgp() as running:
+        running.wait_settled()
         expect_no_complaints(running.cluster)
         yield running
 

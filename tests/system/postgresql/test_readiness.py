@@ -205,7 +205,7 @@ def test_an_error_in_pg_hba_conf_is_a_problem(pair: SurveyedPair) -> None:
     ("line", "cause"),
     [
         ("wal_level = minimal", "WAL streaming"),
-        ("superuser_reserved_connections = 20", "must be less than"),
+        ("superuser_reserved_connections = 200", "must be less than"),
         ("shared_preload_libraries = '/etc/passwd'", "could not load library"),
         ("huge_pages = on\nshared_buffers = 4TB", "huge pages"),
     ],
