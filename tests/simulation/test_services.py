@@ -32,6 +32,7 @@ ENGINES = {
     "older files after a promotion": REDIS,
     "older files without a replica": MARIADB,
     "older files rewritten": REDIS,
+    "successor damaged": MARIADB,
     "all data lost": MYSQL,
     "machine snapshot": REDIS,
     "witness forgets": REDIS,

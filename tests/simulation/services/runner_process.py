@@ -1,6 +1,7 @@
 """Runs the shipped service runner on a simulated machine, connected to its node and guardian."""
 
 import asyncio
+import zlib
 from types import SimpleNamespace
 from typing import Any
 
@@ -12,6 +13,8 @@ from tests.simulation.services.interfaces import simulated_io
 from watchdog.child.resource_api import KEEPER, ClusterView
 from watchdog.plan.model import MemberPlan
 from watchdog.resources.process import ManagerContext, ManagerLink
+from watchdog.resources.services.rules import payload
+from watchdog.resources.services.rules.payload import ServiceRecord
 from watchdog.resources.services.runner import ServiceRunner
 from watchdog.shell.handlers.resources import ResourceRegistry
 
@@ -21,6 +24,12 @@ class RunnerProcess(ManagerProcess):
         super().__init__(machine, simulated_io)
         self.stored: bytes | None = None
         """The contents of its state file."""
+
+    @property
+    def record(self) -> ServiceRecord:
+        """The service's record in the state file."""
+        copies = payload.read(zlib.decompress(self.stored).decode()).records if self.stored else {}
+        return copies[SERVICE].record if SERVICE in copies else ServiceRecord()
 
     def look(self, view: ClusterView) -> None:
         if self.link is not None:

@@ -286,6 +286,20 @@ def primary_damaged(how: faults.Damage, world: ServiceWorld) -> None:
     faults.damage(world, primary, how)
 
 
+def successor_damaged(world: ServiceWorld) -> None:
+    """A quorum has stored a promotion, and nobody can tell that it never took place."""
+    primary, successor = _roles(world)
+    world.take_backups()
+    successor.slowness_s = 8.0
+    primary.machine.lose_power()
+    assert world.wait_until(lambda: world.is_claimed_for(successor), 2 * TAKEOVER_NS)
+    world.advance(SECOND)
+    assert not successor.is_primary
+    for machine in world.machines:
+        machine.lose_power()
+    faults.damage(world, successor, faults.older_files)
+
+
 def all_data_lost(world: ServiceWorld) -> None:
     """The operator promotes the same server again, at the position of its first promotion."""
     for server in _roles(world):
@@ -380,6 +394,7 @@ SCENARIOS: Final = {
     "primary lost": Scenario(primary_lost),
     "one replica lags": Scenario(primary_lost, "3"),
     "switchover while promoting": Scenario(switchover_while_promoting, "3"),
+    "successor damaged": Scenario(successor_damaged),
     "better data in a pause": Scenario(better_data_in_a_pause, "3"),
     "crash in a pause": Scenario(crash_in_a_pause),
     "replica restarts": Scenario(replica_restarts, "3"),

@@ -165,7 +165,14 @@ class ServiceWorld(World):
         """No voter saw the end of the primary, which has since lost its position or its files."""
         waits = self.describe()
         suspects = self.servers if issubclass(self.engine.server, Redis) else self.damaged
+        if "lost or replaced" in waits and any(map(self.is_claimed_for, self.damaged)):
+            return True  # it may have been promoted, and have served
         return any(f"cannot be compared: {server.name} " in waits for server in suspects)
+
+    def is_claimed_for(self, server: Server) -> bool:
+        """Return True if the newest record announces `server` as a primary without replicas."""
+        newest = max((x.keeper.record for x in self.machines), key=lambda record: record.key)
+        return newest.is_claim and newest.primary == server.name and not newest.replicas
 
     def describe(self) -> str:
         states = [f"{server.name}: {server.describe()}" for server in self.servers]
