@@ -187,6 +187,7 @@ class SessionPool:
 
     def __init__(self) -> None:
         self._is_keeping = False
+        self._loaded_at: str | None = None
         self._spare: tuple[Postmaster, PgSession] | None = None
 
     @contextlib.contextmanager
@@ -202,6 +203,7 @@ class SessionPool:
     @contextlib.asynccontextmanager
     async def borrow(self, server: Postmaster, user: str) -> AsyncIterator[PgSession]:
         """Yield a session, which is discarded after any exception. Raises like `log_in`."""
+        loaded_at = self._loaded_at
         if self._spare and self._spare[0] == server and self._spare[1].is_reusable():
             (_, session), self._spare = self._spare, None
         else:
@@ -210,10 +212,16 @@ class SessionPool:
         with contextlib.ExitStack() as undo:
             undo.callback(session.close)
             yield session
-            if self._is_keeping:
+            if self._is_keeping and loaded_at == self._loaded_at:
                 self.clear()  # the other one may not have seen this borrower's reload yet
                 self._spare = server, session
                 undo.pop_all()
+
+    def note_load_time(self, loaded_at: str | None) -> None:
+        """Retire the sessions from before a reload: they keep the old `log_connections`."""
+        if loaded_at != self._loaded_at:
+            self._loaded_at = loaded_at
+            self.clear()
 
     def clear(self) -> None:
         if self._spare is not None:

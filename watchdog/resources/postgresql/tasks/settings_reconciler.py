@@ -99,6 +99,8 @@ class SettingsReconciler:
                 replication.publish(down)
                 self._state.set_problems("slots", ())
             elif inputs != seen or loop.time() >= due:
+                if self._state.primary is not None:  # a failover needs the spare session
+                    replication.sessions.note_load_time(self._state.loaded_at)
                 await self.tend(found)
                 is_settled = replication.info.is_streaming or inputs[1] == replication.node
                 is_settled &= self._members is None or self._members.is_settled
