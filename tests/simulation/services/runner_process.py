@@ -26,7 +26,7 @@ class RunnerProcess(ManagerProcess):
         """The contents of its state file."""
 
     @property
-    def record(self) -> ServiceRecord:
+    def stored_record(self) -> ServiceRecord:
         """The service's record in the state file."""
         copies = payload.read(zlib.decompress(self.stored).decode()).records if self.stored else {}
         return copies[SERVICE].record if SERVICE in copies else ServiceRecord()

@@ -171,7 +171,7 @@ class ServiceWorld(World):
 
     def is_claimed_for(self, server: Server) -> bool:
         """Return True if the newest record announces `server` as a primary without replicas."""
-        newest = max((x.keeper.record for x in self.machines), key=lambda record: record.key)
+        newest = max((x.keeper.stored_record for x in self.machines), key=lambda record: record.key)
         return newest.is_claim and newest.primary == server.name and not newest.replicas
 
     def describe(self) -> str:
