@@ -277,6 +277,7 @@ class MariadbServer:
             reply = await client.stdout.readuntil(END)
         except asyncio.IncompleteReadError:
             errors = await client.stderr.read(MARIADB_REPLY_SIZE_MAX)
+            await client.wait()
             line = outcomes.last_line(outcomes.decoded(errors))
             raise OSError(line.partition(": ")[2] or line or "its client has exited") from None
         except asyncio.LimitOverrunError:

@@ -1,6 +1,7 @@
 """What the watch reads from a fake Redis on a Unix socket, and from a fake SQL client."""
 
 import asyncio
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -254,5 +255,18 @@ def test_the_mysql_of_oracle_has_a_stamp_and_settings_but_no_position_to_wait_fo
         assert not isinstance(planner.services["db"].stamp, DataStamp)
         await asyncio.sleep(1)  # the loop reaps the client
         log.close()
+
+    asyncio.run(story())
+
+
+def test_a_client_that_fails_is_reaped_before_its_error_is_reported(tmp_path):
+    put_script(tmp_path / "client", 'echo "ERROR: $$" >&2; exec sleep 0.2 <&- >&- 2>&-')
+    params = {"client_binary": str(tmp_path / "client"), "socket": str(tmp_path / "s")}
+    server = MariadbServer(ServicePlan("db", "", "ocf", "/mariadb", params, where="promoted"))
+
+    async def story():
+        with pytest.raises(OSError, match=r"^\d+$") as pid:
+            await server.has_position()
+        assert not Path("/proc", str(pid.value)).exists()
 
     asyncio.run(story())
