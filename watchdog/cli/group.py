@@ -25,7 +25,7 @@ SETUP: Final = {
     "reload": ("watchdog.cli.daemon.reload", "Reload the daemon's configuration file."),
     "node": (
         "watchdog.cli.operations.node",
-        "Add, remove or replace a node while the cluster runs.",
+        "List, add, remove or replace the cluster's nodes.",
     ),
     "key": ("watchdog.cli.operations.key", "Generate or rotate the cluster's authentication key."),
     "demo": ("watchdog.cli.demo.main", "Run a local three-node cluster and inject failures."),
@@ -122,14 +122,31 @@ EQUIVALENTS: Final = {
     **dict.fromkeys(("maintenance", "freeze", "disable"), "quorumdog pause --for 30m"),
     **dict.fromkeys(("unpause", "unfreeze", "continue"), "quorumdog resume"),
     **dict.fromkeys(("standby", "cordon", "evacuate"), "quorumdog drain NODE --for 2h"),
-    **dict.fromkeys(("undrain", "unstandby", "uncordon"), "quorumdog drain NODE --off"),
+    **dict.fromkeys(("undrain", "unstandby", "uncordon"), "quorumdog drain NODE --cancel"),
     **dict.fromkeys(("resource", "resources"), "quorumdog service"),
+    **dict.fromkeys(("list", "members"), "quorumdog node list"),
     "stonith": "quorumdog fence test",
     "cleanup": "quorumdog service reset",
     **dict.fromkeys(("add", "remove", "replace", "join", "member"), "quorumdog node --help"),
     **dict.fromkeys(("validate", "configtest", "test", "config"), "quorumdog check"),
 }
 """Subcommands that users know from other tools, and the equivalent to suggest for each."""
+LOST_PEER: Final = ("form --without NODE", "continue without a node that you have powered off")
+AMBIGUOUS: Final = {
+    "promote": (
+        ("switchover NODE", "move the VIPs and the primary gracefully"),
+        ("takeover", "promote the local PostgreSQL server despite data loss"),
+        ("service promote NAME", "promote a service on this node despite data loss"),
+        LOST_PEER,
+    ),
+    "fenced": (("service fenced NODE", "start the services without the fence agent"), LOST_PEER),
+    "cancel": (
+        ("drain NODE --cancel", "cancel a drain"),
+        ("pause --cancel", "cancel a pause"),
+        ("switchover --cancel", "cancel a scheduled switchover"),
+    ),
+}
+"""Words that could mean several commands. Their risks differ, so the user must choose."""
 CLUSTER: Final = "--cluster"
 STDOUT: Final = "quorumdog.stdout"
 EXITS_ON_BROKEN_PIPE: Final = ("demo",)
@@ -209,6 +226,8 @@ def _fail_unknown_command(ctx: click.Context, subcommand: str) -> NoReturn:
     hint = f"did you mean `{close[0]}`?" if close else f"available commands: {', '.join(VERBS)}"
     if subcommand.lower() in EQUIVALENTS:
         hint = f"type `{EQUIVALENTS[subcommand.lower()]}`"
+    if choices := AMBIGUOUS.get(subcommand.lower()):
+        hint = "choose one:" + "".join(f"\n  quorumdog {one:<21} {text}" for one, text in choices)
     ctx.fail(f"unknown command `{subcommand}`; {hint}")
 
 

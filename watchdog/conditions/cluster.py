@@ -51,7 +51,7 @@ COORDINATOR_UNCONFIRMED: Final = NO_COORDINATOR.variant(
 )
 ONLY_DRAINED_LEFT: Final = NO_COORDINATOR.variant(
     cause="no node is the coordinator, because {peer} is drained and no other node can take over",
-    remedy="if {peer} can serve, run `quorumdog drain {peer} --off`",
+    remedy="if {peer} can serve, run `quorumdog drain {peer} --cancel`",
 )
 PRIMARY_NOWHERE: Final = NO_COORDINATOR.variant(
     cause="no node is the coordinator, because PostgreSQL has no primary ({reasons})",
@@ -315,7 +315,7 @@ DRAINED: Final = Condition(
     "problems are not listed.",
     confirm="`quorumdog status` shows who drained it, and until when.",
     cause="{node} is drained",
-    remedy="when the work is done, run `quorumdog drain {node} --off`",
+    remedy="when the work is done, run `quorumdog drain {node} --cancel`",
 )
 
 HANDOVER_FAILED: Final = Condition(

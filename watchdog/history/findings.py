@@ -16,7 +16,7 @@ from watchdog.status.reasons import DRILL_REASON
 COMMANDS: Final = {
     "planned switchover": "switchover --at TIME",
     "end of planned switchover": "switchover --cancel",
-    "end of drain": "drain --off",
+    "end of drain": "drain --cancel",
     "end of pause": "resume",
 }
 """Maps the name of a command in the log to its command line, where the two differ."""

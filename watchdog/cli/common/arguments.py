@@ -38,12 +38,18 @@ HINTS: Final = {
     "nodes": "it lists all nodes; to change them: `quorumdog node --help`",
     "wait": "for a coordinator: `quorumdog wait --coordinator {word}`",
     "form": "it applies to the local node and takes no name",
+    **dict.fromkeys(
+        ("takeover", "promote"),
+        "it applies to the local PostgreSQL server; for a service: `quorumdog service promote"
+        " NAME`; for a planned move: `quorumdog switchover NODE`",
+    ),
+    "resume": "it cancels a pause; for a drain: `quorumdog drain {word} --cancel`",
     "run": "to select the local node: `--node {word}`",
 }
 """Maps a command to the hint for an unexpected argument, which replaces `{word}`."""
 GROUP_HINTS: Final = {
     "service": "the name comes last: `quorumdog service restart NAME`",
-    "node": "to list the members: `quorumdog status`",
+    "node": "for maintenance: `quorumdog drain`; for lost nodes: `quorumdog form --help`",
     "postgresql": "to see the servers: `quorumdog status`",
     "fence": "to test the fence agent: `quorumdog fence test`",
     "hook": "to test a hook: `quorumdog hook test escalation`",
@@ -52,6 +58,18 @@ GROUP_HINTS: Final = {
 SUMMARY_MAX: Final = 200
 MULTI_VALUE_OPTIONS: Final = frozenset({"--nodes", "--vip", "--witness"})
 """Options that consume all following arguments up to the next option."""
+
+
+class Alias(click.Command):
+    """Another name for the command `quorumdog PATH`, with the same parser and callback."""
+
+    def __init__(self, name: str, command: click.Command, path: str) -> None:
+        text = f"The same as `quorumdog {path}`."
+        super().__init__(name, params=command.params, help=text)
+        self._command = command
+
+    def make_context(self, *args: Any, **extra: Any) -> click.Context:  # noqa: ANN401
+        return self._command.make_context(*args, **extra)
 
 
 class HintingGroup(click.Group):
@@ -88,9 +106,14 @@ class HintingCommand(click.Command):
             word = ctx.args[0]
             hint = HINTS.get(ctx.info_name or "", "see --help")
             if is_file(word):
-                hint = f"for another file: `quorumdog {ctx.info_name} --config {word}`"
+                hint = f"for another file: `quorumdog {_path(ctx)} --config {word}`"
             ctx.fail(f"{ctx.info_name} does not take {word!r}; {hint.format(word=word)}")
         return ctx.args
+
+
+def _path(ctx: click.Context) -> str:
+    """Return the words that selected the command, without the program's name."""
+    return f"{_path(ctx.parent)} {ctx.info_name}".lstrip() if ctx.parent else ""
 
 
 def is_file(word: str) -> bool:

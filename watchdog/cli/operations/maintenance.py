@@ -49,8 +49,9 @@ from watchdog.status.switchover import SETTLED_S, handover_failure
 FOR_HELP: Final = "How long: 90s, 30m, 2h, 3d."
 FOREVER_HELP: Final = "Until it is cancelled manually."
 REASON_HELP: Final = "Shown in `status`, the log and the history of all nodes."
+CANCEL_FLAGS: Final = ("--cancel", "--off")
 CANCEL_COMMANDS: Final = {
-    "drain": "quorumdog drain {node} --off",
+    "drain": "quorumdog drain {node} --cancel",
     "pause": "quorumdog resume",
     "switchover": "quorumdog switchover --cancel",
 }
@@ -68,6 +69,11 @@ def duration_fields(span: str | None, *, forever: bool) -> dict[str, object]:
         return {"for_ms": read_span(span)}
     except click.BadParameter as error:
         raise click.UsageError(f"--for {error.message}") from None
+
+
+def _refuse_duration(span: str | None, *, forever: bool) -> None:
+    if span is not None or forever:
+        raise click.UsageError("--cancel or --off cannot be combined with --for or --forever")
 
 
 def parse_reason(_: click.Context, __: click.Parameter, value: str) -> str:
@@ -145,7 +151,7 @@ LASTING: Final = (Code.DRAINED, Code.UNREACHABLE, Code.DRILL_FAILED)
     help="Shown in the log and in `status`.",
 )
 @click.option("--at", metavar="TIME", help="Schedule it for 02:30, or 2026-01-31 02:30.")
-@click.option("--cancel", is_flag=True, help="Cancel the switchover scheduled with --at.")
+@click.option(*CANCEL_FLAGS, is_flag=True, help="Cancel the switchover scheduled with --at.")
 @click.option("--dry-run", is_flag=True, help="Only show what would happen.")
 @click.option("--force", is_flag=True, help="Accept a target that is known not to work.")
 @click.option("--wait", is_flag=True, help="Return when the other node has taken over completely.")
@@ -336,7 +342,7 @@ WAIT_S: Final = 30.0
 @click.argument("name", metavar="NODE")
 @click.option("--for", "span", metavar="TIME", help=FOR_HELP)
 @click.option("--forever", is_flag=True, help=FOREVER_HELP)
-@click.option("--off", is_flag=True, help="Cancel the drain, so that the node is eligible again.")
+@click.option(*CANCEL_FLAGS, is_flag=True, help="Cancel the drain: the node is eligible again.")
 @click.option("--force", is_flag=True, help="Hand over even to a node that is known not to work.")
 @click.option("--reason", default="", callback=parse_reason, help=REASON_HELP)
 def drain_command(
@@ -344,7 +350,7 @@ def drain_command(
     name: str,
     span: str | None,
     forever: bool,
-    off: bool,
+    cancel: bool,
     force: bool,
     reason: str,
     **where: Unpack[DaemonOptions],
@@ -353,7 +359,7 @@ def drain_command(
 
     Example: quorumdog drain beta --for 2h --reason "new disk"
 
-    To finish early: quorumdog drain beta --off
+    To finish early: quorumdog drain beta --cancel
 
     If NODE is the coordinator, it hands over first, and this command returns when another node has
     taken over; if no other node could serve, the drain is refused. A drain survives daemon restarts
@@ -364,15 +370,15 @@ def drain_command(
     Exit code: 0 done, 1 refused or not handed over (the reason is printed), 3 the daemon is
     unreachable.
     """
-    if off and (span is not None or forever):
-        raise click.UsageError("--off cannot be combined with --for or --forever")
     fields: dict[str, object] = {"off": True}
-    if not off:
+    if cancel:
+        _refuse_duration(span, forever=forever)
+    else:
         fields = {"reason": reason, **duration_fields(span, forever=forever)}
     daemon = find(**where)
     status = daemon.status()
     name = arguments.node(name, status["nodes"])
-    if name == status["coordinator"] and not (off or force):
+    if name == status["coordinator"] and not (cancel or force):
         warn_of_lost_slots(status)
         status = wait_until_settled(daemon, status, None)
         successor, found = health.switchover(status)
@@ -382,7 +388,7 @@ def drain_command(
             fail(REFUSED_CODE, printable(what), *map(printable, advice))
     fields |= {"node": name, "by": user()}
     click.echo(daemon.command("drain", fields))
-    if off:
+    if cancel:
         return
     for warning in (*_quorum_warnings(status, name), *_switchover_warnings(status, name, fields)):
         click.echo(f"warning: {printable(warning)}")
@@ -453,7 +459,7 @@ def _wait(daemon: DaemonSocket, name: str) -> None:
         REFUSED_CODE,
         why,
         "it keeps trying to hand over; `quorumdog status` shows the reasons",
-        f"`quorumdog drain {name} --off` cancels the drain",
+        f"`quorumdog drain {name} --cancel` cancels the drain",
     )
 
 
@@ -469,8 +475,9 @@ whose checks pass. `quorumdog resume` cancels the pause."""
 @click.option("--for", "span", metavar="TIME", help=FOR_HELP)
 @click.option("--forever", is_flag=True, help=FOREVER_HELP)
 @click.option("--reason", default="", callback=parse_reason, help=REASON_HELP)
+@click.option(*CANCEL_FLAGS, is_flag=True, help="Cancel the pause; the same as `quorumdog resume`.")
 def pause_command(
-    *, span: str | None, forever: bool, reason: str, **where: Unpack[DaemonOptions]
+    *, span: str | None, forever: bool, cancel: bool, reason: str, **where: Unpack[DaemonOptions]
 ) -> None:
     """Keep health checks from moving the VIPs while you work on the services.
 
@@ -483,6 +490,10 @@ def pause_command(
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
+    if cancel:
+        _refuse_duration(span, forever=forever)
+        click.get_current_context().invoke(resume_command, **where)
+        return
     fields = duration_fields(span, forever=forever)
     daemon = find(**where)
     # Exits if the daemon is not that of --node.

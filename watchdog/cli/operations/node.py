@@ -1,10 +1,11 @@
-"""`quorumdog node`: add, remove or replace a member, and print the operator's next steps.
+"""`quorumdog node`: list or change the members, and print the operator's next steps.
 
-The command starts with a dry run, so that it does not move the VIPs for a change that would then be
+A change starts with a dry run, so that it does not move the VIPs for a change that would then be
 refused. Once a quorum has stored the change, the nodes complete it even if the command is
 interrupted.
 """
 
+import json
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, Unpack
@@ -12,7 +13,7 @@ from typing import Any, Final, Unpack
 import click
 
 from watchdog.cli.common import arguments
-from watchdog.cli.common.arguments import DAEMON_PARAMS, Duration, HintingGroup
+from watchdog.cli.common.arguments import DAEMON_PARAMS, JSON_HELP, Duration, HintingGroup
 from watchdog.cli.common.local import (
     REFUSED_CODE,
     DaemonOptions,
@@ -22,6 +23,8 @@ from watchdog.cli.common.local import (
     find,
     printable,
 )
+from watchdog.cli.common.output import columns
+from watchdog.cli.monitoring.status_table import node_table
 from watchdog.cli.operations import maintenance
 from watchdog.cli.operations.maintenance import REPLY_TIMEOUT_S
 from watchdog.config.local.addresses import broadcasts, interface_addresses
@@ -31,6 +34,7 @@ from watchdog.status.reply import MembershipStatus, StatusReply
 from watchdog.status.symptoms import SETTLED
 
 VERB: Final = "change_members"
+PIPE_WIDTH: Final = 1000
 POLL_S: Final = 0.05
 CONNECT_S: Final = 1.0
 """How long a new node that is already running may take to connect."""
@@ -275,12 +279,28 @@ OPTIONS: Final = (
 
 @click.group(cls=HintingGroup)
 def command() -> None:
-    """Add, remove or replace a node while the cluster runs.
+    """List the nodes, or add, remove or replace one while the cluster runs.
 
-    Run the command once, on any member. The VIPs move only if the node that holds them leaves.
+    Make a change once, on any member. The VIPs move only if the node that holds them leaves.
     Afterwards, copy the printed lines into every node's configuration file and run `quorumdog
     reload` there. A completed or interrupted command can safely be repeated.
     """
+
+
+@command.command("list", params=[*DAEMON_PARAMS])
+@click.option("--json", "as_json", is_flag=True, help=JSON_HELP)
+def list_nodes(*, as_json: bool, **where: Unpack[DaemonOptions]) -> None:
+    """List the nodes, as `quorumdog status` does. `*` marks the coordinator.
+
+    Exit code: 0 shown, even if the cluster has a problem; 1 refused; 3 the daemon is unreachable.
+    """
+    daemon = find(**where)
+    if as_json:
+        raw = daemon.raw_status()
+        keys = ("schema", "local", "coordinator", "nodes")
+        click.echo(json.dumps({key: raw.get(key) for key in keys}, indent=2))
+    else:
+        _print(*node_table(daemon.status(), columns(1, PIPE_WIDTH)))
 
 
 @command.command(params=[*OPTIONS], epilog=EXIT_CODES)

@@ -132,7 +132,11 @@ ACCEPT_LOSS = click.Option(
 
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS, ACCEPT_LOSS])
-def takeover_command(*, accept_loss: bool, **where: Unpack[DaemonOptions]) -> None:
+@click.option("--without", hidden=True)
+@click.option("--yes", is_flag=True, hidden=True)
+def takeover_command(
+    *, accept_loss: bool, without: str | None, yes: bool, **where: Unpack[DaemonOptions]
+) -> None:
     """Make this node's PostgreSQL server the primary although commits may be lost.
 
     Use this on a standby when `quorumdog status` shows that the cluster waits for a lost primary,
@@ -140,10 +144,21 @@ def takeover_command(*, accept_loss: bool, **where: Unpack[DaemonOptions]) -> No
     lost; confirm with --accept-loss. All other servers then become standbys, including a running
     primary, and the commits that only they have are discarded.
 
+    For a replicated service, use `quorumdog service promote`. To take over from the lost peer of a
+    pair, use `quorumdog form --without PEER`.
+
     Exit code: 0 the node stands for election, 1 refused or not confirmed (the reason is printed), 3
     the daemon is unreachable.
     """
-    choose_data("takeover", where, accept_loss=accept_loss)
+    # Each confirmation covers one risk, so neither stands in for the other.
+    if without is None:
+        if yes:
+            raise click.UsageError("--yes does not confirm a loss of data; use --accept-loss")
+        choose_data("takeover", where, accept_loss=accept_loss)
+    elif accept_loss:
+        raise click.UsageError("--without and --accept-loss are separate steps; run them in turn")
+    else:
+        click.get_current_context().invoke(form_command, without=without, yes=yes, **where)
 
 
 def choose_data(verb: str, where: DaemonOptions, *, accept_loss: bool) -> None:

@@ -71,7 +71,7 @@ def test_drain_fails_if_the_node_remains_coordinator(
         found = run(tmp_path / "s", "a", "--for", "2h")
     assert found.exit_code == 1
     assert "a is still the coordinator" in found.stderr
-    assert "`quorumdog drain a --off`" in found.stderr
+    assert "`quorumdog drain a --cancel`" in found.stderr
 
 
 @pytest.mark.parametrize(

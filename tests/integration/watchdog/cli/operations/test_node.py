@@ -26,7 +26,7 @@ from watchdog.shell.views.status import ProcessState, view
         ("remove c c", "c is named twice"),
         ("remove", "Missing argument"),
         ("remove c --timeout soon", "write a duration"),
-        ("list", "to list the members: `quorumdog status`"),
+        ("drain", "for maintenance: `quorumdog drain`"),
     ],
 )
 def test_invalid_arguments_are_rejected_before_contacting_the_daemon(words: str, said: str) -> None:

@@ -62,7 +62,7 @@ def test_each_maintenance_entry_shows_the_command_that_cancels_it() -> None:
     drain, pause = found
     assert drain == (
         f"beta is drained until {at(13)} by root: new disk "
-        "(`quorumdog drain beta --off` cancels it)"
+        "(`quorumdog drain beta --cancel` cancels it)"
     )
     assert pause == (
         "paused indefinitely by root: new disk; health checks, priorities and failback cause no"
@@ -105,7 +105,7 @@ def test_status_warns_when_only_drained_nodes_are_left() -> None:
     found = body(row("drain", "beta"), nodes=core["nodes"], coordinator=None)
     text = render(found)
     assert text.splitlines()[1].startswith("OUTAGE: no node is the coordinator")
-    assert "`quorumdog drain beta --off`" in text
+    assert "`quorumdog drain beta --cancel`" in text
     assert exit_code(found) == 1
 
 
