@@ -165,6 +165,8 @@ fix: $(STAMP) ## format, apply safe fixes, regenerate the state diagrams and ref
 	$(PY) -m tests.conventions.keeper_phases > docs/internals/keeper-phases.md
 	$(PY) -m tests.conventions.service_phases > docs/internals/service-phases.md
 	$(PY) -m tests.conventions.condition_reference
+	$(PY) -m tests.conventions.log_reference
+	$(PY) -m tests.conventions.references
 
 sim: $(STAMP) ## simulate: HOURS=100 cluster-hours, or SEEDS=20000, or SEED=123 with its trace
 	$(PY) -m tests.simulation $(if $(SEED),--seed $(SEED),$(if $(SEEDS),--seeds $(SEEDS),--hours $(HOURS))) \

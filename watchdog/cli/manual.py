@@ -21,7 +21,7 @@ from typing import Final, Literal
 import click
 
 from watchdog import __version__
-from watchdog.cli.common.arguments import SUMMARY_MAX
+from watchdog.cli.common.arguments import SUMMARY_MAX, Alias
 from watchdog.cli.common.clusters import DIRECTORY
 from watchdog.cli.group import CLUSTER, SECTIONS, VERBS, main
 from watchdog.config.options import ANY, OPTIONS
@@ -56,6 +56,11 @@ class Option:
     default: str | None = None
     is_required: bool = False
 
+    @property
+    def description(self) -> str:
+        default = f" Default: `{self.default}`." if self.default else ""
+        return self.help + default + (" Required." if self.is_required else "")
+
 
 @dataclass(frozen=True, slots=True)
 class Command:
@@ -67,6 +72,7 @@ class Command:
     options: tuple[Option, ...]
     arguments: tuple[Value, ...]
     subcommands: tuple["Command", ...]
+    is_alias: bool
 
     @property
     def name(self) -> str:
@@ -103,6 +109,7 @@ def _describe(command: click.Command, path: tuple[str, ...]) -> Command:
     texts = (inspect.cleandoc(text) for text in (command.help, command.epilog) if text)
     return Command(
         path=path,
+        is_alias=isinstance(command, Alias),
         summary=VERBS[path[1]][1] if len(path) == 2 else command.get_short_help_str(SUMMARY_MAX),
         description="\n\n".join(texts),
         usage=" ".join(command.collect_usage_pieces(ctx)),
@@ -222,7 +229,7 @@ def markdown(text: str) -> Iterator[str]:
             yield from markdown("\n".join(lines[1:]))
         elif block.startswith("|"):
             yield from _table(lines)
-        else:
+        elif not block.startswith("<!--"):
             yield from _prose(block)
 
 
@@ -252,11 +259,12 @@ def _prose(block: str) -> Iterator[str]:
         yield inline(item)
 
 
+def table_cells(line: str) -> list[str]:
+    return [cell.strip().replace(r"\|", "|") for cell in re.split(r"(?<!\\)\|", line)[1:-1]]
+
+
 def _table(lines: Sequence[str]) -> Iterator[str]:
-    columns, _, *rows = (
-        [cell.strip().replace(r"\|", "|") for cell in re.split(r"(?<!\\)\|", line)[1:-1]]
-        for line in lines
-    )
+    columns, _, *rows = map(table_cells, lines)
     for first, *cells in rows:
         yield ".TP"
         if columns == OPTION_COLUMNS:
@@ -342,9 +350,8 @@ def _usage(command: Command) -> str:
 def _options(options: Iterable[Option]) -> Iterator[str]:
     for option in options:
         value = f" {italic(option.value.metavar)}" if option.value else ""
-        default = f" Default: `{option.default}`." if option.default else ""
         yield from (".TP", ", ".join(map(bold, option.flags)) + value)
-        yield inline(option.help + default + (" Required." if option.is_required else ""))
+        yield inline(option.description)
 
 
 # --- bash

@@ -14,15 +14,15 @@ from watchdog.core.two_node.deciding_vote import ABSENCE_MAX_NS
 from watchdog.plan.model import NodePlan
 from watchdog.timing.duration import format_ms
 from watchdog.timing.instant import MS
+from watchdog.timing.intervals import Timing
 
 
 def budget(config: Config) -> list[str]:
     """Return the lines that explain the failover times; the first names the timing profile."""
     timing = timing_of(config.cluster, config.hooks, config.timing)
     ms = in_ms(timing)
-    tolerated = (ms["soft"] - ms["beacon"] - ms["rtt_max"]) / 1000
     kind = "own" if config.timing.model_fields_set else config.cluster.timing
-    silence = f"{tolerated:.2f} s without replies from a quorum cause no failover"
+    silence = f"{tolerated_silence(timing)} without replies from a quorum cause no failover"
     off = f"{ms['hard'] / 1000:.2f} s after the last lease renewal (hard)"
     promise = f"no other node is elected for {ms['promise'] / 1000:.2f} s"
     lines = [
@@ -47,6 +47,12 @@ def budget(config: Config) -> list[str]:
     return [f"timing {kind}, scheduling {config.cluster.scheduling}", *lines]
 
 
+def tolerated_silence(timing: Timing) -> str:
+    """Format how long a coordinator keeps its lease, at least, without replies from a quorum."""
+    ms = in_ms(timing)
+    return f"{(ms['soft'] - ms['beacon'] - ms['rtt_max']) / 1000:.2f} s"
+
+
 def summary(config: Config) -> str:
     """Return the worst-case failover time as one short sentence."""
     times = failover_ms(config)
@@ -55,7 +61,7 @@ def summary(config: Config) -> str:
     fencing = " plus fencing" if config.cluster.fence is not None else ""
     outcome = "another node leads" if config.postgresql and not config.vip else "the VIP is back"
     more = fencing + _routing(config)
-    return f"after a silent failure, {outcome} in {_seconds(times[2])} at worst{more}"
+    return f"after a silent failure, {outcome} in {format_seconds(times[2])} at worst{more}"
 
 
 def _routing(config: Config) -> str:
@@ -67,7 +73,7 @@ def _routing(config: Config) -> str:
     return " plus route convergence" if is_routed else ""
 
 
-def _seconds(ms: int) -> str:
+def format_seconds(ms: int) -> str:
     return f"{(ms + 5) // 10 / 100:.2f} s"
 
 
@@ -89,7 +95,7 @@ def _silent_death(config: Config, promise_ms: int) -> str:
     if times is None:
         seconds = (ABSENCE_MAX_NS // MS + promise_ms) / 1000
         return f"the standby waits for `quorumdog form --without NODE`, which takes {seconds:.0f} s"
-    best, median, worst = map(_seconds, times)
+    best, median, worst = map(format_seconds, times)
     fencing = ", plus the fencing" if active_mode(config.cluster, config.nodes) == "fence" else ""
     more = _routing(config) + fencing
     return f"the VIP is back after {best} at best, {median} typically, {worst} at worst{more}"

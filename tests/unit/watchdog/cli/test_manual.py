@@ -46,7 +46,7 @@ def test_every_option_of_the_schema_has_an_entry_with_its_type_and_default():
         note = " (required)" if option.required else default
         name = next(part for part in reversed(option.path) if part != ANY)
         assert (name, manual.italic(option.kind) + note) in tags
-    assert not re.search(r"\\\(ga|\]\(|\*\*|^\|", page, re.MULTILINE), "Markdown is left"
+    assert not re.search(r"\\\(ga|\]\(|\*\*|^\||<!", page, re.MULTILINE), "Markdown is left"
 
 
 @pytest.mark.parametrize(

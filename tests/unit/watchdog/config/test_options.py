@@ -7,7 +7,7 @@ import pytest
 
 from tests.support import REPOSITORY
 from watchdog.config.options import OPTIONS, Option, did_you_mean, hint_for_unknown, siblings
-from watchdog.config.timing import PROFILES, in_ms, timing_for
+from watchdog.config.timing import in_ms, timing_for
 
 PAGE = (REPOSITORY / "docs/reference/configuration.md").read_text(encoding="utf-8")
 PROBE_KINDS = next(o.kind for o in OPTIONS.values() if o.path[-1] == "kind").split(" | ")
@@ -46,29 +46,6 @@ def test_option_is_documented_with_its_kind_and_default(option: Option) -> None:
 
 def test_page_documents_no_option_that_does_not_exist() -> None:
     assert sorted(documented()) == sorted(row_of(option) for option in OPTIONS.values())
-
-
-def profile_columns() -> dict[str, dict[str, str]]:
-    """Return the table of `[timing]` on the page: profile -> option -> cell."""
-    section = PAGE.partition("### `[timing]`")[2].partition("\n#")[0]
-    lines = re.findall(r"^\| (.*) \|$", section, re.MULTILINE)
-    options, _meanings, *columns = zip(*(line.split(" | ") for line in lines), strict=True)
-    names = [option.strip("`") for option in options[1:]]
-    return {profile: dict(zip(names, cells, strict=True)) for profile, *cells in columns}
-
-
-@pytest.mark.parametrize("hook", [False, True])
-@pytest.mark.parametrize("profile", PROFILES)
-def test_documented_profile_equals_the_code(profile: str, hook: bool) -> None:
-    """Users calculate with the numbers on the page."""
-    ms = in_ms(timing_for(profile, hook=hook))
-    shown = {**ms, "retry": f"{ms['retry_min']}-{ms['retry_max']}"}
-    for name, cell in profile_columns()[profile].items():
-        assert cell.split()[-1 if hook else 0].strip("()") == str(shown[name]), name
-
-
-def test_every_profile_is_documented() -> None:
-    assert set(profile_columns()) == set(PROFILES)
 
 
 def test_timing_options_are_the_numbers_of_the_table() -> None:

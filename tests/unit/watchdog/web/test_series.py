@@ -1,22 +1,10 @@
-"""The list of series: documented, and named by the rules of Prometheus."""
+"""The series are named by the rules of Prometheus."""
 
 import re
 
 import pytest
 
-from tests.support import REPOSITORY
 from watchdog.web.series import SERIES
-
-PAGE = (REPOSITORY / "docs/reference/http.md").read_text(encoding="utf-8")
-NAME = re.compile(r"`quorumdog_([a-z_]+)(?:\{([a-z, ]+)\})?`")
-
-
-def test_the_page_of_the_health_port_lists_every_series_with_its_labels() -> None:
-    """Users build their dashboards from the page."""
-    documented = {
-        name: tuple(labels.split(", ")) if labels else () for name, labels in NAME.findall(PAGE)
-    }
-    assert documented == {name: series.labels for name, series in SERIES.items()}
 
 
 @pytest.mark.parametrize("name", SERIES)
