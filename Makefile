@@ -28,7 +28,7 @@ SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packagin
 	tests/*/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
 
 .PHONY: help setup demo test newcomers long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
-	bench delays cover install uninstall deb rpm packages soak mutate
+	bench delays cover install uninstall deb rpm packages soak mutate docs
 .DEFAULT_GOAL := help
 # Targets run one at a time, even with -j. Only the parts of `check` and `test` run in parallel.
 ifeq ($(filter part-%,$(MAKECMDGOALS)),)
@@ -167,6 +167,23 @@ fix: $(STAMP) ## format, apply safe fixes, regenerate the state diagrams and ref
 	$(PY) -m tests.conventions.condition_reference
 	$(PY) -m tests.conventions.log_reference
 	$(PY) -m tests.conventions.references
+
+# The site's tools have their own environment, which no other target needs.
+DOCS_VENV := build/docs-venv
+
+$(DOCS_VENV)/.complete: requirements-docs.lock
+	@sh packaging/prerequisites.sh $(PYTHON) venv
+	@echo "Setting up $(DOCS_VENV) from $<"
+	@$(PYTHON) -m venv --clear $(DOCS_VENV)
+	@$(DOCS_VENV)/bin/python -m pip install -q --disable-pip-version-check --no-compile --require-hashes -r $<
+	@touch $@
+
+# An incremental build would not check the links of unchanged pages.
+docs: $(DOCS_VENV)/.complete ## build the manual as a searchable site in build/docs/html, and check its links
+	@rm -rf build/docs
+	LC_ALL=C.UTF-8 $(DOCS_VENV)/bin/python -P -m sphinx --quiet --fail-on-warning --conf-dir packaging/site \
+		--doctree-dir build/docs/doctrees . build/docs/html
+	@echo "Open build/docs/html/index.html in a browser."
 
 sim: $(STAMP) ## simulate: HOURS=100 cluster-hours, or SEEDS=20000, or SEED=123 with its trace
 	$(PY) -m tests.simulation $(if $(SEED),--seed $(SEED),$(if $(SEEDS),--seeds $(SEEDS),--hours $(HOURS))) \

@@ -57,6 +57,14 @@ def test_links_lead_to_files_that_exist() -> None:
     )
 
 
+def test_the_index_lists_every_document() -> None:
+    """`make docs` fails on a page that is not in its navigation."""
+    index = REPOSITORY / "docs/README.md"
+    links = re.findall(r"^ *- \[.+?\]\((.+?)\)", index.read_text(encoding="utf-8"), re.MULTILINE)
+    listed = {index, *((index.parent / link).resolve() for link in links)}
+    none(f"docs/README.md needs an item for {relative(page)}" for page in set(documents()) - listed)
+
+
 @cache
 def anchors(document: Path) -> set[str]:
     """Return the anchors of all headings in a document, as GitHub creates them."""

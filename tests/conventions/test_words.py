@@ -39,7 +39,7 @@ def test_no_leftover_markers_or_local_paths_remain() -> None:
 def test_lock_files_contain_no_location() -> None:
     """A lock file says what is installed; each machine decides where to get it."""
     locks = [(path, text) for path, text in texts() if path.endswith(".lock")]
-    assert len(locks) == 3
+    assert len(locks) == 4
     for path, text in locks:
         assert not re.search(r"://|^-|^\s*--(index|find|extra|trusted)", text, re.MULTILINE), path
         assert not re.search(r"(^|[\s=])(\.{1,2}/|/)", text, re.MULTILINE), path

@@ -1,0 +1,36 @@
+"""Renders Mermaid blocks to SVG files during the build, so that a page loads no script for them."""
+# mypy: disable-error-code="import-not-found"
+
+from pathlib import Path
+
+import merman
+from docutils import nodes
+from sphinx.application import Sphinx
+from sphinx.util import logging
+
+# merman can only estimate the width of a text, and an HTML label would be clipped to that estimate.
+SETTINGS = """---
+config: {theme: neutral, look: classic, htmlLabels: false, fontFamily: "Arial, sans-serif"}
+---
+"""
+
+
+def render_diagrams(app: Sphinx, page: nodes.document) -> None:
+    for number, block in enumerate(list(page.findall(nodes.literal_block))):
+        if block.get("language") != "mermaid":
+            continue
+        try:
+            svg = merman.Merman().render_svg(SETTINGS + block.astext(), None)
+        except merman.MermanError as error:
+            logging.getLogger(__name__).warning("invalid diagram: %s", error, location=block)
+            continue
+        file = Path(app.outdir, f"{app.env.docname}-{number}.svg")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(svg, encoding="utf-8")
+        image = f'<img class="diagram" src="{file.name}" alt="Diagram">'
+        link = f'<a href="{file.name}" title="Enlarge the diagram">{image}</a>'
+        block.replace_self(nodes.raw("", link, format="html"))
+
+
+def setup(app: Sphinx) -> None:
+    app.connect("doctree-read", render_diagrams)
