@@ -8,11 +8,12 @@ from docutils import nodes
 from sphinx.application import Sphinx
 from sphinx.util import logging
 
-# merman can only estimate the width of a text, and an HTML label would be clipped to that estimate.
-SETTINGS = """---
-config: {theme: neutral, look: classic, htmlLabels: false, fontFamily: "Arial, sans-serif"}
----
-"""
+SETTINGS = "---\nconfig: {theme: default, look: classic}\n---\n"
+# merman underestimates the width of a text, so labels are drawn smaller, and are never clipped.
+STYLE = """<style>
+p, tspan { font-family: Arial, sans-serif; font-size: 13px; line-height: 24px; }
+foreignObject { overflow: visible; }
+</style>"""
 
 
 def render_diagrams(app: Sphinx, page: nodes.document) -> None:
@@ -26,7 +27,7 @@ def render_diagrams(app: Sphinx, page: nodes.document) -> None:
             continue
         file = Path(app.outdir, f"{app.env.docname}-{number}.svg")
         file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(svg, encoding="utf-8")
+        file.write_text(svg.replace("</style>", f"</style>{STYLE}", 1), encoding="utf-8")
         image = f'<img class="diagram" src="{file.name}" alt="Diagram">'
         link = f'<a href="{file.name}" title="Enlarge the diagram">{image}</a>'
         block.replace_self(nodes.raw("", link, format="html"))
