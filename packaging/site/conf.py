@@ -12,7 +12,7 @@ release = runpy.run_path(str(HERE.parents[1] / "watchdog/__init__.py"))["__versi
 extensions = ["myst_parser", "diagrams", "navigation", "search_index"]
 
 root_doc = "docs/README"
-include_patterns = ["*.md", "bench/**", "docs/**", "examples/**", "scripts/**"]
+include_patterns = ["*.md", "docs/**", "examples/**", "scripts/**"]
 exclude_patterns = [".*", "build"]
 source_suffix = {".md": "markdown"}
 
