@@ -11,15 +11,14 @@ import pytest
 from tests.simulation.__main__ import main
 from tests.simulation.context import Violation
 from tests.simulation.services.checker import ONE_PRIMARY
-from tests.simulation.services.mix import MARIADB, MYSQL, OPAQUE, REDIS
+from tests.simulation.services.mix import MARIADB, MYSQL, OPAQUE, REDIS, SNAPSHOT_REDIS
 from tests.simulation.services.planted import SERVICE_PLANTS
-from tests.simulation.services.redis import SnapshotRedis
 from tests.simulation.services.scenarios import SCENARIOS, Scenario, boot_in_order, run_scenario
 from watchdog.core.maintenance import PAUSE
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.status.reasons import Reason, ReasonCode
-from watchdog.timing.instant import SECOND
+from watchdog.timing.instant import MS, SECOND
 
 ENGINES = {
     "one replica lags": MARIADB,
@@ -96,9 +95,9 @@ def test_an_operator_chooses_between_a_snapshot_and_a_replica_that_left_the_reco
         world.network.heal()
         primary.machine.power_on()
         assert not world.wait_until(lambda: world.primary, 40 * SECOND)
-        assert f"cannot be compared: {primary.name} " in world.describe()
+        assert f"cannot be compared: {primary.name} has crashed" in world.describe()
 
-    run_scenario(Scenario(story), REDIS._replace(server=SnapshotRedis))
+    run_scenario(Scenario(story), SNAPSHOT_REDIS)
 
 
 @pytest.mark.parametrize("fate", ["unreachable", "restarted", "listed"])
@@ -119,9 +118,51 @@ def test_an_old_snapshot_does_not_replace_the_disk_of_a_replica(fate):
             replica.machine.power_on()
         primary.machine.power_on()
         assert not world.wait_until(lambda: world.primary, 90 * SECOND)
-        assert f"cannot be compared: {primary.name} " in world.describe()
+        assert f"cannot be compared: {primary.name} has crashed" in world.describe()
 
-    run_scenario(Scenario(story), REDIS._replace(server=SnapshotRedis))
+    run_scenario(Scenario(story), SNAPSHOT_REDIS)
+
+
+@pytest.mark.parametrize(
+    ("is_first", "state_file"),
+    [(True, "current"), (False, "current"), (True, "of the claim"), (True, "lost")],
+)
+def test_a_blackout_just_after_a_promotion_does_not_promote_the_old_snapshot(is_first, state_file):
+    def story(world):
+        def advance_until(is_met):
+            for _ in range(40_000):
+                if is_met():
+                    return
+                world.advance(MS)
+                for server in world.servers:
+                    if server.process:
+                        server.process.connect_ns = 0  # a full copy takes no time
+            pytest.fail(world.describe())
+
+        if not is_first:
+            world.expect_service()
+            keeper = world.primary.machine.keeper
+            keeper.command("stop")
+            world.advance(15 * SECOND)
+            keeper.command("start")
+        advance_until(lambda: world.primary)
+        replica, primary = sorted(world.servers, key=lambda server: server.is_primary)
+        keeper, claimed = primary.machine.keeper, primary.machine.keeper.stored
+        replica.follow(primary)
+        advance_until(lambda: primary.data.written)
+        primary.save()
+        advance_until(lambda: len(replica.data.written) > len(primary.data.synced))
+        world.advance(3 * SECOND * (state_file == "lost"))  # until the stamp has the generation
+        replica.shut_down()
+        for server in world.servers:
+            server.machine.lose_power()
+        keeper.stored = {"current": keeper.stored, "of the claim": claimed}.get(state_file)
+        for server in world.servers:
+            server.machine.power_on()
+        assert not world.wait_until(lambda: primary.is_primary, 25 * SECOND)
+        assert "has crashed with `appendonly no`" in world.describe()
+
+    run_scenario(Scenario(story), SNAPSHOT_REDIS)
 
 
 def test_snapshots_of_a_clean_stop_need_no_operator():
@@ -135,12 +176,12 @@ def test_snapshots_of_a_clean_stop_need_no_operator():
         keeper.command("start")
         assert world.wait_until(lambda: world.primary, 40 * SECOND)
 
-    run_scenario(Scenario(story), REDIS._replace(server=SnapshotRedis))
+    run_scenario(Scenario(story), SNAPSHOT_REDIS)
 
 
 @pytest.mark.parametrize("name", ["primary lost", "primary frozen"])
 def test_redis_fails_over_without_an_append_only_file(name):
-    run_scenario(SCENARIOS[name], REDIS._replace(server=SnapshotRedis))
+    run_scenario(SCENARIOS[name], SNAPSHOT_REDIS)
 
 
 def test_the_record_alone_cannot_choose_among_its_replicas(monkeypatch):

@@ -10,7 +10,7 @@ from tests.simulation.postgresql.mix import GENERAL_KINDS, SWITCHOVERS
 from tests.simulation.services.agents import SERVICE, Agent, MariadbAgent, MysqlAgent, RedisAgent
 from tests.simulation.services.faults import NEED_EVIDENCE, SERVICE_FAULTS
 from tests.simulation.services.mariadb import Mariadb, SemiSyncMariadb
-from tests.simulation.services.redis import Redis
+from tests.simulation.services.redis import Redis, SnapshotRedis
 from tests.simulation.services.server import Server
 from watchdog.plan.services import ServicePlan
 from watchdog.timing.instant import SECOND
@@ -35,11 +35,14 @@ class Engine(NamedTuple):
 
 
 REDIS: Final = Engine("redis", RedisAgent, Redis)
+SNAPSHOT_REDIS: Final = Engine("redis", RedisAgent, SnapshotRedis)
 MYSQL: Final = Engine("mysql", MysqlAgent, Mariadb)
 MARIADB: Final = Engine("mariadb", MariadbAgent, SemiSyncMariadb)
 OPAQUE: Final = Engine("opaque", RedisAgent, Redis)
 """Redis under a name that the runner does not know: it has neither a position nor a stamp."""
 MEASURED_SHARE: Final = 0.85
+SNAPSHOT_SHARE: Final = 0.3
+"""Of the seeds with Redis."""
 
 
 def draw_service(
@@ -69,4 +72,6 @@ def draw_service(
     if rng.random() >= MEASURED_SHARE:
         visible = tuple(kind for kind in mix.kinds if kind not in NEED_EVIDENCE)
         return replace(mix, kinds=visible or ("blackout",)), OPAQUE, []
+    if engine is REDIS and rng.random() < SNAPSHOT_SHARE:
+        engine = SNAPSHOT_REDIS
     return mix, engine, existing

@@ -161,6 +161,11 @@ class PromotionChoice(NamedTuple):
         if holders := self.absent_holders:
             cause = Cause.HOLDER_ABSENT if len(holders) == 1 else Cause.NODES_ABSENT
             return Blocker(cause, name, ", ".join(holders))
+        if self.is_snapshot_in_doubt:
+            ranks = {x: one.rank for x, one in self.instances.items()}
+            crashed = sorted(x for x, rank in ranks.items() if rank.unlogged and not rank.is_live)
+            last = self.record.primary
+            return Blocker(Cause.SNAPSHOT_IN_DOUBT, name, last if last in crashed else crashed[0])
         cause = Cause.NOT_COMPARABLE if self.has_match else Cause.DATA_LOST
         return Blocker(cause, name, self.record.primary)
 

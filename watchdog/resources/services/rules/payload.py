@@ -84,7 +84,8 @@ class DataRank(NamedTuple):
     """The instance had no keys or tables when it was last live."""
     unlogged: int = 0
     """For Redis without an append-only file: the last generation that it has had for some seconds.
-    Its snapshot may have all of that, or be hours older. It is 0 after a clean stop."""
+    Its snapshot may have all of that, or be hours older. It is above 0 from before the first write
+    until a clean stop."""
 
 
 class ServiceRecord(NamedTuple):

@@ -29,8 +29,10 @@ from watchdog.resources.services.rules.rank import (
     PROMOTIONS_PER_EPOCH,
     LocalData,
     Writing,
+    before_writes,
     forced,
     promotion_of,
+    ranks_after_reboot,
 )
 from watchdog.resources.services.rules.recorder import Claiming, Recorder, Serving
 from watchdog.resources.services.rules.state import (
@@ -92,8 +94,22 @@ class PromotionState(NamedTuple):
 
     @property
     def ranks(self) -> dict[str, DataRank]:
-        """How recent the local data of each service is, for the peers and the state file."""
+        """How recent the local data of each service is, for the peers."""
         return {**self.stored} | {name: x.rank for name, x in self.choices.items()}
+
+    @property
+    def durable_ranks(self) -> dict[str, DataRank]:
+        """The ranks for the state file.
+
+        A promotion waits until its claim is in that file. The same write marks a Redis without an
+        append-only file, so that no power failure can leave it with writes but without the mark.
+        """
+        claimed = {
+            name: before_writes(x.data, x.service)
+            for name, x in self.choices.items()
+            if isinstance(self.recorders[name].phase, Claiming)
+        }
+        return ranks_after_reboot(self.ranks | claimed)
 
     @property
     def is_starting(self) -> bool:

@@ -41,6 +41,8 @@ SAVED_AFTER_MS: Final = 60_000
 """How long an instance must have had a generation before it is assumed to be on its disk."""
 LOGGED_AFTER_MS: Final = 2_000
 """The same for MariaDB, and for Redis with an append-only file, which it syncs every second."""
+JUST_UNLOGGED: Final = 1
+"""`DataRank.unlogged` in the first seconds. It is below every generation."""
 STALL_MS: Final = 1_000
 """If two updates are this far apart, this process has stalled, and may have missed a loss of
 contact with the primary. The replica is then not assumed to have the primary's newest data."""
@@ -141,6 +143,8 @@ class LocalData(NamedTuple):
     """A generation that may still be only in memory, and since when the instance has had it."""
     unlogged: tuple[int, int] | None = None
     """The same for the next value of `DataRank.unlogged`."""
+    is_recovered: bool = False
+    """The generation comes from the stamp, so the state file has missed how the instance ended."""
 
     @property
     def lagging(self) -> frozenset[str]:
@@ -171,15 +175,22 @@ def tracked(data: LocalData, facts: DataFacts) -> LocalData:
     """Call this between any two agent actions, so that no stop or promotion is missed."""
     service, recorded = facts.service, max(data.recorded, facts.record.generation)
     rank = _with_stamp(_with_restarts(_with_news(data.rank, facts), data.role, facts), facts)
-    was_live, data = data.rank.is_live, data._replace(rank=rank, recorded=recorded)
+    old, data = data.rank, data._replace(rank=rank, recorded=recorded)
     if service.status == "promoted" and service.epoch:
         rank, role = _as_primary(data, facts)
     elif service.status == "running":
         rank, role = _as_replica(data, facts)
     else:
-        rank, role = _as_neither(data, facts, was_live=was_live)
+        rank, role = _as_neither(data, facts, was_live=old.is_live)
     data = _with_saving(data._replace(rank=rank, role=role, now=facts.now), service)
-    return _with_unlogged(data, service)
+    return _with_unlogged(data, old, service)
+
+
+def before_writes(data: LocalData, service: ServiceState) -> DataRank:
+    """Return the rank of an instance that may get writes. Redis must prove that it logs them."""
+    if data.has_aof or not service.plan.is_redis:
+        return data.rank
+    return data.rank._replace(unlogged=data.rank.unlogged or JUST_UNLOGGED)
 
 
 def forced(data: LocalData, epoch: int) -> LocalData:
@@ -342,16 +353,23 @@ def _with_saving(data: LocalData, service: ServiceState) -> LocalData:
     return data._replace(rank=rank, has_aof=has_aof, unsaved=unsaved)
 
 
-def _with_unlogged(data: LocalData, service: ServiceState) -> LocalData:
-    rank, pending = data.rank, None
-    is_volatile = service.replication.is_volatile or rank.unlogged > 0
-    if rank.is_live and data.has_aof:
+def _with_unlogged(data: LocalData, old: DataRank, service: ServiceState) -> LocalData:
+    rank, pending, is_volatile = data.rank, None, service.replication.is_volatile
+    if not rank.is_live:
+        is_remounted = old.stamp and not old.generation
+        is_recovered = data.is_recovered or (rank.generation > old.generation and not is_remounted)
+        if is_recovered and is_volatile:
+            rank = rank._replace(unlogged=max(rank.unlogged, rank.generation))
+        return data._replace(rank=rank, unlogged=None, is_recovered=is_recovered)
+    if is_volatile or not old.is_live:  # a new runner keeps the verdict of the last one
+        rank = before_writes(data, service)
+    if data.has_aof:
         rank = rank._replace(unlogged=0)
-    elif rank.is_live and is_volatile and rank.generation > rank.unlogged:
+    elif 0 < rank.unlogged < rank.generation:
         pending = data.unlogged or (rank.generation, data.now)
         if data.now - pending[1] >= LOGGED_AFTER_MS and _may_write(data, service):
             rank, pending = rank._replace(unlogged=pending[0]), None
-    return data._replace(rank=rank, unlogged=pending)
+    return data._replace(rank=rank, unlogged=pending, is_recovered=False)
 
 
 def _may_write(data: LocalData, service: ServiceState) -> bool:

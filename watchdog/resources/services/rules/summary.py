@@ -16,7 +16,6 @@ from watchdog.resources.services.rules.payload import (
     cut,
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.rank import ranks_after_reboot
 from watchdog.resources.services.rules.record import without_record
 from watchdog.resources.services.rules.recorder import Following, Serving
 from watchdog.resources.services.rules.state import ReplicationSample, ServiceState, has_diverged
@@ -80,7 +79,7 @@ def stored_of(planner: ServicePlanner) -> ServicesPayload:
         orders=orders_of(planner.commands.known.values()),
         holders=dict(planner.fencing.holders),
         failed=planner.failed,
-        ranks=ranks_after_reboot(planner.promotion.ranks),
+        ranks=planner.promotion.durable_ranks,
         records={
             name: RecordCopy(x.wanted, is_current=x.is_closed)
             for name, x in planner.promotion.recorders.items()

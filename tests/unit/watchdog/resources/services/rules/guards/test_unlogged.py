@@ -1,0 +1,72 @@
+"""When Redis is marked as having writes that only a snapshot can save."""
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.guards.support import (
+    EARLIER,
+    MYSQL,
+    NOW,
+    RECORD,
+    REDIS,
+    UNREAD,
+    G,
+    at,
+    choice,
+    local,
+    primary,
+    restarted,
+)
+from watchdog.resources.services.rules import phases
+from watchdog.resources.services.rules.payload import DataRank
+from watchdog.resources.services.rules.promotion import PromotionState
+from watchdog.resources.services.rules.rank import JUST_UNLOGGED, DataFacts, LocalData, tracked
+from watchdog.resources.services.rules.recorder import Claiming, Following, Recorder
+from watchdog.resources.services.rules.state import DataStamp
+
+VOLATILE, LOGGED = at(1, is_volatile=True), at(1)
+
+
+def mark_after(rank, *services):
+    data = LocalData(rank)
+    for service in services:
+        data = tracked(data, DataFacts("a", service, {}, "", RECORD, NOW, is_disabled=False))
+    return data.rank.unlogged
+
+
+@pytest.mark.parametrize(
+    ("own", "plan", "sample", "expected"),
+    [
+        (restarted(), REDIS, VOLATILE, JUST_UNLOGGED),
+        (restarted(), REDIS, UNREAD, JUST_UNLOGGED),
+        (restarted(unlogged=G), REDIS, VOLATILE, G),
+        (restarted(unlogged=G), REDIS, LOGGED, 0),
+        (restarted(), MYSQL, UNREAD, 0),
+        (primary(), REDIS, VOLATILE, JUST_UNLOGGED),
+        (primary(), REDIS, UNREAD, 0),
+    ],
+)
+def test_redis_goes_live_with_the_mark_unless_it_is_known_to_log(own, plan, sample, expected):
+    assert mark_after(own.rank, local(plan, phases.Promoted(), sample, epoch=3)) == expected
+
+
+@pytest.mark.parametrize(
+    ("rank", "sample", "expected"),
+    [
+        (DataRank(), VOLATILE, G - 1),
+        (DataRank(), LOGGED, 0),
+        (restarted(EARLIER).rank, VOLATILE, G),
+        (restarted().rank, VOLATILE, 0),
+        (restarted(0).rank, VOLATILE, 0),
+    ],
+    ids=["lost", "logged", "outdated", "current", "remounted"],
+)
+def test_a_state_file_behind_the_stamp_does_not_prove_a_clean_stop(rank, sample, expected):
+    course = (local(REDIS, sample=x, stamp=DataStamp(5, G)) for x in (UNREAD, sample))
+    assert mark_after(rank, *course) == expected
+
+
+@pytest.mark.parametrize(("phase", "expected"), [(Claiming(3), JUST_UNLOGGED), (Following(), 0)])
+def test_the_mark_is_stored_with_the_claim_but_does_not_block_it(phase, expected):
+    kept, own = Recorder("db", RECORD, RECORD, phase), choice(restarted(), plan=REDIS)
+    state = PromotionState("a", {}, {"db": kept}, {"db": own})
+    assert (state.durable_ranks["db"].unlogged, state.ranks["db"].unlogged) == (expected, 0)
