@@ -2,7 +2,7 @@
 
 from watchdog.core.maintenance import FOREVER_MS, RESET, RESTART, STOP, has_entries
 from watchdog.core.messages import MaintenanceEntry
-from watchdog.resources.services.rules import operator_commands
+from watchdog.resources.services.rules import released
 from watchdog.resources.services.rules.payload import ServiceRow
 from watchdog.resources.services.rules.planner import ServicePlanner
 
@@ -41,7 +41,7 @@ def execute(
             text = f"{name} starts when the services that it needs are started, too"
     if (peer := planner.election.pair_peer) and not planner.election.peers:
         text += f"; {peer} is unreachable, and does not know of this if it takes over alone"
-    return True, text + operator_commands.witness_warning(planner.election, planner.me)
+    return True, text + released.witness_warning(planner.election, planner.me)
 
 
 def unconfirmed(planner: ServicePlanner) -> list[str]:
@@ -54,7 +54,7 @@ def unconfirmed(planner: ServicePlanner) -> list[str]:
         if not (
             is_in_store and peer.is_synced
             if peer.has_store
-            else peer.is_witness or has_entries(operator_commands.entries_in(peer.payload), latest)
+            else peer.is_witness or has_entries(released.entries_in(peer.payload), latest)
         )
     ]
 

@@ -27,6 +27,8 @@ class Signal(Enum):
     ADOPTION_ENDED = auto()
     RESTART_ORDERED = auto()
     RESET_ORDERED = auto()
+    FAILURE_RESTORED = auto()
+    """The state file remembers a failure from before this process started."""
     PROVED_RELIABLE = auto()
 
 

@@ -138,8 +138,9 @@ def _with_signal(state: ServiceState, signal: Signal) -> ServiceState:
             if isinstance(phase, phases.Running | phases.StopFailed):
                 state = state._replace(phase=replace(phase, repeat_ms=0))
             return state._replace(failures=Failures(), why=state.why if is_stuck else "")
-        case Signal.PROVED_RELIABLE:
-            return state._replace(failures=state.failures._replace(is_remembered=False))
+        case Signal.FAILURE_RESTORED | Signal.PROVED_RELIABLE:
+            failures = state.failures._replace(is_remembered=signal is Signal.FAILURE_RESTORED)
+            return state._replace(failures=failures)
         case _:
             assert_never(signal)
 

@@ -22,9 +22,10 @@ from watchdog.resources.services.rules.blockers import Blocker, Cause, quoted
 from watchdog.resources.services.rules.catch_up import CatchUp
 from watchdog.resources.services.rules.events import Event, ProbeRequested, Signal
 from watchdog.resources.services.rules.fencing import Fencing
-from watchdog.resources.services.rules.operator_commands import OperatorCommands, entries_in
+from watchdog.resources.services.rules.operator_commands import OperatorCommands
 from watchdog.resources.services.rules.payload import ElectionState, ServiceRow, ServicesPayload
-from watchdog.resources.services.rules.state import AgentJob, Failures, ServiceState, Verb
+from watchdog.resources.services.rules.released import entries_in
+from watchdog.resources.services.rules.state import AgentJob, ServiceState, Verb
 from watchdog.status.reasons import Reason, ReasonCode
 
 # --- failures, and which node is better
@@ -184,7 +185,7 @@ class ServicePlanner:
         self._failures = FailureMemory()
         for name, service in self.services.items():
             if stored.failed.get(name) == service.plan.identity:
-                self._services[name] = service._replace(failures=Failures(is_remembered=True))
+                self.apply(name, Signal.FAILURE_RESTORED)
         self._needed: set[str] = set()
         self._manage([*self.services.values()])
 

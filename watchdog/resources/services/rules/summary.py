@@ -6,7 +6,6 @@ from typing import Any, Final
 from watchdog.child.resource_api import ClusterView, HandoverProgress, ResourceReport
 from watchdog.conditions.alarms import AlarmName
 from watchdog.resources.services.rules import durability, recorder
-from watchdog.resources.services.rules.operator_commands import orders_of
 from watchdog.resources.services.rules.payload import (
     WHY_SIZE_MAX,
     DataRank,
@@ -18,6 +17,7 @@ from watchdog.resources.services.rules.payload import (
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.record import without_record
 from watchdog.resources.services.rules.recorder import Following, Serving
+from watchdog.resources.services.rules.released import orders_of
 from watchdog.resources.services.rules.state import ReplicationSample, ServiceState, has_diverged
 from watchdog.status.legacy import RESET_REMEDY
 from watchdog.status.workload_roles import InstanceState
