@@ -135,7 +135,7 @@ class PromotionChoice(NamedTuple):
         elif better := self.better_than(node) or self._ahead_of(node):
             is_incomparable = self.has_match and not self.admitted
             cause = Cause.POSSIBLY_OLDER_DATA if is_incomparable else Cause.OLDER_DATA
-            return Blocker(cause, name, node, better)
+            return self._snapshot_doubt or Blocker(cause, name, node, better)
         elif self._is_excluded(node):
             return self._mismatch(node)
         if (score := one.row.score) is not None and score < 0 and not one.rank.is_forced:
@@ -161,13 +161,16 @@ class PromotionChoice(NamedTuple):
         if holders := self.absent_holders:
             cause = Cause.HOLDER_ABSENT if len(holders) == 1 else Cause.NODES_ABSENT
             return Blocker(cause, name, ", ".join(holders))
-        if self.is_snapshot_in_doubt:
-            ranks = {x: one.rank for x, one in self.instances.items()}
-            crashed = sorted(x for x, rank in ranks.items() if rank.unlogged and not rank.is_live)
-            last = self.record.primary
-            return Blocker(Cause.SNAPSHOT_IN_DOUBT, name, last if last in crashed else crashed[0])
         cause = Cause.NOT_COMPARABLE if self.has_match else Cause.DATA_LOST
-        return Blocker(cause, name, self.record.primary)
+        return self._snapshot_doubt or Blocker(cause, name, self.record.primary)
+
+    @property
+    def _snapshot_doubt(self) -> Blocker | None:
+        if self.admitted or not self.is_snapshot_in_doubt:
+            return None
+        crashed = [n for n, x in self.instances.items() if x.rank.unlogged and not x.rank.is_live]
+        node = self.record.primary if self.record.primary in crashed else min(crashed)
+        return Blocker(Cause.SNAPSHOT_IN_DOUBT, self.name, node)
 
     def better_than(self, node: str) -> str:
         """Return the node with the best promotable data, if it is better than that of `node`."""
@@ -359,8 +362,10 @@ class PromotionChoice(NamedTuple):
         return self.with_remedy(why, is_paused=False) if why and not self.rank.is_forced else None
 
     def with_remedy(self, why: Blocker, *, is_paused: bool) -> Blocker:
-        cause = Cause.FORCE
-        if better := self.better_than(self.me):
+        cause, better = Cause.FORCE, self.better_than(self.me)
+        if why.cause is Cause.SNAPSHOT_IN_DOUBT:  # no node takes over by itself
+            return why._replace(remedy=Blocker(cause, self.name, better or self.me))
+        if better:
             cause = Cause.SWITCH_OR_FORCE if is_paused else Cause.AWAIT_OR_FORCE
         return why._replace(remedy=Blocker(cause, self.name, self.me, better))
 

@@ -70,3 +70,11 @@ def test_the_mark_is_stored_with_the_claim_but_does_not_block_it(phase, expected
     kept, own = Recorder("db", RECORD, RECORD, phase), choice(restarted(), plan=REDIS)
     state = PromotionState("a", {}, {"db": kept}, {"db": own})
     assert (state.durable_ranks["db"].unlogged, state.ranks["db"].unlogged) == (expected, 0)
+
+
+def test_a_coordinator_with_older_data_does_not_promise_that_a_snapshot_takes_over():
+    both = restarted(EARLIER, unlogged=EARLIER), restarted(state="stopped", unlogged=G)
+    own = choice(*both, plan=REDIS, admitted=(), has_match=True, is_snapshot_in_doubt=True)
+    text = own.with_remedy(own.objection("a"), is_paused=False).text
+    assert "b has crashed with `appendonly no`" in text
+    assert "has; to accept the data of b," in text
