@@ -1,7 +1,7 @@
 """What the watch reads from a fake Redis on a Unix socket, and from a fake SQL client."""
 
 import asyncio
-from pathlib import Path
+import os
 from types import SimpleNamespace
 
 import pytest
@@ -267,6 +267,7 @@ def test_a_client_that_fails_is_reaped_before_its_error_is_reported(tmp_path):
     async def story():
         with pytest.raises(OSError, match=r"^\d+$") as pid:
             await server.has_position()
-        assert not Path("/proc", str(pid.value)).exists()
+        with pytest.raises(ProcessLookupError):
+            os.kill(int(str(pid.value)), 0)
 
     asyncio.run(story())
