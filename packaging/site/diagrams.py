@@ -1,5 +1,5 @@
 """Renders Mermaid blocks to SVG files during the build, so that a page loads no script for them."""
-# mypy: disable-error-code="import-not-found"
+# mypy: disable-error-code="import-not-found, import-untyped"
 
 from pathlib import Path
 

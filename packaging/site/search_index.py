@@ -3,7 +3,7 @@
 Sphinx's own search finds whole pages, and shows no excerpts under file://. In this manual, an
 option, a problem code or a log event is one of hundreds of rows on its page.
 """
-# mypy: disable-error-code="import-not-found"
+# mypy: disable-error-code="import-not-found, import-untyped"
 
 import json
 from collections.abc import Iterable, Iterator
