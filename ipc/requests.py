@@ -62,6 +62,7 @@ from ipc.words import (
     STATUS_CHANGE,
     TEXT_MAX,
     VARIABLE,
+    Indexed,
     find,
 )
 
@@ -160,7 +161,8 @@ def parse_verb(body: Mapping[str, object]) -> Verb:
         refuse_misspelt(body, command.fields)
         if DRY_RUN not in command.fields:
             refuse_dry_run(verb, body)
-    parsed = command.parse({field: find(body, field) for field in command.fields})
+    given = Indexed(body)
+    parsed = command.parse({field: find(given, field) for field in command.fields})
     assert type(parsed) is command.result, "the permission is looked up by this type"
     return parsed
 
@@ -266,6 +268,7 @@ def _inform(body: Mapping[str, object]) -> Inform:
 def _report(body: Mapping[str, object]) -> Report:
     own = _object(body, "own")
     refuse_misspelt(own, OWN_FIELDS)
+    own = Indexed(own)
     peers = _object(body, "peers")
     if len(peers) > ROWS_MAX:
         raise BadRequestError(f"peers must hold at most {ROWS_MAX} nodes")
@@ -281,7 +284,7 @@ def _report(body: Mapping[str, object]) -> Report:
             note=_text(own, "note", NOTE_MAX) or "",
             consent=_int(own, "consent", 0, EPOCH_MAX, default=0),
             preparation=_preparation(own),
-            manager=_manager(_object(own, "manager")),
+            manager=_manager(Indexed(_object(own, "manager"))),
         ),
         {name: _peer_health(name, value) for name, value in peers.items()},
         VALID_DEFAULT_MS if valid_ms is None else _int(body, "valid_ms", 1, VALID_MAX_MS),
@@ -300,7 +303,7 @@ def _manager(details: Mapping[str, object]) -> ManagerDetails:
 
 
 def _preparation(own: Mapping[str, object]) -> Preparation:
-    fields = _object(own, "preparation")
+    fields = Indexed(_object(own, "preparation"))
     return Preparation(
         needed=_flag(fields, "needed"),
         heir=_flag(fields, "heir"),

@@ -5,6 +5,7 @@ were ignored, the request would be executed for real.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
 from typing import Final
 
 from ipc.messages import BadRequestError
@@ -68,6 +69,7 @@ def _is_typo(word: str, meant: str) -> bool:
     return abs(len(word) - len(meant)) <= most and _edit_distance(word, meant) <= most
 
 
+@lru_cache(maxsize=64)
 def _edit_distance(word: str, meant: str) -> int:
     """Return the edit distance: the number of letters omitted, added, replaced or transposed."""
     before: list[int] = []

@@ -36,12 +36,22 @@ BOOL_VALUE: Final = 3
 """`ValueDataType` of a boolean variable, sent as 0 or 1. pgpool's type 2 (text) is unused."""
 
 
+class Indexed(dict[str, object]):
+    """A JSON object in which `find` needs no search."""
+
+    def __init__(self, body: Mapping[str, object]) -> None:
+        for key, value in body.items():
+            self.setdefault(bare(key), value)
+
+
 def find(body: Mapping[str, object], field: str) -> object:
     """Return the value of the first key in `body` that matches `field`, or None.
 
     Case is ignored, as in pgpool, and so are hyphens and underscores: `dryRun` is `dry_run`.
     """
     wanted = bare(field)
+    if type(body) is Indexed:
+        return body.get(wanted)
     return next((value for key, value in body.items() if bare(key) == wanted), None)
 
 

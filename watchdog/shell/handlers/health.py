@@ -423,6 +423,11 @@ class HealthRegistry:
             return reply
         if self._inbox.is_crowded:
             return in_transition("too many reports at once, try again")
+        if source.id == self.resources.keeper and _is_only_newer(report, source):
+            self.resources.measured(report.own.manager.measured_ms)
+            source.last = report
+            self._extend(source, report.valid_ms)
+            return reply
         for event in self._events(source, report):
             self._inbox.put_local(event)
         if source.id in self._managers:
@@ -746,6 +751,14 @@ class HealthRegistry:
             return []
         found = [daemon_warnings.NO_RUNNER.report()] if runner and not self._current(runner) else []
         return found + self._keeper_warnings()
+
+
+def _is_only_newer(report: Report, source: HealthClient) -> bool:
+    """Return True if `report` differs from the one in effect only in `measured_ms`."""
+    if not source.is_current or (last := source.last) is None:
+        return False
+    details = replace(last.own.manager, measured_ms=report.own.manager.measured_ms)
+    return report == replace(last, own=replace(last.own, manager=details))
 
 
 def _reason(client: Client, inform: Inform) -> str:

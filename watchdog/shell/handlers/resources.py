@@ -107,6 +107,11 @@ class ResourceRegistry:
             self._keeper_timer.cancel()
             self._keeper_timer, self.problems = None, []
 
+    def measured(self, at_ms: int) -> None:
+        """Record that the keeper has examined its primary again, and found no change."""
+        self._keeper_report = replace(self._keeper_report, measured_ms=at_ms)
+        self._inbox.put_local(self._keeper_report)
+
     def status_received(self, manager: str, body: dict[str, object]) -> None:
         if manager == self.keeper:
             stats, advice = dict(body), body.get("advice")

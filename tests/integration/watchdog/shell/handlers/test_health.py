@@ -424,3 +424,21 @@ def test_a_keeper_that_never_starts_is_published(monkeypatch: pytest.MonkeyPatch
         assert rig.registry.resources.problems == []
 
     play(story, postgresql=SERVER)
+
+
+def test_a_keeper_report_that_is_only_newer_is_one_event() -> None:
+    def at(measured_ms: int, verdict: Verdict = "alive") -> Report:
+        own = report(verdict).own
+        details = replace(own.manager, measured_ms=measured_ms)
+        return replace(report(), own=replace(own, note="line 2", manager=details))
+
+    async def story(rig: HealthRig) -> None:
+        keeper = rig.join("keeper", 1, uid=26)
+        rig.registry.report(keeper, at(1000))
+        (first,) = (one for one in rig.events() if isinstance(one, ev.ResourceReported))
+        rig.registry.report(keeper, at(2000))
+        assert rig.events() == [replace(first, measured_ms=2000)]
+        rig.registry.report(keeper, at(3000, "dead"))
+        assert LifecheckReported("alpha", ev.Verdict.DEAD, "own dead", "keeper") in rig.events()
+
+    play(story, postgresql=SERVER)
