@@ -186,11 +186,11 @@ def origin_of(data: Path, server: ServerState) -> DataOrigin:
     if server.role is ServerRole.ABSENT:
         wal, was_primary = _stopped(data)
     timeline = wal.timeline or server.timeline
-    history = _text(data / "pg_wal" / history_name(timeline))
+    history = _text(data, f"pg_wal/{history_name(timeline)}")
     spans = parse_lineage(timeline, history)[1:]
     # PostgreSQL renames the label when recovery begins.
-    label = _backup_start(data / files.BACKUP_LABEL)
-    backup = label or _backup_start(data / f"{files.BACKUP_LABEL}.old")
+    label = _backup_start(data, files.BACKUP_LABEL)
+    backup = label or _backup_start(data, f"{files.BACKUP_LABEL}.old")
     has_signal = server.role is not ServerRole.PRIMARY and (data / RECOVERY_SIGNAL).exists()
     needs_recovery = has_signal or (label > 0 and not server.is_known)
     is_unmarked = (needs_recovery or was_primary) and not _is_standby(data)
@@ -251,13 +251,13 @@ def _is_standby(data: Path) -> bool:
     return rewind.exists() or (data / STANDBY_SIGNAL).exists() or rewind.exists()
 
 
-def _backup_start(label: Path) -> int:
-    found = _base_backup.match(_text(label))
+def _backup_start(data: Path, label: str) -> int:
+    found = _base_backup.match(_text(data, label))
     return position_of(found[1]) if found else 0
 
 
-def _text(file: Path) -> str:
+def _text(data: Path, name: str) -> str:
     try:
-        return file.read_bytes().decode(errors="replace")
+        return postmaster.read_file(data, name).decode(errors="replace")
     except FileNotFoundError:
         return ""

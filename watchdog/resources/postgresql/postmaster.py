@@ -141,9 +141,15 @@ def find(data: Path) -> Postmaster | None:
     return found
 
 
+def read_file(data: Path, name: str) -> bytes:
+    """Like `Path.read_bytes`, but cheaper, for the files that every poll reads."""
+    with open(f"{data}/{name}", "rb", buffering=0) as file:  # noqa: PTH123
+        return file.read()
+
+
 def _read_pid_file(data: Path) -> PidFile:
     try:
-        return PidFile(*os.fsdecode((data / FILE).read_bytes()).split("\n")[:STATUS_LINE])
+        return PidFile(*os.fsdecode(read_file(data, FILE)).split("\n")[:STATUS_LINE])
     except FileNotFoundError:
         data.stat()  # a missing data directory is an error, unlike a stopped server
         return PidFile()
@@ -197,9 +203,9 @@ def is_alive(pid: int) -> bool:
 
 def works_in(pid: int, data: Path) -> bool:
     """Return True if `data` is a process's working directory, by any mount. Raises OSError."""
-    link = Path(f"/proc/{pid}/cwd")
-    place = link.readlink()
-    return place == data or place == data.resolve() or link.samefile(data)
+    link = f"/proc/{pid}/cwd"
+    place = os.readlink(link)  # noqa: PTH115 every poll does this
+    return place == str(data) or place == str(data.resolve()) or Path(link).samefile(data)
 
 
 def is_child(pid: int) -> bool:
@@ -318,7 +324,7 @@ def has_recorded_options(data: Path) -> bool:
 def major_version(data: Path) -> int:
     """Return the version in PG_VERSION; 0 if it cannot be read."""
     try:
-        return int((data / "PG_VERSION").read_bytes().partition(b".")[0])
+        return int(read_file(data, "PG_VERSION").partition(b".")[0])
     except (OSError, ValueError):
         return 0
 

@@ -67,12 +67,16 @@ def read(directory: Path, timeline: int, position: int, length: int, size: int) 
     return b""
 
 
-def written_end(directory: Path) -> WalExtent | None:
-    """Return where the last written page of the newest timeline begins; None if there is none."""
+def _last_segment(directory: Path) -> _Segment | None:
     names = _names(directory)
     newest = [name for name in names if name[:8] == names[-1][:8]]
     used = bisect_left(newest, True, key=lambda name: _segment(directory / name) is None)
-    if not used or (last := _segment(directory / newest[used - 1])) is None:
+    return _segment(directory / newest[used - 1]) if used else None
+
+
+def written_end(directory: Path) -> WalExtent | None:
+    """Return where the last written page of the newest timeline begins; None if there is none."""
+    if (last := _last_segment(directory)) is None:
         return None
     return WalExtent(last.system, int(last.file.name[:8], 16), last.last_page())
 
@@ -83,7 +87,8 @@ def has_reached(directory: Path, timeline: int, position: int) -> bool:
     Before the answer is no, all files are read, because a restore may have mixed old and new ones.
     """
     with suppress(FileNotFoundError):
-        if (end := written_end(directory)) is not None and end.position >= position:
+        last = _last_segment(directory)
+        if last and (not last.lacks(max(position, last.begin)) or last.last_page() >= position):
             return True
     for name in reversed(_names(directory)):
         with suppress(FileNotFoundError):  # it has just been recycled

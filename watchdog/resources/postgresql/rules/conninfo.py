@@ -204,10 +204,13 @@ def write_topology(topology: Topology) -> str:
     return json.dumps(topology._asdict(), default=dict, sort_keys=True)
 
 
+parse_address: Final = lru_cache(maxsize=128)(ipaddress.ip_address)
+
+
 def is_address(host: str) -> bool:
     """Return True for a numeric IPv4 or IPv6 address."""
     try:
-        ipaddress.ip_address(host)
+        parse_address(host)
     except ValueError:
         return False
     return True

@@ -7,13 +7,12 @@ A `reject` of all users from everywhere only spells out PostgreSQL's default, to
 client needs an exception. Every narrower `reject` is respected.
 """
 
-import ipaddress
 import json
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
-from watchdog.resources.postgresql.rules.conninfo import literal
+from watchdog.resources.postgresql.rules.conninfo import literal, parse_address
 
 DATABASES: Final = ("replication", "postgres")
 SCRAM: Final = "scram-sha-256"
@@ -62,15 +61,15 @@ class Rule(NamedTuple):
     @property
     def is_default_reject(self) -> bool:
         is_everywhere = self.address == "all" or (
-            self.netmask is not None and ipaddress.ip_address(self.netmask).is_unspecified
+            self.netmask is not None and parse_address(self.netmask).is_unspecified
         )
         is_total = self.kind == "host" and self.is_for_all_users and is_everywhere
         return is_total and self.method == "reject"
 
     def covers(self, address: str) -> bool | Unknown:
-        client = ipaddress.ip_address(address)
+        client = parse_address(address)
         if self.netmask is not None:
-            network, mask = map(ipaddress.ip_address, (self.address, self.netmask))
+            network, mask = map(parse_address, (self.address, self.netmask))
             differing = (int(client) ^ int(network)) & int(mask)
             return client.version == network.version and not differing
         known = {"all": True, "localhost": client.is_loopback}

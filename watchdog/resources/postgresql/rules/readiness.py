@@ -8,7 +8,6 @@ Nothing is written to a database. The evidence is the server's settings, its lis
 what its sessions wait for.
 """
 
-import ipaddress
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -71,13 +70,13 @@ class Listener(NamedTuple):
     addresses: tuple[str, ...]
 
     def accepts_at(self, address: str) -> bool:
-        wanted = ipaddress.ip_address(address)
-        bound = map(ipaddress.ip_address, self.addresses)
+        wanted = conninfo.parse_address(address)
+        bound = map(conninfo.parse_address, self.addresses)
         return any(x == wanted or (x.is_unspecified and x.version == wanted.version) for x in bound)
 
     @property
     def is_local(self) -> bool:
-        return all(ipaddress.ip_address(one).is_loopback for one in self.addresses)
+        return all(conninfo.parse_address(one).is_loopback for one in self.addresses)
 
 
 def listener_of(published: Mapping[str, object]) -> Listener | None:

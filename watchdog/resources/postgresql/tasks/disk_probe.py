@@ -189,6 +189,8 @@ class DiskProbe:
 
     def _test(self, pid: int, directory: Path, wal: Path, tested: set[int]) -> int:
         """Write to `directory` unless its device is in `tested`. Return the duration in ms."""
+        if directory == wal and tested and self._data in self._on_wal_device:
+            return 0
         self._access = _Access(wal, time.monotonic())
         wal_path = as_seen_by(pid, wal)
         wal_device = wal_path.stat().st_dev
@@ -206,10 +208,7 @@ class DiskProbe:
         self._access = access
         is_home = directory == self._data
         mark = self._wal_mark(pid) if is_home else b""
-        if volumes.is_left_by_root(path / FILE):
-            (path / FILE).unlink()
-        durable.touch(path / FILE)
-        file = os.open(path / FILE, os.O_WRONLY | os.O_NOFOLLOW)
+        file = _open(path / FILE)
         try:
             if not os.fstat(file).st_size:  # a backup tool with group access must read it
                 os.fchmod(file, status.st_mode & 0o640)
@@ -221,6 +220,16 @@ class DiskProbe:
             if directory not in (self._data, wal):  # a dropped tablespace must leave nothing behind
                 (path / FILE).unlink()
         return _ms_since(access.began_s)
+
+
+def _open(probe: Path) -> int:
+    if volumes.is_left_by_root(probe):
+        probe.unlink()
+    try:
+        return os.open(probe, os.O_WRONLY | os.O_NOFOLLOW)
+    except FileNotFoundError:
+        durable.touch(probe)
+        return os.open(probe, os.O_WRONLY | os.O_NOFOLLOW)
 
 
 def _tablespaces(data: Path) -> list[Path]:

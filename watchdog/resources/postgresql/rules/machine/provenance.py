@@ -51,12 +51,13 @@ def is_restore_in_progress(known: Provenance, server: ServerState, view: KeeperV
     -R` writes `standby.signal` last, and the node of a re-cloned old primary learns only later that
     it has been replaced.
     """
-    origin, record = server.origin, view.last_record
-    is_last_primary = record is not None and record.node == view.node
-    is_emptied = origin.is_incomplete and view.stored.is_stopped
-    return origin.is_restoring or (
-        is_last_primary and (is_emptied or _is_new_backup(known, server))
-    )
+    if server.origin.is_restoring:
+        return True
+    is_emptied = server.origin.is_incomplete and view.stored.is_stopped
+    if not (is_emptied or _is_new_backup(known, server)):
+        return False
+    record = view.last_record
+    return record is not None and record.node == view.node
 
 
 def _is_new_backup(known: Provenance, server: ServerState) -> bool:
