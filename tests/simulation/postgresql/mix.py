@@ -48,6 +48,7 @@ class DatabaseConfig:
 
     standby_count: int = 1
     """The number in `synchronous_standby_names`; 0: that setting is empty."""
+    listed: tuple[str, ...] = ("*",)
     synchronous_commit: str = "on"
     delayed_node: str = ""
     apply_delay_ns: int = HOUR_NS
@@ -59,7 +60,7 @@ class DatabaseConfig:
     @property
     def standby_names(self) -> str:
         """`synchronous_standby_names`."""
-        return f"ANY {self.standby_count} (*)" if self.standby_count else ""
+        return f"ANY {self.standby_count} ({', '.join(self.listed)})" if self.standby_count else ""
 
     @property
     def awaits_standbys(self) -> bool:

@@ -21,6 +21,7 @@ from tests.simulation.postgresql.wal import RECORD, DataDirectory, Timeline
 from tests.simulation.postgresql.world import PostgresWorld
 from watchdog.core.events import Command
 from watchdog.core.maintenance import DRAIN, PAUSE
+from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.server import KeeperRecord, SetupState
 from watchdog.resources.postgresql.rules.synchronous import StandbyList
 from watchdog.timing.instant import MS, SECOND
@@ -330,7 +331,7 @@ def _request_synchronous(world: PostgresWorld, primary: PostgresServer) -> Calla
         state, position = primary.machine.keeper.state, primary.flush_position[1]
         senders = {name: one.confirmed for name, one in primary.wal_senders().items()}
         if names := rule.step("", 1, primary.name, members, senders, position, state.known_lists):
-            world.make_synchronous()
+            world.make_synchronous(*synchronous.read(names))
         state.announced_lists = rule.announced
         return bool(names)
 
@@ -882,6 +883,25 @@ def outage_leaves_a_delay_in_effect(world, alpha, beta, gamma):
     world.advance(30 * SECOND)
     if gamma.instance.wait_event != "RecoveryApplyDelay":
         raise Violation(EXPECTATION, f"the delay was overridden: {gamma.describe()}")
+
+
+@scenario("5", standby_count=0, delayed_node="gamma")
+def a_spare_delayed_standby_does_not_hold_up_a_failover(world, alpha, _, gamma, *__):
+    """If it were listed, it would have to return, and replay its backlog to find its last WAL."""
+    world.wait_until(EXPECTATION, _request_synchronous(world, alpha), FAILOVER_NS)
+    alpha.machine.keeper.state.announced_lists = frozenset()
+    world.advance(10 * SECOND)
+    for server in (alpha, gamma):
+        server.machine.lose_power()
+    world.expect_commits(FAILOVER_NS)
+
+
+@scenario(standby_count=0, delayed_node="gamma")
+def a_delayed_standby_is_listed_if_commits_need_it_after_a_failover(world, alpha, beta, _):
+    world.wait_until(EXPECTATION, _request_synchronous(world, alpha), FAILOVER_NS)
+    world.advance(5 * SECOND)
+    alpha.machine.lose_power()
+    _expect_primary(world, beta)
 
 
 @scenario(synchronous_commit="remote_apply", delayed_node="gamma")

@@ -339,7 +339,9 @@ class PostgresServer:
 
     def _acknowledge(self, run: Instance) -> None:
         awaits_replay = self.machine.database.synchronous_commit == "remote_apply"
-        reports = (one.applied if awaits_replay else one.confirmed for one in run.standbys.values())
+        listed = self.machine.database.listed
+        standbys = (one for name, one in run.standbys.items() if "*" in listed or name in listed)
+        reports = (one.applied if awaits_replay else one.confirmed for one in standbys)
         confirmed = sorted(reports, reverse=True)
         need = self.need
         if run.names_override is not None:

@@ -95,9 +95,9 @@ class PostgresWorld(World):
             server.lacks_volume, server.wal_errno = False, 0
             server.continue_postmaster()
 
-    def make_synchronous(self, count: int = 1) -> None:
+    def make_synchronous(self, count: int = 1, listed: tuple[str, ...] = ("*",)) -> None:
         """From now on commits wait for `count` standbys, and none may be lost."""
-        self.database = replace(self.database, standby_count=count)
+        self.database = replace(self.database, standby_count=count, listed=listed)
         self.checker.is_synchronous = True
         for server in self.servers:
             server.machine.database, server.need = self.database, count

@@ -317,7 +317,10 @@ class _Run:
             self._say(f"{name} is a delayed standby, and streams from {source} after that delay")
         with suppress(AdminError, ValueError):
             names = job.source.replication("SHOW synchronous_standby_names").strip()
-            self._say(describe_synchronous(names, job.application_name, source))
+            is_delayed = job.instance.setting("recovery_min_apply_delay") != "0"
+            self._say(
+                describe_synchronous(names, job.application_name, source, is_delayed=is_delayed)
+            )
         self._say(*(f"warning: {text}" for text in self._fit_wal(job)))
         if self._server.status is None:
             self._say(f"next: systemctl enable --now {self._unit}")
@@ -391,7 +394,9 @@ def _plan(job: NewStandby, request: CloneRequest) -> Iterator[str]:
         yield f"warning: {warning.cause}; {warning.remedy}"
 
 
-def describe_synchronous(names: str, standby: str, primary: str) -> str:
+def describe_synchronous(
+    names: str, standby: str, primary: str, *, is_delayed: bool = False
+) -> str:
     """Explain what the primary's `synchronous_standby_names` means for the new standby."""
     listed = {name.lower() for name in synchronous.read(names).names}
     if not listed:
@@ -399,7 +404,8 @@ def describe_synchronous(names: str, standby: str, primary: str) -> str:
     if listed & {standby.lower(), synchronous.ANY_NAME}:
         return f"synchronous_standby_names is '{names}', which includes {standby}"
     if synchronous.is_managed(names):
-        return f"quorumdog adds {standby} to synchronous_standby_names once it has caught up"
+        when = "only if it has too few other standbys" if is_delayed else "once it has caught up"
+        return f"quorumdog adds {standby} to synchronous_standby_names {when}"
     return (
         f"synchronous_standby_names stays '{names}', so {standby} confirms no commits; "
         f"add it on {primary}"

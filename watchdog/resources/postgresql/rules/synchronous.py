@@ -124,6 +124,8 @@ class KnownLists(NamedTuple):
     """The configured `synchronous_standby_names` at the local keeper's last poll."""
     stored: str | None = None
     """The list that the local keeper and a quorum have on disk; in a pair, both nodes."""
+    delayed: frozenset[str] = frozenset()
+    """The lower-case application names of the standbys with a `recovery_min_apply_delay`."""
 
 
 class StandbyList:
@@ -132,13 +134,17 @@ class StandbyList:
     A failover looks for acknowledged commits only on the standbys in the lists that a quorum has
     stored. A change therefore has three steps:
 
-    1. Enough standbys of the new list catch up. A removed standby must have disconnected before.
+    1. Enough standbys of the new list catch up. A removed member must have disconnected before.
     2. The primary *announces* both lists: its `CommitPolicy` has all their names, and the lower
        number. The new list takes effect once a quorum has stored that.
     3. The announcement ends once enough standbys of the new list have flushed all WAL from before
        the change. Unlike `CommitPolicy.earlier`, this also reaches peers of version 0.4.0.
 
     A member that is merely down stays listed, and the number is never lowered for lack of standbys.
+
+    A delayed standby confirms commits only while it stays connected. After a restart or a failover
+    it must first replay its backlog, which takes time and gives up the delay. So it is listed only
+    if the loss of one server would otherwise block all commits.
     """
 
     def __init__(self) -> None:
@@ -169,7 +175,10 @@ class StandbyList:
             return text
         listed = {name.lower() for name in read(text).names} | {primary}
         streaming = {name for name in members if senders.get(name)} - {primary}
-        wanted = managed(need, streaming | (listed & {primary, *members, *senders}))
+        names = streaming | (listed & {primary, *members, *senders})
+        if len((names & {*members}) - known.delayed - {primary}) > need:
+            names -= known.delayed - {primary}
+        wanted = managed(need, names)
         if len(streaming) < need:
             wanted = text
         if wanted == text and not self.announced:

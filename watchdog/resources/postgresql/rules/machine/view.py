@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from watchdog.child.resource_api import ClusterView
+from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.payload import (
     NO_RECORD,
     KeeperPayload,
@@ -198,7 +199,12 @@ class KeeperView(NamedTuple):
         }
         # In a pair one node can be a quorum, but it is the other one that would take over.
         is_stored = bool(peers) and self.cluster.has_quorum({self.node, *peers}, self.node)
-        return KnownLists(self.server.policy.names, policy.names if is_stored else None)
+        delayed = frozenset(
+            (one.profile.application_name or node).lower()
+            for node, one in self.payloads.items()
+            if one.profile and Drawback.DELAYED in one.profile.drawbacks
+        )
+        return KnownLists(self.server.policy.names, policy.names if is_stored else None, delayed)
 
     @property
     def is_fork(self) -> bool:
