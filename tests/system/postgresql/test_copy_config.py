@@ -8,7 +8,7 @@ from harness.postgresql import Instance
 from tests.system.postgresql import test_clone
 from tests.system.postgresql.test_clone import STREAMING, clone, replication_role
 from tests.system.postgresql.test_rejoin import put
-from watchdog.resources.postgresql.rules import settings
+from watchdog.resources.postgresql.rules import node_specific, settings
 
 servers = test_clone.servers
 copy_config = partial(clone, command="copy-config")
@@ -47,6 +47,15 @@ def test_a_standby_gets_the_changes_of_the_primary_and_keeps_what_is_its_own(ser
     assert saved.read_text() == before["pg_hba.conf"]
     assert "nothing to change" in copy_config(servers)
     servers.wait("a", STREAMING, "b")
+
+    auto = standby.data / settings.AUTO_CONF
+    as_in_0_4_0 = {node_specific.RECORD: None, "temp_buffers": "2MB"}
+    auto.write_text(settings.changed(auto.read_text(), as_in_0_4_0))
+    for limit in ("2h", "3h"):
+        servers.ask("a", f"alter system set lock_timeout = '{limit}'")
+        assert "may have set it here: temp_buffers;" in copy_config(servers, "--yes")
+        assert servers.ask("b", "show lock_timeout") == limit
+        assert servers.ask("b", "show temp_buffers") == "2MB"
 
 
 def test_a_configuration_that_would_not_work_leaves_the_standby_as_it_was(servers):

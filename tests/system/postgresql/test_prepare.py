@@ -141,6 +141,10 @@ def test_a_production_server_is_prepared_with_consent_and_logs_no_secret(site):
     before = site.snapshot()
     assert "nothing to change" in site.prepare("")
     assert site.snapshot() == before
+    site.alpha.configure("wal_level = logical\nmax_wal_senders = 20\nlisten_addresses = '*,::1'\n")
+    last = "select setting from pg_file_settings where name = '{}' order by seqno desc limit 1"
+    names = "wal_level", "max_wal_senders", "listen_addresses"
+    assert [site.ask(last.format(name)) for name in names] == ["logical", "20", "*,::1"]
     site.create(name="beta")
     assert "alpha already has the primary" in site.prepare(name="beta", code=1)
 
@@ -241,6 +245,7 @@ def test_bad_input_is_refused_and_a_failed_restart_is_undone(site):
     site.alpha.configure("shared_preload_libraries = absent\n")
     assert "pending changes of shared_preload_libraries" in site.prepare(code=1)
     assert site.ask("show listen_addresses") == "localhost"
+    assert "shared_preload" not in (site.alpha.data / "postgresql.auto.conf").read_text()
 
     site.alpha.stop()
     markers.lock_starts(site.alpha.data)
@@ -284,6 +289,7 @@ def test_access_and_synchronous_standbys_follow_the_members(site):
     cluster.wait("the refusal", lambda: not site.admits("beta"), PATIENCE_S)
     site.prepare("--yes --synchronous 0", "delta")
     assert site.ask("show synchronous_standby_names", "delta") == ""
+    assert not site.ask("select 1 from pg_file_settings where name ~ '^synchronous_st'", "delta")
 
 
 WEAKENED = {
@@ -365,6 +371,9 @@ def test_the_replication_role_reads_the_configuration_but_no_secret_beside_it(si
         argv = psql(f"host={site.alpha.data} user={user}", *cloning.READ_EXPORT["function"])
         export = cloning.parse_export(run_as_owner(*argv))
         assert export.files == files
+        assert export.changed_at == int(
+            (etc / "postgresql/99/main" / export.config).stat().st_ctime
+        )
         assert {*export.omitted} == secret.keys() - files
 
 

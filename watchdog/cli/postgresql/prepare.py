@@ -21,7 +21,6 @@ from watchdog.resources.postgresql.admin import (
     adoption,
     durable,
     installation,
-    lifecycle,
     preparing,
 )
 from watchdog.resources.postgresql.admin.commands import AdminError, as_root, owner_of
@@ -280,7 +279,7 @@ class PrepareRun:
         facts = server.facts()
         steps = preparation.plan(request, facts)
         restarts = bool(steps.restart_for) and not (self._choices.no_restart or request.is_standby)
-        lines = [*preparation.describe(steps, request, facts)]
+        lines = [*preparation.describe(steps, request, facts, server.files_for(steps))]
         self._check_command_line(steps, restarts=restarts)
         if restarts:
             lines += self._describe_restart(steps)
@@ -354,8 +353,8 @@ class PrepareRun:
         instance, unit = self._instance, self._unit
         _print("restarting the server")
         self._server.ask("CHECKPOINT", preparing.SERVER_LIMIT_S)  # shortens the shutdown
-        previous = self._server.pending_settings()
-        previous |= {name: facts.running[name] for name in steps.restart_for}
+        previous = {name: facts.running[name] for name in steps.restart_for}
+        previous |= self._server.pending_settings()
         with _uninterrupted(), self._paused():
             preparing.stop_primary(instance, unit)
             preparing.require_primary(instance.data)
@@ -364,11 +363,11 @@ class PrepareRun:
                 self._require_listening()
             except AdminError as error:
                 preparing.stop_primary(instance, unit)
-                lifecycle.change_settings(instance, previous)
+                preparing.restore_settings(instance, previous)
                 preparing.start_primary(instance, unit)
                 raise AdminError(
                     f"{error}\nit runs with its previous settings again, which are now in "
-                    f"postgresql.auto.conf: {', '.join(previous)}"
+                    f"its configuration files: {', '.join(previous)}"
                 ) from None
 
     def _require_listening(self) -> None:

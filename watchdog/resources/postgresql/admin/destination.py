@@ -20,7 +20,7 @@ from tempfile import TemporaryDirectory, mkdtemp
 from typing import Final
 
 from watchdog.resources.postgresql import files, markers, postmaster
-from watchdog.resources.postgresql.admin import clone, commands, durable, installation
+from watchdog.resources.postgresql.admin import clone, commands, durable, installation, sharing
 from watchdog.resources.postgresql.admin.commands import (
     AdminError,
     DataOwner,
@@ -41,6 +41,7 @@ from watchdog.resources.postgresql.admin.primary_files import (
     TLS_DEFAULTS,
     PrimaryFiles,
     command_words,
+    is_dedicated,
     relocated,
 )
 from watchdog.resources.postgresql.rules import (
@@ -224,14 +225,14 @@ def read_settings(instance: Installation, writes: Writes) -> dict[str, str]:
 
 
 def _values(file: Path, writes: Writes) -> dict[str, str]:
-    return {name: value for name, value, _ in _entries(file, writes)}
+    return {name: value for name, value, _ in entries(file, writes)}
 
 
 def _text(file: Path, writes: Writes) -> str:
     return writes[file] or "" if file in writes else durable.read(file)
 
 
-def _entries(file: Path, writes: Writes, depth: int = 0) -> Iterator[tuple[str, str, Path]]:
+def entries(file: Path, writes: Writes, depth: int = 0) -> Iterator[tuple[str, str, Path]]:
     if depth > DEPTH_MAX:
         raise AdminError(f"{file} includes itself; remove that line")
     for line in settings.split_lines(_text(file, writes)):
@@ -242,28 +243,28 @@ def _entries(file: Path, writes: Writes, depth: int = 0) -> Iterator[tuple[str, 
                     writes[path] = None
                 for one in sorted({*path.glob("*"), *(x for x in writes if x.parent == path)}):
                     if one.match(INCLUDED) and not one.is_dir() and writes.get(one, "") is not None:
-                        yield from _entries(one, writes, depth + 1)
+                        yield from entries(one, writes, depth + 1)
             elif name == "include" and path not in writes and not path.exists():
                 raise AdminError(f"{file.name} includes {path}, which is missing here\ncopy it")
             elif name in ("include", "include_if_exists"):
-                yield from _entries(path, writes, depth + 1)
+                yield from entries(path, writes, depth + 1)
             else:
                 yield name, value, file
 
 
 def _set_for_node(main: Path, writes: Writes, name: str, value: str | None) -> None:
     """Edit `writes` so that the file `main`, with its includes, sets `value`; None for nothing."""
-    entries = [one for one in _entries(main, writes) if one[0] == name]
-    if value == (entries[-1][1] if entries else None):
+    found = [one for one in entries(main, writes) if one[0] == name]
+    if value == (found[-1][1] if found else None):
         return
-    for file in {file for *_, file in entries} & writes.keys():
+    for file in {file for *_, file in found} & writes.keys():
         text = node_specific.unmarked(_text(file, writes), name)
         writes[file] = settings.changed(text, {name: None}) if value is None else text
     if value is not None:
-        last = entries[-1][2] if entries else main
+        last = found[-1][2] if found else main
         # A linked directory may be shared with the primary.
         is_linked = any(map(Path.is_symlink, {*last.parents} - {*main.parents}))
-        file = last if last in writes and _is_replaceable(last) and not is_linked else main
+        file = last if last in writes and is_replaceable(last) and not is_linked else main
         text = node_specific.with_value(_text(file, writes), name, value, is_last=file != last)
         writes[file] = text
         if _values(main, writes)[name] != value:  # an `include` further down sets it too
@@ -312,9 +313,7 @@ class StandbyConfiguration:
             originals = self._in_use()
             writes = self._adapted(originals)
             values = read_settings(self._instance, writes)
-            for name, value in self._node_settings(values).items():
-                if value is None:
-                    _set_for_node(self._instance.config, writes, name, None)
+            self._place(writes, {**self._marked(), **self._node_settings(values)})
             self._require_unshared(writes, originals)
         else:
             inherited = self._export.settings if self._export else {}
@@ -340,15 +339,11 @@ class StandbyConfiguration:
         changes["primary_conninfo"], passfile = conninfo.split_password(login, str(instance.data))
         if passfile:
             writes[instance.data / conninfo.PASSFILE] = passfile
-        stored = _values(auto, {})
-        is_editable = instance.config in writes and _is_replaceable(instance.config)
-        for name, value in changes.items():
-            is_altered = name in ("primary_conninfo", conninfo.TOPOLOGY_SETTING) or (
-                name in node_specific.NEVER_COPIED and name in stored
-            )
-            if value is None or (is_editable and not is_altered):
-                _set_for_node(instance.config, writes, name, value)
-                changes[name] = None
+        changes = self._place(writes, changes)
+        staying = {} if auto in writes else _values(auto, {})
+        if not node_specific.is_unrecorded(staying):
+            own = {name for name, value in changes.items() if value is not None}
+            changes |= node_specific.record_of(own | node_specific.recorded(staying))
         writes[auto] = settings.changed(
             settings.with_override(_text(auto, writes), "", None), changes
         )
@@ -356,6 +351,18 @@ class StandbyConfiguration:
             self._keep_passphrase(writes)
         self._check(read_settings(instance, writes), writes)
         return self._differing(writes, originals)
+
+    def _place(self, writes: Writes, values: Mapping[str, str | None]) -> dict[str, str | None]:
+        """Put this node's `values` into `writes`; return the changes of postgresql.auto.conf."""
+        main, stored, altered = self._instance.config, _values(self._auto, {}), dict(values)
+        is_editable = main in writes and is_replaceable(main)
+        staying = {"primary_conninfo", conninfo.TOPOLOGY_SETTING, *node_specific.recorded(stored)}
+        staying |= stored.keys() & node_specific.NEVER_COPIED
+        for name, value in values.items():
+            if value is None or (is_editable and name not in staying):
+                _set_for_node(main, writes, name, value)
+                altered[name] = None
+        return altered
 
     def updates(self, overrides: Mapping[str, str]) -> tuple[Writes, dict[str, str | None]]:
         """Return the files to write for a running standby, and the values for `ALTER SYSTEM`."""
@@ -371,16 +378,28 @@ class StandbyConfiguration:
         writes = self._adapted(originals)
         local, stored = _values(instance.config, {}), _values(auto, {})
         wanted = settings.read(archive.with_suspension(_text(auto, writes), is_suspended=False))
-        kept = node_specific.kept_names(_values(instance.config, writes) | wanted, local | stored)
+        theirs = _values(instance.config, writes) | wanted
+        kept = node_specific.kept_names(theirs, local | stored)
         for file in used.with_settings:
             kept |= node_specific.marked_names(originals[file]) - {*INCLUDES}
-        kept |= self._marked().keys()
+        kept |= self._marked().keys() - node_specific.recorded(stored)
         for name, value in ({x: local.get(x) for x in sorted(kept)} | {**overrides}).items():
             _set_for_node(instance.config, writes, name, value)
         if archive.SUSPENDED_RESTORE in durable.read(auto):
             kept.add("restore_command")
+        own = node_specific.own_values(stored, theirs) - overrides.keys()
         altered = node_specific.auto_changes(wanted, stored, {*kept, *overrides})
+        for where, names in (("here", own), ("on the primary", node_specific.recorded(wanted))):
+            if left := sorted(names & altered.keys()):
+                self.warnings.append(
+                    f"not copied, because `clone -c` may have set it {where}: {', '.join(left)}; "
+                    f"to drop such a value, run `ALTER SYSTEM RESET name` {where}, and repeat this"
+                )
+            altered = {name: value for name, value in altered.items() if name not in names}
         altered |= dict.fromkeys(sorted(overrides.keys() & stored))
+        record = node_specific.record_of(own - (kept - node_specific.recorded(stored)))
+        if altered and not record.items() <= stored.items():
+            altered = {**record, **altered}
         writes[auto] = settings.changed(durable.read(auto), altered)
         self._check(read_settings(instance, writes), writes)
         del writes[auto]
@@ -390,8 +409,9 @@ class StandbyConfiguration:
         """Return the local values of the settings that are marked as node-specific."""
         if self._is_own_rule is None or self._is_kept:
             return {}
-        texts = map(durable.read, {file for *_, file in _entries(self._instance.config, {})})
+        texts = map(durable.read, {file for *_, file in entries(self._instance.config, {})})
         names = node_specific.marked_names("\n".join(texts))
+        names |= node_specific.recorded(_values(self._auto, {}))
         return {x: value for x, value in read_settings(self._instance, {}).items() if x in names}
 
     def _keep_passphrase(self, writes: Writes) -> None:
@@ -409,7 +429,25 @@ class StandbyConfiguration:
             writes[self._auto] = settings.changed(_text(self._auto, writes), {name: command})
 
     def _require_unshared(self, writes: Writes, originals: Mapping[Path, str]) -> None:
-        """Refuse to edit a file in a linked directory that has exactly the primary's contents."""
+        """Refuse to edit a file that another local cluster uses, or that may be the primary's."""
+        instance, home = self._instance, self._instance.config.parent
+        foreign = sharing.of_other_clusters(instance)
+        is_primarys = self._export is not None and sharing.is_primarys(
+            instance.config, self._export
+        )
+        remedy = (
+            "give this server its own configuration files, or configure it yourself; "
+            "`clone` then needs --keep-configuration"
+        )
+        for path in (x for x, text in writes.items() if not _is_present(x, text)):
+            if data := foreign.get(path.resolve()):
+                raise AdminError(
+                    f"{path} would change, but the cluster in {data} also uses it\n{remedy}"
+                )
+            if is_primarys and path.is_relative_to(home) and not path.is_relative_to(instance.data):
+                raise AdminError(
+                    f"{path} would change, but {home} seems to be shared with the primary\n{remedy}"
+                )
         own = {*self._instance.config.parents, *self._auto.parents}
         for path, text in originals.items():
             link = next((x for x in path.parents if x not in own and x.is_symlink()), None)
@@ -432,12 +470,12 @@ class StandbyConfiguration:
                 # A target with the primary's contents may be the primary's file, on shared storage.
                 # One that the primary does not include may still have other users.
                 is_shared = originals.get(name) in (durable.read(name), "")
-                if _is_replaceable(name.resolve()) and not is_shared:
+                if is_replaceable(name.resolve()) and not is_shared:
                     path = name.resolve()
                     self.modes[path] = self.modes.get(name, clone.ANY_MODE)
                 else:
                     self.warnings.append(f"the link {name} becomes a file")
-            if not _is_replaceable(path):
+            if not is_replaceable(path):
                 raise AdminError(
                     f"{owner.name} cannot write {path}\nallow that, or configure this server "
                     "yourself; `clone` then needs --keep-configuration"
@@ -479,7 +517,14 @@ class StandbyConfiguration:
         if (main := home / (export.config if export else CONFIGURATION)) in found:
             found[instance.config] = found.pop(main)
             self.modes[instance.config] = self.modes[main]
-        return found
+        return {path: text for path, text in found.items() if not self._is_unrelated(path)}
+
+    def _is_unrelated(self, path: Path) -> bool:
+        """True for a local file that the server will not use, and that may be another program's."""
+        data, home = self._instance.data, self._instance.config.parent
+        if self._used is None or is_dedicated(home, data) or path.is_relative_to(data):
+            return False
+        return path not in self._used.texts and path.exists()
 
     def _adapted(self, originals: Mapping[Path, str]) -> Writes:
         """Return the primary's files with this node's paths, keys and marked lines."""
@@ -596,7 +641,7 @@ def back_up(instance: Installation, paths: Iterable[Path]) -> Path | None:
     return target
 
 
-def _is_replaceable(path: Path) -> bool:
+def is_replaceable(path: Path) -> bool:
     parent = next(filter(Path.exists, path.parents))
     return os.access(parent, os.W_OK, effective_ids=True) and not (
         path.is_dir() or durable.is_mount(path)

@@ -26,7 +26,13 @@ from typing import Any, Final, TypeVar
 
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql import files, markers, postmaster, untested, volumes, wal_volume
-from watchdog.resources.postgresql.admin import commands, destination, durable, lifecycle
+from watchdog.resources.postgresql.admin import (
+    commands,
+    destination,
+    durable,
+    lifecycle,
+    setting_files,
+)
 from watchdog.resources.postgresql.admin.commands import AdminError, DataOwner, as_root
 from watchdog.resources.postgresql.admin.installation import CONFIGURATION, DEBIAN, Installation
 from watchdog.resources.postgresql.remote_login import REWIND_FUNCTIONS, RemoteLogin
@@ -34,6 +40,7 @@ from watchdog.resources.postgresql.rules import (
     cloning,
     conninfo,
     hba,
+    node_specific,
     preparation,
     requirements,
     settings,
@@ -163,6 +170,13 @@ def stop_primary(instance: Installation, unit: str) -> None:
     end = time.monotonic() + UNLOCK_S
     while markers.is_start_locked(instance.data) and time.monotonic() < end:
         time.sleep(POLL_S)
+
+
+def restore_settings(instance: Installation, values: Mapping[str, str]) -> None:
+    """Give the stopped server these `values`, in the reverse order of their change."""
+    for name, value in reversed([*values.items()]):
+        if not setting_files.write(instance, name.lower(), value):
+            lifecycle.change_settings(instance, {name.lower(): value})
 
 
 def require_primary(data: Path) -> None:
@@ -311,6 +325,10 @@ class Preparer:
                     f"the server could not restart: it cannot read {file}\ncorrect {name}"
                 )
 
+    def files_for(self, steps: Preparation) -> dict[str, str]:
+        found = {name: setting_files.file_for(self._instance, name) for name in steps.settings}
+        return {name: str(file) for name, file in found.items() if file}
+
     def require_writable(self, steps: Preparation, facts: ServerFacts) -> None:
         data, wal = self._instance.data, 2 * int(facts.running["wal_segment_size"])
         needed = {data: requirements.FREE_MIN, data / "pg_wal": wal}
@@ -323,6 +341,8 @@ class Preparer:
                     f"run `chown {owner} {file}`, or admit the members yourself and run\n"
                     f"`ALTER ROLE {identifier(self._user)} SET {preparation.SCOPE} = 'off'`"
                 )
+        for name in self.files_for(steps).values():
+            needed[Path(name).parent] = requirements.FREE_MIN
         for directory, size in needed.items():
             if not os.access(directory, os.W_OK, effective_ids=True):
                 owner = self._instance.owner.name
@@ -368,9 +388,22 @@ class Preparer:
                 durable.write(self._passfile, conninfo.passfile_with(self._password), 0o600)
             if steps.rules:
                 durable.write(file, preparation.with_block(_read(file), steps.rules))
-            await alter_system(session, steps.settings)
+            await self._set(session, steps.settings)
 
         in_session(self._instance, change)
+
+    async def _set(self, session: PgSession, values: Mapping[str, str]) -> None:
+        instance, altered = self._instance, dict[str, str | None]()
+        for name, value in values.items():
+            if name in setting_files.OF_THE_DAEMON:
+                altered[name] = value if value or setting_files.is_set(instance, name) else None
+            elif not setting_files.write(instance, name, value):
+                await alter_system(session, {name: value})  # at once, because the order matters
+        stored = setting_files.stored(instance)
+        if not (node_specific.RECORD in stored or node_specific.is_unrecorded(stored)):
+            await session.ask(f"SET {node_specific.RECORD} = ''")  # needed before version 17
+            altered |= node_specific.record_of(())
+        await alter_system(session, altered)
 
     def ask(self, query: str, limit_s: float = LIMIT_S) -> tuple[str | None, ...]:
         return in_session(self._instance, lambda session: session.ask(query), limit_s)

@@ -32,13 +32,34 @@ LIST: Final = "SELECT pg_ls_dir({}, true, false)"
 _reference: Final = re.compile(r'(?:^\s*(include\w*)\s+|(?<![^\s,])@)("[^"]+"|[^\s,]+)')
 
 
+def is_dedicated(home: Path, data: Path) -> bool:
+    """True if everything in the configuration directory `home` belongs to the cluster in `data`."""
+    return home.is_relative_to(data) or home.parent.parent == DEBIAN
+
+
 def relocated(text: str, export: ExportedConfiguration | None, instance: Installation) -> str:
-    """Replace the primary's directories with this node's."""
+    """Replace the primary's directories with this node's.
+
+    Its configuration may be in a directory such as /srv, beside a WAL archive. A path there changes
+    only if it is included, is copied, or exists at the new place.
+    """
     if export is None:
         return text
     places = {export.home: str(instance.config.parent), export.data: str(instance.data)}
     known = "|".join(map(re.escape, sorted(places, reverse=True)))
-    return re.sub(rf"(?<![\w/.-])({known})(?![\w.-])", lambda found: places[found[1]], text)
+
+    def replaced(found: re.Match[str]) -> str:
+        old, name = found[1], (found[2] or "").strip("/")
+        line = text[: found.start()].rpartition("\n")[2]
+        is_moved = (
+            is_dedicated(Path(old), Path(export.data))
+            or re.match(r'(?i)\s*include|.*@"?$', line)
+            or text.startswith(tuple(f"/{file}" for file in export.files), found.end())
+            or (name and os.path.lexists(Path(places[old], name)))
+        )
+        return places[old] if is_moved else old
+
+    return re.sub(rf"(?<![\w/.-])({known})(?![\w.-])(?=(/[\w/.-]*)?)", replaced, text)
 
 
 def command_words(command: str) -> list[str]:
@@ -97,8 +118,9 @@ class PrimaryFiles:
             elif name == "ssl_dh_params_file":
                 yield value
 
-    def _pair(self, value: str, theirs: Path, ours: Path) -> tuple[Path, Path]:
-        local = ours / relocated(value, self._export, self._instance)
+    def _pair(self, value: str, theirs: Path, ours: Path, how: str = "") -> tuple[Path, Path]:
+        line = relocated(f"{how} {value}", self._export, self._instance)
+        local = ours / line.removeprefix(f"{how} ")
         return Path(os.path.normpath(theirs / value)), Path(os.path.normpath(local))
 
     def _is_local(self, path: Path) -> bool:
@@ -149,7 +171,7 @@ class PrimaryFiles:
             kind.add(ours)
             self.texts[ours] = text
             for directive, value in _references(text, has_rules=has_rules):
-                paths = self._pair(value, theirs.parent, ours.parent)
+                paths = self._pair(value, theirs.parent, ours.parent, directive)
                 self._include(directive, *paths, has_rules=has_rules)
         elif how == "include":
             self.unavailable[ours] = True

@@ -202,6 +202,7 @@ BEGIN
     END LOOP;
   END LOOP;
   result := jsonb_build_object('config', main, 'data', data, 'files', files, 'omitted', omitted,
+    'changed_at', extract(epoch FROM (pg_stat_file(main, true)).change)::bigint,
     'settings', (SELECT json_object_agg(lower(name), setting ORDER BY seqno) FROM pg_file_settings
      WHERE name IS NOT NULL));
 """
@@ -248,6 +249,8 @@ class ExportedConfiguration(NamedTuple):
     """The files that a base backup omits, relative to `home`."""
     omitted: Collection[str] = ()
     """The other files in `home`, which the primary does not hand out."""
+    changed_at: int | None = None
+    """The `st_ctime` of the main file. The function of version 0.4.0 does not report it."""
 
 
 def parse_export(text: str) -> ExportedConfiguration:
@@ -262,5 +265,11 @@ def parse_export(text: str) -> ExportedConfiguration:
             files[name] = bytes.fromhex(content).decode(errors="surrogateescape")
     omitted = tuple(sorted(path.removeprefix(f"{home}/") for path in found.get("omitted", ())))
     return ExportedConfiguration(
-        home, config, found["data"], found["settings"] or {}, files, omitted
+        home,
+        config,
+        found["data"],
+        found["settings"] or {},
+        files,
+        omitted,
+        found.get("changed_at"),
     )

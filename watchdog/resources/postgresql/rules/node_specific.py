@@ -10,10 +10,14 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from watchdog.resources.postgresql.rules import cloning, requirements, retention, settings
-from watchdog.resources.postgresql.rules.conninfo import literal
+from watchdog.resources.postgresql.rules.conninfo import TOPOLOGY_SETTING, literal
+from watchdog.resources.postgresql.rules.control_data import LIMITS
 from watchdog.resources.postgresql.rules.streaming import AWAITED_SLOTS
 
 MARK: Final = "node-specific"
+BY_PREPARE: Final = "# set by quorumdog postgresql prepare"
+RECORD: Final = "quorumdog.node_specific"
+"""The setting that lists the node's own values in postgresql.auto.conf, which keeps no comments."""
 PASSPHRASE: Final = "ssl_passphrase_command"  # noqa: S105 the name of a setting
 NEVER_COPIED: Final = (
     *cloning.OF_THE_MACHINE,
@@ -93,6 +97,20 @@ def with_value(text: str, name: str, value: str, *, is_last: bool) -> str:
     return "".join(_inserted(lines, len(lines) if is_last else at, line))
 
 
+def replacing(text: str, name: str, value: str, *, is_last: bool) -> str:
+    """Set a value for all nodes at the end, or else in place of the last one, or at the top.
+
+    The replaced line stays below as a comment, so it wins if the operator enables it again.
+    """
+    lines, line = _lines(text), f"{settings.changed('', {name: value}).rstrip()}  {BY_PREPARE}"
+    found = [n for n, one in enumerate(lines) if name in settings.read(one)]
+    if is_last or not found:
+        return "".join(_inserted(lines, len(lines) if is_last else 0, line))
+    old = lines[at := found[-1]]
+    lines[at] = "" if BY_PREPARE in old else f"#{old}"
+    return "".join(_inserted(lines, at, f"{line}, {MARK}" if is_marked(old) else line))
+
+
 def admits_primary(line: str, user: str, addresses: Collection[str]) -> bool:
     """True for a rule that lets the primary's node replicate, which that node itself may lack."""
     match _fields(line):
@@ -107,6 +125,33 @@ def kept_names(primary: Mapping[str, str], local: Mapping[str, str]) -> set[str]
     own = (name for name in (*primary, *local) if name.startswith("quorumdog."))
     tls = *requirements.tls_files(local), *filter(local.get, [PASSPHRASE])
     return {*NEVER_COPIED, *own, *tls, *{*FOR_STANDBYS} - primary.keys()}
+
+
+def recorded(stored: Mapping[str, str]) -> set[str]:
+    """Return the node's own settings among those `stored` in postgresql.auto.conf."""
+    return {*stored.get(RECORD, "").split()} & stored.keys()
+
+
+def record_of(names: Collection[str]) -> dict[str, str]:
+    return {RECORD: " ".join(sorted({*names} - {*NEVER_COPIED}))}
+
+
+def is_unrecorded(stored: Mapping[str, str]) -> bool:
+    """True if `clone -c` of 0.4.0 may have written here. It always wrote the topology too."""
+    return RECORD not in stored and TOPOLOGY_SETTING in stored
+
+
+def own_values(stored: Mapping[str, str], primary: Mapping[str, str]) -> set[str]:
+    """Like `recorded`, but without a record, any value that differs from the `primary` counts.
+
+    The exception is a limit that is too low for a standby of that primary.
+    """
+    if not is_unrecorded(stored):
+        return recorded(stored)
+    numbers = (x for x in LIMITS if all(one.get(x, "").isdecimal() for one in (stored, primary)))
+    too_low = {name for name in numbers if int(stored[name]) < int(primary[name])}
+    differing = {name for name, value in stored.items() if value != primary.get(name)}
+    return differing - too_low - {retention.SETTING}
 
 
 def auto_changes(

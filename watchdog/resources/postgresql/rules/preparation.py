@@ -459,8 +459,13 @@ def _standby_names(request: Request, facts: ServerFacts) -> dict[str, str]:
     return {}
 
 
-def describe(steps: Preparation, request: Request, facts: ServerFacts) -> Iterator[str]:
-    """Yield the changes that precede the restart, without any secret. Details are indented."""
+def describe(
+    steps: Preparation, request: Request, facts: ServerFacts, files: Mapping[str, str]
+) -> Iterator[str]:
+    """Yield the changes that precede the restart, without any secret. Details are indented.
+
+    `files` has the file of each setting that does not go into postgresql.auto.conf.
+    """
     if steps.statements:
         yield "set up the role for replication and pg_rewind:"
         yield from (f"    {statement}" for statement in steps.statements)
@@ -474,9 +479,10 @@ def describe(steps: Preparation, request: Request, facts: ServerFacts) -> Iterat
         place = "in" if BLOCK_BEGIN in facts.hba else "ahead of all rules in"
         yield f"admit the members {place} {facts.running['hba_file']}:"
         yield from (f"    {rule}" for rule in steps.rules)
-    if steps.settings:
-        yield "set in postgresql.auto.conf:"
+    heading = ""
     for name, value in steps.settings.items():
+        if heading != (heading := files.get(name, settings.AUTO_CONF)):
+            yield f"set in {heading}:"
         if name == "primary_conninfo":
             yield f"    {name}: log in as {request.user} when this server is a standby"
         elif name != settings.SAVED_STANDBY_NAMES:

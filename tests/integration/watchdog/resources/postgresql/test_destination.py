@@ -4,6 +4,7 @@ import asyncio
 import os
 import re
 import shutil
+import subprocess
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -11,11 +12,19 @@ from types import SimpleNamespace
 import pytest
 
 from tests.integration.postgresql_hosts import RULE, append, move_and_link, seeds, vary
-from watchdog.resources.postgresql.admin import clone, config_copy, destination, durable
+from watchdog.resources.postgresql.admin import (
+    clone,
+    config_copy,
+    destination,
+    durable,
+    installation,
+    setting_files,
+    sharing,
+)
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.destination import StandbyConfiguration
 from watchdog.resources.postgresql.admin.primary_files import PrimaryFiles
-from watchdog.resources.postgresql.rules import node_specific, settings
+from watchdog.resources.postgresql.rules import conninfo, node_specific, settings
 from watchdog.resources.postgresql.rules.cloning import ExportedConfiguration
 
 OWN = {"primary_conninfo": "host=a", "cluster_name": "b", "shared_buffers": "1GB"}
@@ -64,6 +73,10 @@ class Host:
     def settings(self):
         return parsed(self.config) | parsed(self.data / settings.AUTO_CONF)
 
+    def alter(self, values):
+        auto = self.data / settings.AUTO_CONF
+        auto.write_text(settings.changed(auto.read_text(), values))
+
     def configuration_from(self, primary, is_own_rule=None):
         home, data = primary.home, primary.data
         outside = [x for x in home.rglob("*") if x.is_file() and home != data]
@@ -89,6 +102,8 @@ class Host:
         )
         writes, altered = configuration.updates({})
         install(writes, configuration.modes)
+        self.alter(altered)
+        self.warnings = "".join(configuration.warnings)
         return writes | altered
 
 
@@ -187,6 +202,7 @@ def test_a_read_only_file_that_equals_the_primarys_allows_a_clone(tmp_path, monk
     monkeypatch.setattr(durable, "is_mount", lambda path: path == b.home / name)
     b.clone(a)
     assert b.settings().items() >= OWN.items()
+    assert b.copy_config(a) == {}
 
 
 def test_the_target_of_a_link_that_the_primary_lacks_is_not_emptied(tmp_path):
@@ -273,3 +289,112 @@ def test_a_rollback_restores_the_permissions(tmp_path, monkeypatch):
     with pytest.raises(AdminError, match="is invalid"):
         config_copy.apply(SimpleNamespace(version="15"), changes)
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("old", 0o644)
+
+
+def test_a_clone_refuses_to_edit_a_configuration_directory_that_is_the_primarys(tmp_path):
+    a, b = Host(tmp_path / "a", True), Host(tmp_path / "b", True)
+    shutil.rmtree(b.home)
+    b.home.symlink_to(a.home)
+    with pytest.raises(AdminError, match="shared with the primary"):
+        b.configuration_from(a).check()
+    with pytest.raises(AdminError, match="shared with the primary"):
+        b.copy_config(a)
+
+
+@pytest.mark.parametrize("how", ["directory", "link", "data_directory"])
+def test_no_file_of_another_local_cluster_is_changed(tmp_path, monkeypatch, how):
+    a, b, other = (Host(tmp_path / "15" / name, True) for name in "abc")
+    append(a.hba, RULE.format("all"))
+    append(other.data / "PG_VERSION", "15")
+    main = {"directory": b.home / "other.conf", "link": other.config, "data_directory": b.config}
+    append(main[how], f"data_directory = '{other.data}'\n")
+    if how == "link":
+        monkeypatch.setattr(installation, "DEBIAN", tmp_path / "15")
+        b.hba.unlink()
+        b.hba.symlink_to(other.hba)
+    for command in (lambda: b.configuration_from(a).check(), lambda: b.copy_config(a)):
+        with pytest.raises(AdminError, match=re.escape(f"cluster in {other.data}")):
+            command()
+
+
+def test_the_configuration_of_another_running_server_is_not_changed(tmp_path):
+    a, b, other = (Host(tmp_path / name, True) for name in "abc")
+    append(other.data / "PG_VERSION", "15")
+    append(other.data / "postmaster.opts", f'postgres "--config_file={b.config}"\n')
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=other.data) as server:
+        append(other.data / "postmaster.pid", f"{server.pid}\n")
+        with pytest.raises(AdminError, match="also uses"):
+            b.clone(a)
+    b.clone(a)
+
+
+def test_a_file_of_another_program_beside_the_configuration_is_not_replaced(tmp_path):
+    a, b = Host(tmp_path / "a", False), Host(tmp_path / "b", True)
+    append(a.home / "backup.conf", "of a")
+    append(b.home / "backup.conf", "of b")
+    b.clone(a)
+    assert (b.home / "backup.conf").read_text() == "of b"
+
+
+def test_a_path_that_only_lies_beside_the_primarys_configuration_is_not_rewritten(tmp_path):
+    a, b = Host(tmp_path / "a", True), Host(tmp_path / "b", False)
+    command = f"cp %p {a.home}/archive/%f"
+    append(a.config, f"archive_command = '{command}'\n")
+    b.clone(a)
+    assert b.settings()["archive_command"] == command
+
+
+def test_what_an_older_clone_may_have_set_is_kept_until_it_is_reset(tmp_path):
+    a, b = Host(tmp_path / "a", False), Host(tmp_path / "b", False)
+    own = {"shared_buffers": "1GB", "work_mem": "3MB"}
+    a.alter({"work_mem": "9MB", "jit": "on", "max_connections": "200"})
+    b.alter({conninfo.TOPOLOGY_SETTING: "{}", "jit": "on", "max_connections": "90", **own})
+    for jit in ("on", "off"):
+        a.alter({"jit": jit})
+        b.copy_config(a)
+        assert b.settings().items() >= (own | {"jit": jit, "max_connections": "200"}).items()
+        assert "shared_buffers, work_mem" in b.warnings
+    assert a.copy_config(b) == {}
+    b.alter({"work_mem": None})
+    for size in ("9MB", "8MB"):
+        a.alter({"work_mem": size})
+        b.copy_config(a)
+        assert b.settings()["work_mem"] == size
+
+
+def test_a_linked_copy_of_the_primarys_directory_is_not_taken_for_the_original(tmp_path):
+    host = Host(tmp_path, True)
+    move_and_link(host.home, tmp_path / "git")
+    export = ExportedConfiguration("/a", "main", "/data", {}, {"main": host.config.read_text()})
+    changed_at = int(host.config.stat().st_ctime)
+    assert sharing.is_primarys(host.config, export._replace(changed_at=changed_at))
+    assert not sharing.is_primarys(host.config, export._replace(changed_at=changed_at - 1))
+
+
+@pytest.mark.parametrize("seed", seeds(10))
+def test_a_prepared_setting_is_cloned_and_yields_to_a_later_edit(tmp_path, seed):
+    random = Random(seed)
+    a, b = (Host(tmp_path / name, random.random() < 0.5) for name in "ab")
+    tuning = vary(random, a.home, a.data, a.root / "git")
+    values = {"work_mem": "8MB", "wal_level": "replica"}
+    assert all(setting_files.write(a, *one) for one in values.items())
+    b.clone(a)
+    assert all(host.settings().items() >= values.items() for host in (a, b))
+    append(tuning, "wal_level = logical\n")
+    append(a.config if tuning.is_symlink() else tuning, "work_mem = 9MB\n")
+    assert a.settings().items() >= {"work_mem": "9MB", "wal_level": "logical"}.items()
+
+
+def test_prepare_edits_no_file_that_is_overridden_or_read_only(tmp_path, monkeypatch):
+    host = Host(tmp_path, False)
+    host.alter({"wal_level": "minimal"})
+    assert not setting_files.write(host, "wal_level", "replica")
+    monkeypatch.setattr(durable, "is_mount", lambda _: True)
+    assert not setting_files.write(host, "hot_standby", "on")
+
+
+def test_a_line_that_prepare_has_replaced_wins_when_it_is_enabled_again():
+    text = "max_wal_senders = 2\n"
+    for value in ("10", "12"):
+        text = node_specific.replacing(text, "max_wal_senders", value, is_last=False)
+    assert text == f"max_wal_senders = '12'  {node_specific.BY_PREPARE}\n#max_wal_senders = 2\n"

@@ -29,6 +29,7 @@ def test_only_files_below_the_configuration_directory_are_accepted():
         {},
         {"conf.d/a.conf": "#"},
         (),
+        None,
     )
 
 

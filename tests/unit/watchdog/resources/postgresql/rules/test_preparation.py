@@ -204,7 +204,7 @@ def test_tls_options_are_kept_and_no_secret_is_printed():
     facts = server(primary_conninfo="host=b password=hush sslpassword=hush sslmode=verify-full")
     steps = plan(REQUEST, facts)
     assert "verify-full" in steps.settings["primary_conninfo"]
-    assert "hush" not in str(list(preparation.describe(steps, REQUEST, facts)))
+    assert "hush" not in str(list(preparation.describe(steps, REQUEST, facts, {})))
 
 
 def test_trust_rules_that_become_reachable_are_pointed_out():
@@ -257,6 +257,28 @@ def test_an_operators_list_is_cleared_only_on_request():
 def test_the_list_changes_only_for_standbys_that_can_confirm(text, need, members, senders, wanted):
     known = KnownLists(text, wanted or managed(need, f"a{members}"))
     assert StandbyList().step(text, need, "a", {*members}, senders, 9, known) == (wanted or text)
+
+
+@pytest.mark.parametrize(
+    ("old", "need", "members", "new"),
+    [
+        ("abc", 1, "bcd", "abc"),
+        ("abcd", 1, "bcd", "abc"),
+        ("abc", 1, "bd", "abd"),
+        ("abc", 2, "bcd", "abcd"),
+        ("ad", 1, "d", "ad"),
+    ],
+)
+def test_a_delayed_standby_is_listed_only_if_the_others_have_no_spare(old, need, members, new):
+    text, senders = managed(need, old), dict.fromkeys(members, 9)
+    known = KnownLists(text, managed(need, {*old, *new}), frozenset("d"))
+    assert StandbyList().step(text, need, "a", {*members}, senders, 9, known) == managed(need, new)
+
+
+def test_a_delayed_standby_stays_listed_until_another_has_its_commits():
+    text, senders = managed(1, "abcd"), {"b": 5, "c": 5, "d": 9}
+    known = KnownLists(text, text, frozenset("d"))
+    assert StandbyList().step(text, 1, "a", {*"bcd"}, senders, 9, known) == text
 
 
 def test_a_removed_standby_stays_listed_until_another_has_its_commits():
