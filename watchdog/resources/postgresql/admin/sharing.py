@@ -29,7 +29,7 @@ def of_other_clusters(instance: Installation) -> dict[Path, Path]:
 
     A stopped cluster is found only if it is Debian's, or has its main file beside this one's.
     """
-    home, found = instance.config.parent, {}
+    home, found = instance.config.parent, dict[Path, Path]()
     mains = [*installation.DEBIAN.glob(f"*/*/{CONFIGURATION}")]
     mains += home.glob("*.conf") if home != instance.data else ()
     for main, default in (*((x, x.parent) for x in mains), *_running()):
