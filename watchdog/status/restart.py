@@ -7,6 +7,8 @@ so a request names the postmaster that it is to stop, and has no effect on a lat
 from typing import Final, TypedDict
 
 TOPIC: Final = "restart"
+ABANDONED_S: Final = 5.0
+"""A daemon withdraws a request that its command has not repeated for this long."""
 
 
 class ServerSurvey(TypedDict):

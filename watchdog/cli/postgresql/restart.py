@@ -13,6 +13,7 @@ from typing import Final, Unpack
 import click
 
 from ipc import client
+from ipc.words import IN_TRANSITION
 from watchdog.cli.common.arguments import DAEMON_PARAMS, HintingCommand
 from watchdog.cli.common.local import (
     REFUSED_CODE,
@@ -32,7 +33,7 @@ from watchdog.status import health, switchover
 from watchdog.status.drill import RETEST_S, interference
 from watchdog.status.parse import converted
 from watchdog.status.reply import StatusReply
-from watchdog.status.restart import RestartAnswer, ServerSurvey
+from watchdog.status.restart import ABANDONED_S, RestartAnswer, ServerSurvey
 from watchdog.status.workload_roles import STREAMING_ROLES, RoleCode
 
 VERB: Final = "restart_servers"
@@ -40,6 +41,7 @@ REASON: Final = "postgresql restart"
 POLL_S: Final = 0.05
 SURVEY_GAP_S: Final = 0.3
 ANSWER_S: Final = RETEST_S + 2
+RIVAL_S: Final = ABANDONED_S + 3
 SETTLE_S: Final = 30
 STEP_S: Final = 600
 QUIET_S: Final = 5
@@ -126,7 +128,11 @@ class RollingRestart:
         """Test all servers, and print the plan."""
         if not any(row["postgresql"] for row in self._body["nodes"]):
             raise RestartError("no node reports a PostgreSQL server", "see `quorumdog status`")
-        if _has_own_pause(self._body) and not dry_run:
+        self._await_turn()
+        self._body = self._daemon.status()
+        if _has_own_pause(self._body) and dry_run:
+            click.echo("an interrupted restart has left the cluster paused; a real run resumes it")
+        elif _has_own_pause(self._body):
             click.echo("completing an interrupted restart")
             if leader := self._body["coordinator"]:
                 self._await_keeper(leader)
@@ -162,6 +168,19 @@ class RollingRestart:
         for step in _plan(servers)[:1]:
             raise RestartError(f"still to do: {describe(step, servers)}", SEE_STATUS)
         click.echo(printable(f"done: the primary is on {servers.primary}"))
+
+    def _await_turn(self) -> None:
+        """Exit if another restart is running. One that was just killed still seems to be."""
+        for _ in _attempts(RIVAL_S):
+            try:
+                client.call(self._daemon.socket, VERB, self._request, key=self._daemon.key)
+            except client.UnreachableError as error:
+                self._daemon.fail_unreachable(error)
+            except client.RefusedError as error:
+                if error.kind == IN_TRANSITION:
+                    continue
+            break
+        self._poll()
 
     def _perform(self, step: Step, pid: int) -> None:
         if step.successor:

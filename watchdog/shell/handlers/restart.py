@@ -10,7 +10,7 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from ipc.messages import Reply, RestartServers, bad, ok
+from ipc.messages import Reply, RestartServers, in_transition, ok
 from watchdog.core.events import Event, FactReported, MessageReceived
 from watchdog.core.messages import Hello
 from watchdog.core.readiness.drill import shortened
@@ -18,9 +18,8 @@ from watchdog.core.status import CoreStatus
 from watchdog.shell.inbox import Inbox
 from watchdog.status import facts
 from watchdog.status.drill import RETEST_S
-from watchdog.status.restart import TOPIC, RestartAnswer, RestartFact, RestartRequest
+from watchdog.status.restart import ABANDONED_S, TOPIC, RestartAnswer, RestartFact, RestartRequest
 
-ABANDONED_S: Final = 5.0
 KEEPER_VERBS: Final = {"survey": "survey", "test": "retest", "restart": "restart"}
 
 AskKeeper = Callable[[str, dict[str, object]], Awaitable[tuple[bool, str] | None]]
@@ -59,7 +58,9 @@ class RestartRelay:
             self._publish()
             self._changed.set()
         if rivals:
-            return bad(f"another restart is running on {rivals[0]}; wait until it has ended")
+            return in_transition(
+                f"another restart is running on {rivals[0]}; wait until it has ended"
+            )
         answers = {
             name: answer
             for name, one in known.items()

@@ -6,7 +6,7 @@ import signal
 import pytest
 from click.testing import CliRunner
 
-from ipc.messages import ok
+from ipc.messages import in_transition, ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.status.test_switchover import led_by_a
 from watchdog.cli.group import main
@@ -122,3 +122,28 @@ def test_a_pause_that_an_operator_begins_during_the_last_test_is_kept(cluster):
 
     cluster.answer = answer
     assert (cluster.run("--yes").exit_code, cluster.changes) == (1, [])
+
+
+def refuse(cluster, times):
+    """Let another run, which has paused the cluster, hold the daemons for so many requests."""
+    cluster.planned = [{"kind": "pause", "reason": restart.REASON}]
+    normal, refusals = cluster.answer, [in_transition("another restart is running")] * times
+    cluster.answer = lambda x: refusals.pop() if refusals and "id" in x else normal(x)
+
+
+def test_it_can_be_repeated_before_the_daemons_have_noticed_that_it_was_killed(cluster):
+    refuse(cluster, 2)
+    assert (cluster.run("--yes").exit_code, cluster.planned) == (0, [])
+
+
+def test_a_run_that_has_only_lost_its_terminal_is_not_taken_for_interrupted(cluster, monkeypatch):
+    monkeypatch.setattr(restart, "RIVAL_S", 0)
+    refuse(cluster, 9)
+    done = cluster.run("--yes")
+    assert (done.exit_code, done.stdout, cluster.changes) == (1, "", [])
+
+
+def test_a_dry_run_reports_the_pause_of_a_killed_run_and_keeps_it(cluster):
+    cluster.planned = [{"kind": "pause", "reason": restart.REASON}]
+    assert "left the cluster paused" in cluster.run("--dry-run").stdout
+    assert cluster.changes == []
