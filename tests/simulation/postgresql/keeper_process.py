@@ -48,6 +48,8 @@ class ManagerProcess(ABC):
         self.loop: SimulatedLoop | None = None
         self.link: ControlConnection | None = None
         self.agreed: set[int] = set()
+        self.sends_fallback = True
+        """If False, peers take this keeper for version 0.4.0."""
 
     def start(self) -> None:
         """Start the process, unless it runs or has no guardian."""
@@ -234,6 +236,9 @@ class ControlConnection:
         if not self._node.frozen:
             self.heard_at = self._loop.time()
         if body["verb"] == "report":
+            if not self._machine.keeper.sends_fallback:
+                text = body["own"]["note"].replace('"fallback":', '"unknown":')
+                body = body | {"own": body["own"] | {"note": text}}
             self._heap.after(DELAY_NS, self._deliver, self._node, parse_verb(body))
         return True
 

@@ -1381,6 +1381,22 @@ def witness_of_a_fallback_is_downgraded_and_upgraded(world, alpha, beta):
 
 
 @scenario("2w", falls_back=True)
+def primary_is_downgraded_during_a_fallback(world, alpha, beta):
+    """It is started by hand, because a promotion's new timeline would rule the standby out."""
+    _outdate(world, beta)
+    alpha.machine.stop_service()
+    world.wait_until(EXPECTATION, lambda: alpha.machine.guardian is None)
+    alpha.machine.keeper.sends_fallback = alpha.data.has_standby_signal = False
+    alpha.start()
+    alpha.instance.is_started_by_hand = True
+    alpha.machine.start_service()
+    world.network.heal()
+    world.advance(FAILOVER_NS)
+    _expect_to_wait_for(world, alpha, beta)
+    alpha.machine.keeper.sends_fallback = True
+
+
+@scenario("2w", falls_back=True)
 def witness_cannot_store_the_fallback(world, alpha, beta):
     witness, beta.is_cut_off = world.machines[-1], True
     witness.disk.fails = True

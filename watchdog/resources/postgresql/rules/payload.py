@@ -91,6 +91,10 @@ def pair_report_of(value: object) -> PairReport | None:
 
 # --- the part for `synchronous_fallback` with a witness
 
+ABSENT_STANDBY: Final = '"an up-to-date standby"'
+"""A standby list that names no node. Version 0.4.0 ignores `FallbackReport`, but its failover waits
+for the last primary while a standby in the list of any peer is absent."""
+
 
 class FallbackReport(NamedTuple):
     number: int | None
@@ -196,6 +200,8 @@ class KeeperPayload(NamedTuple):
     replicated: int = 0
     """The highest position that a member has confirmed to the recorded primary; 0 if unknown."""
     fallback: FallbackReport | None = None
+    blocks_old_standby: bool = False
+    """Versions up to 0.4.0 read ABSENT_STANDBY instead of the list in `policy`."""
 
     @property
     def is_keeper_down(self) -> bool:
@@ -262,6 +268,9 @@ def write(payload: KeeperPayload) -> str:
         "extent": payload.extent and [*payload.extent[:3], payload.extent.branches[-BRANCHES_MAX:]],
     }
     present = {key: value for key, value in extension.items() if value}
+    if payload.blocks_old_standby:
+        present["real_policy"] = encoded_policy(payload.policy) or ()
+        present["policy"] = encoded_policy(CommitPolicy(ABSENT_STANDBY, waits=False)) or ()
     if payload.unlock_notice is not None:
         present["unlock"] = payload.unlock_notice
     return f"{text} {json.dumps(present, separators=(',', ':'))}" if present else text
@@ -336,7 +345,8 @@ def read(text: str, node: str) -> KeeperPayload | None:
         published=published if isinstance(published, dict) else None,
         profile=profile,
         disk=_disk(extension.get("disk")),
-        policy=policy_of(extension.get("policy")),
+        policy=policy_of(extension.get("real_policy", extension.get("policy"))),
+        blocks_old_standby="real_policy" in extension,
         is_confirmed=extension.get("confirmed") is True,
         lacks_standbys=extension.get("lacks_standbys") is True,
         pair=pair_report_of(extension.get("pair")),

@@ -43,7 +43,16 @@ def number_to_store(view: KeeperView, record: PrimaryRecord, *, is_alone: bool) 
         last = max(stored or 0, _highest(view, record, [*view.payloads.values()]) or 0)
         return last + (is_alone != _is_odd(last))
     payload = view.payloads.get(record.node)
-    return _highest(view, record, [] if payload is None else [payload])
+    if payload is None:
+        return _highest(view, record, [])
+    number = _highest(view, record, [payload])
+    is_downgraded = payload.fallback is None and payload.record == record and not payload.is_manual
+    if not (is_downgraded and is_enabled(view)):
+        return number
+    # Version 0.4.0 sends no number, but reports that it is alone until its standby has caught up.
+    if payload.pair is not None and payload.pair.is_alone:
+        return (number or 0) | 1
+    return None if _is_odd(number) else number  # an invented even one could hide a later fallback
 
 
 def is_obeyed(view: KeeperView) -> bool:
@@ -63,6 +72,11 @@ def report(view: KeeperView, asked_in: int) -> FallbackReport | None:
     # A starting keeper obeys too. If it dies, the primary goes by this report until it returns.
     obeys = view.config.may_fall_back and view.config.is_automatic and not view.cluster.two_node
     return FallbackReport(number, asked_in, obeys)
+
+
+def blocks_old_standby(view: KeeperView) -> bool:
+    """Only a witness does, because a promoted standby inherits the list that its primary sends."""
+    return not view.config.has_server and _is_odd(view.stored.fallback_no)
 
 
 # --- the primary

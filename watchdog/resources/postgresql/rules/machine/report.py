@@ -104,6 +104,7 @@ def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
         is_stopped=stored.is_stopped,
         extent=view.server.extent if is_compared else None,
         fallback=fallback.report(view, state.standby.last_asked),
+        blocks_old_standby=fallback.blocks_old_standby(view),
     )
     if not view.config.is_automatic:
         is_contested = eligibility.record_blocker(view) is not None

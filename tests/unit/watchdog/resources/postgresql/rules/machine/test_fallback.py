@@ -214,3 +214,33 @@ def test_a_standby_that_holds_replay_back_counts_unless_commits_await_replay(cha
     state = with_witness(standby(), **changes)
     assert sent(state).pair.streamed == POSITION
     assert sent(vary(state, policy={"awaits_replay": True})).pair.streamed == 0
+
+
+# --- downgrades
+
+
+@cases(
+    ("before", "is_alone", "after"),
+    new_epoch=({"record": OLDER, "fallback_no": OUTDATED}, True, 1),
+    same_epoch=({"fallback_no": OUTDATED}, True, OUTDATED),
+    start_was_missed=({}, True, OUTDATED),
+    caught_up=({"fallback_no": OUTDATED}, False, None),
+    no_fallback=({}, False, CURRENT),
+    option_is_off=({"fallback_no": None, "may_fall_back": False}, True, None),
+)
+def test_the_standby_stays_outdated_while_a_downgraded_primary_is_alone(before, is_alone, after):
+    primary = RELEASED | {"pair": PairReport(is_alone=True) if is_alone else None}
+    state = with_witness(standby(), a=primary, **before)
+    assert storage.wanted_record(state).fallback_no == after
+
+
+@cases("primary", earlier_epoch={"record": OLDER}, failover_is_off={"is_manual": True})
+def test_a_downgraded_primary_that_cannot_know_does_not_end_the_fallback(primary):
+    state = with_witness(standby(), a=RELEASED | primary, fallback_no=OUTDATED)
+    assert storage.wanted_record(state).fallback_no == OUTDATED
+
+
+def test_the_list_for_released_versions_is_neither_inherited_nor_seen_by_this_one():
+    witness = sent(with_witness(standby(), has_server=False, fallback_no=OUTDATED))
+    assert (witness.blocks_old_standby, witness.policy) == (True, POLICY)
+    assert not sent(ALONE).blocks_old_standby
