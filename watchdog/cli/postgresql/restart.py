@@ -156,13 +156,13 @@ class RollingRestart:
     def execute(self, steps: list[Step]) -> None:
         with caught_signals() as self._signals:
             servers = self._settled(SETTLE_S)  # the confirmation may have taken long
-            for step in steps:
+            for number, step in enumerate(steps, 1):
                 if not rolling_restart.is_next(step, _plan(servers)):
                     raise RestartError("the servers have changed since the plan", SEE_STATUS)
                 self._ask("test", [step.node])
                 _require_no_interference(self._daemon.status(), "")  # the test takes seconds
                 self._check_interruption()
-                click.echo(printable(describe(step, servers)))
+                click.echo(printable(f"step {number} of {len(steps)}: {describe(step, servers)}"))
                 self._perform(step, servers.surveys[step.node]["pid"])
                 servers = self._settled(STEP_S, step.node)
         for step in _plan(servers)[:1]:

@@ -67,6 +67,10 @@ def test_without_a_confirmation_it_only_prints_the_plan(cluster, words, code):
     assert "1. restart the primary a in place (max_connections)" in done.stdout
 
 
+def test_the_progress_has_the_numbers_of_the_plan(cluster):
+    assert "step 2 of 3: restart the standby b" in cluster.run("--yes").stdout
+
+
 def test_nothing_is_stopped_if_any_server_might_not_start(cluster):
     cluster.objections["c", "test"] = "a library is missing"
     assert "a library is missing" in cluster.run("--yes").stderr
