@@ -220,6 +220,7 @@ PURE = (
     "watchdog.log.line",
     "watchdog.history.causes",
     "watchdog.history.resignations",
+    "watchdog.history.fields",
     "watchdog.history.findings",
     "watchdog.history.moves",
     "watchdog.log.history_format",

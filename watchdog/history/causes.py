@@ -11,6 +11,13 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from watchdog.history.fields import (
+    exited_pid,
+    is_promotion,
+    reason_of,
+    scheduling_delay_ms,
+    voter_replies,
+)
 from watchdog.history.findings import ending, failed_handover, finding, is_cpu_steal
 from watchdog.history.moves import (
     AT_START,
@@ -25,7 +32,6 @@ from watchdog.history.moves import (
     find,
     find_overlap,
     is_vips_up,
-    reason_of,
     tenure,
 )
 from watchdog.history.resignations import KILLED, KILLED_HINT, REASONS
@@ -34,7 +40,7 @@ from watchdog.status import legacy, phrasing
 from watchdog.status.legacy import VIP_ANSWERS
 from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
 from watchdog.status.two_node import FIREWALL_HINT
-from watchdog.status.voters import VoterReply, decode_replies
+from watchdog.status.voters import VoterReply
 
 BEFORE_MS: Final = 15_000
 """How long before a change of coordinator an event may have occurred and still explain it."""
@@ -278,7 +284,7 @@ def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -
         return _Cause(
             f"{former} did not run in time: it woke {delay}", _CLOCK.format(former=former)
         )
-    votes = "; ".join(map(_reply_text, _voter_replies(context))) or _lease_report(context, "why")
+    votes = "; ".join(map(_reply_text, _voter_replies(context))) or _lease_report(context)
     votes = f" ({votes})" if votes else ""
     text = why.text.format(former=former, rest=phrasing.detail(reason.text), votes=votes)
     return _Cause(text, hint, (end,) if end else ())
@@ -290,9 +296,7 @@ def _relevant_delay(context: _MoveContext, reason: Reason) -> str:
     A busy machine often stalls briefly. If the voters were silent for several times as long, the
     coordinator had time to ask them again, so the cause lies with them or with the network.
     """
-    ends = (e for e in context.entries if e.event in ("lease_lost", "going_off"))
-    logged = ((e.integer("late_ms"), e.integer("stolen_ms")) for e in ends if e.integer("late_ms"))
-    late_ms, stolen_ms = next(logged, None) or legacy.scheduling_delay_ms(reason.text)
+    late_ms, stolen_ms = scheduling_delay_ms(context.entries, reason)
     ages = [one.age_ms for one in _voter_replies(context) if one.age_ms]
     if reason.code not in REPORT_DELAYS or 4 * late_ms < min(ages, default=1):
         return ""
@@ -300,13 +304,12 @@ def _relevant_delay(context: _MoveContext, reason: Reason) -> str:
     return f"{late_ms} ms late{stolen}"
 
 
-def _lease_report(context: _MoveContext, field: str) -> str:
-    return next((e.text(field) for e in context.entries if e.event == "lease_lost"), "")
+def _lease_report(context: _MoveContext) -> str:
+    return next((e.text("why") for e in context.entries if e.event == "lease_lost"), "")
 
 
 def _voter_replies(context: _MoveContext) -> list[VoterReply]:
-    replies = decode_replies(_lease_report(context, "voters"))
-    return replies or legacy.voter_replies(_lease_report(context, "why"))
+    return next((voter_replies(e) for e in context.entries if e.event == "lease_lost"), [])
 
 
 def _reply_text(reply: VoterReply) -> str:
@@ -378,11 +381,11 @@ def _exit_status(event: NodeEvent) -> str:
     """Describe a failed check by how its process exited; "" if the kernel did not report that."""
     if event.entry.event != "check_down":
         return ""
-    pid = event.entry.text("pid") or legacy.exited_process(event.entry.text("reason"))
+    pid = exited_pid(event.entry)
     exits = (e for e in event.history.entries if e.event == "process_ended") if pid else ()
     for entry in exits:
         if entry.text("pid") == pid and abs(entry.at_ms - event.entry.at_ms) < EXIT_MS:
-            how = f"process {pid} {ending(entry.text('how'), entry.fields.get('code'))}"
+            how = f"process {pid} {ending(entry, 'how')}"
             return f"the check {event.entry.text('check')} went down: {how}"
     return ""
 
@@ -556,8 +559,7 @@ def _takeover_steps(context: _MoveContext) -> Iterator[tuple[int, str]]:
         if entry.event == "fenced":
             yield context.winner.at_ms(entry), f"{move.winner} fenced {entry.text('target')}"
     orders = (entry for entry in entries if entry.event == "order_done")
-    promotions = (e for e in orders if legacy.is_promotion(e.text("action"), e.text("order")))
-    if promoted := next(promotions, None):
+    if promoted := next(filter(is_promotion, orders), None):
         at_ms, lost = context.winner.at_ms(promoted), promoted.integer("lost")
         why = f", because {promoted.text('why')}" if promoted.text("why") else ""
         yield at_ms, f"PostgreSQL on {move.winner} was promoted{why}"

@@ -8,9 +8,10 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from watchdog.conditions.alarms import AlarmName
+from watchdog.history.fields import exit_code
 from watchdog.log.events import AlarmEvent, EventName
 from watchdog.log.history_format import HistoryEntry
-from watchdog.status import legacy, phrasing
+from watchdog.status import phrasing
 from watchdog.status.reasons import DRILL_REASON
 
 COMMANDS: Final = {
@@ -30,15 +31,11 @@ def finding(entry: HistoryEntry) -> str:
     return describe(entry) if describe else ""
 
 
-def _exit_code(how: str, logged: object) -> int | None:
-    return logged if type(logged) is int else legacy.exit_code(how)
-
-
-def ending(how: str, logged_code: object = None) -> str:
-    """Describe the exit of a process. Up to 0.4.0, only the text `how` was logged."""
-    code = _exit_code(how, logged_code)
+def ending(entry: HistoryEntry, field: str) -> str:
+    """Describe the exit of a process. If its code is unknown, quote the text in `field`."""
+    code = exit_code(entry, field)
     if code is None:
-        return f"ended ({how})"
+        return f"ended ({entry.text(field)})"
     name = _SIGNALS.get(-code, f"signal {-code}")
     return f"exited with status {code}" if code >= 0 else f"was killed by {name}"
 
@@ -67,8 +64,7 @@ _SIGNALS: Final = {
 
 
 def _node_exited(entry: HistoryEntry) -> str:
-    how, code = entry.text("why"), entry.fields.get("code")
-    return "" if _exit_code(how, code) == 0 else f"the node process {ending(how, code)}"
+    return "" if exit_code(entry, "why") == 0 else f"the node process {ending(entry, 'why')}"
 
 
 def _network_lost(entry: HistoryEntry) -> str:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from watchdog.history.fields import reason_of
 from watchdog.log.history_format import HistoryEntry
 from watchdog.status import legacy
 from watchdog.status.reasons import NO_REASON, Reason, ReasonCode
@@ -151,11 +152,6 @@ class _Tenure:
     end_reason: Reason = NO_REASON
     lost: dict[str, tuple[int, Reason]] = field(default_factory=dict)
     """When and why each other node stopped following the winner."""
-
-
-def reason_of(entry: HistoryEntry, field: str = "reason") -> Reason:
-    """Return the reason (code and text) that a log entry records; `field` holds the text."""
-    return legacy.reason(entry.text("reason_code"), entry.text(field))
 
 
 def is_vips_up(entry: HistoryEntry) -> bool:

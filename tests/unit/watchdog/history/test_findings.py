@@ -22,7 +22,8 @@ def said(event: str, /, **fields: str | float | bool | None) -> str:
 )
 def test_an_exit_status_is_described(code: str, text: str) -> None:
     """A negative code is a signal."""
-    assert ending(code) == text
+    entry = HistoryEntry(1, 1, 1, "lifecheck", "info", "process_ended", {"how": code})
+    assert ending(entry, "how") == text
 
 
 def test_irrelevant_entries_have_no_description() -> None:
