@@ -83,7 +83,6 @@ ELEMENT: Final = 1
 DROP: Final = 0
 REGISTER: Final = 1
 VERDICT: Final = 0
-LINK: Final = 0
 NETWORK: Final = 1
 TRANSPORT: Final = 2
 META_PROTOCOL: Final = 1
@@ -219,17 +218,6 @@ def batch(requests: Sequence[NftRequest]) -> bytes:
     ]
     begin = netlink.request(BATCH_BEGIN, 0, 0, edge)
     return begin + b"".join(messages) + netlink.request(BATCH_END, 0, last + 1, edge)
-
-
-def offsets(data: bytes) -> list[int]:
-    """Return the offset of each message in a batch, including its begin and end messages."""
-    found = []
-    at = 0
-    while at < len(data):
-        found.append(at)
-        (size,) = struct.unpack_from("=I", data, at)
-        at += (size + 3) & ~3
-    return found
 
 
 def outcome(data: bytes) -> list[tuple[int, int]]:
