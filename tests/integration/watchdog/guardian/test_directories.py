@@ -241,11 +241,31 @@ def test_a_link_local_vip_may_be_on_each_interface() -> None:
         one.close()
 
 
+@pytest.mark.needs("other_users")
 def test_a_socket_name_taken_by_another_user_does_not_block_the_guardian() -> None:
     """Any user can bind such a name; only a listener with the guardian's uid counts."""
+    vip = VipPlan("db", "10.77.1.2", 24, 4, "lo")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stranger:
-        stranger.bind("\0quorumdog-vip-10.77.1.2")
-        for one in directories.reserve_vips([VipPlan("db", "10.77.1.2", 24, 4, "lo")]):
+        stranger.bind(directories.name_of(vip))
+        if not (child := os.fork()):
+            try:
+                os.setuid(65534)
+                stranger.listen()  # the kernel records the credentials here
+            finally:
+                os._exit(0)
+        os.waitpid(child, 0)
+        assert stranger.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
+        assert not directories.is_reserved(vip)
+        for one in directories.reserve_vips([vip]):
+            one.close()
+
+
+def test_a_socket_name_without_a_listener_does_not_block_the_guardian() -> None:
+    vip = VipPlan("db", "10.77.1.42", 24, 4, "lo")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stranger:
+        stranger.bind(directories.name_of(vip))
+        assert not directories.is_reserved(vip)
+        for one in directories.reserve_vips([vip]):
             one.close()
 
 

@@ -1,7 +1,6 @@
 """What the kernel allows this process, and the messages if it does not."""
 
 import os
-import resource
 import shlex
 import shutil
 import sys
@@ -75,9 +74,15 @@ def test_vip_without_permission_to_add_addresses_is_a_problem(
 
 
 def test_an_unknown_capability_is_absent() -> None:
-    """The mask in /proc/self/status is really evaluated."""
     assert not has_capability(63)
-    assert resource.RLIMIT_RTPRIO >= 0
+
+
+def test_only_effective_capabilities_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    status = "CapPrm:\t000001ffffffffff\nCapEff:\t0000008000001000\nCapBnd:\t000001ffffffffff\n"
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_text", lambda *_, **__: status)
+        found = list(filter(has_capability, range(64)))
+    assert found == [CAP_NET_ADMIN, 39]
 
 
 def with_cluster(folder: Path, line: str) -> Config:
