@@ -37,6 +37,7 @@ from bench.ha import measure as ha
 from bench.peers import measure as peers
 from bench.peers import table as peers_table
 from bench.peers.faults import FAULTS
+from harness.leftovers import isolate_shared_memory
 from watchdog.cli.demo import host
 from watchdog.cli.demo.lab import InterruptedDemoError, LabError, TooLateError
 from watchdog.config.timing import PROFILES
@@ -217,4 +218,5 @@ def write(folder: Path, name: str, results: dict[str, Any]) -> None:
 
 
 if __name__ == "__main__":
+    isolate_shared_memory()
     sys.exit(main())

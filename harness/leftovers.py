@@ -4,16 +4,29 @@ A daemon that is killed cannot remove its cgroups. Its successor reuses them, bu
 data directory, so the test must remove them.
 """
 
+import ctypes
 import os
 import re
 from collections.abc import Collection
 from pathlib import Path
+from typing import Final
 
 from harness.deadlines import until
 from watchdog.cli.demo.lab import NETNS_FOLDER
 from watchdog.guardian import directories
 from watchdog.guardian.directories import group_tag_of
 from watchdog.guardian.resources import service_groups
+
+CLONE_NEWIPC: Final = 0x08000000
+
+
+def isolate_shared_memory() -> None:
+    """Enter a new IPC namespace, if permitted. Call this before starting threads or servers.
+
+    A killed PostgreSQL server leaves its System V segment behind, and a machine has only 4096.
+    The kernel removes those of a namespace when its last process exits, even after a crash.
+    """
+    ctypes.CDLL(None).unshare(CLONE_NEWIPC)
 
 
 def tags_below(folder: Path) -> set[str]:

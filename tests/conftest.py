@@ -25,6 +25,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     host.extend_path()
+    leftovers.isolate_shared_memory()
     # The tests put hooks and sockets there. The user's TMPDIR may be noexec, or too long.
     os.environ["TMPDIR"] = tempfile.tempdir = main.choose("/tmp")
     # A login has a soft limit of 1024, and one test opens 1000 connections.

@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from harness.leftovers import isolate_shared_memory
 from harness.safety import UNSAFE, SafetyViolation
 from tests.nemesis import monitor_faults, pair_faults, plan, report
 from tests.nemesis.engine import Result, Run
@@ -247,6 +248,7 @@ def _end(
 
 
 if __name__ == "__main__":
+    isolate_shared_memory()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # everything is removed nevertheless
     try:
         sys.exit(main())
