@@ -1,14 +1,15 @@
 """`planted.py run ...`: `quorumdog run` with one bug in the node process.
 
-The bug: the voter forgets its promises, so every node that asks for a promise gets one. One
-function is replaced, only in the node process. The guardian starts this file instead of
-`watchdog.shell`.
+The bug: the voter forgets its promises, so every node that asks for a promise gets one. It also
+accepts heartbeats of an earlier term. Otherwise the two leaders would outbid each other, and one
+could lose its lease before they meet. The guardian starts this file instead of `watchdog.shell`.
 """
 
 import json
 import os
 import sys
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,16 +20,21 @@ THIS: Final = str(Path(__file__).resolve())
 
 def plant() -> None:
     """Let the voter forget its promise at each request."""
+    from watchdog.core.election.voter import Voter
     from watchdog.core.handlers.peers import PeerHandler
     from watchdog.core.messages import Beacon, PreVote, Vote
 
-    right = PeerHandler._dispatch
+    right, refusal_of = PeerHandler._dispatch, Voter.refusal_of
 
     def dispatch(talk: PeerHandler, peer: str, message: Any, now: Any) -> None:
         if isinstance(message, PreVote | Vote | Beacon):
             talk._ctx.voter.promise = None
         right(talk, peer, message, now)
 
+    def refusal_in_any_term(voter: Voter, beacon: Beacon, now: Any) -> str:
+        return refusal_of(voter, replace(beacon, term=voter._store.term), now)
+
+    Voter.refusal_of = refusal_in_any_term
     setattr(PeerHandler, "_dispatch", dispatch)  # noqa: B010 - a patch is what this is
 
 
