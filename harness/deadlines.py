@@ -1,10 +1,8 @@
-"""Missed deadlines: the only failures that a busy machine can cause, and the only ones retried.
+"""Missed deadlines: the only failures that a stalled machine can cause.
 
 A test misses a deadline by raising TooLateError, or through a timeout of the standard library. A
 daemon can miss one too: it cannot renew a lease while the machine is stalled, so the VIP rightly
-moves under a test that expects it to stay. Such a failure is retried only with two pieces of
-evidence: a stall that was measured during the test, and a line in which the daemon reports the
-missed deadline.
+moves under a test that expects it to stay. tests/system/failures.py decides which are retried.
 """
 
 import re
@@ -22,10 +20,36 @@ MISSED_BY_DAEMON: Final = re.compile(
     r"event=(lease_lost|extend_refused|escalate_refused|node_stalled|guardian_stalled)\b"
     r"|lease_ended|gate_shut|timed out|no answer (with)?in"
 )
+STALL_MS: Final = 500
+"""A stall that endangers a lease, after which a test may wait in vain."""
+SHORT_STALL_MS: Final = 200
+"""A stall that can spoil a measurement. It cannot explain a hang."""
 
 
-def expect_in_time(is_in_time: object, message: object = "a time limit was exceeded") -> None:
-    """Use this instead of `assert` for a bound that depends on the speed of the machine."""
+class TooSlowError(TooLateError):
+    """Something did happen, but it was measured to be outside of its bound."""
+
+    def __init__(self, message: str, margin_ms: int = SHORT_STALL_MS) -> None:
+        super().__init__(message)
+        self.margin_ms = margin_ms
+
+
+def expect_in_time(
+    is_in_time: object,
+    message: object = "a time limit was exceeded",
+    margin_ms: int = SHORT_STALL_MS,
+) -> None:
+    """Use this instead of `assert` for a measurement that depends on the speed of the machine.
+
+    `margin_ms` is the delay that the bound tolerates. A shorter stall does not excuse a failure.
+    """
+    __tracebackhide__ = True
+    if not is_in_time:
+        raise TooSlowError(str(message), margin_ms)
+
+
+def expect_no_timeout(is_in_time: object, message: object) -> None:
+    """Use this to give up a wait for something that may never happen."""
     __tracebackhide__ = True
     if not is_in_time:
         raise TooLateError(str(message))
@@ -36,7 +60,7 @@ def until(what: str, condition: Callable[[], Any], seconds: float = 15.0) -> Any
     began = time.monotonic()
     while not (found := condition()):
         waited_s = time.monotonic() - began
-        expect_in_time(waited_s < seconds, f"did not happen within {seconds} s: {what}")
+        expect_no_timeout(waited_s < seconds, f"did not happen within {seconds} s: {what}")
         time.sleep(backoff_s(waited_s))
     return found
 

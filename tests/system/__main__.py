@@ -3,8 +3,8 @@
 Each lane is a pytest process that takes files from a shared queue (file_queue.py). The tests mostly
 wait, so there is one lane more than there are CPUs. With more, they begin to miss deadlines.
 
-A safety violation in one lane interrupts the others. If the only failures are missed deadlines,
-those tests run once more at the end, alone, and each is printed. Nothing else retries a test.
+A safety violation in one lane interrupts the others. If a measured stall of the machine explains
+every failure (failures.py), those tests run once more at the end, alone. Nothing else is retried.
 """
 
 import argparse
@@ -20,10 +20,11 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import IO, Final
 
+from harness.deadlines import SHORT_STALL_MS
 from harness.processes import REPOSITORY
 from harness.release import compile_packages
 from harness.safety import UNSAFE
-from tests.system.stall_sampler import STALL_MS, Sampler
+from tests.system.stall_sampler import Sampler
 
 FOLDER: Final = Path(__file__).parent
 NEMESIS: Final = FOLDER.parent / "nemesis"
@@ -71,7 +72,7 @@ def wait_until_steady() -> None:
     for _ in range(STEADY_WAITS):
         with Sampler() as sampler:
             time.sleep(STEADY_S)
-            if sampler.stalled_ms() < STALL_MS:
+            if sampler.longest().ms < SHORT_STALL_MS:
                 return
 
 
@@ -80,7 +81,7 @@ def run(
     options: Sequence[str],
     before_retry: Callable[[], None] = wait_until_steady,
 ) -> int:
-    """Run each lane with its arguments, then retry missed deadlines. Returns the exit status."""
+    """Run each lane with its arguments, then retry after stalls. Returns the exit status."""
     with tempfile.TemporaryDirectory() as folder:
         reports = {Path(folder, str(number)): lane for number, lane in enumerate(lanes)}
         codes = run_lanes([[*options, f"--failed-to={to}", *lane] for to, lane in reports.items()])
@@ -94,11 +95,11 @@ def run(
         code in {0, NONE_SELECTED} or (code == FAILED and tests)
         for code, tests in zip(codes, failed, strict=True)
     )
-    missed = {test: deadline for tests in failed for test, deadline in tests.items()}
+    missed = {test: reason for tests in failed for test, reason in tests.items()}
     if not is_explained or not all(missed.values()) or len(missed) > RETRIES_MAX:
         return FAILED
-    for test, deadline in missed.items():
-        print(f"RETRY after a missed deadline: {test}: {deadline}", flush=True)
+    for test, reason in missed.items():
+        print(f"RETRY after a stall: {test}: {reason}", flush=True)
     before_retry()
     return start([*options, *missed], None).wait()
 

@@ -2,7 +2,7 @@
 
 After every failure it checks the running clusters for safety violations, and tears down shared
 fixtures so that the next test gets a new cluster. A violation stops the session with the exit
-status UNSAFE. `--failed-to FILE` tells the runner (__main__.py) which tests only missed a deadline.
+status UNSAFE. `--failed-to FILE` tells the runner (__main__.py) which tests a stall excuses.
 """
 
 import json
@@ -13,24 +13,25 @@ from typing import Final
 import pytest
 from _pytest.runner import runtestprotocol
 
-from harness.deadlines import daemon_logs, is_timeout
+from harness.deadlines import SHORT_STALL_MS, STALL_MS, TooSlowError, daemon_logs, is_timeout
 from harness.safety import UNSAFE, broken_now, is_broken
-from tests.system.stall_sampler import STALL_MS, Sampler
+from tests.system.stall_sampler import Sampler, Stall
 
 LINE_MAX: Final = 300
 
 
-def missed_deadline(failure: BaseException | None, stalled_ms: int, logged: str) -> str:
-    """Describe the deadline that explains a failure; "" if the failure is final.
+def retry_reason(failure: BaseException | None, stall: Stall, logged: str) -> str:
+    """Describe the stall and the missed deadline that explain a failure; "" if it is final.
 
     `logged` is the line in which a daemon reported a missed deadline during the test, if any.
     """
+    needed_ms = failure.margin_ms if isinstance(failure, TooSlowError) else STALL_MS
     if is_broken(failure):
         return ""
-    if is_timeout(failure):
-        return f"{type(failure).__name__}: {failure}".splitlines()[0][:LINE_MAX]
-    if isinstance(failure, AssertionError) and stalled_ms >= STALL_MS and logged:
-        return f"the machine stalled for {stalled_ms} ms, and a daemon logged: {logged}"[:LINE_MAX]
+    if is_timeout(failure) and stall.ms >= needed_ms:
+        return f"{stall}, and {type(failure).__name__}: {failure}".splitlines()[0][:LINE_MAX]
+    if isinstance(failure, AssertionError) and logged and stall.ms >= SHORT_STALL_MS:
+        return f"{stall}, and a daemon logged: {logged}"[:LINE_MAX]
     return ""
 
 
@@ -45,7 +46,7 @@ class FailureClassifier:
         self._running: Sampler | None = None
         self._is_unsafe = False
         self._failed: dict[str, str] = {}
-        """Test -> the deadline that it missed; "" for any other failure."""
+        """Test -> why it may be retried; "" if its failure is final."""
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(
@@ -73,9 +74,12 @@ class FailureClassifier:
         if not report.failed:
             return report
         failure = call.excinfo.value if call.excinfo else None
-        stalled_ms = self._running.stalled_ms() if self._running else 0
-        missed = missed_deadline(failure, stalled_ms, daemon_logs.missed_deadline())
-        self._failed.setdefault(item.nodeid, missed)
+        reason = ""
+        if self._running:
+            stall = self._running.longest()
+            report.sections.append(("longest stall of the machine", str(stall)))
+            reason = retry_reason(failure, stall, daemon_logs.missed_deadline())
+        self._failed.setdefault(item.nodeid, reason)
         if found := broken_now():
             report.sections.append(("safety check", f"{type(found).__name__}: {found}"))
         if found or is_broken(failure):

@@ -9,14 +9,13 @@ from typing import Any
 
 import pytest
 
-from harness.deadlines import expect_in_time
+from harness.deadlines import TooSlowError, expect_no_timeout
 from tests.nemesis import plan, verdict
 from tests.nemesis.__main__ import main
 from tests.nemesis.engine import Result, judge
 from tests.nemesis.network_faults import both_ways
 from tests.nemesis.testbed import SETTLE_S, Topology, opened
 from tests.system.failover.test_split_brain import LIAR, start_with_the_bug
-from watchdog.cli.demo.lab import TooLateError
 from watchdog.cli.demo.observer import now_ns
 
 SEED = "20261121"
@@ -29,7 +28,9 @@ def run(tmp_path: Path, *words: str) -> tuple[int, dict[str, Any]]:
     found: dict[str, Any] = json.loads(file.read_text(encoding="utf-8"))
     failures = {text for one in found["faults"] for text in one["failures"]}
     if failures and failures <= {text for one in found["faults"] for text in one["late"]}:
-        raise TooLateError("; ".join(sorted(failures)))
+        late = "; ".join(sorted(failures))
+        expect_no_timeout("but not yet" not in late, late)
+        raise TooSlowError(late)
     return code, found
 
 
@@ -62,7 +63,7 @@ def test_the_late_request_of_a_coordinator_that_was_cut_off_is_corrected(tmp_pat
     file = tmp_path / "provider.json"
     code = main(["--provider", "--only", "cut+late-request", "--seed", SEED, "--json", str(file)])
     found = json.loads(file.read_text(encoding="utf-8"))
-    expect_in_time(not found["late"], found["problem"])
+    expect_no_timeout(not found["late"], found["problem"])
     assert code == 0, found["problem"]
 
 
@@ -71,7 +72,7 @@ def test_status_predicts_that_a_latent_fault_prevents_the_failover(tmp_path: Pat
     file = tmp_path / "latent.json"
     code = main(["--latent", "--only", "survivors-cut@witness", "--json", str(file)])
     (trial,) = json.loads(file.read_text(encoding="utf-8"))["trials"]
-    expect_in_time(trial["verdict"] != "NOT RUN", trial["reasons"])
+    expect_no_timeout(trial["verdict"] != "NOT RUN", trial["reasons"])
     assert (code, trial["successor"]) == (0, ""), trial["reasons"]
     assert [one["state"] for one in trial["predictions"]] == ["not_ready"] * 3
 

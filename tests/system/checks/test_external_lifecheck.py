@@ -16,7 +16,7 @@ from typing import Final
 
 import pytest
 
-from harness.deadlines import expect_in_time
+from harness.deadlines import expect_no_timeout
 from ipc.messages import Register
 from tests.integration.ipc_serving import FakeCluster, Served
 from tests.support import REPOSITORY
@@ -64,7 +64,7 @@ def until(condition: Callable[[], object], timeout_s: float = 20) -> None:
     """Wait for an effect of the script."""
     end_s = time.monotonic() + timeout_s
     while not condition():
-        expect_in_time(time.monotonic() < end_s, "it never happened")
+        expect_no_timeout(time.monotonic() < end_s, "it never happened")
         time.sleep(0.02)
 
 
@@ -109,7 +109,7 @@ def test_lifecheck_survives_the_daemon_and_reports_everything_again(tmp_path: Pa
     path, cluster = tmp_path / "s", local_cluster()
     with listen(BETA) as beta, lifecheck(path, beta.getsockname()[1]) as process:
         assert process.stderr is not None
-        expect_in_time(select.select([process.stderr], [], [], 10)[0], "no output within 10 s")
+        expect_no_timeout(select.select([process.stderr], [], [], 10)[0], "no output within 10 s")
         assert "trying again" in process.stderr.readline()
         for _ in range(2):
             cluster.verdicts.clear()

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import pytest
 
-from harness.deadlines import expect_in_time
+from harness.deadlines import expect_no_timeout
 from harness.postgresql import Instance, postgresql
 from harness.processes import binary
 from lifecheck.probes import Probe, ProbeOutcome
@@ -81,7 +81,7 @@ def _becomes(make: Make, ok: bool) -> str:
     end = time.monotonic() + PATIENCE_S
     outcome = _once(make)
     while outcome.ok is not ok:
-        expect_in_time(time.monotonic() < end, outcome)
+        expect_no_timeout(time.monotonic() < end, outcome)
         time.sleep(0.05)
         outcome = _once(make)
     return outcome.detail

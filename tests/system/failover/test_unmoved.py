@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from harness.deadlines import expect_in_time
+from harness.deadlines import expect_in_time, expect_no_timeout
 from ipc.client import Subscription
 from tests.system.ipc_clients import (
     PORT,
@@ -304,7 +304,7 @@ def test_registered_client_that_never_reads_is_dropped(minute: SuspectedCluster)
                 assert len(other.nodes) > 1
             ended = select.poll()
             ended.register(deaf, select.POLLRDHUP)
-            expect_in_time(ended.poll(PATIENCE_S * 1000), "it was kept for ever")
+            expect_no_timeout(ended.poll(PATIENCE_S * 1000), "it was kept for ever")
         assert _rss_kib(cluster.node_pid(leader)) - before < 16 * 1024
 
 

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from harness import leftovers
-from harness.deadlines import expect_in_time
+from harness.deadlines import expect_no_timeout
 from tests.integration.plans import TIMING_MS, plan_json
 from watchdog.child.packets import (
     ArmExitRelease,
@@ -70,7 +70,7 @@ def wait_for(what: str, fact: Any, patience_s: float = PATIENCE_S) -> None:
     """Wait until fact() is true."""
     end = time.monotonic() + patience_s
     while not fact():
-        expect_in_time(time.monotonic() < end, f"not within {patience_s} s: {what}")
+        expect_no_timeout(time.monotonic() < end, f"not within {patience_s} s: {what}")
         time.sleep(0.005)
 
 
@@ -109,7 +109,7 @@ class Node:
 
     def _next(self, end: float, wanted: str) -> ToNode:
         ready = select.select([self.link], [], [], max(0, end - time.monotonic()))[0]
-        expect_in_time(ready, f"no {wanted} in time; heard {self.other}")
+        expect_no_timeout(ready, f"no {wanted} in time; heard {self.other}")
         data = self.link.recv(65536)
         assert data, f"the guardian hung up instead of {wanted}; heard {self.other}"
         return unpack_to_node(data)
@@ -172,7 +172,7 @@ class Node:
         """Keep extending the lease during a wait that may take longer than the lease."""
         end = time.monotonic() + START_S
         while not fact():
-            expect_in_time(time.monotonic() < end, f"not within {START_S} s: {what}")
+            expect_no_timeout(time.monotonic() < end, f"not within {START_S} s: {what}")
             self.keep_on(epoch, 0.05)
 
     def arm_will(self, datagram: bytes) -> None:

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from harness.deadlines import expect_in_time
+from harness.deadlines import expect_no_timeout
 from tests.system.guardian.bench import HERE, PATIENCE_S, START_S, Bench, Node, wait_for
 from watchdog.child.packets import RestartEnded, RestartWanted, pack, unpack_to_lifecheck
 
@@ -30,7 +30,7 @@ class Lifecheck:
 
     def hear(self, patience_s: float = PATIENCE_S) -> RestartEnded:
         """Wait for the next answer."""
-        expect_in_time(select.select([self.link], [], [], patience_s)[0], "no answer")
+        expect_no_timeout(select.select([self.link], [], [], patience_s)[0], "no answer")
         return unpack_to_lifecheck(self.link.recv(4096))
 
     def restart(self, check: str) -> RestartEnded:
@@ -42,7 +42,7 @@ class Lifecheck:
 
     def wait_gone(self) -> None:
         """Wait until the guardian has stopped this lifecheck."""
-        expect_in_time(select.select([self.link], [], [], PATIENCE_S)[0], "still there")
+        expect_no_timeout(select.select([self.link], [], [], PATIENCE_S)[0], "still there")
         assert self.link.recv(4096) == b""
         self.link.close()
 

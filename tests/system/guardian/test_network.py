@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from harness.deadlines import expect_in_time
+from harness.deadlines import expect_no_timeout
 from tests.system.guardian.bench import VIP, VIP6, Bench, Node, in_namespace, ip, wait_for
 from watchdog.child.packets import AbortConnections, Deescalate, Off, ProbeFinished, ProbeVip
 from watchdog.guardian.network import arp
@@ -56,7 +56,7 @@ def test_the_vips_are_announced_when_they_are_added(bench: Bench) -> None:
             claim = arp.parse_claim(sniffer.recv(2048))
             if claim:
                 wanted.discard(claim.packed)
-        expect_in_time(not wanted, f"not announced within 5 s: {wanted}")
+        expect_no_timeout(not wanted, f"not announced within 5 s: {wanted}")
     finally:
         sniffer.close()
 

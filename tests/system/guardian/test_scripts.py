@@ -119,7 +119,7 @@ def test_the_service_script_reports_a_service_that_cannot_run(tmp_path: Path) ->
     assert done.returncode == 1
     assert "cannot run /nonexistent" in done.stderr
     done = run("service.sh", "escalation", "run", str(tmp_path / "pid"), "false")
-    expect_in_time(done.returncode == 1, "`false` was still running after 50 ms")
+    expect_in_time(done.returncode == 1, "`false` was still running after 50 ms", margin_ms=50)
     assert "ended at once" in done.stderr
     assert run("service.sh", "escalation").returncode == 2
     assert run("service.sh", "escalation", "other", "x").returncode == 2

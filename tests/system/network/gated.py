@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple, Self, TypeVar
 
-from harness.deadlines import expect_in_time
+from harness.deadlines import expect_no_timeout
 from tests.system.guardian.bench import in_namespace, ip
 from watchdog.guardian.network import arp
 from watchdog.guardian.network.gate import Gate
@@ -80,7 +80,9 @@ class GateDriver:
                     return answer
             left = end - time.monotonic()
             ready = select.select([self.gate.fd], [], [], max(0, left))[0]
-            expect_in_time(ready, f"no {kind.__name__} within {patience_s} s; heard {self.others}")
+            expect_no_timeout(
+                ready, f"no {kind.__name__} within {patience_s} s; heard {self.others}"
+            )
             self.gate.read_replies(self.others.append)
 
     def open(self, ticket_ms: int = 5000) -> act.TicketOpened:

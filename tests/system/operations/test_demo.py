@@ -21,7 +21,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.deadlines import expect_in_time
+from harness.deadlines import expect_no_timeout
 from harness.safety import SafetyViolation
 from tests.integration.namespaces import private_network
 from tests.newcomer import NEWCOMERS, WITH_DOCKER_CAPABILITIES
@@ -110,7 +110,7 @@ def play(folder: Path, *arguments: str, around: Sequence[str] = ()) -> tuple[int
     if "SIMULTANEOUS HOLDERS" in printed and PLANTED not in arguments:
         raise SafetyViolation(printed)
     assert traces(demo.pid, folder) == NOTHING
-    expect_in_time("but not yet" not in printed, printed)
+    expect_no_timeout("but not yet" not in printed, printed)
     return demo.returncode, printed
 
 

@@ -1,16 +1,23 @@
 """Which failures are retried, which are final, and which stop the run; with generated tests."""
 
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 import pytest
 
+from harness.deadlines import SHORT_STALL_MS, STALL_MS, TooSlowError
 from harness.safety import UNSAFE, SafetyViolation, broken_now, check_too, is_broken, watched
 from tests.support import REPOSITORY
 from tests.system.__main__ import RETRIES_MAX, run
-from tests.system.failures import missed_deadline
-from tests.system.stall_sampler import STALL_MS, Sample, lost_ms
+from tests.system.failures import retry_reason
+from tests.system.stall_sampler import Sample, Sampler, Stall, lost_ms
 from watchdog.cli.demo.lab import TooLateError
 
 CONFTEST: Final = """
@@ -18,35 +25,40 @@ from functools import partial
 from pathlib import Path
 from tests.system.failures import FailureClassifier
 from tests.system.file_queue import FileQueue
-from tests.system.stall_sampler import Sampler
+from tests.system.stall_sampler import Sampler, Stall
 from watchdog.system import procfs
+
+class Scripted(Sampler):
+    def longest(self):  # ignores the stalls of the real machine
+        return Stall(self.worst_ms(), "CPU steal")
 
 def pytest_addoption(parser):
     parser.addoption("--failed-to")
 
 def pytest_configure(config):
     read = partial(procfs.read_steal, "stat")
-    config.pluginmanager.register(FailureClassifier(lambda item: True, lambda: Sampler(read)))
+    config.pluginmanager.register(FailureClassifier(lambda item: True, lambda: Scripted(read)))
     if Path(".claims").exists():
         config.pluginmanager.register(FileQueue(Path(".claims"), lane=0))
 """
 HEAD: Final = """
-import time
+import os, time
 from pathlib import Path
 import pytest
 from harness.deadlines import daemon_logs, expect_in_time, until
 from harness.safety import SafetyViolation, expect_rows, guarded
 
-def steal(ms):
-    Path("new").write_text(f"cpu0 1 1 1 1 1 1 1 {ms // 10}")
-    Path("new").rename("stat")
+def steal():
+    new = Path(f"new{os.getpid()}")
+    new.write_text(f"cpu0 1 1 1 1 1 1 1 {int(Path('stat').read_text().split()[-1]) + 9000}")
+    new.rename("stat")
 
 def note(what):
     with open("notes", "a") as file:
         print(what, file=file)
     return Path("notes").read_text().split().count(what)
 """
-LATE_ONCE: Final = "def test_late():\n    expect_in_time(note('late') > 1, 'no VIP')\n"
+LATE_ONCE: Final = "def test_late():\n    steal(); expect_in_time(note('late') > 1, 'no VIP')\n"
 NEXT: Final = "def test_next():\n    note('next')\n"
 
 
@@ -80,11 +92,26 @@ def test_lanes_that_share_a_queue_run_each_file_once(play) -> None:
     assert (code, sorted(noted)) == (0, ["last", "next", "next"]), output
 
 
-def test_a_missed_deadline_is_retried_at_the_end_and_printed(play) -> None:
+def test_a_missed_deadline_during_a_stall_is_retried_at_the_end_and_printed(play) -> None:
     """Tests that passed do not run again."""
     code, output, noted = play(LATE_ONCE + NEXT, "")
     assert (code, noted) == (0, ["late", "next", "late"]), output
-    assert "RETRY after a missed deadline: test_0.py::test_late: TooLateError: no VIP" in output
+    assert "RETRY after a stall: test_0.py::test_late: " in output
+    assert " ms of CPU steal, and TooSlowError: no VIP" in output
+
+
+def test_an_intermittent_hang_fails_the_run(play) -> None:
+    """A second attempt would pass. A stall during an earlier test is not evidence."""
+    code, output, noted = play("""
+def test_earlier():
+    steal()
+
+def test_hangs_once():
+    attempt = note("ran")
+    until("a VIP", lambda: attempt > 1, 0.1)
+""")
+    assert (code, noted) == (1, ["ran"]), output
+    assert "\n0 ms of CPU steal" in output
 
 
 @pytest.mark.parametrize(("count", "runs"), [(1, 2), (RETRIES_MAX + 1, RETRIES_MAX + 1)])
@@ -93,12 +120,13 @@ def test_there_is_one_retry_and_only_for_a_few_tests(play, count, runs) -> None:
     code, output, noted = play(f"""
 @pytest.mark.parametrize("number", range({count}))
 def test_late(number):
+    steal()
     expect_in_time(not note("ran"))
 """)
     assert (code, len(noted)) == (1, runs), output
 
 
-@pytest.mark.parametrize("body", ["steal(900); assert False", "import os; os._exit(1)"])
+@pytest.mark.parametrize("body", ["steal(); assert False", "import os; os._exit(1)"])
 def test_any_other_failure_is_final(play, body) -> None:
     """Even during a stall, and beside a missed deadline in the other lane."""
     code, output, noted = play(LATE_ONCE, f"def test_wrong():\n    {body}\n")
@@ -125,7 +153,7 @@ def test_earlier():
 
 def test_nothing_moves():
     Path("this").write_text("event=lease_lost")
-    steal(250)
+    steal()
     assert note("ran") > 1
 """)
     assert code == status, output
@@ -142,7 +170,7 @@ def test_nothing_moves():
 )
 def test_a_safety_violation_stops_the_run(play, body) -> None:
     """However long the stall was, and however the exception is wrapped."""
-    code, output, noted = play(f"def test_bad():\n    note('ran'); steal(900)\n    {body}\n{NEXT}")
+    code, output, noted = play(f"def test_bad():\n    note('ran'); steal()\n    {body}\n{NEXT}")
     assert (code, noted) == (UNSAFE, ["ran"]), output
 
 
@@ -214,14 +242,54 @@ def test_cpu_steal_is_measured_per_cpu_within_one_second() -> None:
     assert lost_ms([Sample(0, {})], Sample(1, {})) == 0, "a kernel that does not tell"
 
 
+def test_a_write_that_has_not_returned_is_a_stall() -> None:
+    began, returns = threading.Event(), threading.Event()
+    with Sampler(dict, lambda _: (began.set(), returns.wait())) as sampler:
+        began.wait()
+        time.sleep(STALL_MS / 1000)
+        pending = sampler.longest()
+        returns.set()
+    assert min(pending, sampler.longest()).ms >= STALL_MS
+
+
+def test_a_process_that_was_not_scheduled_measures_a_stall() -> None:
+    source = """
+import signal
+from tests.system.stall_sampler import Sampler
+with Sampler(dict, id) as sampler:
+    signal.raise_signal(signal.SIGSTOP)
+    print(sampler.longest().ms)
+"""
+    command = [sys.executable, "-c", source]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, cwd=REPOSITORY) as child:
+        os.waitpid(child.pid, os.WUNTRACED)
+        time.sleep(2 * STALL_MS / 1000)
+        child.send_signal(signal.SIGCONT)
+        assert int(child.communicate()[0]) >= STALL_MS
+
+
+@pytest.mark.parametrize(
+    ("failure", "needed_ms"),
+    [
+        (TooSlowError("late"), SHORT_STALL_MS),
+        (TooSlowError("late", margin_ms=60), 60),
+        (TooLateError(), STALL_MS),
+        (TimeoutError(), STALL_MS),
+        (subprocess.TimeoutExpired("quorumdog", 40), STALL_MS),
+        (AssertionError(), SHORT_STALL_MS),
+    ],
+)
+def test_a_retry_needs_a_stall_that_is_long_enough_for_the_failure(failure, needed_ms) -> None:
+    assert retry_reason(failure, Stall(needed_ms, "CPU steal"), "event=lease_lost")
+    assert not retry_reason(failure, Stall(needed_ms - 1, "CPU steal"), "event=lease_lost")
+
+
 def test_a_failed_assertion_is_excused_only_by_a_stall_that_the_daemon_also_reported() -> None:
     """Other exceptions are final even then."""
-    logged = "event=lease_lost"
-    assert missed_deadline(AssertionError(), STALL_MS, logged)
-    assert not missed_deadline(AssertionError(), STALL_MS - 1, logged)
-    assert not missed_deadline(AssertionError(), 900, "")
+    stall = Stall(9000, "CPU steal")
+    assert not retry_reason(AssertionError(), stall, "")
     for final in (None, ImportError(), pytest.skip.Exception("no tool"), SafetyViolation()):
-        assert not missed_deadline(final, 900, logged)
+        assert not retry_reason(final, stall, "event=lease_lost")
 
 
 def two() -> None:
