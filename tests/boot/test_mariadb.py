@@ -92,8 +92,9 @@ def test_mariadb_starts_switches_over_fails_over_and_rejoins(machines) -> None:
     first = write_and_replicate(machines, 1)
     assert "needs Pacemaker" not in machines[first].run("sh", "-c", "quorumdog check 2>&1")
     target = max(machines.keys() - {first})  # the agent prefers the first node of its list
-    switch = "sh", "-c", f"quorumdog switchover --to {target} >/dev/null && echo accepted"
-    machines[first].wait("a switchover", lambda: bool(machines[first].run(*switch, check=False)))
+    dry_run = "sh", "-c", f"quorumdog switchover --to {target} --dry-run >/dev/null && echo ready"
+    machines[first].wait("a successor", lambda: bool(machines[first].run(*dry_run, check=False)))
+    machines[first].run("quorumdog", "switchover", "--to", target)
     assert write_and_replicate(machines, 2, other_than=first) == target
 
     machines[first].run("sh", "-c", "kill -KILL $(cat /run/mysqld/mysqld.pid)")

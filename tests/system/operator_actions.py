@@ -4,10 +4,14 @@ import subprocess
 from dataclasses import replace
 
 from harness.cluster import SystemCluster
+from ipc.client import RefusedError, UnreachableError, call
+from tests.system.observers import timing
 from watchdog.cli.demo.lab import TooLateError
 from watchdog.cli.demo.scenario import ClusterLayout
+from watchdog.core.election.hello_sender import ALWAYS_EVERY
 
 VERB_S = 40.0
+READY_S = 20.0
 
 
 def quorumdog(cluster: SystemCluster, name: str, *words: str) -> subprocess.CompletedProcess[str]:
@@ -21,6 +25,62 @@ def quorumdog(cluster: SystemCluster, name: str, *words: str) -> subprocess.Comp
         check=False,
         timeout=VERB_S,
     )
+
+
+def switch_over(
+    cluster: SystemCluster, at: str, *options: str, to: str | None = None, seconds: float = READY_S
+) -> None:
+    """Wait until a switchover is possible, and request it once on `at`. It must be accepted."""
+    wait_switchover_ready(cluster, at, to, seconds)
+    cluster.mark(f"switchover asked at {at}")
+    done = quorumdog(cluster, at, "switchover", *(("--to", to) if to else ()), *options)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def wait_switchover_ready(
+    cluster: SystemCluster, at: str, to: str | None = None, seconds: float = READY_S
+) -> None:
+    """Wait until `to`, or else every standby, could take over. Works with all releases.
+
+    The coordinator also needs a recent acknowledgement from the target, and a HELLO that is newer
+    than the target's last RELEASE. Neither a dry run nor the status shows these. But a standby
+    sends both within ALWAYS_EVERY heartbeats, so readiness has to last longer than that.
+    """
+    obstacle = ""
+
+    def is_ready() -> bool:
+        nonlocal obstacle
+        leader = cluster.cluster.coordinator()
+        if not (obstacle := _switchover_obstacle(cluster, leader, at, to)):
+            cluster.pause((ALWAYS_EVERY + 2) * timing(cluster).beacon_ns / 1e9)
+            obstacle = _switchover_obstacle(cluster, leader, at, to)
+        return not obstacle
+
+    try:
+        cluster.wait("ready for a switchover", is_ready, seconds)
+    except TooLateError as error:
+        error.add_note(obstacle)
+        raise
+
+
+def _switchover_obstacle(
+    cluster: SystemCluster, leader: str | None, at: str, to: str | None
+) -> str:
+    """Ask each node that can refuse: `at`, the coordinator and the target. "" if none would."""
+    if leader is None or not (body := cluster.cluster.status(leader)):
+        return "there is no coordinator"
+    for target in [to] if to else [x["name"] for x in body["nodes"] if x["role"] == "member"]:
+        for name in dict.fromkeys((leader, at, target)):
+            socket = cluster.cluster.socket(name)
+            try:
+                call(socket, "switchover", {"to": target, "dry_run": True})
+                view = call(socket, "status")
+            except (RefusedError, UnreachableError) as error:
+                return f"{name}: {error}"
+            state = next(row["state"] for row in view["nodes"] if row["name"] == target)
+            if (view["coordinator"], state) != (leader, "STANDBY"):
+                return f"{name}: the coordinator is {view['coordinator']}, and {target} is {state}"
+    return ""
 
 
 def configure(cluster: SystemCluster, name: str, layout: ClusterLayout) -> None:

@@ -18,7 +18,7 @@ from harness.release import RELEASES, ReleasedNodes
 from harness.safety import guarded
 from tests.support import REPOSITORY
 from tests.system.interfaces import health
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import quorumdog, switch_over
 from tests.system.services.managed import managed, table
 from watchdog.cli.demo.lab import VIP
 
@@ -110,14 +110,9 @@ class UpgradedInPlace:
 
     def move_to(self, name):
         """Switch over as soon as the node may lead."""
-
-        def leads():
-            if self.cluster.wait_healthy(TIMEOUT_S) == name:
-                return True
-            print(quorumdog(self.cluster, name, "switchover", "--to", name, "--wait").stderr)
-            return False
-
-        self.wait(f"a switchover to {name}", leads)
+        if self.cluster.wait_healthy(TIMEOUT_S) != name:
+            switch_over(self.cluster, name, "--wait", to=name, seconds=TIMEOUT_S)
+            assert self.cluster.wait_healthy(TIMEOUT_S) == name
 
     def forget_exits(self):
         """Make `expect_no_other_exits` ignore what has been logged so far."""

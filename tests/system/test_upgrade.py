@@ -9,13 +9,13 @@ import signal
 import pytest
 
 from harness.cluster import run_cluster
-from harness.deadlines import expect_in_time
+from harness.deadlines import expect_no_timeout
 from harness.release import RELEASES, V0_1_0, ReleasedNodes
 from tests.nemesis.faults import Injection
 from tests.nemesis.server_faults import signalled
 from tests.nemesis.testbed import NemesisTestbed, Topology, opened
 from tests.support import REPOSITORY
-from tests.system.operator_actions import is_back, quorumdog, restart
+from tests.system.operator_actions import is_back, quorumdog, restart, switch_over
 from watchdog.guardian.rules.supervisors import EXIT_REFUSED
 
 PATIENCE_S = 90.0
@@ -27,7 +27,7 @@ def settle(testbed: NemesisTestbed) -> str:
     testbed.site.wait_following(PATIENCE_S)
     leader = testbed.wait_healthy(PATIENCE_S)
     testbed.expect_safe()
-    expect_in_time(testbed.site.is_compared, "the primary did not return its rows")
+    expect_no_timeout(testbed.site.is_compared, "the primary did not return its rows")
     return leader
 
 
@@ -100,13 +100,11 @@ def test_a_cluster_of_the_first_release_upgrades_with_one_vip_holder() -> None:
             cluster.cluster.interrupt.wait(what, condition, PATIENCE_S)
 
         def switch_to(target):
-            def holds():  # a node that has just returned is refused for a moment
-                if cluster.holding() != {target}:
-                    quorumdog(cluster, target, "switchover", "--to", target, "--wait")
-                return cluster.holding() == {target} and is_back(cluster, target)
-
             wait("all nodes", lambda: all(is_back(cluster, name) for name in cluster.names))
-            wait(f"the VIPs on {target}", holds)
+            if cluster.wait_coordinator() != target:
+                switch_over(cluster, target, "--wait", to=target, seconds=PATIENCE_S)
+            wait(f"the VIPs on {target}", lambda: cluster.holding() == {target})
+            wait(f"{target} is connected", lambda: is_back(cluster, target))
 
         def fail_over_from(name):
             switch_to(name)

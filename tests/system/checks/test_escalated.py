@@ -7,7 +7,6 @@ not count, and neither does its exit during a de-escalation.
 import os
 import signal
 from collections.abc import Iterator
-from functools import partial
 from typing import Final
 
 import pytest
@@ -17,7 +16,7 @@ from harness.fleet import PATIENCE_S
 from harness.processes import put_script
 from tests.system.fleet import check, comes_back, moved_once, row
 from tests.system.observers import Scenario, scenario
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import switch_over
 from tests.system.programs import ask_redis, put_redis_script, redis_pid
 from watchdog.cli.demo.lab import VIP
 
@@ -82,18 +81,13 @@ def test_a_switchover_is_not_disturbed_by_the_service_that_it_stops(cluster: Sys
         with scenario(cluster) as run:
             giver, taker = run.leader, run.others[0]
             served(run, giver)
-            # A node that has just stepped down is eligible again only a moment later.
-            run.wait("the switchover is accepted", partial(_switches, cluster, giver, taker))
+            switch_over(cluster, giver, to=taker)
             served(run, taker)
             comes_back(run, giver, taker)
             moved_once(run, giver, taker)
             for name in cluster.names:
                 assert "event=unhealthy" not in run.log(name)
                 assert "unhealthy: " not in run.log(name)
-
-
-def _switches(cluster: SystemCluster, giver: str, taker: str) -> bool:
-    return quorumdog(cluster, giver, "switchover", "--to", taker).returncode == 0
 
 
 def served(run: Scenario, name: str) -> None:

@@ -6,8 +6,8 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
-from tests.system.observers import MS, Scenario, scenario, timing
-from tests.system.operator_actions import quorumdog
+from tests.system.observers import MS, scenario, timing
+from tests.system.operator_actions import quorumdog, switch_over
 from watchdog.cli.demo.observer import now_ns
 
 WITNESS = "gamma"
@@ -18,16 +18,6 @@ def witnessed() -> Iterator[SystemCluster]:
     """Two nodes and a witness: the smallest cluster that survives a failure."""
     with run_cluster(3, nodes={WITNESS: 'role = "witness"'}) as cluster:
         yield cluster
-
-
-def _accepted(run: Scenario, at: str, *words: str) -> None:
-    """Retry until the target is ready: an earlier scenario may have left it deprioritized."""
-
-    def ask() -> bool:
-        run.cluster.mark(f"switchover asked at {at}")
-        return quorumdog(run.cluster, at, "switchover", *words).returncode == 0
-
-    run.wait(f"switchover {words} accepted", ask)
 
 
 def _refused(cluster: SystemCluster, at: str, target: str) -> str:
@@ -56,14 +46,14 @@ def test_a_switchover_can_be_requested_on_any_node_and_awaited(witnessed: System
     """With and without a target. The command ends when the new coordinator is known."""
     with scenario(witnessed) as run:
         other = next(name for name in run.others if name != WITNESS)
-        _accepted(run, WITNESS, "--to", other, "--reason", "maintenance", "--wait")
+        switch_over(witnessed, WITNESS, "--reason", "maintenance", "--wait", to=other)
         assert witnessed.wait_healthy() == other
         run.wait(
             "every node sees the move",
             lambda: all(witnessed.status(n)["last_move"]["to"] == other for n in witnessed.names),
         )
         assert witnessed.status(run.leader)["last_move"]["reason"] == "maintenance"
-        _accepted(run, run.leader, "--wait")
+        switch_over(witnessed, run.leader, "--wait")
         assert witnessed.wait_healthy() == run.leader
 
 
@@ -88,7 +78,7 @@ def test_in_a_partitioned_pair_the_tie_breaker_continues() -> None:
     """After a cut, the node that is not the tie-breaker steps down, whichever led before."""
     with run_cluster(2, cluster='tie_breaker = "alpha"') as cluster, scenario(cluster) as run:
         if run.leader == "alpha":
-            _accepted(run, "alpha", "--wait")
+            switch_over(cluster, "alpha", "--wait")
         assert cluster.wait_healthy() == "beta"
         cluster.cut("beta")
         since = now_ns()

@@ -22,7 +22,7 @@ from tests.system.interfaces.health import (
     web_pid,
 )
 from tests.system.observers import scenario
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import switch_over
 
 CROWD: int = 1000
 LEASE_MS: int = 500
@@ -76,11 +76,7 @@ def test_the_leader_path_follows_a_switchover(cluster: SystemCluster) -> None:
     """Two nodes may answer "yes" for as long as an answer can be old, and no longer."""
     with scenario(cluster) as run, watching(cluster, "/leader") as watch:
         run.wait("the leader says so", lambda: bool(watch.yes(run.leader)))
-        cluster.mark("switchover")
-        run.wait(
-            "switchover accepted",
-            lambda: quorumdog(cluster, run.leader, "switchover").returncode == 0,
-        )
+        switch_over(cluster, run.leader)
         taker = cluster.wait_coordinator(other_than=run.leader)
         run.wait("the new leader alone", lambda: leaders(cluster) == {taker})
         run.wait("the watch has seen it", lambda: bool(watch.yes(taker)))

@@ -15,7 +15,7 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time
 from tests.system.interfaces.health import PORT, TABLES, get, leaders
 from tests.system.observers import SECOND, Scenario, scenario
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import quorumdog, switch_over
 from watchdog.cli.demo.lab import TooLateError
 from watchdog.cli.demo.observer import now_ns
 
@@ -135,11 +135,7 @@ def test_clients_reach_the_new_coordinator_after_a_switchover(
 
 def _moves(run: Scenario, proxy: Proxy, giver: str) -> str:
     """Switch over, and check that the proxy follows. Returns the new coordinator."""
-    run.cluster.mark(f"{giver}: switchover asked")
-    run.wait(
-        "switchover accepted",
-        lambda: quorumdog(run.cluster, giver, "switchover").returncode == 0,
-    )
+    switch_over(run.cluster, giver)
     taker = run.cluster.wait_coordinator(other_than=giver)
     seconds, answers = followed(proxy, taker)
     expect_in_time(seconds < FOLLOWED_S)
@@ -170,10 +166,7 @@ def test_the_agent_check_follows_a_switchover(cluster: SystemCluster, tmp_path: 
     with scenario(cluster) as run, running(cluster, tmp_path) as proxy:
         run.wait("the proxy runs", lambda: proxy.query(FRONT_BY_AGENT) != "")
         run.wait("the proxy knows the coordinator", lambda: proxy.up("by_agent") == {run.leader})
-        run.wait(
-            "switchover accepted",
-            lambda: quorumdog(cluster, run.leader, "switchover").returncode == 0,
-        )
+        switch_over(cluster, run.leader)
         taker = cluster.wait_coordinator(other_than=run.leader)
         run.wait("the proxy has followed", lambda: proxy.up("by_agent") == {taker})
         assert {proxy.query(FRONT_BY_AGENT) for _ in range(20)} == {taker}
@@ -198,9 +191,6 @@ def test_a_drained_node_keeps_its_connections(cluster: SystemCluster, tmp_path: 
         run.wait("the drained node keeps its connections", lambda: status().startswith("DRAIN"))
         assert quorumdog(cluster, taker, "drain", run.leader, "--off").returncode == 0
         run.wait("it is a standby as before", lambda: status().startswith("DOWN"))
-        run.wait(
-            "switchover accepted",
-            lambda: quorumdog(cluster, taker, "switchover", "--to", run.leader).returncode == 0,
-        )
+        switch_over(cluster, taker, to=run.leader)
         run.wait("it is used again", lambda: proxy.up("by_agent") == {run.leader})
         cluster.wait_healthy()

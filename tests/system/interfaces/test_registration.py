@@ -21,7 +21,7 @@ from ipc.client import UnreachableError
 from ipc.lease import Lease
 from tests.system.ipc_clients import callers, events, line, unmoved, until
 from tests.system.observers import PATIENCE_S, scenario
-from tests.system.operator_actions import is_back, quorumdog, restart
+from tests.system.operator_actions import is_back, quorumdog, restart, switch_over
 
 NONE = '[lifecheck]\nmethod = "none"\n'
 LOST, NEVER_SEEN = 8, 0
@@ -43,13 +43,6 @@ def rows(nodes: dict[str, Any]) -> dict[str, dict[str, Any]]:
 def others(cluster: SystemCluster, leader: str) -> list[str]:
     """The nodes that do not lead."""
     return [name for name in cluster.names if name != leader]
-
-
-def _switch(cluster: SystemCluster, at: str, to: str) -> None:
-    """Ask until the target is ready: after another test it may still be deprioritized."""
-    cluster.mark(f"switchover to {to}")
-    words = ("switchover", "--to", to)
-    until(cluster, "accepted", lambda: quorumdog(cluster, at, *words).returncode == 0)
 
 
 def _lose(cluster: SystemCluster, name: str) -> None:
@@ -92,7 +85,7 @@ def test_a_switchover_is_pushed_to_all_clients(cluster: SystemCluster) -> None:
             assert next(iter(rows(one.nodes))) == name
             assert one.nodes["LeaderNodeName"] == run.leader
             assert one.nodes["Escalated"] == int(name == run.leader)
-        _switch(cluster, third, successor)
+        switch_over(cluster, third, to=successor)
         for name, one in lines.items():
             wanted = {"coordinator", "state"} | ({"escalation"} if name != third else set())
             pushed = events(one, sorted(wanted))
@@ -173,7 +166,7 @@ def test_wait_ends_when_the_lead_has_moved(cluster: SystemCluster) -> None:
             waiting(cluster, third, "--coordinator", successor) as by_name,
             waiting(cluster, run.leader, "--state", "standby") as by_state,
         ):
-            _switch(cluster, third, successor)
+            switch_over(cluster, third, to=successor)
             for process in (by_name, by_state):
                 text, _ = process.communicate(timeout=PATIENCE_S)
                 assert process.returncode == 0, text
@@ -205,7 +198,7 @@ def test_wait_survives_a_restart_of_the_daemon(cluster: SystemCluster) -> None:
             restart(cluster, name)
             until(cluster, "it is back", lambda: is_back(cluster, name))
             assert process.poll() is None
-            _switch(cluster, run.leader, name)
+            switch_over(cluster, run.leader, to=name)
             text, _ = process.communicate(timeout=PATIENCE_S)
             assert (process.returncode, text) == (
                 0,

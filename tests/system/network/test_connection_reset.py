@@ -11,7 +11,7 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import until
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import switch_over
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6, run
 from watchdog.cli.demo.observer import inside
 from watchdog.guardian.network import tcp_reset
@@ -81,10 +81,6 @@ def service(cluster: SystemCluster) -> Iterator[SilentService]:
         yield made
 
 
-def _switch_over(cluster: SystemCluster, at: str) -> None:
-    until("a switchover", lambda: quorumdog(cluster, at, "switchover", "--wait").returncode == 0)
-
-
 def _expect_errors(pairs: list[Pair]) -> None:
     for end in (end for pair in pairs for end in pair):
         with pytest.raises(ConnectionError):
@@ -106,7 +102,7 @@ def test_a_switchover_resets_both_ends_wherever_the_client_runs(cluster: SystemC
             for place in cluster.lab.places.values():
                 pairs += service.connect_each_kind(place.namespace)
             direct = service.connect(cluster.lab.places[service.node].address)
-            _switch_over(cluster, service.node)
+            switch_over(cluster, service.node, "--wait")
             _expect_errors(pairs)
             _expect_alive([direct])
 
@@ -208,8 +204,8 @@ def test_with_the_option_off_a_connection_survives_a_move_and_the_move_back() ->
     nodes, option = {"gamma": 'role = "witness"'}, 'reset_connections = "off"'
     with run_cluster(3, nodes=nodes, cluster=option) as cluster, SilentService(cluster) as service:
         pairs = service.connect_each_kind()
-        _switch_over(cluster, service.node)
+        switch_over(cluster, service.node, "--wait")
         assert select.select([end for pair in pairs for end in pair], [], [], REPEAT_S)[0] == []
-        _switch_over(cluster, service.node)
+        switch_over(cluster, service.node, "--wait")
         assert cluster.wait_healthy() == service.node
         _expect_alive(pairs)

@@ -7,7 +7,7 @@ from typing import Final
 
 from harness.cluster import run_cluster
 from harness.deadlines import until
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import switch_over
 from watchdog.cli.demo.lab import INTERFACE, run
 from watchdog.cli.demo.observer import inside
 
@@ -37,7 +37,7 @@ def test_a_client_keeps_its_default_route_across_a_switchover() -> None:
         inside(places[old].namespace, _advertise_router)
         until("the route", lambda: GATEWAY in run([*client, "route", "show", "default"]))
 
-        until("a move", lambda: quorumdog(cluster, old, "switchover", "--wait").returncode == 0)
+        switch_over(cluster, old, "--wait")
         new = places[cluster.wait_coordinator(other_than=old)]
         mac = run(["ip", "-n", new.namespace, "-br", "link", "show", INTERFACE]).split()[2]
         until("the announcement", lambda: mac in run([*client, "neigh", "show", GATEWAY]))

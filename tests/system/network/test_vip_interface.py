@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from harness.cluster import SystemCluster, run_cluster
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import quorumdog, switch_over
 from watchdog.cli.demo.lab import run
 
 WITNESS = "gamma"
@@ -59,16 +59,10 @@ def test_the_vip_moves_to_a_node_whose_interface_works(two_lans: SystemCluster) 
     for name in two_lans.names:
         wait(f"said by {name}", lambda at=name: says(at, problem), 10)
     why = "public1 has no carrier (VIP public)"
-
-    def refuses() -> bool:
-        refused = quorumdog(two_lans, other, "switchover", "--to", leader)
-        assert refused.returncode == 1
-        return why in refused.stderr
-
-    wait(
-        "refused", refuses, 5
-    )  # until its first HELLO as a standby, the switchover is refused for now
+    refused = quorumdog(two_lans, other, "switchover", "--to", leader)
+    assert refused.returncode == 1
+    assert why in refused.stderr
     plug(two_lans, leader, "up")
-    wait("mended", lambda: quorumdog(two_lans, other, "switchover", "--wait").returncode == 0, 10)
+    switch_over(two_lans, other, "--wait", seconds=10)
     assert two_lans.wait_coordinator() == leader
     two_lans.expect_one_holder()

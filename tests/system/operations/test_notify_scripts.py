@@ -9,7 +9,7 @@ import pytest
 
 from harness.cluster import run_cluster
 from tests.system.network.test_external import cloud_cluster, expect_serving
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import quorumdog, switch_over
 from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.scenario import RunningNode
 from watchdog.guardian.programs import processes
@@ -204,9 +204,7 @@ def test_the_last_state_is_right_after_every_fault_and_daemons_survive(cgroups):
 
         def lead():
             if cluster.wait_healthy(90) != name:
-                # It is refused until the coordinator has heard that the node has stepped down.
-                words = (name, "switchover", name, "--wait")
-                cluster.wait("a switchover", lambda: not quorumdog(cluster, *words).returncode, 30)
+                switch_over(cluster, name, "--wait", to=name, seconds=30)
 
         table = f'\n{TABLE}master_timeout = "60s"\nnotify = "{cluster.folder}/record {home}"\n'
         assert reload(table.replace("/record", "/missing")) != 0

@@ -20,7 +20,7 @@ from harness.cluster import SystemCluster, run_cluster
 from tests.support import REPOSITORY
 from tests.system.guardian.bench import is_alive
 from tests.system.observers import Scenario, scenario
-from tests.system.operator_actions import configure, quorumdog
+from tests.system.operator_actions import configure, switch_over
 from watchdog.cli.demo.lab import INTERFACE, VIP
 
 NOTE: Final = """#!/bin/sh
@@ -119,8 +119,7 @@ def _states(cluster: SystemCluster, name: str) -> list[str]:
 
 def _switch(run: Scenario, giver: str, taker: str) -> None:
     cluster = run.cluster
-    order = ("switchover", "--to", taker)
-    run.wait("accepted", lambda: quorumdog(cluster, giver, *order).returncode == 0)
+    switch_over(cluster, giver, to=taker)
     assert cluster.wait_coordinator(other_than=giver) == taker
     run.wait(f"{taker} has both", lambda: _is_only(cluster, taker))
     cluster.wait_healthy()

@@ -18,8 +18,8 @@ import pytest
 
 from harness.cluster import SystemCluster, run_cluster
 from harness.deadlines import expect_in_time, until
-from tests.system.observers import scenario
-from tests.system.operator_actions import is_back, quorumdog
+from tests.system.observers import scenario, timing
+from tests.system.operator_actions import is_back, quorumdog, switch_over, wait_switchover_ready
 from watchdog.cli.demo.lab import VIP, LabError, run
 from watchdog.cli.demo.scenario import ASK_MS
 from watchdog.shell.handlers.history import BUSY, SILENT
@@ -199,7 +199,7 @@ def test_why_explains_a_hook_that_fails(fresh: SystemCluster) -> None:
         first = max(trial.others, key=lambda n: fresh.status(n)["nodes"][0]["priority"])
         bad = home(fresh, first) / "bad"
         bad.touch()
-        assert quorumdog(fresh, first, "switchover", "--to", first).returncode == 0
+        switch_over(fresh, first, to=first)
         fresh.cluster.interrupt.wait("it gives up", lambda: "hook_failed" in fresh.log(first), 20)
         fresh.wait_coordinator(other_than=first)
         bad.unlink()
@@ -214,10 +214,7 @@ def test_why_explains_a_switchover_by_an_operator(cluster: SystemCluster) -> Non
     cluster.wait_healthy(60)
     with scenario(cluster) as trial:
         to, other = trial.others
-        # An earlier test may have restarted its service less than a second ago.
-        cluster.cluster.interrupt.wait(to, lambda: not cluster.status(to)["unfit"], 30)
-        words = ("switchover", "--to", to, "--reason", "new disk", "--wait")
-        assert quorumdog(cluster, other, *words).returncode == 0
+        switch_over(cluster, other, "--reason", "new disk", "--wait", to=to, seconds=30)
         cause = f"on {other}, root ran `quorumdog switchover {to}`, with the"
         assert why(cluster, to)["cause"] == f'{cause} reason "new disk"'
 
@@ -323,7 +320,7 @@ def test_the_outage_figure_matches_what_a_client_saw(
 ) -> None:
     with scenario(cluster) as trial:
         to, leader = trial.others[0], trial.leader
-        trial.wait("a successor", lambda: not cluster.status(to)["unfit"])
+        wait_switchover_ready(cluster, leader, to)
         cluster.mark(f"figure: {fault}")
         {
             "switchover": lambda _: quorumdog(cluster, leader, "switchover", "--to", to),
@@ -346,8 +343,11 @@ def test_the_outage_figure_matches_what_a_client_saw(
             is_partial = fault == "kill" and found is early and leader in str(found["unknown"])
             assert found["away_bound"] == ("at_least" if is_partial else bound)
             more_ms = found["away_ms"] - seen_ms
-            expect_in_time(found["away_bound"] == "at_least" or more_ms >= -CLIENT_ERROR_MS)
-            expect_in_time(more_ms <= CLIENT_ERROR_MS * (3 if bound == "at_most" else 1))
+            is_long_enough = found["away_bound"] == "at_least" or more_ms >= -CLIENT_ERROR_MS
+            expect_in_time(is_long_enough, margin_ms=CLIENT_ERROR_MS)
+            # `at_most` counts from the last heartbeat, up to one interval before the cut.
+            unheard_ms = timing(cluster).beacon_ns / 1e6 if bound == "at_most" else 0
+            expect_in_time(more_ms <= unheard_ms + CLIENT_ERROR_MS, margin_ms=CLIENT_ERROR_MS)
 
 
 def test_an_outage_is_explained_while_it_lasts_and_afterwards(cluster: SystemCluster) -> None:
