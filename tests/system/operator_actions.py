@@ -9,6 +9,8 @@ from tests.system.observers import timing
 from watchdog.cli.demo.lab import TooLateError
 from watchdog.cli.demo.scenario import ClusterLayout
 from watchdog.core.election.hello_sender import ALWAYS_EVERY
+from watchdog.status import health
+from watchdog.status.parse import normalize
 
 VERB_S = 40.0
 READY_S = 20.0
@@ -73,10 +75,15 @@ def _switchover_obstacle(
         for name in dict.fromkeys((leader, at, target)):
             socket = cluster.cluster.socket(name)
             try:
+                view = cluster.status(name)
                 call(socket, "switchover", {"to": target, "dry_run": True})
-                view = call(socket, "status")
-            except (RefusedError, UnreachableError) as error:
-                return f"{name}: {error}"
+            except (TooLateError, UnreachableError):
+                return f"{name} does not answer"
+            except RefusedError as error:
+                # Before 0.4.0, a dry run refuses every PostgreSQL standby with these words.
+                is_old = "reachable and eligible now" in error.message
+                if not is_old or health.switchover(normalize(view), target).obstacles:
+                    return f"{name}: {error}"
             state = next(row["state"] for row in view["nodes"] if row["name"] == target)
             if (view["coordinator"], state) != (leader, "STANDBY"):
                 return f"{name}: the coordinator is {view['coordinator']}, and {target} is {state}"
