@@ -29,7 +29,7 @@ from watchdog.conditions.codes import Code
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.resources.postgresql.rules import rolling_restart
 from watchdog.resources.postgresql.rules.rolling_restart import InPlace, Servers, Step
-from watchdog.status import health, switchover
+from watchdog.status import health, postgresql, switchover
 from watchdog.status.drill import RETEST_S, interference
 from watchdog.status.parse import converted
 from watchdog.status.reply import StatusReply
@@ -340,12 +340,12 @@ def _unavailable(body: StatusReply, surveys: dict[str, ServerSurvey]) -> str:
 
 
 def _lagging(body: StatusReply, servers: Servers, position: int) -> str:
-    for one in health.problems(body):
-        is_incomplete = one["code"] == PostgresqlCode.STANDBY_INCOMPLETE.prefixed
-        if is_incomplete and one["node"] not in servers.delayed:
-            return one["text"]
-    late = (x for x in servers.standbys if not rolling_restart.has_caught_up(servers, x, position))
-    return next((f"{name} has not caught up with {servers.primary}" for name in late), "")
+    # `health.problems` omits this problem while an earlier one, such as `server_down`, explains it.
+    problems = postgresql.in_status(body)
+    late = {x.node for x in problems if x.code == PostgresqlCode.STANDBY_INCOMPLETE}
+    late -= servers.delayed
+    late |= {x for x in servers.standbys if not rolling_restart.has_caught_up(servers, x, position)}
+    return f"{min(late)} has not caught up with {servers.primary}" if late else ""
 
 
 def _servers(body: StatusReply, surveys: dict[str, ServerSurvey]) -> Servers:

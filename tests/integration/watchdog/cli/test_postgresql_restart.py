@@ -20,7 +20,7 @@ class Cluster:
         self.socket = folder / "s"
         self.surveys = {x: {"pid": 1, "running": [100], "configured": [50]} for x in "abc"}
         self.planned, self.changes, self.objections = [], [], {}
-        self.health = []
+        self.health, self.problems = [], []
         self.on_restart = lambda node: self.surveys[node].update(pid=2, running=[50])
 
     def run(self, *words):
@@ -38,7 +38,7 @@ class Cluster:
                 row |= {"healthy": True, "eligible": True}
             if self.health and self.planned:
                 body["nodes"][0]["healthy"] = self.health.pop(0)
-            return ok(body)
+            return ok(body | {"postgresql_problems": self.problems})
         if verb in ("pause", "resume"):
             self.changes.append(verb)
             self.planned = [{"kind": verb, "reason": request["reason"]}] if verb == "pause" else []
@@ -69,6 +69,13 @@ def test_without_a_confirmation_it_only_prints_the_plan(cluster, words, code):
 
 def test_the_progress_has_the_numbers_of_the_plan(cluster):
     assert "step 2 of 3: restart the standby b" in cluster.run("--yes").stdout
+
+
+def test_an_outdated_standby_is_awaited_even_if_another_problem_hides_that(cluster, monkeypatch):
+    monkeypatch.setattr(restart, "_attempts", lambda _: range(2))
+    cluster.problems = [{"node": "b", "code": "standby_incomplete", "cause": "", "remedy": ""}]
+    assert "b has not caught up" in cluster.run("--yes").stderr
+    assert cluster.changes == []
 
 
 def test_nothing_is_stopped_if_any_server_might_not_start(cluster):
