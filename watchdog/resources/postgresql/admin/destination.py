@@ -445,6 +445,8 @@ class StandbyConfiguration:
                     f"{path} would change, but the cluster in {data} also uses it\n{remedy}"
                 )
             if is_primarys and path.is_relative_to(home) and not path.is_relative_to(instance.data):
+                if self._export and self._export.changed_at is None:
+                    remedy += "\nif it is not, run `quorumdog postgresql prepare` on the primary"
                 raise AdminError(
                     f"{path} would change, but {home} seems to be shared with the primary\n{remedy}"
                 )

@@ -362,6 +362,14 @@ def test_what_an_older_clone_may_have_set_is_kept_until_it_is_reset(tmp_path):
         assert b.settings()["work_mem"] == size
 
 
+def test_a_doubt_about_sharing_that_only_an_old_export_leaves_points_to_prepare(tmp_path):
+    a, b = Host(tmp_path / "a", True), Host(tmp_path / "b", True)
+    move_and_link(b.home, tmp_path / "volume")
+    append(a.hba, RULE)
+    with pytest.raises(AdminError, match="postgresql prepare"):
+        b.copy_config(a)
+
+
 def test_a_linked_copy_of_the_primarys_directory_is_not_taken_for_the_original(tmp_path):
     host = Host(tmp_path, True)
     move_and_link(host.home, tmp_path / "git")
