@@ -28,6 +28,9 @@ SAMPLES: Final = {
     "mode": 0o770,
     "path": "/etc/ssl/db.pem",
     "setting": "ssl_cert_file",
+    "objects": "replication slots",
+    "value": "2",
+    "needed": "3",
 }
 
 _NO_RESTART: Final = "the server could not restart: "
@@ -64,6 +67,10 @@ DATA_MODE_INVALID: Final = CONFIGURATION_INVALID.variant(
 )
 START_FAILS: Final = CONFIGURATION_INVALID.variant(
     cause=f"{_NO_RESTART}{{error}}", remedy="correct that in its configuration or its installation"
+)
+SETTING_TOO_LOW: Final = CONFIGURATION_INVALID.variant(
+    cause=f"{_NO_RESTART}{{setting}} = {{value}} is too low for its {{objects}}",
+    remedy="set it to {needed}, or remove them first",
 )
 RECEIVER_FAILS: Final = CONFIGURATION_INVALID.variant(
     cause="the server could not restart as a standby: {error}",

@@ -299,6 +299,11 @@ def _plan(servers: Servers) -> list[Step]:
             f"{limit} is set to {configured} on {node}, but to {needed} on the primary",
             f"set it on all servers, or run `quorumdog postgresql copy-config` on {node}",
         )
+    if low := rolling_restart.sender_shortfall(servers):
+        raise RestartError(
+            f"{low.limit} is set to {low.configured} on {low.node}, so replication would stop",
+            f"set it to more than {low.needed} on all servers",
+        )
     return rolling_restart.plan(servers)
 
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from watchdog.conditions import postgresql_latent as latent
 from watchdog.conditions.model import Report
-from watchdog.resources.postgresql.rules import requirements
+from watchdog.resources.postgresql.rules import forecast, requirements
 from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
 
@@ -30,6 +30,7 @@ NAMES: Final = (
     "archive_library",
     "recovery_end_command",
     "recovery_min_apply_delay",
+    *forecast.CAPACITIES,
 )
 IN_FILES: Final = "SELECT lower(name), setting, error FROM pg_file_settings ORDER BY seqno"
 SETTINGS: Final = f"""
@@ -51,6 +52,13 @@ A valid value that needs a restart has the same error as an invalid one. An earl
 pg_file_settings in the session has set `pending_restart` for it. The three excluded settings name
 objects that need not exist in this database. An unknown setting of an extension is only a warning.
 """
+STORED_OBJECTS: Final = """
+SELECT count(*), count(plugin),
+       (SELECT count(*) FROM pg_prepared_xact() WHERE NOT pg_is_in_recovery()),
+       (SELECT count(*) FROM pg_show_replication_origin_status())
+FROM pg_get_replication_slots() WHERE NOT temporary
+"""
+"""SQL: `StoredObjects`. A standby is started with its primary's `max_prepared_transactions`."""
 RULES: Final = """
 SELECT line_number, CASE WHEN error NOT LIKE '%cannot match%' THEN error END,
        (SELECT substr(one, 5) FROM unnest(options) one WHERE one LIKE 'map=%' LIMIT 1),
@@ -84,6 +92,7 @@ class Configuration(NamedTuple):
 async def read_configuration(session: PgSession) -> Configuration:
     rows, known = await session.rows(IN_FILES), await session.rows(SETTINGS)
     in_files = {name: value for name, value, _ in rows}
+    running = {row[0]: row[1] for row in known}
     coming = {
         name: in_files.get(name, default) if follows_files == "t" else value
         for name, value, default, follows_files in known
@@ -91,11 +100,13 @@ async def read_configuration(session: PgSession) -> Configuration:
     errors = await session.rows(SETTING_ERROR) if any(row[2] for row in rows) else []
     found = [latent.CONFIGURATION_INVALID.report(error=error) for (error,) in errors]
     if not found:  # after a syntax error, some settings are unknown
+        stored = forecast.StoredObjects(*map(int, (await session.rows(STORED_OBJECTS))[0]))
+        found += forecast.capacity_problems(running, coming, stored)
         async for paths, problem in _needed_files(session, coming):
             states = [row for path in paths for row in await _file_state(session, path)]
             rows += states
             found += [] if states else [problem]
-    return Configuration({row[0]: row[1] for row in known}, coming, found, hash(tuple(rows)))
+    return Configuration(running, coming, found, hash(tuple(rows)))
 
 
 async def _needed_files(

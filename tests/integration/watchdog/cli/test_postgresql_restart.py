@@ -158,3 +158,12 @@ def test_a_dry_run_reports_the_pause_of_a_killed_run_and_keeps_it(cluster):
     cluster.planned = [{"kind": "pause", "reason": restart.REASON}]
     assert "left the cluster paused" in cluster.run("--dry-run").stdout
     assert cluster.changes == []
+
+
+def test_nothing_is_stopped_if_the_primary_would_lack_wal_senders_for_its_standbys(cluster):
+    for one in cluster.surveys.values():
+        one.update(running=[100, 8, 10], configured=[100, 8, 1])
+    assert "max_wal_senders is set to 1 on a" in cluster.run("--dry-run").stderr
+    cluster.surveys["a"]["configured"][2] = 2
+    cluster.surveys["b"] = cluster.surveys["c"] = cluster.surveys["a"]
+    assert cluster.run("--dry-run").exit_code == 0

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from watchdog.conditions import postgresql as conditions
 from watchdog.conditions import postgresql_latent as latent
 from watchdog.conditions.model import Report
-from watchdog.resources.postgresql.rules.requirements import FALSE, FREE_MIN
+from watchdog.resources.postgresql.rules.requirements import FALSE, FREE_MIN, number
 
 # --- space and memory
 
@@ -53,6 +53,44 @@ def memory_problems(
             yield latent.HUGE_PAGES_LACKING.report(size_mib=size_mib)
     elif size_mib > (meminfo["MemTotal"] + meminfo["SwapTotal"]) >> 10:
         yield latent.MEMORY_LACKING.report(size_mib=size_mib)
+
+
+# --- the objects that a start loads
+
+SLOTS: Final = "max_replication_slots"
+PREPARED: Final = "max_prepared_transactions"
+ORIGINS: Final = "max_active_replication_origins"
+"""Before version 18, SLOTS limits the origins too."""
+CAPACITIES: Final = ("wal_level", SLOTS, PREPARED, ORIGINS)
+
+
+class StoredObjects(NamedTuple):
+    slots: int
+    logical_slots: int
+    prepared_transactions: int
+    origins: int
+
+
+def capacity_problems(
+    running: Mapping[str, str], coming: Mapping[str, str], stored: StoredObjects
+) -> Iterator[Report]:
+    """Yield the settings that are too low for `stored`. A trial start has no data to find them."""
+    level = coming["wal_level"]
+    if stored.logical_slots and running["wal_level"] == "logical" != level.lower():
+        yield latent.SETTING_TOO_LOW.report(
+            setting="wal_level", value=level, objects="logical slots", needed="logical"
+        )
+    of_origins = ORIGINS if ORIGINS in coming else SLOTS
+    origins = stored.origins if number(coming[of_origins]) else 0  # with 0, none is loaded
+    for name, objects, count in (
+        (SLOTS, "replication slots", stored.slots),
+        (PREPARED, "prepared transactions", stored.prepared_transactions),
+        (of_origins, "replication origins", origins),
+    ):
+        if (value := number(coming[name])) is not None and value < count:
+            yield latent.SETTING_TOO_LOW.report(
+                setting=name, value=value, objects=objects, needed=count
+            )
 
 
 # --- the archiver, and the other commands of a primary

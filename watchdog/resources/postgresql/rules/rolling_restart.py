@@ -67,6 +67,14 @@ def shortfalls(servers: Servers) -> Iterator[Shortfall]:
         yield from (Shortfall(name, limit, own, other) for limit, own, other in rows if own < other)
 
 
+def sender_shortfall(servers: Servers) -> Shortfall | None:
+    """Return the primary's next `max_wal_senders`, if that would lock a standby out."""
+    limits = dict(zip(LIMITS, servers.surveys[servers.primary]["configured"], strict=False))
+    name, needed = "max_wal_senders", len(servers.standbys)
+    configured = limits.get(name, needed)
+    return Shortfall(servers.primary, name, configured, needed) if configured < needed else None
+
+
 def plan(servers: Servers) -> list[Step]:
     primary = servers.surveys[servers.primary]
     before, after = [], []
