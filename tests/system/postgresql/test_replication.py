@@ -582,6 +582,8 @@ def test_after_the_remedy_a_subscriber_and_pg_recvlogical_survive_a_switchover(p
     alter = psql(f"{primary} replication=database", "ALTER_REPLICATION_SLOT cdc (FAILOVER)")
     servers.run("psql", *alter[1:])
     pair.until("no warning", lambda: not state.published["warnings"])
+    pair.step()
+    assert "slot cdc would be lost" in str(pair.keepers["b"].state.published["warnings"])
     use_slot(pair, sync_replication_slots="on")
     pair.restart("b")
 
@@ -593,6 +595,7 @@ def test_after_the_remedy_a_subscriber_and_pg_recvlogical_survive_a_switchover(p
         return servers.ask("b", usable) == "2"
 
     pair.until("copies of the slots", are_synced)
+    pair.until("no warning", lambda: not pair.keepers["b"].state.published["warnings"])
     subscriber("ALTER SUBSCRIPTION s ENABLE")
     servers.ask("a", "INSERT INTO events SELECT generate_series(1, 100)")
     servers.wait("c", "SELECT count(*) FROM events", "100")

@@ -184,6 +184,12 @@ def obstacle(body: StatusReply, name: str) -> DrillFailure | None:
     return _first(x for x in health.switchover(body, name).obstacles if x["code"] not in RETESTED)
 
 
+def missing_slot(body: StatusReply, name: str) -> DrillFailure | None:
+    """Return a failover slot that `name` lacks. A former primary must copy all of them again."""
+    code = PostgresqlCode.FAILOVER_SLOT_NOT_SYNCED.prefixed
+    return _first(x for x in health.problems(body) if (x["node"], x["code"]) == (name, code))
+
+
 def outage(body: StatusReply) -> DrillFailure | None:
     listed = body["failover"]["problems"] if body["failover"] else []
     return _first(one for one in listed if one["severity"] == Severity.OUTAGE)

@@ -33,7 +33,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             yield problem.preventing_failover()
         elif problem[:2] not in replaced and not (is_cut_off and _has(one, Trait.BEHIND)):
             yield problem
-    for one in cluster.workloads.postgresql_warnings:
+    for one in (x for x in cluster.workloads.postgresql_warnings if x not in found):
         problem = _problem(one, is_leader=False)
         severity = Severity.NOTE if problem.severity is Severity.NOTE else Severity.WARNING
         yield problem.without_impact()._replace(severity=severity, explains=())

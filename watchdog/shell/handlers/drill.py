@@ -161,6 +161,8 @@ class DrillRun:
         self._failed_s: float | None = None
         """The start time of the first failed move, from which the total outage is measured."""
         self.targets, skipped = rules.standbys(body, request.nodes)
+        self._may_lose_slots = any(rules.missing_slot(body, name) for name in self.targets)
+        """The command has warned of that before its confirmation."""
         self.polled_s = _now_s()
         self.is_cancelled = False
         self.tested = 0, ""
@@ -251,7 +253,7 @@ class DrillRun:
                 self._note(f"the self-tests of {name}, which could not all be repeated")
 
     async def _visit(self, name: str) -> None:
-        await self._await_standby(name)
+        await self._await_standby(name, needs_slots=True)
         if self._body["coordinator"] == name:  # after a failback
             self._begin_move(name, self.report["moves"][-1]["to"] if self.report["moves"] else "")
         else:
@@ -276,13 +278,18 @@ class DrillRun:
 
     # --- moving
 
-    async def _await_standby(self, name: str) -> None:
+    def _missing_slot(self, name: str) -> DrillFailure | None:
+        is_exempt = self._may_lose_slots or self._body["coordinator"] == name
+        return None if is_exempt else rules.missing_slot(self._body, name)
+
+    async def _await_standby(self, name: str, *, needs_slots: bool = False) -> None:
         """Wait until `name` could take over; a replica must first follow the new primary."""
         began_s, is_printed = _now_s(), False
         while True:
             body = await self._poll()
             self._check_interruption()
             cause = None if body["coordinator"] == name else rules.obstacle(body, name)
+            cause = cause or (self._missing_slot(name) if needs_slots else None)
             if cause is None:
                 return
             if _now_s() - began_s >= REJOIN_S:
@@ -506,6 +513,8 @@ class DrillRun:
                 continue
             if not (names := rules.fallbacks(body, self._working, self._failed)):
                 continue
+            if not is_broken:
+                names = [x for x in names if not self._missing_slot(x)] or names
             name = min(names, key=refusals.__getitem__)
             try:
                 await self._return_to(name)

@@ -87,3 +87,9 @@ def test_a_hung_disk_is_one_outage_that_says_what_happens_next(cluster, has_succ
 )
 def test_a_reason_is_shown_without_the_prefixes_for_older_peers(sent, shown):
     assert phrasing.clause(sent) == shown
+
+
+def test_a_warning_that_has_become_a_problem_is_listed_once(cluster):
+    found = [NodeProblem("b", "failover_slot_not_synced", "it lacks cdc", "")]
+    result = cluster.verdict(Workloads(found, promotes=True, postgresql_warnings=found))
+    assert [x["severity"] for x in result["problems"] if x["node"] == "b"] == ["problem"]

@@ -97,7 +97,7 @@ class SettingsReconciler:
                 replication.sessions.clear()
                 down = replication.info._replace(is_up=False, is_streaming=False, free_slots=())
                 replication.publish(down)
-                self._state.set_problems("slots", ())
+                self._slots.note_stopped()
             elif inputs != seen or loop.time() >= due:
                 if self._state.primary is not None:  # a failover needs the spare session
                     replication.sessions.note_load_time(self._state.loaded_at)

@@ -45,10 +45,11 @@ WHERE slot_name = {} AND NOT active
 SUSPEND_S: Final = 3.0
 """How long a standby may fail to stream before it tries without its slot."""
 SYNC_S: Final = 60.0
-"""How long a failover slot may be missing on a standby before that is reported. PostgreSQL's slot
-synchronization worker sleeps for up to 30 s."""
+"""How long a failover slot may be missing on a standby before the warning becomes a problem.
+PostgreSQL's slot synchronization worker sleeps for up to 30 s."""
 DEFAULT_LIMIT_MIB: Final = 1024
 PUBLISHED_MAX: Final = 100
+UNSYNCED: Final = "unsynced slots"
 
 
 class SlotMaintainer:
@@ -84,17 +85,29 @@ class SlotMaintainer:
             names = [slot.name for slot in found]
             wanted = streaming.with_peer_slots(local, replication.servers, replication.peers, names)
             problems = list(self._foreign_problems(wanted, found, limit_mib))
+            if not local.is_standby:
+                state.set_warnings(UNSYNCED, local.node, ())
             if not local.is_standby and state.primary == local.node:
                 wanted = await self._on_primary(session, wanted, found, limit_mib, problems)
             elif upstream := replication.upstream(local):
                 primary = replication.peers.get(upstream, MemberInfo())
                 wanted = await self._on_standby(session, wanted, found, primary)
-                problems += self._sync_problems(local, found, primary)
+                missing = dict(self._missing_copies(local, found, primary))
+                problems += filter(missing.get, missing)
+                state.set_warnings(UNSYNCED, local.node, missing)
             await replication.change(session, local, wanted)
             replication.publish(replication.info.describing(wanted))
             state.set_problems("slots", problems)
             at_risk = () if local.is_standby else found
             state.set_warnings("slots", local.node, streaming.logical_slot_warnings(at_risk))
+
+    def note_stopped(self) -> None:
+        """Warn that a replaced primary's failover slots are stale, before it is eligible again."""
+        node, state = self._replication.node, self._replication.state
+        state.set_problems("slots", ())
+        if state.primary not in (None, node) and (names := self._replication.info.failover_slots):
+            lost = of_replication.FAILOVER_SLOT_NOT_SYNCED
+            state.set_warnings(UNSYNCED, node, (lost.report(slot=x, server=node) for x in names))
 
     async def _read(self, session: PgSession) -> tuple[list[ReplicationSlot], int | None]:
         rows, kept, maximum, feedback = (value or "" for value in await session.ask(SLOTS))
@@ -178,18 +191,16 @@ class SlotMaintainer:
             elif (limit_mib is not None or local.is_standby) and is_large:
                 yield of_replication.SLOT_ABANDONED.report(slot=slot.name, server=local.node)
 
-    def _sync_problems(
+    def _missing_copies(
         self, local: LocalState, found: Sequence[ReplicationSlot], primary: MemberInfo
-    ) -> Iterator[Report]:
+    ) -> Iterator[tuple[Report, bool]]:
+        """Yield each failover slot that this standby lacks, and whether its copy is overdue."""
         synced = {slot.name for slot in found if slot.is_synced and not slot.is_invalid}
         is_on = local.settings["sync_replication_slots"] == "on"
         is_configured = is_on and self._has_feedback and local.slot
+        lost, patience_s = of_replication.SLOT_SYNC_OFF, streaming.ABANDONED_S
+        if is_configured:
+            lost, patience_s = of_replication.FAILOVER_SLOT_NOT_SYNCED, SYNC_S
         for name in sorted({*primary.failover_slots} - synced):
-            patience_s = SYNC_S if is_configured else streaming.ABANDONED_S
-            if self._duration_s(f"unsynced {name}") >= patience_s:
-                lost = (
-                    of_replication.FAILOVER_SLOT_NOT_SYNCED
-                    if is_configured
-                    else of_replication.SLOT_SYNC_OFF
-                )
-                yield lost.report(slot=name, server=local.node)
+            is_overdue = self._duration_s(f"unsynced {name}") >= patience_s
+            yield lost.report(slot=name, server=local.node), is_overdue

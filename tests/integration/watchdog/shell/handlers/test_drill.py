@@ -323,3 +323,35 @@ def test_a_failing_notify_script_counts_unless_it_also_fails_where_the_service_w
 ) -> None:
     cluster.problems = [{"node": x, "code": "notify_failed", "severity": "warning"} for x in names]
     assert cluster.outcome()[0] == result
+
+
+def lack_slot(cluster, name) -> None:
+    code = "postgresql_failover_slot_not_synced"
+    cluster.problems.append({"node": name, "code": code, "text": "no cdc", "severity": "warning"})
+
+
+def test_the_move_back_waits_until_the_former_primary_has_the_failover_slots(cluster) -> None:
+    cluster.after = {"b": (1, partial(lack_slot, cluster, "a")), "c": (60, cluster.problems.clear)}
+    assert cluster.outcome() == ("passed", "abca", "")
+    assert cluster.problems == []
+
+
+def test_a_working_service_stays_with_its_failover_slots(cluster) -> None:
+    cluster.after = {x: (1, partial(lack_slot, cluster, former)) for x, former in ("ba", "cb")}
+    assert cluster.outcome() == ("failed", "abc", "")
+    assert (cluster.report["failure"]["text"], cluster.report["serving"]) == ("no cdc", True)
+
+
+def test_a_broken_service_moves_back_even_without_its_failover_slots(cluster) -> None:
+    def fail() -> None:
+        lack_slot(cluster, "a")
+        lack_slot(cluster, "c")
+        cluster.crash_service()
+
+    cluster.after["b"] = 1, fail
+    assert cluster.outcome() == ("failed", "aba", "b")
+
+
+def test_a_loss_of_failover_slots_that_was_confirmed_does_not_stop_a_drill(cluster) -> None:
+    lack_slot(cluster, "b")
+    assert cluster.outcome() == ("passed", "abca", "")
