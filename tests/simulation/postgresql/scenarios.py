@@ -1455,6 +1455,13 @@ def primary_is_stopped_beside_an_outdated_standby(world, alpha, beta):
 
 
 @scenario("2w", falls_back=True)
+def hung_postmaster_does_not_outdate_the_standby_that_it_keeps_out(world, alpha, beta):
+    alpha.instance.is_hung = True
+    beta.instance.receiver = None
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 48 * SECOND)
+
+
+@scenario("2w", falls_back=True)
 def hung_disk_of_the_primary_does_not_outdate_the_standby(world, alpha, beta):
     alpha.is_disk_hung = True
     world.advance(4 * SECOND)

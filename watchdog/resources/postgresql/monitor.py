@@ -145,6 +145,7 @@ class ServerMonitor:
         self._complete_pid = 0
         """The last standby that was found to have all its databases."""
         self._login_due = 0.0
+        self._senders: set[str] = set()
         self._refusal = ""
         """Why the last new connection was refused, while the open one still works."""
 
@@ -286,6 +287,12 @@ class ServerMonitor:
         self._state.set_problems("copy", [skipped] if skipped else [])
         if skipped:
             return ServerState(ServerRole.STARTING, skipped.cause)
+        before, self._senders = self._senders, {*found.senders}
+        if before - self._senders and self._last_found is not None:
+            # A hung postmaster keeps its standby out. A fallback would then declare that standby
+            # outdated, and so prevent the failover.
+            self._login_due = 0.0
+            await self._connect(self._last_found)
         return found._replace(why=self._refusal)
 
     def _locate(self, data: Path) -> tuple[SetupState, Postmaster | None]:
