@@ -55,11 +55,15 @@ STANDBYS_MISSING: Final = Condition(
     Impact.FAILOVER,
     blocks_switchover=False,
     meaning="So many synchronous standbys are absent that only they may have confirmed a commit. "
-    "A failover waits for them rather than lose it.",
+    "A failover waits for them rather than lose it. Or too few would be left to confirm commits.",
     confirm="Compare `synchronous_standby_names` with `pg_stat_replication` on the primary.",
     cause="a failover would wait for PostgreSQL on {peers}, which may have the only copy of a "
     "commit",
     remedy="bring that standby back",
+)
+TOO_FEW_STANDBYS: Final = STANDBYS_MISSING.variant(
+    cause="a new primary would have too few synchronous standbys, so commits would hang",
+    remedy="add a standby; with two servers, set synchronous_fallback = true and upgrade all nodes",
 )
 
 PORT_NOT_GATED: Final = Condition(

@@ -289,7 +289,8 @@ COMMITS_WAIT: Final = Condition(
 )
 COMMITS_WAIT_BRIEFLY: Final = COMMITS_WAIT.variant(
     cause="it completes no commit, because it waits for a synchronous standby",
-    remedy="wait: the primary continues alone as soon as its standby can no longer take over",
+    remedy="wait: the primary continues alone as soon as its standby can no longer take over; "
+    "if it does not, bring that standby back",
 )
 SYNCHRONOUS_BLOCKS_COMMITS: Final = Condition(
     Pg.SYNCHRONOUS_BLOCKS_COMMITS,
