@@ -10,6 +10,7 @@ import pytest
 
 from tests.simulation.__main__ import main
 from tests.simulation.context import Violation
+from tests.simulation.services import interfaces
 from tests.simulation.services.checker import ONE_PRIMARY
 from tests.simulation.services.mix import MARIADB, MYSQL, OPAQUE, REDIS, SNAPSHOT_REDIS
 from tests.simulation.services.planted import SERVICE_PLANTS
@@ -161,6 +162,39 @@ def test_a_blackout_just_after_a_promotion_does_not_promote_the_old_snapshot(is_
             server.machine.power_on()
         assert not world.wait_until(lambda: primary.is_primary, 25 * SECOND)
         assert "has crashed with `appendonly no`" in world.describe()
+
+    run_scenario(Scenario(story), SNAPSHOT_REDIS)
+
+
+def test_a_forced_promotion_beside_full_disks_does_not_return_with_its_snapshot(monkeypatch):
+    def story(world):
+        def check_disk():
+            if interfaces.local_machine() in full:
+                raise OSError(28, "No space left on device")
+
+        world.expect_service()
+        replica, primary = sorted(world.servers, key=lambda server: server.is_primary)
+        primary.machine.keeper.command("stop")
+        world.advance(15 * SECOND)
+        full = [*world.machines]
+        monkeypatch.setattr(interfaces, "_check_disk", check_disk)
+        primary.machine.keeper.command("start")
+        world.advance(3 * SECOND)
+        primary.machine.keeper.command("promote")
+        if not world.wait_until(lambda: primary.is_primary, 10 * SECOND):
+            full.remove(primary.machine)
+        assert world.wait_until(lambda: primary.is_primary, 20 * SECOND)
+        assert world.wait_until(
+            lambda: len(replica.data.written) > len(primary.data.synced), 20 * SECOND
+        )
+        replica.shut_down()
+        for machine in world.machines:
+            machine.lose_power()
+        full.clear()
+        for machine in world.machines:
+            machine.power_on()
+        assert not world.wait_until(lambda: primary.is_primary, 40 * SECOND)
+        replica.machine.keeper.command("promote")
 
     run_scenario(Scenario(story), SNAPSHOT_REDIS)
 

@@ -23,8 +23,8 @@ class Cause(Enum):
         "since lost its memory or its files"
     )
     SNAPSHOT_IN_DOUBT = (
-        "{service} cannot be compared: {node} has crashed with `appendonly no`, so its snapshot "
-        "may lack writes that another server has"
+        "{service} cannot be compared: {node} has crashed with `appendonly no` or unread settings, "
+        "so its snapshot may lack writes that another server has"
     )
     DATA_LOST = "the newest data of {service} was lost or replaced; waiting until it is back"
     CLAIM_NOT_STORED = "waiting until a quorum has stored that {service} is promoted on {node}"

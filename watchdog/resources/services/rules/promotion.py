@@ -131,10 +131,15 @@ class PromotionState(NamedTuple):
         return any(x.is_source and promotion_of(x) >= first for x in self.ranks.values())
 
     def may_promote(self, name: str, election: ElectionState, silent: Collection[str]) -> bool:
-        """Return True once a quorum has stored this node's claim, or an operator has insisted."""
-        kept = self.recorders[name]
+        """Return True once a quorum has stored this node's claim, or an operator has insisted.
+
+        Even then the mark of `durable_ranks` must be on the local disk first.
+        """
+        kept, choice = self.recorders[name], self.choices[name]
         assert kept.phase == Claiming(election.epoch), f"a promotion in {kept.phase}"
-        return self.choices[name].rank.is_forced or kept.is_confirmed(election, silent)
+        if not choice.rank.is_forced:
+            return kept.is_confirmed(election, silent)
+        return kept.stored == kept.wanted or not before_writes(choice.data, choice.service).unlogged
 
     def is_ready(self, node: str) -> bool:
         """Return True if all services run on `node`, and may be promoted there."""
