@@ -44,9 +44,9 @@ def wait_switchover_ready(
 ) -> None:
     """Wait until `to`, or else every standby, could take over. Works with all releases.
 
-    The coordinator also needs a recent acknowledgement from the target, and a HELLO that is newer
-    than the target's last RELEASE. Neither a dry run nor the status shows these. But a standby
-    sends both within ALWAYS_EVERY heartbeats, so readiness has to last longer than that.
+    The coordinator also needs a recent acknowledgement from the target, and up to 0.4.0 a HELLO
+    that is newer than the last copy of the target's RELEASE. Neither a dry run nor the status shows
+    these. But a standby sends both within ALWAYS_EVERY heartbeats, so readiness has to last longer.
     """
     obstacle = ""
 

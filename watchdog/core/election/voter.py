@@ -540,7 +540,9 @@ class Voter:
         if hit:
             self.promise = None
             self.free_since = now
-        self._unrank(tenure)
+        # A repeated copy must not cancel the HELLO that followed the first one.
+        if is_first or tenure.no == GONE_NO:
+            self._unrank(tenure)
         successor = release.successor
         if successor is not None and is_first and self.promise is None:
             self.reserve = VoteReservation(successor, now.boot_ns + self._timing.reserve_ns)
