@@ -98,7 +98,7 @@ VARIANTS: Final = (
 
 def measure(reps: int) -> dict[str, Any]:
     """Run all variants at the same time. Two holders in `SPLIT` are expected in gateway mode."""
-    wanted = peers.Selection(reps, 0.0, frozenset(), PAIR_FAULTS, PAIR, (ROUTER,), reps * REP_MAX_S)
+    wanted = peers.Selection(reps, 0.0, frozenset(), PAIR_FAULTS, PAIR, (ROUTER,), REP_MAX_S)
     return peers.measure(wanted, (VARIANTS,), tolerated=("gateway", SPLIT))
 
 

@@ -38,8 +38,8 @@ LOOK_S: Final = 0.2
 """How often a cluster is looked at while it settles: there are many at once."""
 FAILURES_MAX: Final = 3
 """Clusters of a copy that may fail."""
-BEGINS_S: Final = 720.0
-"""A wave begins no fault later than that: the command ends in time on a slow machine too."""
+REP_MAX_S: Final = 720.0
+"""The time that a wave has for each repetition, so that the command ends on a slow machine too."""
 BUSY_PERCENT_MAX: Final = 50.0
 """Above this CPU utilization, the figures of a wave cannot be compared with those of another."""
 Task = tuple[str, int]
@@ -54,7 +54,7 @@ class Selection(NamedTuple):
     faults: Mapping[str, Fault]
     nodes: tuple[str, ...] = NODES
     outsiders: tuple[str, ...] = ()
-    begins_s: float = BEGINS_S
+    rep_max_s: float = REP_MAX_S
 
 
 class Work:
@@ -65,9 +65,8 @@ class Work:
         self.interrupt = interrupt
         self.idle_s = wanted.idle_s
         self.faults, self.nodes, self.outsiders = wanted.faults, wanted.nodes, wanted.outsiders
-        self._until = time.monotonic() + wanted.begins_s
-        reps = min(wanted.reps, variant.reps_max)
-        self.tasks = [(name, rep) for rep in range(reps) for name in wanted.faults]
+        self._until = time.monotonic() + wanted.reps * wanted.rep_max_s
+        self.tasks = [(name, rep) for rep in range(wanted.reps) for name in wanted.faults]
         self.row: dict[str, Any] = {
             "peer": variant.peer,
             "variant": variant.name,

@@ -35,7 +35,6 @@ class Variant(NamedTuple):
     """Clusters that share the work, at the same time."""
     make_more: Callable[[PeerTestbed], Cluster] | None = None
     """Makes those whose cost is not measured."""
-    reps_max: int = 100
     is_fresh_each: bool = False
     """Each fault gets a new cluster, so none waits for what it needs for a next one."""
 
@@ -93,12 +92,11 @@ PGPOOL: Final = tuple(
         waits_s=60.0,
         copies=copies,
         make_more=partial(pgpool.Pgpool, settings=settings, is_lean=True),
-        reps_max=reps_max,
         is_fresh_each=True,
     )
-    for name, settings, ready_s, copies, reps_max in (
-        ("default", pgpool.DEFAULT, 180.0, 8, 2),
-        ("tuned", pgpool.TUNED, 60.0, 3, 100),
+    for name, settings, ready_s, copies in (
+        ("default", pgpool.DEFAULT, 180.0, 8),
+        ("tuned", pgpool.TUNED, 60.0, 3),
     )
 )
 WAVES: Final = (OURS, KEEPALIVED, PACEMAKER, PGPOOL)
