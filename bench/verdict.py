@@ -107,7 +107,7 @@ WAVES: Final = (
 
 
 def measure(reps: int) -> dict[str, Any]:
-    wanted = peers.Selection(reps, 0.0, frozenset(), FAULTS, begins_s=reps * REP_MAX_S)
+    wanted = peers.Selection(reps, 0.0, frozenset(), FAULTS, rep_max_s=REP_MAX_S)
     return peers.measure(wanted, WAVES)
 
 
