@@ -58,6 +58,8 @@ class InstanceState(StrEnum):
     PROMOTED = "promoted"
     DEMOTING = "demoting"
     STOPPING = "stopping"
+    RESTARTING = "restarting"
+    """An administrator or a package is stopping or restarting the service."""
     FAILED = "failed"
     STOP_FAILED = "stop_failed"
 

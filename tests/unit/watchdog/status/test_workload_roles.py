@@ -27,4 +27,5 @@ def test_the_role_of_an_older_peer_is_derived_from_its_words(words, code):
 
 
 def test_every_state_that_the_service_runner_reports_has_a_code():
-    assert {phase.status for phase in get_args(Phase)} == set(InstanceState)
+    of_phases = {phase.status for phase in get_args(Phase)}
+    assert of_phases == set(InstanceState) - {InstanceState.RESTARTING}

@@ -42,7 +42,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     lagging = {name: x.data.lagging for name, x in planner.promotion.choices.items()}
     rows = {
         name: ServiceRow(
-            "restarting" if service.outside.waiting else service.status,
+            InstanceState.RESTARTING if service.outside.waiting else service.status,
             service.failures.total,
             service.starts,
             cut(service.outside.waiting or service.why, why_size),

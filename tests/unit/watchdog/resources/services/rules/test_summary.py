@@ -2,6 +2,7 @@
 
 from tests.unit.watchdog.resources.services.rules.cluster import Cluster
 from watchdog.resources.services.rules import summary
+from watchdog.resources.services.rules.state import OutsideRestart
 
 
 def test_a_standby_shows_the_failure_of_the_coordinator() -> None:
@@ -20,3 +21,12 @@ def test_a_standby_shows_the_failure_of_the_coordinator() -> None:
     assert app["nodes"]["a"]["barred_s"] == 599
     assert list(summary.alarms_of(cluster.nodes["a"])) == ["SERVICE_FAILED"]
     assert summary.alarms_of(planner) == {}
+
+
+def test_a_service_that_an_administrator_restarts_is_shown_as_restarting():
+    cluster = Cluster()
+    cluster.settle()
+    planner = cluster.nodes["a"]
+    planner.apply("app", OutsideRestart("it is being restarted"))
+    _, app = summary.status_of(planner, summary.payload_of(planner, 0), cluster.now, {})["list"]
+    assert (app["state"], app["nodes"]["a"]["state"]) == ("restarting", "restarting")
