@@ -205,6 +205,7 @@ PURE = (
     "watchdog.status.consequences",
     "watchdog.status.diagnosis",
     "watchdog.status.findings",
+    "watchdog.status.released",
     "watchdog.status.service_problems",
     "watchdog.status.services",
     "watchdog.status.postgresql",

@@ -1,8 +1,7 @@
 """Finds the problems that are visible in a status reply, such as a lost quorum or an alarm.
 
 The daemon merges them with the results of its own failover tests (core/readiness), which often know
-the cause. A client does the same with the reply of a daemon older than 0.4.0, so that both give the
-same exit code.
+the cause. `released` applies the same rules on the client if a reply has no complete list.
 """
 
 from collections.abc import Iterable, Iterator
@@ -12,22 +11,11 @@ from watchdog.conditions import (
     checks,
     cluster,
     configuration,
-    host,
-    postgresql_failover,
     vips,
 )
-from watchdog.conditions.codes import POSTGRESQL_PREFIX, Code, Severity
+from watchdog.conditions.codes import Code
 from watchdog.conditions.model import Impact, Problem, Report
-from watchdog.status import (
-    findings,
-    phrasing,
-    postgresql,
-    service_problems,
-    services,
-    two_node,
-)
-from watchdog.status.consequences import with_symptoms, without_consequences
-from watchdog.status.failover import FailoverState
+from watchdog.status import findings, phrasing, service_problems, services, two_node
 from watchdog.status.reasons import ANSWERING_CODES, ReasonCode
 from watchdog.status.reply import CheckStatus, FailoverProblem, NodeStatus, StatusReply
 from watchdog.status.symptoms import SETTLED, is_failing, is_removed
@@ -221,46 +209,3 @@ def _of_node(body: StatusReply, row: NodeStatus) -> Iterator[Problem]:
         by_monitors = why and name not in body["called_dead"].get("inform", {})
         condition = checks.CALLED_DEAD_BY_MONITORS if by_monitors else checks.CALLED_DEAD_BY_PEERS
         yield condition.at(name, peers=accusers, error=why)
-
-
-# --- daemons before 0.4.0
-
-
-def of_older_daemon(
-    body: StatusReply, warnings: Iterable[tuple[str, str]]
-) -> list[FailoverProblem]:
-    """Derive the complete list of problems, which such a daemon does not send."""
-    own = (
-        (postgresql_failover.POSTGRESQL_WARNING if kind == "postgresql" else host.WARNING).report(
-            message=text
-        )
-        for kind, text in warnings
-        if kind != "alarm"
-    )
-    symptoms = [*of_reply(body), *of_warnings(body, own)]
-    merged = with_symptoms([*_listed_by_older_daemon(body)], symptoms)
-    return [encoded(one) for one in without_consequences(merged)]
-
-
-def _listed_by_older_daemon(body: StatusReply) -> Iterator[Problem]:
-    """Yield the problems that a daemon before 0.4.0 lists.
-
-    Each gets the severity that gives the same exit code as that version's `status`.
-    """
-    readiness = body["failover"]
-    listed = readiness["problems"] if readiness else []
-    for one in listed:
-        node, code = one["node"], one["code"]
-        severity = Severity.WARNING if node and code != Code.DRAINED else Severity.NOTE
-        is_main = readiness and readiness["state"] == FailoverState.NOT_READY and one is listed[0]
-        if is_main or code == Code.LAST_RESORT or code.startswith(POSTGRESQL_PREFIX):
-            severity = Severity.PROBLEM
-        if one["severity"] in [*Severity]:
-            severity = Severity(one["severity"])
-        impact = Impact.LEAD if one["blocking"] else Impact.NONE
-        yield catalog.received(node, code, (one["text"], one["remedy"]), severity, impact)
-    known = {(one["node"], one["code"]) for one in listed}
-    for server in postgresql.in_status(body):
-        if (server.node, code := POSTGRESQL_PREFIX + server.code) not in known:
-            texts = f"PostgreSQL on {server.node}: {server.cause}", server.remedy
-            yield catalog.received(server.node, code, texts, Severity.PROBLEM, Impact.NONE)

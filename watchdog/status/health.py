@@ -10,7 +10,6 @@ from watchdog.conditions.codes import Code, Severity
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.status import services
 from watchdog.status.failover import LEADERLESS
-from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import FailoverProblem, StatusReply
 from watchdog.status.workload_roles import RoleCode
 
@@ -28,17 +27,14 @@ class Switchover(NamedTuple):
 
 
 def problems(body: StatusReply) -> list[FailoverProblem]:
-    """Return every problem of the cluster, the most severe first.
-
-    A daemon before 0.4.0 sends no complete list, so it is then derived from the rest of the reply.
-    """
+    """Return every problem of the cluster, the most severe first."""
     readiness = body["failover"]
     if readiness and readiness["successors"] is not None:
         found = readiness["problems"]
     else:
-        from watchdog.status import diagnosis  # noqa: PLC0415
+        from watchdog.status import released  # noqa: PLC0415
 
-        found = diagnosis.of_older_daemon(body, coded_warnings(body))
+        found = released.problems(body)
     return sorted(found, key=lambda one: _ORDER.get(one["severity"], len(_ORDER)))
 
 
@@ -53,13 +49,9 @@ def successors(body: StatusReply) -> list[str]:
     """Return the possible targets of a switchover, best first, including any that are not ready."""
     if body["failover"] and body["failover"]["successors"] is not None:
         return body["failover"]["successors"]
-    rows = sorted(body["nodes"], key=lambda row: (row["vetoed"], -row["priority"]))
-    return [
-        row["name"]
-        for row in rows
-        if row["name"] != body["coordinator"]
-        and (row["eligible"] or row["reason_code"] is ReasonCode.POSTGRESQL)
-    ]
+    from watchdog.status import released  # noqa: PLC0415
+
+    return released.successors(body)
 
 
 def switchover(body: StatusReply, target: str | None = None) -> Switchover:

@@ -359,7 +359,7 @@ class FailoverStatus(TypedDict):
     successors: list[str] | None
     """The possible targets of a switchover, best first, including any that are not ready.
 
-    None if the daemon is older than 0.4.0.
+    None if the daemon has not assessed the failover; `health` then derives them (`released`).
     """
     problems: list[FailoverProblem]
 
