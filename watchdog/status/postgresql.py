@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Any, Final, NamedTuple, TypedDict
 
 from watchdog.masking import mask
-from watchdog.status import legacy
+from watchdog.status import facts, legacy
 from watchdog.status.reply import NodePostgresql, StatusReply
 from watchdog.status.workload_roles import STANDBY_ROLES, RoleCode
 
@@ -89,13 +89,20 @@ class ServerFact(TypedDict):
     """Seconds until a standby takes over because of the stalled disk; None if none would."""
 
 
+def server_fact(published: facts.Facts) -> ServerFact | None:
+    """Decode the state of a node's server. Version 0.4.0 sends the role only as words."""
+    if fact := facts.read(published, TOPIC, ServerFact):
+        fact["role_code"] = legacy.role_code(fact["role_code"], fact["role"])
+    return fact
+
+
 def node_status(name: str, own: ServerFact, primary: ServerFact | None) -> NodePostgresql:
     """Return the role, timeline and lag of the PostgreSQL server on node `name`.
 
     `own` is what that node reports, and `primary` is what the primary's node reports. Both are
     needed, because only the primary knows a standby's lag, and whether it is synchronous.
     """
-    words, code = own["role"], legacy.role_code(own["role_code"], own["role"])
+    words, code = own["role"], own["role_code"]
     lag = primary["lags"].get(name) if primary and code in STANDBY_ROLES else None
     if primary and code is RoleCode.STANDBY and lag is not None:
         confirms = name in primary["synchronous"]

@@ -10,7 +10,7 @@ from typing import Final
 
 class RoleCode(StrEnum):
     NONE = ""
-    """Version 0.4.0 sends only words, from which `legacy.role_code` derives the code."""
+    """The code was not sent. The decoders replace this with `legacy.role_code`."""
     UNKNOWN = "unknown"
     UNOBSERVED = "unobserved"
     """The keeper cannot examine the server, which is not a sign that the server has failed."""

@@ -9,8 +9,8 @@ from watchdog.conditions.model import Impact, Problem, Trait
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.status import CoreNodeStatus
-from watchdog.status import facts, phrasing, postgresql
-from watchdog.status.postgresql import NodeProblem, ServerFact
+from watchdog.status import phrasing, postgresql
+from watchdog.status.postgresql import NodeProblem
 
 
 def problems(cluster: Evidence) -> Iterator[Problem]:
@@ -66,7 +66,7 @@ def _of_fact(row: CoreNodeStatus, *, is_leader: bool) -> Problem | None:
 
     Their texts contain a countdown or progress, so they are built here from the latest figures.
     """
-    name, fact = row["name"], facts.read(row["facts"], postgresql.TOPIC, ServerFact)
+    name, fact = row["name"], postgresql.server_fact(row["facts"])
     if fact and is_leader and fact["stalled_s"]:
         left_s = fact["replaced_in_s"] or 0
         hung = server.DISK_HUNG_UNTIL_FAILOVER if left_s else server.DISK_HUNG_WITHOUT_SUCCESSOR

@@ -35,7 +35,7 @@ from watchdog.status import diagnosis, external, facts, legacy, postgresql, role
 from watchdog.status.diagnosis import encoded
 from watchdog.status.failover import FailoverState
 from watchdog.status.parse import converted
-from watchdog.status.postgresql import NodeProblem, ServerFact
+from watchdog.status.postgresql import NodeProblem
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.reply import (
     SCHEMA,
@@ -490,7 +490,7 @@ def _node(
 
 def _server(row: CoreNodeStatus, rows: Mapping[str, CoreNodeStatus]) -> NodePostgresql | None:
     leader = next((one for one in rows.values() if one["role"] == "coordinator"), row)
-    own, primary = (facts.read(x["facts"], postgresql.TOPIC, ServerFact) for x in (row, leader))
+    own, primary = (postgresql.server_fact(x["facts"]) for x in (row, leader))
     return postgresql.node_status(row["name"], own, primary) if own and row["reachable"] else None
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from watchdog.resources.services.rules.phases import Phase
 from watchdog.status import facts
-from watchdog.status.postgresql import TOPIC, ServerFact, node_status
+from watchdog.status.postgresql import TOPIC, node_status, server_fact
 from watchdog.status.workload_roles import InstanceState, RoleCode
 
 
@@ -21,7 +21,7 @@ from watchdog.status.workload_roles import InstanceState, RoleCode
     ],
 )
 def test_the_role_of_an_older_peer_is_derived_from_its_words(words, code):
-    fact = facts.read({TOPIC: facts.encode({"role": words})}, TOPIC, ServerFact)
+    fact = server_fact({TOPIC: facts.encode({"role": words})})
     shown = node_status("b", fact, None)
     assert (shown["role"], shown["role_code"]) == (words, code)
 
