@@ -219,10 +219,7 @@ class NodeComponents:
         """Prepare for an election, because the node that this voter supported gave up its lease."""
         holder = release.tenure.node
         if release.was_on:
-            self.last_end = (
-                holder,
-                legacy.reason(release.reason_code, release.reason or "released"),
-            )
+            self.last_end = (holder, release.coded_reason)
             self.probe.holder_released()
         self.candidacy.redraw()
         self.verdicts.promise_ended()

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from watchdog.core.members.membership import MemberEntries, Membership
+from watchdog.status import legacy
+from watchdog.status.reasons import Reason
 from watchdog.timing.instant import Instant
 
 PROTOCOL: Final = 1
@@ -162,6 +164,10 @@ class Hello:
     Add new display data here, because released versions limit the number of fields in a message.
     """
 
+    @property
+    def unfit_reason(self) -> Reason:
+        return legacy.reason(self.unfit_code, self.unfit)
+
 
 @dataclass(frozen=True, slots=True)
 class PreVote:
@@ -255,6 +261,10 @@ class Release:
     """If the sender stopped its workloads cleanly, the term in which it became leader; else 0."""
     reason_code: str = ""
     """The `ReasonCode` of `reason`. Versions before 0.3.0 send none."""
+
+    @property
+    def coded_reason(self) -> Reason:
+        return legacy.reason(self.reason_code, self.reason or "released")
 
 
 @dataclass(frozen=True, slots=True)

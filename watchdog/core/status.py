@@ -19,7 +19,6 @@ from watchdog.core.members.roster import LostReason, Order
 from watchdog.core.messages import Hello, MaintenanceEntry
 from watchdog.core.resources import payload_of
 from watchdog.core.states import State
-from watchdog.status import legacy
 from watchdog.status.external import AWAITED, count_obtainable, rows_of
 from watchdog.status.facts import Facts
 from watchdog.status.reasons import ELSEWHERE_CODES, NO_REASON, Reason, ReasonCode
@@ -369,7 +368,7 @@ def _peer(parts: NodeComponents, name: str, now: Instant) -> CoreNodeStatus:
     hello = peer.hello
     lost = parts.roster.lost_reason(name, now)
     heard_ms = None if peer.heard_ns is None else (now.boot_ns - peer.heard_ns) // MS
-    unfit = legacy.reason(hello.unfit_code, hello.unfit) if hello else NO_REASON
+    unfit = hello.unfit_reason if hello else NO_REASON
     reason = Reason(LOST_CODES[lost], lost.value) if lost else unfit
     findings = hello.findings if hello and lost is None else None
     return {

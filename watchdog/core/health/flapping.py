@@ -18,7 +18,6 @@ from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.election.handover import FAILBACK_DELAY_MAX_NS, FAILBACK_HOLDS_NS
 from watchdog.core.messages import Release, Tenure
-from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
 
@@ -93,7 +92,7 @@ class MoveBackoff:
         if not (release.was_on and release.reason) or release.tenure in self._seen:
             return
         self._seen.append(release.tenure)
-        reason = legacy.reason(release.reason_code, release.reason)
+        reason = release.coded_reason
         self._failbacks.released(release, reason, now)
         if reason.code in BY_OPERATOR or self._is_stable(now):
             self._quick_moves = self._hold_ns = 0

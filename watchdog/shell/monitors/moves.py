@@ -122,7 +122,7 @@ class MoveTracker:
         if end and end[0] == former and end is not self._old_end:
             return end[1]
         if self._release is not None and self._release.reason:
-            return legacy.reason(self._release.reason_code, self._release.reason)
+            return self._release.coded_reason
         rows = (row for row in core["nodes"] if row["name"] == former and not row["reachable"])
         lost = next((row["reason"] for row in rows), "")
         if lost:
