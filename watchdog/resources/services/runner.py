@@ -31,9 +31,13 @@ from watchdog.resources.services.installation import InstallationCheck
 from watchdog.resources.services.ocf_environment import OcfEnvironment, fits_state_file
 from watchdog.resources.services.rules import commands, events, payload, phases, reloading, summary
 from watchdog.resources.services.rules.outside_restart import OutsideEvidence
-from watchdog.resources.services.rules.payload import DataRank, ElectionState, ServicesPayload
+from watchdog.resources.services.rules.payload import (
+    DataRank,
+    ElectionState,
+    ServicesPayload,
+    orders_of,
+)
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.released import orders_of
 from watchdog.resources.services.rules.state import AgentJob, OutsideRestart, ServiceState
 from watchdog.resources.services.rules.unit_order import UnitOrder
 from watchdog.resources.services.system_shutdown import ShutdownBarrier

@@ -19,7 +19,7 @@ from watchdog.conditions.model import Problem, Report
 from watchdog.core import failover, key_rotation
 from watchdog.core.events import FactReported
 from watchdog.core.key_rotation import Key, KeyRing, PeerKeys
-from watchdog.core.maintenance import FOREVER_MS, STOP
+from watchdog.core.maintenance import FOREVER_MS
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.core.readiness import probes
 from watchdog.core.readiness.evidence import Workloads
@@ -614,8 +614,7 @@ def unpromoted_services(coordinator_payload: str) -> list[str]:
     if runner is None or not runner.waiting:
         return []
     found = (name for name, row in runner.rows.items() if row.state != "promoted")
-    stopped = {key for key, order in runner.orders.items() if order.value == "yes"}
-    return [name for name in found if name in runner.ranks and f"{STOP} {name}" not in stopped]
+    return [x for x in found if x in runner.ranks and not runner.is_stopped_by_operator(x)]
 
 
 def recovered_nodes(runner_payloads: Mapping[str, str]) -> list[str]:

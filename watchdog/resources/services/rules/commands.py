@@ -54,7 +54,8 @@ def unconfirmed(planner: ServicePlanner) -> list[str]:
         if not (
             is_in_store and peer.is_synced
             if peer.has_store
-            else peer.is_witness or has_entries(released.entries_in(peer.payload), latest)
+            else peer.is_witness
+            or has_entries(peer.payload.commands if peer.payload else (), latest)
         )
     ]
 

@@ -1,8 +1,7 @@
 """This process's copy of the replicated `quorumdog service` commands (stop, restart, reset).
 
-The election process stores and replicates the commands. In version 0.2.0, the processes that manage
-the services exchange the commands in heartbeats and store them in `guardian.services`. This process
-does so too, to support old peers, an old election process and a downgrade.
+The election process stores and replicates the commands. This process also sends and stores them
+itself, as `payload.LegacyOrder` explains.
 """
 
 from collections.abc import Callable, Collection, Iterable

@@ -7,11 +7,12 @@ not active there.
 
 import json
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from watchdog.child.resource_api import ClusterView, PeerFence
+from watchdog.core.maintenance import FOREVER_MS, RESTART, STOP
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.quorum import Weights
 from watchdog.resources.services.rules.ocf_exchange import (
@@ -136,12 +137,24 @@ class RecordCopy(NamedTuple):
 
 
 class LegacyOrder(NamedTuple):
-    """A `quorumdog service` command in the format of version 0.2.0."""
+    """A `quorumdog service` command in the format of version 0.2.0.
+
+    In that version, the service runners exchange the commands in heartbeats, and store them in
+    `guardian.services`. They still do, to support old peers, an old node process and a downgrade.
+    """
 
     stamp: int = 0
     value: str = ""
     by: str = ""
     reason: str = ""
+
+
+def orders_of(entries: Iterable[MaintenanceEntry]) -> dict[str, LegacyOrder]:
+    """Convert `service` commands for `ServicesPayload.orders`."""
+    return {
+        f"{x.kind} {x.node}": LegacyOrder(x.stamp, "yes" if x.for_ms else x.author, x.by, x.reason)
+        for x in entries
+    }
 
 
 class StorageHolder(NamedTuple):
@@ -204,6 +217,20 @@ class ServicesPayload(NamedTuple):
             n: x._replace(record=x.record._replace(replicas=())) for n, x in self.records.items()
         }
         return self._replace(rows=rows, records=short)
+
+    @property
+    def commands(self) -> list[MaintenanceEntry]:
+        """The `orders` in the current format."""
+        entries = []
+        for key, (stamp, value, by, reason) in self.orders.items():
+            kind, _, name = key.partition(" ")
+            node = value if kind == RESTART else ""
+            for_ms = FOREVER_MS if kind == STOP and value else 0
+            entries.append(MaintenanceEntry(kind, name, stamp, node, for_ms, 0, by, reason))
+        return entries
+
+    def is_stopped_by_operator(self, name: str) -> bool:
+        return self.orders.get(f"{STOP} {name}", LegacyOrder()).value == "yes"
 
     @property
     def preference(self) -> tuple[int, ...]:

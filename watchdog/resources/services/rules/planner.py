@@ -24,7 +24,6 @@ from watchdog.resources.services.rules.events import Event, ProbeRequested, Sign
 from watchdog.resources.services.rules.fencing import Fencing
 from watchdog.resources.services.rules.operator_commands import OperatorCommands
 from watchdog.resources.services.rules.payload import ElectionState, ServiceRow, ServicesPayload
-from watchdog.resources.services.rules.released import entries_in
 from watchdog.resources.services.rules.state import AgentJob, ServiceState, Verb
 from watchdog.status.reasons import Reason, ReasonCode
 
@@ -158,7 +157,7 @@ class ServicePlanner:
         self.machine = f"{me}@{address}"
         self._services = {service.plan.name: service for service in services}
         self.services = MappingProxyType(self._services)
-        self.commands = OperatorCommands(me, self.services, entries_in(stored), self.apply)
+        self.commands = OperatorCommands(me, self.services, stored.commands, self.apply)
         self._everywhere: set[str] = set()
         everywhere, holders = self._everywhere, stored.holders
         self.fencing = Fencing(
@@ -244,7 +243,7 @@ class ServicePlanner:
         }
         self.commands.merge(election.commands)
         for peer in election.peers:
-            self.commands.merge(entries_in(peer.payload))
+            self.commands.merge(peer.payload.commands if peer.payload else ())
         if election.has_quorum:
             self._informed_ms = 0
         elif self._informed_ms is None:

@@ -1,17 +1,11 @@
 """Translates what released versions send and store into the terms of the current rules.
 
-Versions 0.3.0 and 0.4.0 have ranks, but no record. Version 0.2.0 has neither, and has its own
-format for operator commands.
+Versions 0.3.0 and 0.4.0 have ranks, but no record. Version 0.2.0 has neither.
 """
 
-from collections.abc import Iterable
-
-from watchdog.core.maintenance import FOREVER_MS, RESTART, STOP
-from watchdog.core.messages import MaintenanceEntry
 from watchdog.resources.services.rules.payload import (
     DataRank,
     ElectionState,
-    LegacyOrder,
     ServiceRecord,
     ServiceRow,
     ServicesPayload,
@@ -51,24 +45,6 @@ def assumed_rank(row: ServiceRow, starts: int | None, newest: int) -> DataRank:
     if row.state != "promoted" and not (starts == row.starts and is_up):
         return DataRank()
     return DataRank(max(newest, GENERATIONS_PER_PROMOTION), is_live=True)
-
-
-def entries_in(payload: ServicesPayload | None) -> list[MaintenanceEntry]:
-    """Convert the `service` commands that a peer sent in 0.2.0's format to the current one."""
-    entries = []
-    for key, (stamp, value, by, reason) in payload.orders.items() if payload else ():
-        kind, _, name = key.partition(" ")
-        node, for_ms = value if kind == RESTART else "", FOREVER_MS if kind == STOP and value else 0
-        entries.append(MaintenanceEntry(kind, name, stamp, node, for_ms, 0, by, reason))
-    return entries
-
-
-def orders_of(entries: Iterable[MaintenanceEntry]) -> dict[str, LegacyOrder]:
-    """Convert `service` commands to the format that version 0.2.0 sends and stores."""
-    return {
-        f"{x.kind} {x.node}": LegacyOrder(x.stamp, "yes" if x.for_ms else x.author, x.by, x.reason)
-        for x in entries
-    }
 
 
 def witness_warning(election: ElectionState, me: str) -> str:

@@ -13,11 +13,11 @@ from watchdog.resources.services.rules.payload import (
     ServiceRow,
     ServicesPayload,
     cut,
+    orders_of,
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.record import without_record
 from watchdog.resources.services.rules.recorder import Following, Serving
-from watchdog.resources.services.rules.released import orders_of
 from watchdog.resources.services.rules.state import ReplicationSample, ServiceState, has_diverged
 from watchdog.status.legacy import RESET_REMEDY
 from watchdog.status.workload_roles import InstanceState
