@@ -152,7 +152,10 @@ class ClusterView(NamedTuple):
 
     def to_message(self) -> dict[str, object]:
         others = [dict(zip(PEER_KEYS, peer, strict=True)) for peer in self.others]
-        return {"event": VIEW_EVENT, **self._asdict(), "others": others}
+        message = {"event": VIEW_EVENT, **self._asdict(), "others": others}
+        if not self.servers:
+            del message["servers"]  # a manager of 0.2.0 would forget the members
+        return message
 
     @classmethod
     def from_message(cls, message: Mapping[str, Any]) -> "ClusterView":

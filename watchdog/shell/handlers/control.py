@@ -190,8 +190,6 @@ class Subscribers:
             if (view := self._cluster_view(name)) != sent:
                 self._managers[number] = name, view
                 message = view._replace(servers=self._servers).to_message()
-                if not self._servers:
-                    del message["servers"]  # a manager of 0.2.0 would forget the members
                 self._channels[number].push(NATIVE_PUSH, message)
 
 
