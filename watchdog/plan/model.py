@@ -233,9 +233,6 @@ class LifecheckPlan:
         return [probe for check in self.checks for probe in check.probes if probe.is_delegated]
 
 
-NO_LIFECHECK: Final = LifecheckPlan(False, "none", "ignore", 10_000)
-
-
 class VipPlan(NamedTuple):
     """One virtual IP address; `family` is 4 or 6."""
 

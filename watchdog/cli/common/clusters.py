@@ -202,9 +202,9 @@ class ClusterDefaults(NamedTuple):
     """The other quorumdog clusters configured on this machine."""
 
 
-def instance_of(file: Path, directory: Path = DIRECTORY) -> str:
+def instance_of(file: Path) -> str:
     """Return the NAME of the quorumdog@NAME unit that uses `file`, or "" if there is none."""
-    is_instance = file.name == FILE_NAME and file.parent.parent == directory
+    is_instance = file.name == FILE_NAME and file.parent.parent == DIRECTORY
     return file.parent.name if is_instance else ""
 
 

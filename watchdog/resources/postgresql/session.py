@@ -52,42 +52,25 @@ class PgSession:
 
     @classmethod
     async def log_in(
-        cls,
-        server: Postmaster,
-        user: str,
-        *,
-        replication: bool = False,
-        writes: bool = True,
-        database: str = DATABASE,
+        cls, server: Postmaster, user: str, *, writes: bool = True, database: str = DATABASE
     ) -> Self:
         """Connect and log in. Raises PgRefusedError, OSError, PgProtocolError."""
         settings = partial(for_session, server.version, writes=writes)
         try:
-            return await cls._log_in(
-                server, user, database, settings(is_superuser=True), replication=replication
-            )
+            return await cls._log_in(server, user, database, settings(is_superuser=True))
         except PgRefusedError as refused:
             if refused.code != INSUFFICIENT_PRIVILEGE:
                 raise
-        return await cls._log_in(
-            server, user, database, settings(is_superuser=False), replication=replication
-        )
+        return await cls._log_in(server, user, database, settings(is_superuser=False))
 
     @classmethod
     async def _log_in(
-        cls,
-        server: Postmaster,
-        user: str,
-        database: str,
-        settings: dict[str, str],
-        *,
-        replication: bool,
+        cls, server: Postmaster, user: str, database: str, settings: dict[str, str]
     ) -> Self:
         session = cls(await _connected(server))
         with contextlib.ExitStack() as undo:
             undo.callback(session.close)
-            message = protocol.start_up(user, database, settings, replication=replication)
-            await session._send(message)
+            await session._send(protocol.start_up(user, database, settings))
             await session._answer()
             undo.pop_all()
         return session

@@ -4,9 +4,10 @@ from typing import Any
 
 from tests.integration.plans import changed, plan_for
 from tests.support import at
-from watchdog.plan.model import MemberPlan, Plan
+from watchdog.plan.model import LifecheckPlan, MemberPlan, Plan
 from watchdog.shell.settings import member_entries
 
+NO_LIFECHECK = LifecheckPlan(False, "none", "ignore", 10_000)
 NOW = at(1000)
 
 

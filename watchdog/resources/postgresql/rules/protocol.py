@@ -35,13 +35,9 @@ class PgErrorResponse(NamedTuple):
     text: str
 
 
-def start_up(
-    user: str, database: str, settings: Mapping[str, str], *, replication: bool = False
-) -> bytes:
+def start_up(user: str, database: str, settings: Mapping[str, str]) -> bytes:
     """Return the StartupMessage that opens a connection."""
     options = {"user": user, "database": database, "application_name": "quorumdog", **settings}
-    if replication:
-        options["replication"] = "true"
     body = b"".join(f"{name}\0{value}\0".encode() for name, value in options.items()) + b"\0"
     return struct.pack("!ii", 2 * _LENGTH.size + len(body), VERSION) + body
 

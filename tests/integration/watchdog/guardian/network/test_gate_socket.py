@@ -36,7 +36,7 @@ def kernel() -> Iterator[NftSocket]:
 
 def tables(kernel: NftSocket) -> list[str]:
     """Names of all tables."""
-    question = nft_codec.NftRequest(nft_codec.GETTABLE, netlink.NLM_F_DUMP, nft_codec.UNSPEC, b"")
+    question = nft_codec.NftRequest(nft_codec.GETTABLE, netlink.NLM_F_DUMP, socket.AF_UNSPEC, b"")
     answers = kernel.ask(question)
     return [nft_codec.name(nft_codec.parse(answer.attributes)[0][1]) for answer in answers]
 

@@ -6,7 +6,7 @@ import pytest
 
 from ipc.messages import Answer, Client, ServiceOrder
 from tests.integration.health_registry_rig import ONE_SHOT, HealthRig, play, pushed, report, text
-from watchdog.plan.model import NO_LIFECHECK
+from tests.unit.watchdog.shell.samples import NO_LIFECHECK
 from watchdog.plan.services import ServicePlan
 from watchdog.shell.handlers import health as lifecheck_desk
 

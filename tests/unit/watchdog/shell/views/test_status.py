@@ -6,11 +6,10 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.core.test_key_rotation import AWAY, DONE, SWITCHED
-from tests.unit.watchdog.shell.samples import core_status, plan
+from tests.unit.watchdog.shell.samples import NO_LIFECHECK, core_status, plan
 from watchdog.conditions.host import WARNING
 from watchdog.conditions.postgresql_failover import POSTGRESQL_WARNING
 from watchdog.core.key_rotation import KeyRing
-from watchdog.plan.model import NO_LIFECHECK
 from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.views import status
 from watchdog.shell.views.status import (

@@ -18,7 +18,6 @@ def test_a_connection_begins_with_its_user_and_database() -> None:
     assert int.from_bytes(data[:4], "big") == len(data)
     assert data[4:8] == b"\0\3\0\0"
     assert data[8:] == b"user\0postgres\0database\0db\0application_name\0quorumdog\0jit\0off\0\0"
-    assert b"replication\0true\0" in protocol.start_up("postgres", "db", {}, replication=True)
 
 
 def test_messages_are_found_however_they_are_cut() -> None:
