@@ -132,9 +132,10 @@ def _predict(
         return FailoverState.UNKNOWN, _with_codes(found, Code.STARTING), []
     if not faults and candidates(*pending, *planned):
         return FailoverState.MAINTENANCE, _by_impact(_with_codes(found, *planned)), []
+    awaited = workloads.confirming.awaited
     fallback = (
         postgresql_failover.TOO_FEW_STANDBYS.at(None)
-        if 0 < len(workloads.confirming.nodes) <= workloads.confirming.awaited
+        if awaited and len(workloads.confirming.nodes) <= awaited
         else election.QUORUM_OUT_OF_REACH.at(None, coordinator=leader)
     )
     causes = [*_by_impact(faults), *_missing_standbys(survivors, [*found, *unlisted], workloads)]

@@ -304,11 +304,12 @@ def test_a_candidate_needs_a_standby_to_confirm_its_commits(code) -> None:
     assert cluster.line(workloads).endswith(": cause")
 
 
-def test_too_few_synchronous_standbys_are_not_called_a_lack_of_quorum() -> None:
+@pytest.mark.parametrize("listed", [("b",), ()])
+def test_too_few_synchronous_standbys_are_not_called_a_lack_of_quorum(listed) -> None:
     """The primary reports them only after a grace period."""
     cluster = SelfTestedCluster(WITNESSED)
     cluster.follow_postgresql()
-    workloads = Workloads(promotes=True, confirming=ConfirmingMembers(1, ("b",), awaited=1))
+    workloads = Workloads(promotes=True, confirming=ConfirmingMembers(1, listed, awaited=1))
     assert cluster.line(workloads).endswith("too few synchronous standbys, so commits would hang")
 
 
