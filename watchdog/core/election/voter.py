@@ -540,7 +540,8 @@ class Voter:
         if hit:
             self.promise = None
             self.free_since = now
-        # A repeated copy must not cancel the HELLO that followed the first one.
+        # Only the first copy removes the sender from the candidates, because its next HELLO may
+        # already have restored it. A process that has exited cannot return.
         if is_first or tenure.no == GONE_NO:
             self._unrank(tenure)
         successor = release.successor
