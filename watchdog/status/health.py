@@ -34,7 +34,7 @@ def problems(body: StatusReply) -> list[FailoverProblem]:
     else:
         from watchdog.status import released  # noqa: PLC0415
 
-        found = released.problems(body)
+        found = released.problems(body, coded_warnings(body))
     return sorted(found, key=lambda one: _ORDER.get(one["severity"], len(_ORDER)))
 
 

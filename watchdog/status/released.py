@@ -7,7 +7,7 @@ Only `health` calls this module. `parse` does not store the results in the reply
 failover verdict and its metrics must show the problems that the daemon itself has listed.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from watchdog.conditions import catalog, host, postgresql_failover
 from watchdog.conditions.codes import POSTGRESQL_PREFIX, Code, Severity
@@ -29,12 +29,12 @@ def successors(body: StatusReply) -> list[str]:
     ]
 
 
-def problems(body: StatusReply) -> list[FailoverProblem]:
+def problems(body: StatusReply, warnings: Iterable[tuple[str, str]]) -> list[FailoverProblem]:
     own = (
         (postgresql_failover.POSTGRESQL_WARNING if kind == "postgresql" else host.WARNING).report(
             message=text
         )
-        for kind, text in zip(body["warning_codes"], body["warnings"], strict=True)
+        for kind, text in warnings
         if kind != "alarm"
     )
     symptoms = [*diagnosis.of_reply(body), *diagnosis.of_warnings(body, own)]

@@ -230,7 +230,7 @@ class ServicesPayload(NamedTuple):
         return entries
 
     def is_stopped_by_operator(self, name: str) -> bool:
-        return self.orders.get(f"{STOP} {name}", LegacyOrder()).value == "yes"
+        return any((x.kind, x.node) == (STOP, name) and x.for_ms for x in self.commands)
 
     @property
     def preference(self) -> tuple[int, ...]:
