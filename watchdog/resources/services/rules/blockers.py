@@ -28,6 +28,10 @@ class Cause(Enum):
     )
     DATA_LOST = "the newest data of {service} was lost or replaced; waiting until it is back"
     CLAIM_NOT_STORED = "waiting until a quorum has stored that {service} is promoted on {node}"
+    MARK_NOT_STORED = (
+        "{service} is not promoted until {node} can write its state file; "
+        "make sure that quorumdog's `data_dir` there is writable and has free space"
+    )
     # the instances
     NOT_RUNNING = "{service} is not running on {node}"
     SYNCING = "{service} is still syncing on {node}"

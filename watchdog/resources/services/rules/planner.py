@@ -615,8 +615,8 @@ class ServicePlanner:
                     return why
             if is_promotable:
                 self._step_promotion(promotion.Claimed(name, self.election))
-                if not self.promotion.may_promote(name, self.election, silent):
-                    return Blocker(Cause.CLAIM_NOT_STORED, name, self.me)
+                if cause := self.promotion.awaited_write(name, self.election, silent):
+                    return Blocker(cause, name, self.me)
             for other in group:
                 job = AgentJob("promote" if is_promotable else "start", self.election.epoch)
                 self.apply(other.plan.name, job)

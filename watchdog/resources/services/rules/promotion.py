@@ -130,16 +130,19 @@ class PromotionState(NamedTuple):
         first = epoch * PROMOTIONS_PER_EPOCH
         return any(x.is_source and promotion_of(x) >= first for x in self.ranks.values())
 
-    def may_promote(self, name: str, election: ElectionState, silent: Collection[str]) -> bool:
-        """Return True once a quorum has stored this node's claim, or an operator has insisted.
+    def awaited_write(
+        self, name: str, election: ElectionState, silent: Collection[str]
+    ) -> Cause | None:
+        """Return None once a quorum has stored this node's claim, or an operator has insisted.
 
         Even then the mark of `durable_ranks` must be on the local disk first.
         """
         kept, choice = self.recorders[name], self.choices[name]
         assert kept.phase == Claiming(election.epoch), f"a promotion in {kept.phase}"
         if not choice.rank.is_forced:
-            return kept.is_confirmed(election, silent)
-        return kept.stored == kept.wanted or not before_writes(choice.data, choice.service).unlogged
+            return None if kept.is_confirmed(election, silent) else Cause.CLAIM_NOT_STORED
+        needs_mark = before_writes(choice.data, choice.service).unlogged
+        return Cause.MARK_NOT_STORED if needs_mark and kept.stored != kept.wanted else None
 
     def is_ready(self, node: str) -> bool:
         """Return True if all services run on `node`, and may be promoted there."""

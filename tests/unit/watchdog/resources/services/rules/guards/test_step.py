@@ -23,6 +23,7 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
     restarted,
 )
 from watchdog.resources.services.rules import phases, promotion
+from watchdog.resources.services.rules.blockers import Cause
 from watchdog.resources.services.rules.choice import (
     SETTLE_MS,
 )
@@ -191,11 +192,19 @@ def test_a_successor_is_named_only_if_it_is_ready_and_has_the_single_highest_sco
     assert not successor(None, "b", wanted=())
 
 
+def test_a_forced_promotion_of_redis_names_the_local_write_that_it_waits_for():
+    view = election(epoch=3)
+    state = first(live(), peer("b", live()), epoch=3, service=local(REDIS))
+    for event in (promotion.Claimed("db", view), promotion.Forced("db", 3)):
+        state = promotion.step(state, event)
+    assert state.awaited_write("db", view, ()) is Cause.MARK_NOT_STORED
+
+
 def test_a_claim_lasts_while_its_epoch_and_its_instance_do():
     other, view = peer("b", live()), election(epoch=3)
     state = promotion.step(first(live(), other, epoch=3), promotion.Claimed("db", view))
-    assert not state.may_promote("db", view, ())
-    assert promotion.step(state, promotion.Forced("db", 3)).may_promote("db", view, ())
+    assert state.awaited_write("db", view, ()) is Cause.CLAIM_NOT_STORED
+    assert promotion.step(state, promotion.Forced("db", 3)).awaited_write("db", view, ()) is None
 
     def phase(*peers, epoch=3, **changes):
         return stepped(state, *peers, epoch=epoch, **changes).recorders["db"].phase
