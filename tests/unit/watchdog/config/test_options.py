@@ -16,7 +16,7 @@ PROBE_KINDS = next(o.kind for o in OPTIONS.values() if o.path[-1] == "kind").spl
 def documented() -> Iterator[tuple[str, str, str, str]]:
     """Yield (table, option, kind, default) for each row of the page."""
     for section in re.split(r"^#+ ", PAGE, flags=re.MULTILINE):
-        heading = re.match(r"`\[([a-zA-Z.]+)\]`(: kinds of probes)?", section)
+        heading = re.match(r"`\[([a-zA-Z.]+)\]`(: kinds of tests)?", section)
         if heading is None:
             continue
         table, prefix = heading[1].removesuffix(".NAME"), ""
