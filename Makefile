@@ -109,7 +109,8 @@ check: $(STAMP) ## formatter, linters, types; unit, wire, compatibility and conv
 
 # The parts split the tests by directory, because each xdist worker would collect all of them.
 CHECK_PARTS := mypy shellcheck conventions unit-1 unit-2
-UNIT_1 := $(addprefix tests/unit/watchdog/,core resources)
+# These test only pure rules, so .ci/run does not repeat them without privileges.
+UNIT_1 := $(addprefix tests/unit/watchdog/,core resources/postgresql/rules resources/services/rules)
 # The seed of the test order is in the command line, so a failed part can be repeated.
 # Nothing uses the global generator of `random`, so it is not reseeded for each test.
 PYTEST = $(PY) -m pytest -q -p no:logging --randomly-seed=$(strip $(shell od -An -N2 -tu2 /dev/urandom)) \
