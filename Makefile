@@ -225,6 +225,14 @@ databases: $(STAMP) ## the PostgreSQL tests on VERSIONS="13 15 17 18" (as root; 
 		$(PY) -m tests.system -m "$(or $(MARKER),postgresql)" $(ARGS); \
 	done
 
+# What `long` and `databases` would install between their tests. .ci/run makes these in parallel.
+fetch-packages::
+	@sh packaging/prerequisites.sh $(PYTHON) agents network system bgp
+
+fetch-libraries:: $(VENV)/.providers
+	@for version in $(VERSIONS); do \
+		sh tests/system/install_postgresql.sh $(CACHE)/postgresql-$$version $$version || exit; done
+
 fuzz: $(STAMP) ## fuzz every parser with INPUTS=200000 inputs, and a live node
 	$(PY) -m tests.fuzz --inputs $(INPUTS) --jobs $(JOBS) $(ARGS)
 
