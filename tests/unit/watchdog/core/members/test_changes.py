@@ -60,11 +60,18 @@ def made(rig: Rig, kind: type) -> list[Any]:
     return [effect for effect in rig.log if isinstance(effect, kind)]
 
 
+def advance_until_exit(rig: Rig) -> None:
+    """Wait at most a second. After its exit, the node's timer would fire 20,000 times a second."""
+    for _ in range(100):
+        if not made(rig, Exit):
+            rig.advance(10)
+
+
 def test_a_survivor_stores_the_list_without_the_lost_nodes_and_restarts() -> None:
     """Its next process obeys the list after a new sit-out. The vote of the new term is spent."""
     rig = survivor()
     leave_out(rig, "b", "c")
-    rig.advance(1000)
+    advance_until_exit(rig)
     record = made(rig, Save)[-1].record
     assert record.members == ALONE
     assert record.digest == members_digest(CLUSTER, ALONE)
@@ -143,7 +150,7 @@ def test_a_lost_node_that_returns_adopts_the_newer_list() -> None:
     """Together with the other lost node it would be a quorum of the old list."""
     rig = standby()
     rig.hear("c", shrunk("a", "b"))
-    rig.advance(1000)
+    advance_until_exit(rig)
     assert made(rig, Save)[-1].record.members == (("a", 0), ("b", 0), ("c", 1))
     assert made(rig, Exit)
 
@@ -163,7 +170,7 @@ def test_a_survivor_joins_when_the_reachable_lost_nodes_have_agreed() -> None:
     rig.hear("c", shrunk("b"))
     rig.hear("b", replace(shrunk("b"), inc=inc_of("b")))
     rig.hear("c", shrunk("b"))
-    rig.advance(1000)
+    advance_until_exit(rig)
     assert made(rig, Save)[-1].record.members == (("a", 1), ("b", 0), ("c", 1))
 
 
