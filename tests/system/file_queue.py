@@ -68,6 +68,11 @@ LONGEST: Final = (
     "two_node/test_fence.py",
     "providers/test_hetzner.py",
     "providers/test_dns.py",
+    "postgresql/test_volumes.py",
+    "operations/test_pgpool.py",
+    "services/test_record.py",
+    "services/test_fence.py",
+    "two_node/test_second_link.py",
 )
 """These start first, so that all lanes finish at about the same time."""
 
