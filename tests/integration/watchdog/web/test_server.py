@@ -131,8 +131,8 @@ def test_the_port_answers_503_while_the_node_process_is_dead() -> None:
     async def scenario(fixture: WebFixture) -> None:
         assert (await fixture.ask("/leader")).code == 200
         fixture.node.stop()
-        while (await fixture.ask("/leader")).code == 200:
-            pass  # for 100 ms
+        while (await fixture.ask("/leader")).code == 200:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)  # for 100 ms
         for path in ASKING:
             found = await fixture.ask(path)
             assert found.code == 503
@@ -141,8 +141,8 @@ def test_the_port_answers_503_while_the_node_process_is_dead() -> None:
         assert "quorumdog_up 0.0\n" in (await fixture.ask("/metrics")).body
         assert json.loads((await fixture.ask("/v1/cluster")).body).keys() == {"error"}
         await fixture.node.start()
-        while (await fixture.ask("/leader")).code != 200:
-            pass
+        while (await fixture.ask("/leader")).code != 200:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
 
     run_scenario(scenario)
 
