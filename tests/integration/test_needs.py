@@ -67,6 +67,7 @@ def test_a_misspelled_need_is_refused(play):
     assert "test_it needs cgroup; use any of " in output
 
 
+@pytest.mark.slow
 def test_a_second_run_takes_only_the_tests_left_out_and_clears_those_that_it_ran(play, tmp_path):
     file, source = tmp_path / "left-out", WITH_SHELLCHECK + "def test_other(): pass\n"
     play(source, f"--left-out={file}")
@@ -77,6 +78,7 @@ def test_a_second_run_takes_only_the_tests_left_out_and_clears_those_that_it_ran
     assert needs.summary(needs.read(file)) == "Left out: nothing."
 
 
+@pytest.mark.slow
 def test_a_test_that_failed_in_the_second_run_fails_its_retry_too(play, tmp_path):
     options, source = [f"--left-out={tmp_path}/left-out"], WITH_SHELLCHECK.replace("pass", "1 / 0")
     play(source, *options)

@@ -107,6 +107,7 @@ def test_pgpools_requests_are_served(plan: Plan) -> None:
     assert play(plan, story)[0] == 0
 
 
+@pytest.mark.slow
 def test_a_registered_client_gets_every_change_of_a_node(plan: Plan) -> None:
     """Armed as coordinator, disarmed when reported dead, then armed again."""
 
@@ -138,6 +139,7 @@ def test_a_registered_client_gets_every_change_of_a_node(plan: Plan) -> None:
     assert play(plan, story)[0] == 0
 
 
+@pytest.mark.slow
 def test_verdicts_of_a_lost_lifecheck_are_withdrawn(plan: Plan) -> None:
     """The node leads again when the lifecheck that called it dead has gone or is silent."""
 
@@ -196,6 +198,7 @@ def test_status_shows_the_checks_and_warns_when_the_lifecheck_is_gone(
     assert play(plan, story)[0] == 0
 
 
+@pytest.mark.slow
 def test_on_loss_release_makes_a_node_without_lifecheck_step_down(plan: Plan) -> None:
     """After `deadtime`, and not while lifecheck restarts."""
     released = changed(plan, lifecheck=replace(EXPECTED, on_loss="release"))
