@@ -9,7 +9,7 @@ import gc
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future, ProcessPoolExecutor
+from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -26,6 +26,7 @@ from tests.simulation.world import World
 from watchdog.timing.instant import SECOND
 
 REPLAYS_MAX: Final = 20
+AHEAD_PER_JOB: Final = 8
 COLLECT_EVERY: Final = (50_000, 20, 50)
 """Thresholds of the garbage collector. A world makes many objects and few cycles, so it runs
 seldom."""
@@ -124,7 +125,7 @@ def run_many(
         if jobs > 1:
             pool = ProcessPoolExecutor(jobs, None, gc.set_threshold, COLLECT_EVERY)
             stack.callback(pool.shutdown, cancel_futures=True)  # their results would be discarded
-            results = _in_batches(pool, run, seeds, 8 * jobs)
+            results = _in_order(pool, run, seeds, jobs)
         for outcome in results:
             yield outcome
             left_ns -= outcome.simulated_ns
@@ -133,17 +134,24 @@ def run_many(
                 return
 
 
-def _in_batches(
+def _in_order(
     pool: ProcessPoolExecutor,
     run: Callable[[int], Outcome],
     seeds: Iterable[int],
-    ahead: int,
+    jobs: int,
 ) -> Iterator[Outcome]:
-    """The results in the order of the seeds, with at most `ahead` of them started."""
+    """The results in the order of the seeds.
+
+    A seed is submitted only when a worker is free. The pool cannot cancel the seeds in its call
+    queue, so it would run them after the last result that is needed.
+    """
     waiting: deque[Future[Outcome]] = deque()
     for seed in seeds:
         waiting.append(pool.submit(run, seed))
-        if len(waiting) >= ahead:
+        running = [future for future in waiting if not future.done()]
+        if len(running) >= jobs:
+            wait(running, return_when=FIRST_COMPLETED)
+        while waiting and (waiting[0].done() or len(waiting) >= AHEAD_PER_JOB * jobs):
             yield waiting.popleft().result()
     while waiting:
         yield waiting.popleft().result()
