@@ -225,7 +225,7 @@ class ServicesPayload(NamedTuple):
         for key, (stamp, value, by, reason) in self.orders.items():
             kind, _, name = key.partition(" ")
             node = value if kind == RESTART else ""
-            for_ms = FOREVER_MS if kind == STOP and value else 0
+            for_ms = FOREVER_MS if kind == STOP and value == "yes" else 0
             entries.append(MaintenanceEntry(kind, name, stamp, node, for_ms, 0, by, reason))
         return entries
 
