@@ -224,6 +224,11 @@ def test_sample_is_valid_and_warns_of_nothing() -> None:
     assert load(str(REPOSITORY / "sample.conf")).warnings == ()
 
 
+def test_the_sample_enables_no_hook() -> None:
+    """No package installs one, and a node whose escalation hook is missing holds no VIP."""
+    assert not load(str(REPOSITORY / "sample.conf")).config.hooks.model_fields_set
+
+
 def test_commented_defaults_of_the_sample_are_the_defaults(tmp_path: Path) -> None:
     """Removing the comment signs must change nothing."""
     sample = (REPOSITORY / "sample.conf").read_text(encoding="utf-8")
