@@ -19,6 +19,12 @@ from watchdog.status.reason_meanings import MEANINGS
 
 UNKNOWN_CODE: Final = 2
 WIDTH: Final = 100
+POINTERS: Final = {
+    "no_quorum": "If the cluster has no quorum now, that outage has the code no_coordinator: see "
+    "`quorumdog explain no_coordinator`. Start the missing nodes, or repair the network between "
+    "them. If they are permanently lost, see `quorumdog form --help`.",
+}
+"""Printed first for a name that an operator may guess during an outage that has another code."""
 
 
 @click.command(cls=HintingCommand)
@@ -50,6 +56,8 @@ def _normalized(word: str) -> str:
 
 def _paragraphs(name: str) -> Iterator[list[str]]:
     """Yield the lines of each meaning of `name`, because the vocabularies share some names."""
+    if name in POINTERS:
+        yield [POINTERS[name]]
     spellings = (code_of(name.upper()), POSTGRESQL_PREFIX + name)
     problems = [code for code in spellings if code in catalog.CONDITIONS]
     for code in problems:

@@ -22,6 +22,7 @@ from watchdog.cli.common.output import (
     rough_duration,
     wrapped,
 )
+from watchdog.cli.common.remedies import current_remedy
 from watchdog.cli.monitoring import status_table
 from watchdog.cli.monitoring.status_table import node_table
 from watchdog.conditions.codes import Code, Severity
@@ -151,8 +152,12 @@ def _codes(problems: Sequence[FailoverProblem]) -> Iterator[str]:
 
 
 def _problems(problems: Sequence[FailoverProblem]) -> Iterator[str]:
-    """Yield a line for each problem and its remedy. Adjacent problems share an identical remedy."""
-    for one, following in zip(problems, [*problems[1:], None], strict=False):
+    """Yield a line for each problem and its remedy. Adjacent problems share an identical remedy.
+
+    A problem that several nodes report in the same words is printed once.
+    """
+    distinct = [*{(x["severity"], x["text"], x["remedy"]): x for x in problems}.values()]
+    for one, following in zip(distinct, [*distinct[1:], None], strict=False):
         label = "OUTAGE" if one["severity"] == Severity.OUTAGE else one["severity"]
         yield f"{label}: {one['text']}"
         if following is None or following["remedy"] != one["remedy"]:
@@ -160,8 +165,8 @@ def _problems(problems: Sequence[FailoverProblem]) -> Iterator[str]:
 
 
 def _remedy(problem: FailoverProblem) -> Iterator[str]:
-    if problem["remedy"]:
-        yield f"{'hint' if problem['severity'] == Severity.NOTE else 'remedy'}: {problem['remedy']}"
+    if remedy := current_remedy(problem["code"], problem["remedy"]):
+        yield f"{'hint' if problem['severity'] == Severity.NOTE else 'remedy'}: {remedy}"
 
 
 def _vips(body: StatusReply, *, has_outage: bool) -> Iterator[str]:

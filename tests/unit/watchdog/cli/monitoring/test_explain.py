@@ -73,3 +73,17 @@ def test_status_prints_the_command_that_explains_its_problems(situation, codes):
     lines = render(situations.scene_of(situation).reply(), 100).splitlines()
     found = [line for line in lines if line.startswith("details:")]
     assert found == [f"details: `quorumdog explain {words}`" for words in codes]
+
+
+def test_no_quorum_points_to_the_outage_before_it_advises_a_witness():
+    first, second, *_ = (" ".join(x.split()) for x in explain("no_quorum").stdout.split("\n\n"))
+    assert "`quorumdog explain no_coordinator`" in first
+    assert "`quorumdog form --help`" in first
+    assert second.startswith("no_quorum: ")
+
+
+def test_status_prints_a_problem_once_if_several_nodes_report_it_in_the_same_words():
+    body = situations.scene_of("story standby crashed").reply()
+    same = body["failover"]["problems"][0] | {"code": "ineligible", "text": "no vote"}
+    body["failover"]["problems"] += [same | {"node": node} for node in "abc"]
+    assert render(body, 100).count("no vote") == 1
