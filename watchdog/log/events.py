@@ -82,7 +82,7 @@ ErrorEvent = Literal[
     "web_fault",
     # the guardian closed its socket, so this process exits
     "guardian_gone",
-    # a probe cannot be killed, and counts as failed until it exits
+    # a check's test cannot be killed, and counts as failed until it exits
     "probe_stuck",
     # PostgreSQL's primary record cannot be written, so no VIP is added
     "line_not_stored",
@@ -454,7 +454,7 @@ _WorkloadInfo = Literal[
     "restart_started",
     "restart_ended",
     # a [watched process](../lifecheck.md#process-checks) (`pid`, `how`, and `code`, which is
-    # negative for a signal) or a stuck probe exited
+    # negative for a signal) or a check's stuck test exited
     "process_ended",
     "probe_freed",
     # a report or new verdict on a node: `subject`, `verdict`, `source`, `reason`

@@ -55,6 +55,20 @@ GROUP_HINTS: Final = {
     "hook": "to test a hook: `quorumdog hook test escalation`",
     "key": "to generate a key: `quorumdog key gen`; to replace it: `quorumdog key rotate`",
 }
+WORD_HINTS: Final = {
+    **dict.fromkeys(
+        (("drain", "off"), ("drain", "cancel")), "to cancel it: `quorumdog drain NODE --cancel`"
+    ),
+    **dict.fromkeys(
+        (("pause", "off"), ("pause", "cancel")), "to cancel it: `quorumdog pause --cancel`"
+    ),
+    **dict.fromkeys(
+        (("postgresql", "switchover"), ("postgresql", "failover")),
+        "to move the primary: `quorumdog switchover`",
+    ),
+    ("postgresql", "reinit"): "to copy the primary again: `quorumdog postgresql clone`",
+}
+"""Maps a command or group and one unexpected word to a hint that replaces the general one."""
 SUMMARY_MAX: Final = 200
 MULTI_VALUE_OPTIONS: Final = frozenset({"--nodes", "--vip", "--witness"})
 """Options that consume all following arguments up to the next option."""
@@ -79,7 +93,8 @@ class HintingGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args and args[0] not in self.commands and not args[0].startswith("-"):
-            words, hint = ", ".join(self.commands), GROUP_HINTS[ctx.info_name or ""]
+            words, name = ", ".join(self.commands), ctx.info_name or ""
+            hint = WORD_HINTS.get((name, args[0].lower()), GROUP_HINTS[name])
             ctx.fail(f"`{ctx.info_name}` has no subcommand {args[0]!r}, only {words}; {hint}")
         return super().resolve_command(ctx, args)
 
@@ -103,8 +118,8 @@ class HintingCommand(click.Command):
         ctx.allow_extra_args = True
         super().parse_args(ctx, args)
         if ctx.args and not ctx.resilient_parsing:
-            word = ctx.args[0]
-            hint = HINTS.get(ctx.info_name or "", "see --help")
+            word, name = ctx.args[0], ctx.info_name or ""
+            hint = WORD_HINTS.get((name, word.lower()), HINTS.get(name, "see --help"))
             if is_file(word):
                 hint = f"for another file: `quorumdog {_path(ctx)} --config {word}`"
             ctx.fail(f"{ctx.info_name} does not take {word!r}; {hint.format(word=word)}")

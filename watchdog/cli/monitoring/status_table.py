@@ -112,8 +112,8 @@ def _counted(states: Iterable[str]) -> str:
 
 # --- services
 
-SERVICE_HEADINGS: Final = ("SERVICE", "STATE", "NODE", "FAILED", "PROBE HERE", "AGENT")
-SERVICE_SPARE: Final = ("AGENT", "PROBE HERE")
+SERVICE_HEADINGS: Final = ("SERVICE", "STATE", "NODE", "FAILED", "MONITOR HERE", "AGENT")
+SERVICE_SPARE: Final = ("AGENT", "MONITOR HERE")
 AGENT_WIDTH_MIN: Final = 24
 
 

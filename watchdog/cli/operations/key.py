@@ -228,7 +228,7 @@ def rotate(*, timeout: float, as_json: bool, **where: Unpack[DaemonOptions]) -> 
     """Rotate the key of the running cluster. The VIPs do not move.
 
     This node generates the key and sends it to the others over TLS. All members switch to it once
-    every member has stored it. While a member is unreachable or runs version 0.1.0, the rotation
+    every member has stored it. While a member is unreachable or too old to support it, the rotation
     waits, and it resumes automatically. The old key is accepted until `quorumdog key retire`.
 
     Exit code: 0 all members use the new key, 1 refused or still waiting, 3 the daemon is

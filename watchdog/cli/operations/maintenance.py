@@ -180,8 +180,9 @@ def switchover_command(
     you must then confirm it.
 
     --at schedules the switchover: `quorumdog switchover beta --at 02:30`. Until then `quorumdog
-    status` shows it, and `quorumdog switchover --cancel` cancels it. If the target is not ready in
-    time, the cluster retries for a minute.
+    status` shows it, and `quorumdog switchover --cancel` cancels it. With TO, --cancel is refused
+    if the switchover has another target. If the target is not ready in time, the cluster retries
+    for a minute.
 
     With --wait this returns when the new coordinator has the VIPs and its escalation hook has
     succeeded, however long that takes within [hooks] escalation_timeout. It also waits for the
@@ -197,8 +198,8 @@ def switchover_command(
         )
     if node_to is not None and to not in {None, node_to}:
         raise click.UsageError(f"two targets were given, {node_to} and {to}; name one node")
-    if cancel and (node_to or to or at or dry_run or wait):
-        raise click.UsageError("--cancel takes no target, --at, --dry-run or --wait")
+    if cancel and (at or dry_run or wait):
+        raise click.UsageError("--cancel cannot be combined with --at, --dry-run or --wait")
     if at is not None and wait:
         raise click.UsageError("--at and --wait cannot be combined")
     if force and (cancel or at is not None):
@@ -206,12 +207,14 @@ def switchover_command(
     at_ms = None if at is None else _parse_at(at)
     daemon = find(**where)
     status = daemon.status()
+    to = to or node_to
+    to = to and arguments.node(to, status["nodes"])
     if cancel:
+        if to:
+            _require_scheduled_target(status, to)
         fields = {"cancel": True, "by": user()}
         click.echo(daemon.command("plan_switchover", fields, "switchover --cancel"))
         return
-    to = to or node_to
-    to = to and arguments.node(to, status["nodes"])
     if warn_of_lost_slots(status) and not (yes or dry_run) and is_interactive():
         confirm_move("switchover")
     if at_ms is not None and not dry_run:
@@ -231,6 +234,18 @@ def switchover_command(
         if to not in {None, successor}:
             advice = f"`quorumdog status` on {to} shows the reason"
             fail(REFUSED_CODE, f"{successor} became the coordinator instead of {to}", advice)
+
+
+def _require_scheduled_target(status: StatusReply, to: str) -> None:
+    """Exit if the scheduled switchover is not to `to`. If there is none, the daemon reports it."""
+    for row in status["planned_work"]:
+        if row["kind"] == "switchover" and row["node"] != to:
+            scheduled = f"to {row['node'] or 'the best other node'} at {due(row)}"
+            fail(
+                REFUSED_CODE,
+                printable(f"nothing was cancelled: the switchover is {scheduled}, not to {to}"),
+                f"to cancel it, run `{CANCEL_COMMANDS['switchover']}`",
+            )
 
 
 def lost_slots(status: StatusReply) -> list[FailoverProblem]:

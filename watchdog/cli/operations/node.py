@@ -342,7 +342,9 @@ def replace(*, machines: tuple[str, ...], **options: Any) -> None:  # noqa: ANN4
 
 @command.command("tie-breaker", params=[*OPTIONS], epilog=EXIT_CODES)
 @click.argument("tie_breaker", metavar="[NAME]", required=False)
-@click.option("--off", is_flag=True, help="Remove the tie-breaker, as `two_node` requires.")
+@click.option(
+    "--off", "--cancel", is_flag=True, help="Remove the tie-breaker, as `two_node` requires."
+)
 def choose_tie_breaker(*, off: bool, **options: Any) -> None:  # noqa: ANN401
     """Make this node the tie-breaker, whose vote decides an even split."""
     if off == (options["tie_breaker"] is not None):

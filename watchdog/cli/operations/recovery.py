@@ -69,7 +69,7 @@ This node will take over from {names}. quorumdog cannot verify the following, so
 
 @click.command(cls=HintingCommand)
 @click.option("--without", metavar="NAMES", help=WITHOUT_HELP)
-@click.option("--yes", is_flag=True, help=YES_HELP)
+@click.option("--yes", "-y", is_flag=True, help=YES_HELP)
 def form_command(*, without: str | None, yes: bool, **where: Unpack[DaemonOptions]) -> None:
     """Form a cluster without missing or lost nodes.
 
@@ -133,7 +133,7 @@ ACCEPT_LOSS = click.Option(
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS, ACCEPT_LOSS])
 @click.option("--without", hidden=True)
-@click.option("--yes", is_flag=True, hidden=True)
+@click.option("--yes", "-y", is_flag=True, hidden=True)
 def takeover_command(
     *, accept_loss: bool, without: str | None, yes: bool, **where: Unpack[DaemonOptions]
 ) -> None:
@@ -143,6 +143,10 @@ def takeover_command(
     or on a server that you have restored, upgraded or promoted yourself. It shows what would be
     lost; confirm with --accept-loss. All other servers then become standbys, including a running
     primary, and the commits that only they have are discarded.
+
+    It also applies to a former primary that has served beside its successor in a split brain. Such
+    a server is held like restored data: this command keeps its data, and `quorumdog rejoin`
+    discards it.
 
     For a replicated service, use `quorumdog service promote`. To take over from the lost peer of a
     pair, use `quorumdog form --without PEER`.
@@ -182,8 +186,9 @@ def rejoin_command(*, accept_loss: bool, **where: Unpack[DaemonOptions]) -> None
     """Discard this node's restored PostgreSQL data, and make the server a standby.
 
     A server that was restored or promoted outside quorumdog is never rewound or re-cloned
-    automatically. This command shows what it would lose; confirm with --accept-loss. To keep its
-    data instead, run `quorumdog takeover`.
+    automatically. Nor is a former primary that has served beside its successor in a split brain.
+    This command shows what the server would lose; confirm with --accept-loss. To keep its data
+    instead, run `quorumdog takeover`.
 
     Exit code: 0 the rejoin has begun, 1 refused or not confirmed (the reason is printed), 3 the
     daemon is unreachable.

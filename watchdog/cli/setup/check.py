@@ -19,7 +19,7 @@ from watchdog.cli.setup import installation
 from watchdog.config import CONFIG_FILE
 
 AGAIN_HELP: Final = "The configuration file; may also precede the subcommand."
-USER_HELP: Final = "Run the probes as this user; for root, the default is the daemon's user."
+USER_HELP: Final = "Run the tests as this user; for root, the default is the daemon's user."
 
 
 class CheckGroup(click.Group):
@@ -90,7 +90,7 @@ def command(
 def try_check(
     ctx: click.Context, *, name: str, file: str | None, settings: tuple[str, ...], user: str | None
 ) -> None:
-    """Run the probes of the check NAME once on this machine, and print their results.
+    """Run the tests of the check NAME once on this machine, and print their results.
 
     The daemon is not involved, and no restart action is run.
 
@@ -122,7 +122,7 @@ def change(
     """Change the running check NAME on this node, until a reset, a reload or a restart.
 
     Keys: every, timeout, fails, rises, window. Example: quorumdog check set haproxy every=1s
-    timeout=500ms. With several probes, 2.every=10s is for the second one alone.
+    timeout=500ms. With several tests, 2.every=10s is for the second one alone.
 
     on_fail=report: the check keeps running, but a failure does not move the VIP. for=10m: the
     change expires after ten minutes. To restart a service without moving the VIP: quorumdog check

@@ -107,7 +107,7 @@ def _enter_sandbox(plan: CheckPlan, file: str, settings: Sequence[str], user: st
     sandboxes = {probe.options["sandbox"] for probe in plan.probes if probe.is_delegated}
     if True not in sandboxes or IN_UNIT in os.environ:
         return
-    unit = "a probe has sandbox = false" if False in sandboxes else installed(file)
+    unit = "a test has sandbox = false" if False in sandboxes else installed(file)
     if isinstance(unit, str):
         click.echo(f"(without the restrictions of a unit: {unit})", err=True)
         return
@@ -155,7 +155,7 @@ def _switch_user(wanted: str | None) -> str:
         if hidden and wanted is None:
             return ""
         if hidden:
-            fail(USAGE_CODE, printable(f"{user} cannot read {hidden}, which the probes need"))
+            fail(USAGE_CODE, printable(f"{user} cannot read {hidden}, which the check needs"))
         become(user)
     except KeyError:
         if wanted is None:

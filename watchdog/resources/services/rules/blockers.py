@@ -61,7 +61,7 @@ class Cause(Enum):
     UNMANAGED = "{service} has failed; it is restarted after the pause"
     FAILED = "{service} has failed, and no other node can run it"
     FAILED_IN_PAUSE = "{service} has failed, and the cluster is paused"
-    PEERS_NOT_ASKED = "waiting until the other nodes have probed it"
+    PEERS_NOT_ASKED = "waiting until the other nodes have reported its state"
     PEER_SILENT = "waiting for the service runner of {node}"
     PEER_PROBING = "waiting until {node} confirms that {service} is not active there"
     PEER_STUCK = "{service} is not started, because it could not be stopped on {node}"
@@ -70,7 +70,7 @@ class Cause(Enum):
     """Fencing, the catch-up, a notification, the stamp or the eligibility gives its own reason."""
     # remedies
     FORCE = "to accept the data of {node}, run `quorumdog service promote {service}` there"
-    SWITCH_OR_FORCE = "run `quorumdog switchover --to {other}`, or, " + FORCE
+    SWITCH_OR_FORCE = "run `quorumdog switchover {other}`, or, " + FORCE
     AWAIT_OR_FORCE = (
         "waiting until {other} can take over (it must be healthy and not drained); " + FORCE
     )

@@ -21,6 +21,13 @@ def test_form_prints_the_answer(tmp_path: Path) -> None:
     assert daemon.heard == [{"verb": "form"}]
 
 
+def test_the_confirmation_has_a_short_spelling(tmp_path: Path) -> None:
+    words = ["form", "--socket", str(tmp_path / "s"), "--without", "beta", "-y"]
+    with ScriptedDaemon(tmp_path / "s", lambda body: ok({"MESSAGE": "done"})) as daemon:
+        assert CliRunner().invoke(main, words).exit_code == 0
+    assert daemon.heard == [{"verb": "leave_out", "nodes": ["beta"]}]
+
+
 def test_lost_nodes_are_only_left_out_with_a_confirmation(tmp_path: Path) -> None:
     """Without --yes a script changes nothing, and gets a list of what must be certain."""
     words = ["form", "--socket", str(tmp_path / "s"), "--without", "beta, gamma"]

@@ -170,9 +170,25 @@ def test_a_scheduled_switchover_is_stored_and_not_waited_for(tmp_path: Path) -> 
         assert daemon.heard[-1]["cancel"] is True
 
 
+@pytest.mark.parametrize(
+    ("targets", "refusal"),
+    [(["beta"], ""), ([], ""), (["gamma"], "is to gamma at "), ([None], "the best other node")],
+)
+def test_cancelling_with_a_target_leaves_a_switchover_to_another_node_alone(
+    tmp_path: Path, targets: list[str | None], refusal: str
+) -> None:
+    rows = [{"kind": "switchover", "node": x, "until": "2026-03-02T12:00:00Z"} for x in targets]
+    reply = ok({"coordinator": "alpha", "planned_work": rows, "MESSAGE": "cancelled"})
+    with ScriptedDaemon(tmp_path / "s", lambda body: reply) as daemon:
+        found = run(tmp_path / "s", "beta", "--cancel")
+    assert found.exit_code == (1 if refusal else 0)
+    assert refusal in found.stderr
+    assert daemon.heard[-1]["verb"] == ("status" if refusal else "plan_switchover")
+
+
 def test_an_invalid_time_is_rejected_locally(tmp_path: Path) -> None:
     """In the past, or with another option."""
-    for words in (["--at", "2020-01-01 02:30"], ["--at", "2h", "--wait"], ["--cancel", "beta"]):
+    for words in (["--at", "2020-01-01 02:30"], ["--at", "2h", "--wait"], ["--cancel", "--wait"]):
         assert run(tmp_path / "nothing", *words).exit_code == 2
 
 

@@ -8,10 +8,10 @@ lines = normalizing(status_table.service_notes)
 table = normalizing(status_table.service_table)
 
 
-def test_the_probe_is_shown_beside_its_timeout() -> None:
+def test_the_monitor_is_shown_beside_its_timeout() -> None:
     """So an operator sees how much room is left."""
     assert list(table(with_app(), 100)) == [
-        "  SERVICE  STATE    NODE   FAILED      PROBE HERE     AGENT",
+        "  SERVICE  STATE    NODE   FAILED      MONITOR HERE   AGENT",
         "  app      running  alpha  1 on alpha  12 ms of 20 s  lsb:app",
     ]
     assert not list(table({}, 100))
