@@ -3,7 +3,7 @@
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from tests.system.manager import UNIT, Systemd, booted
@@ -25,6 +25,7 @@ gamma = {{ address = "{ADDRESSES["gamma"]}", role = "witness" }}
 address = "{VIP}/24"
 interface = "{LINK}"
 """
+LOG_LINES = 150
 
 
 @contextmanager
@@ -39,7 +40,12 @@ def connected(folder: Path, stage: Path) -> Iterator[dict[str, Systemd]]:
             key.write_bytes(KEY)
             key.chmod(0o600)
         connect(found)
-        yield found
+        try:
+            yield found
+        finally:  # pytest shows this only for a test that has failed
+            for name, machine in found.items():
+                with suppress(OSError):
+                    print(f"--- {name}", *machine.log().splitlines()[-LOG_LINES:], sep="\n")
 
 
 def configure(machine: Systemd, text: str, verb: str = "start") -> None:
