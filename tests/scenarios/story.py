@@ -140,6 +140,12 @@ class Story:
         holders = tuple(name for name, node in nodes.items() if node._parts.deciding_vote.is_held)
         self.expect(holders == names, f"the deciding vote on {names}, not on {holders}")
 
+    def do_expect_split(self, *names: str) -> None:
+        """`expect-split a`: exactly this node knows that it has led beside its successor."""
+        nodes = {name: m.node for name, m in self.world.machines.items() if m.node is not None}
+        found = tuple(name for name, node in nodes.items() if node._parts.split_epoch)
+        self.expect(found == names, f"a split brain known on {names}, not on {found}")
+
     def do_fence_device(self, how: str) -> None:
         """`fence-device works|fails|reboots|hangs`: what every agent does from now on."""
         for machine in self.world.machines.values():
@@ -509,15 +515,20 @@ class Story:
     def do_leave_out(self, name: str, *lost: str) -> None:
         """`leave-out a b c`: an operator tells a that b and c are off permanently.
 
-        By then the kernel has closed the connections to machines without power.
+        By then the kernel has closed the connections to machines without power or a link.
         """
         machine = self.machine(name)
         peers = {} if machine.node is None else machine.node._parts.roster.peers
         for other, peer in peers.items():
-            if self.machine(other).node is None and peer.inc is not None:
+            is_silent = self.machine(other).node is None or (other, name) in self.world.cut
+            if is_silent and peer.inc is not None:
                 machine.post(ev.LinkClosed(other, peer.inc, "timed out"))
         self._rid += 1
         machine.post(ev.CommandReceived(self._rid, ev.Command.LEAVE_OUT, nodes=lost))
+
+    def do_two_holders_expected(self) -> None:
+        """`two-holders-expected`: an operator is about to declare a running coordinator off."""
+        self.world.may_overlap = True
 
     # --- the network
 

@@ -172,7 +172,7 @@ RESTORED: Final = Condition(
     meaning="The server's data no longer continues that of the cluster. An operator must choose "
     "which to keep.",
     confirm="Compare the timelines and checkpoints that `pg_controldata` prints on each node.",
-    cause="its data was restored or promoted outside quorumdog",
+    cause="its data was restored or promoted outside quorumdog, or written in a split brain",
     remedy="to keep that data, run `quorumdog takeover` on {server}; otherwise run `quorumdog "
     "rejoin` there",
     explains=WHILE_DOWN,

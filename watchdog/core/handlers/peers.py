@@ -148,6 +148,7 @@ class PeerHandler:
 
     def _hello(self, peer: str, hello: Hello, now: Instant) -> None:
         roster = self._ctx.roster
+        self._vote_removal.check_for_split(peer, hello)
         self._lists.hello_received(peer, hello, now)
         if peer not in roster.peers:
             return  # it has reported its own removal

@@ -139,7 +139,10 @@ class VoteRemoval:
             return
         if hello.membership is not None:
             return  # `MemberLists` adopts it
-        if not hello.left_out or hello.term <= self._parts.store.term or self._digest is not None:
+        # In a split brain, this node's term may have overtaken the peer's since they met.
+        split_epoch = self._parts.split_epoch if self._parts.ctx.me in hello.left_out else 0
+        known_term = split_epoch or self._parts.store.term
+        if not hello.left_out or hello.term <= known_term or self._digest is not None:
             return
         if self._digest_without(hello.left_out) != hello.digest or self._is_old_list(hello.digest):
             return
@@ -150,7 +153,9 @@ class VoteRemoval:
         if is_survivor and any(self._disagrees(name, now) for name in hello.left_out):
             return
         self._parts.out.log("left_out", nodes=_sorted_names(hello.left_out), by=peer)
-        self._store(hello.left_out, hello.term, now)
+        if not is_survivor:  # or the lost nodes could elect one of them until they have restarted
+            self._give_way(peer, hello.hard_ms, now)
+        self._store(hello.left_out, max(hello.term, self._parts.store.term), now)
 
     def allows(self, theirs: Membership, now: Instant) -> bool:
         """Return False if `theirs` removes the vote of a reachable peer that has not agreed."""
@@ -168,6 +173,21 @@ class VoteRemoval:
             return False
         return name not in self._agreed or self._parts.roster.peers[name].hello is not None
 
+    def check_for_split(self, peer: str, hello: Hello) -> None:
+        """Record that this node has led on after `peer` removed its vote, believing it to be off.
+
+        This cannot wait for the adoption of that list: the lease ends as soon as a voter adopts it.
+        """
+        parts, roster = self._parts, self._parts.roster
+        if parts.leadership is None or parts.ctx.me not in {*hello.left_out} - {*roster.left_out}:
+            return
+        if hello.membership is None:
+            is_newer = not (roster.membership.is_stored or self._is_old_list(hello.digest))
+        else:
+            is_newer = hello.membership > roster.membership
+        if is_newer and hello.term > parts.leadership.epoch and roster.is_trusted(peer, hello):
+            parts.split_epoch = parts.leadership.epoch
+
     def check_for_rival(self, peer: str, asked: Vote | Beacon, now: Instant) -> None:
         """Resign if a node whose vote was removed campaigns or leads under the old member list.
 
@@ -177,10 +197,14 @@ class VoteRemoval:
         parts = self._parts
         if peer not in parts.roster.left_out or asked.digest == parts.roster.digest:
             return
-        parts.eligibility.give_way(peer, now.boot_ns + parts.voter.length_ms(asked.hard_ms) * MS)
+        self._give_way(peer, asked.hard_ms, now)
         if parts.leadership is not None:
             parts.out.raise_alarm(alarm_texts.RIVAL_WITHOUT_VOTE.report(peer=peer))
             parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
+
+    def _give_way(self, peer: str, hard_ms: int, now: Instant) -> None:
+        parts = self._parts
+        parts.eligibility.give_way(peer, now.boot_ns + parts.voter.length_ms(hard_ms) * MS)
 
     # --- storing the list and restarting
 

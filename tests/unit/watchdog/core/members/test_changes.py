@@ -164,6 +164,33 @@ def test_an_older_or_wrong_list_is_not_adopted(said: Any) -> None:
     assert not made(rig, Exit)
 
 
+def test_a_coordinator_that_was_left_out_reports_the_split_brain_whatever_its_term() -> None:
+    """A rejected heartbeat may have raised its term before the list arrives."""
+    rig = leader()
+    epoch = rig.parts.leadership.epoch
+    rig.parts.store.adopt(200)
+    rig.hear("c", shrunk("a", "b"))
+    assert rig.parts.split_epoch == epoch
+    stored = made(rig, Save)[-1].record
+    assert (stored.term, stored.members) == (200, (("a", 0), ("b", 0), ("c", 1)))
+
+
+@pytest.mark.parametrize("said", [shrunk("a", "b", term=1), shrunk("b")])
+def test_an_older_list_or_the_loss_of_another_vote_is_no_split_brain(said: Any) -> None:
+    rig = leader()
+    rig.hear("c", said)
+    assert not rig.parts.split_epoch
+
+
+@pytest.mark.parametrize(("number", "is_split"), [(0, False), (99, True)])
+def test_a_stored_list_without_the_coordinator_s_vote_counts_if_it_is_newer(number, is_split):
+    rig = leader()
+    ours = rig.parts.roster.membership
+    said = replace(shrunk("a", "b"), membership=ours._replace(number=number, term=number))
+    rig.hear("c", said)
+    assert bool(rig.parts.split_epoch) is is_split
+
+
 def test_a_survivor_joins_when_the_reachable_lost_nodes_have_agreed() -> None:
     """They obey the newer list already, and it may need this node for a quorum."""
     rig = standby()

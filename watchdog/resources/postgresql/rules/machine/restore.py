@@ -9,6 +9,9 @@ and directly as a primary: a standby would replay the unwanted WAL from the arch
 replaces every primary that the nodes have recorded, and all other servers must rejoin
 (`KeeperView.is_superseded`).
 
+A primary is also held if it has served beside its successor, because a rejoin would discard commits
+that no failover has given up.
+
 With `failover = "off"` nothing is held, but a primary can still be declared.
 """
 
@@ -20,6 +23,7 @@ from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartPri
 from watchdog.resources.postgresql.rules.machine.events import (
     ActionDone,
     ActionFailed,
+    ClusterChanged,
     Consent,
     Event,
     Polled,
@@ -85,6 +89,9 @@ class RestoreHold(NamedTuple):
         match event:
             case Polled() if view.config.is_automatic:
                 return self._with_provenance(view)._with_poll_counted(view)
+            case ClusterChanged() if epoch := _split_epoch(view):
+                restored_in = self.provenance.restored_in or epoch
+                return self._replace(provenance=self.provenance._replace(restored_in=restored_in))
             case Consent.KEEP_RESTORED if record := view.last_record:
                 return self._replace(decision=Declared(record))
             case Consent.DISCARD_RESTORED if record := view.last_record:
@@ -181,6 +188,21 @@ class RestoreHold(NamedTuple):
                 return Rejoin(source.node)
         # A server that has never been a member may be the real primary of a new installation.
         return STOP_RIVAL if self.rival_polls >= RIVAL_POLLS and view.stored.member_in else None
+
+
+def _split_epoch(view: KeeperView) -> int:
+    """Return the epoch of the local primary if it still led after it had been replaced; or 0.
+
+    The election reports that if it has met the other side's coordinator or member list. In a pair,
+    a successor that has stopped leading since is revealed only by its later record.
+    """
+    own, cluster = view.stored.record, view.cluster
+    if own is None or own.node != view.node or not view.config.is_automatic:
+        return 0
+    peer = view.payloads.get(cluster.pair_peer)
+    is_outdated = view.has_claimed and peer is not None and peer.record.epoch > own.epoch
+    is_reported = own.epoch == cluster.split_epoch and not view.leads
+    return own.epoch if is_outdated or is_reported else 0
 
 
 def is_unfinished(view: KeeperView) -> bool:

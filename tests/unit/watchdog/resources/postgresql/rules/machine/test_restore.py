@@ -12,6 +12,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     STANDBY,
     cases,
     leader,
+    pair,
     standby,
     vary,
 )
@@ -80,6 +81,25 @@ def test_data_is_held_only_with_automatic_failover(is_automatic):
     assert not polled(state).is_held
     assert polled(state, server=PRIMARY).is_held == is_automatic
     assert polled(state, server=CRASHED, origin={"is_restoring": True}).is_held == is_automatic
+
+
+LATER = {"record": PrimaryRecord(RECORD.epoch + 1, RECORD.system, RECORD.timeline + 1, "b")}
+DEPOSED = vary(LEADER, epoch=0, coordinator=None, split_epoch=RECORD.epoch)
+
+
+@cases(
+    "state, is_held",
+    reported=(DEPOSED, True),
+    still_leading=(vary(LEADER, split_epoch=RECORD.epoch), False),
+    another_epoch=(vary(DEPOSED, split_epoch=RECORD.epoch - 1), False),
+    manual=(vary(DEPOSED, is_automatic=False), False),
+    standby=(vary(FOLLOWER, split_epoch=RECORD.epoch), False),
+    rival_of_a_pair=(pair(LEADER, b=LATER), True),
+    steady_pair=(pair(LEADER), False),
+    ordinary_failover=(pair(LEADER, b=LATER, epoch=0, coordinator="b"), False),
+)
+def test_a_primary_that_has_served_beside_its_successor_is_held(state, is_held):
+    assert after(state, events.ClusterChanged(state.view.cluster)).is_held == is_held
 
 
 def test_a_primary_that_goes_back_during_a_pause_was_restored():

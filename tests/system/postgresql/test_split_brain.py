@@ -1,0 +1,119 @@
+"""An operator declares the primary's node off while it is only cut off, so both sides get commits.
+
+Two holders are expected here. But when the sides meet, no commit may be discarded unasked.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from harness.cluster import VIPS, diagnosed, open_cluster
+from harness.databases import Databases
+from harness.hosts import create_hosts
+from harness.safety import expect_safe
+from tests.system.operator_actions import quorumdog
+
+TABLE = '[postgresql]\ndata = "{home}/pg"\nlag_max_mib = "any"\n'
+WAIT_S = 60
+
+
+class SplitCluster:
+    def __init__(self, cluster, databases):
+        self.cluster, self.databases = cluster, databases
+        self.others = [name for name in cluster.names if name != "beta"]
+
+    def ask(self, name, sql):
+        return self.databases.try_query(self.cluster.address(name), sql)
+
+    def run(self, name, *words):
+        done = quorumdog(self.cluster, name, *words)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def problems(self, name):
+        body = self.cluster.cluster.status(name)
+        return {one["code"] for one in body["postgresql_problems"]} if body else {"no answer"}
+
+    def wait_for_rows(self, name, rows):
+        sql = "select string_agg(n::text, ' ' order by n) from rows"
+        self.cluster.wait(f"{rows} on {name}", lambda: self.ask(name, sql) == rows, WAIT_S)
+
+    def insert(self, name, row):
+        sql = f"insert into rows select {row}"
+        self.cluster.wait(f"a commit on {name}", lambda: self.ask(name, sql) is not None, WAIT_S)
+
+    def split(self):
+        if "gamma" not in self.others:
+            caught_up = "alone=false"
+            self.cluster.wait(caught_up, lambda: caught_up in self.cluster.log("alpha"), WAIT_S)
+        self.cluster.wait("a complete standby", lambda: not self.problems("beta"), WAIT_S)
+        self.insert("alpha", 1)
+        self.wait_for_rows("beta", "1")
+        for name in self.others:
+            self.cluster.block("beta", name)
+            self.cluster.block(name, "beta")
+
+        def is_alone():
+            body = self.cluster.status("beta")
+            return body["coordinator"] is None and sum(x["reachable"] for x in body["nodes"]) == 1
+
+        self.cluster.wait("beta alone", is_alone, WAIT_S)
+        self.run("beta", "form", "--without", ",".join(self.others), "--yes")
+        self.insert("beta", 2)
+        self.insert("alpha", 3)
+
+    def restart_rival_and_heal(self):
+        assert self.cluster.stop("beta", WAIT_S) == 0
+        for name in self.others:
+            self.cluster.unblock("beta", name)
+            self.cluster.unblock(name, "beta")
+        self.cluster.start("beta")
+
+    def wait_until_held(self):
+        def is_held():
+            is_lost = self.ask("alpha", "select count(*) from rows where n = 2") == "1"
+            expect_safe(not is_lost, "alpha was rewound without an operator's consent")
+            return "restored" in self.problems("alpha")
+
+        self.cluster.wait("alpha held", is_held, WAIT_S)
+
+    def keep_data_of_alpha(self):
+        def is_offered():
+            preview = quorumdog(self.cluster, "alpha", "takeover")
+            return "beta loses" in preview.stdout + preview.stderr
+
+        self.cluster.wait("a possible takeover", is_offered, WAIT_S)
+        self.run("alpha", "takeover", "--accept-loss")
+        self.wait_for_rows("beta", "1 3")
+
+
+@contextmanager
+def split_cluster(*, has_witness: bool) -> Iterator[SplitCluster]:
+    nodes = {"alpha": "priority = 9", "beta": "priority = 8"}
+    nodes |= {"gamma": 'role = "witness"'} if has_witness else {}
+    mode = "" if has_witness else 'two_node = "manual"'
+    with (
+        create_hosts(tuple(nodes)) as hosts,
+        open_cluster(hosts, vips=VIPS, nodes=nodes, cluster=mode, tables=TABLE) as cluster,
+    ):
+        databases = Databases(cluster, "", int(has_witness))
+        try:
+            databases.create()
+            databases.query(cluster.address("alpha"), "create table rows (n int)")
+            cluster.cluster.start_all()
+            assert cluster.wait_healthy(WAIT_S) == "alpha"
+            site = SplitCluster(cluster, databases)
+            with diagnosed(cluster, lambda: None):
+                site.split()
+                yield site
+        finally:
+            cluster.stop_all()
+            databases.fleet.end()
+
+
+@pytest.mark.parametrize("has_witness", [True, False], ids=["witness", "pair"])
+def test_a_primary_that_has_served_beside_its_successor_keeps_its_commits(has_witness):
+    with split_cluster(has_witness=has_witness) as site:
+        site.restart_rival_and_heal()
+        site.wait_until_held()
+        site.keep_data_of_alpha()
