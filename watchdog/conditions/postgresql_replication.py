@@ -303,9 +303,7 @@ SYNCHRONOUS_BLOCKS_COMMITS: Final = Condition(
     "so commits would hang after a failover",
     remedy=_LIST,
 )
-TWO_SERVERS_BLOCK_COMMITS: Final = SYNCHRONOUS_BLOCKS_COMMITS.variant(
-    remedy="add a third server as a member, or clear synchronous_standby_names on the primary"
-)
+TWO_SERVERS_BLOCK_COMMITS: Final = SYNCHRONOUS_BLOCKS_COMMITS.variant(remedy=_THIRD)
 PAIR_BLOCKS_COMMITS: Final = SYNCHRONOUS_BLOCKS_COMMITS.variant(
     remedy="set synchronous_fallback = true in [postgresql] and run 0.5.0 or newer on all nodes, "
     f"or {_THIRD}"

@@ -22,7 +22,6 @@ from watchdog.cli.common.output import (
     rough_duration,
     wrapped,
 )
-from watchdog.cli.common.remedies import current_remedy
 from watchdog.cli.monitoring import status_table
 from watchdog.cli.monitoring.status_table import node_table
 from watchdog.conditions.codes import Code, Severity
@@ -165,7 +164,7 @@ def _problems(problems: Sequence[FailoverProblem]) -> Iterator[str]:
 
 
 def _remedy(problem: FailoverProblem) -> Iterator[str]:
-    if remedy := current_remedy(problem["code"], problem["remedy"]):
+    if remedy := problem["remedy"]:
         yield f"{'hint' if problem['severity'] == Severity.NOTE else 'remedy'}: {remedy}"
 
 

@@ -19,7 +19,6 @@ from ipc.client import RefusedError, UnreachableError, call
 from watchdog.cli.common import clusters
 from watchdog.cli.common.configured import flags_of
 from watchdog.cli.common.local import read_key
-from watchdog.cli.common.remedies import current_remedy
 from watchdog.cli.setup.kernel import (
     audit_problem,
     is_recorded,
@@ -27,7 +26,6 @@ from watchdog.cli.setup.kernel import (
 )
 from watchdog.cli.setup.preflight import VALIDATORS, ConfigReport, is_key_hidden, preflight, shared
 from watchdog.conditions.alarms import AlarmName
-from watchdog.conditions.codes import POSTGRESQL_PREFIX
 from watchdog.config.budget import budget, failover_ms, summary
 from watchdog.config.derived import final_weights, socket_path
 from watchdog.config.errors import EXIT_INVALID, ConfigDiagnostic, ConfigError, OptionProblem
@@ -252,10 +250,10 @@ def _measured(report: ConfigReport) -> None:
     report.warn([OptionProblem(("cluster", "timing"), what)] if what else [])
     warnings = (text for code, text in coded_warnings(body) if code == "postgresql")
     report.warn(OptionProblem(("postgresql",), text) for text in warnings)
-    for one in postgresql.in_status(body):
-        what = f"PostgreSQL on {one.node}: {one.cause}"
-        remedy = current_remedy(POSTGRESQL_PREFIX + one.code, one.remedy)
-        report.warn([OptionProblem(("postgresql",), what, "", remedy)])
+    report.warn(
+        OptionProblem(("postgresql",), f"PostgreSQL on {one.node}: {one.cause}", "", one.remedy)
+        for one in postgresql.in_status(body)
+    )
     unsafe = (
         alarm["text"] for alarm in body["alarms"] if alarm["name"] == AlarmName.SERVICE_SETTINGS
     )
