@@ -39,7 +39,7 @@ class SplitCluster:
         self.cluster.wait(f"{rows} on {name}", lambda: self.ask(name, sql) == rows, WAIT_S)
 
     def insert(self, name, row):
-        sql = f"insert into rows select {row}"
+        sql = f"insert into rows select {row} on conflict do nothing"
         self.cluster.wait(f"a commit on {name}", lambda: self.ask(name, sql) is not None, WAIT_S)
 
     def split(self):
@@ -99,7 +99,7 @@ def split_cluster(*, has_witness: bool) -> Iterator[SplitCluster]:
         databases = Databases(cluster, "", int(has_witness))
         try:
             databases.create()
-            databases.query(cluster.address("alpha"), "create table rows (n int)")
+            databases.query(cluster.address("alpha"), "create table rows (n int primary key)")
             cluster.cluster.start_all()
             assert cluster.wait_healthy(WAIT_S) == "alpha"
             site = SplitCluster(cluster, databases)

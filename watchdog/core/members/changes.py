@@ -144,7 +144,7 @@ class VoteRemoval:
         known_term = split_epoch or self._parts.store.term
         if not hello.left_out or hello.term <= known_term or self._digest is not None:
             return
-        if self._digest_without(hello.left_out) != hello.digest or self._is_old_list(hello.digest):
+        if not self._is_derived(hello):
             return
         is_blank = self._parts.bootstrap.recovery is RecoveryState.AMNESIAC
         if is_blank and self._parts.voter.is_sitting_out(now):
@@ -163,10 +163,13 @@ class VoteRemoval:
         is_disputed = any(self._disagrees(name, now) for name in lost)
         return self._digest is None and (self._parts.ctx.me in lost or not is_disputed)
 
-    def _is_old_list(self, digest: bytes) -> bool:
-        """Return True if `digest` is the hash of the member list before `quorumdog accept`."""
-        old = self._parts.store.old_members
-        return digest == members_digest(self._settings.cluster_id, old)
+    def _is_derived(self, hello: Hello) -> bool:
+        """Return True if the peer has this node's list with fewer votes.
+
+        The list that this node had before `quorumdog accept` does not count.
+        """
+        old = members_digest(self._settings.cluster_id, self._parts.store.old_members)
+        return hello.digest == self._digest_without(hello.left_out) and hello.digest != old
 
     def _disagrees(self, name: str, now: Instant) -> bool:
         if not self._is_alive(name, now):
@@ -182,7 +185,7 @@ class VoteRemoval:
         if parts.leadership is None or parts.ctx.me not in {*hello.left_out} - {*roster.left_out}:
             return
         if hello.membership is None:
-            is_newer = not (roster.membership.is_stored or self._is_old_list(hello.digest))
+            is_newer = not roster.membership.is_stored and self._is_derived(hello)
         else:
             is_newer = hello.membership > roster.membership
         if is_newer and hello.term > parts.leadership.epoch and roster.is_trusted(peer, hello):

@@ -175,8 +175,12 @@ def test_a_coordinator_that_was_left_out_reports_the_split_brain_whatever_its_te
     assert (stored.term, stored.members) == (200, (("a", 0), ("b", 0), ("c", 1)))
 
 
-@pytest.mark.parametrize("said", [shrunk("a", "b", term=1), shrunk("b")])
-def test_an_older_list_or_the_loss_of_another_vote_is_no_split_brain(said: Any) -> None:
+@pytest.mark.parametrize(
+    "said", [shrunk("a", "b", term=1), replace(shrunk("a"), digest=b"1" * 32), shrunk("b")]
+)
+def test_an_older_or_unrelated_list_or_the_loss_of_another_vote_is_no_split_brain(
+    said: Any,
+) -> None:
     rig = leader()
     rig.hear("c", said)
     assert not rig.parts.split_epoch
