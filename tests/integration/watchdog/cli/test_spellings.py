@@ -22,6 +22,7 @@ def outcome(socket, line):
     [
         ("drain beta --cancel", "drain beta --off", 0),
         ("switchover --off", "switchover --cancel", 0),
+        ("switchover beta --off", "switchover --cancel", 0),
         ("pause --cancel", "resume", 0),
         ("pause --off", "resume", 0),
         ("postgresql promote", "takeover", 1),
@@ -51,7 +52,7 @@ def test_a_spelling_acts_like_the_released_one(tmp_path, line, released, code):
         "takeover --without beta --yes --accept-loss",
         "pause --cancel --for 1h",
         "drain beta --cancel --forever",
-        "switchover beta --off",
+        "switchover --off --wait",
     ],
 )
 def test_options_of_different_tasks_are_refused(tmp_path, line):

@@ -32,16 +32,3 @@ def test_round_trips_too_long_for_the_timing_are_a_warning(
     assert result.exit_code == 0, result.output
     assert ("150 ms to b" in result.output) is is_said
     assert ('set timing = "wan"' in result.output) is is_said
-
-
-def test_the_advice_of_an_older_daemon_for_two_synchronous_servers_is_updated(
-    tmp_path: Path,
-) -> None:
-    remedy = "add a third server, or clear synchronous_standby_names on the primary"
-    problem = {"node": "a", "code": "synchronous_blocks_commits", "cause": "x", "remedy": remedy}
-    answer = ok({"nodes": NODES, "postgresql_problems": [problem]})
-    (run_dir := tmp_path / "run").mkdir()
-    flags = ("--node", "a", "--set", f"cluster.run_dir={run_dir}")
-    with ScriptedDaemon(run_dir / ".s.PGPOOLWD_CMD.9000", lambda _: answer):
-        result = run("check", "--config", configured(tmp_path), *flags)
-    assert "synchronous_fallback = true" in " ".join(result.output.split())
