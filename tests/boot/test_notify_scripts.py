@@ -11,6 +11,7 @@ notify_master = "/root/master.sh"
 notify = "/root/notify.sh"
 sandbox = false
 timeout = "2m"
+master_timeout = "2m"  # otherwise MASTER overtakes the blocked STOP of a restart
 [notify.user]
 notify_master = "sh -c 'id > /tmp/user'"
 user = "nobody daemon"

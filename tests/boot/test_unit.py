@@ -341,16 +341,28 @@ def test_a_drop_in_may_let_systemd_create_other_directories(tmp_path: Path, stag
 def test_a_start_chowns_the_files_only_if_a_drop_in_sets_the_user(
     tmp_path: Path, stage: Path
 ) -> None:
-    """The guardian trusts the files of root, so those of the node's user must not pass to root."""
+    """The guardian trusts the files of root, so those of the node's user must not pass to root.
+
+    It refuses to start while it cannot trust the file that names the previous primary.
+    """
     with booted(tmp_path, stage) as machine:
         run, data = "/run/quorumdog-db", "/var/lib/quorumdog-db"
         own = f'run_dir = "{run}"\ndata_dir = "{data}"\n[nodes]'
         configure(machine, WITNESS.replace("[nodes]", own))
         machine.run("install", "-Dt", "/etc/quorumdog/db", "/etc/quorumdog/quorumdog.conf")
         prepare_template(machine)
-        placed = f"{run}/guardian.placed", f"{data}/guardian.primary"
+        install = "install", "-D", "-m600", "-oquorumdog", "/dev/null"
+        primary = f"{data}/guardian.primary"
+        machine.run(*install, primary)
+        machine.run("systemctl", "start", "quorumdog@db", check=False)
+        assert machine.run("systemctl", "is-active", "quorumdog@db", check=False) != "active\n"
+        machine.run("systemctl", "stop", "quorumdog@db")
+        assert machine.run("stat", "-c%U", primary) == "quorumdog\n"
+        machine.run("rm", primary)
+
+        placed = f"{run}/guardian.placed", f"{data}/guardian.placed"
         for file in placed:
-            machine.run("install", "-D", "-m600", "-oquorumdog", "/dev/null", file)
+            machine.run(*install, file)
         machine.run("systemctl", "start", "quorumdog@db")
         assert machine.run("stat", "-c%U", *placed).split() == ["quorumdog"] * 2
         assert machine.run("stat", "-c%U", f"{data}/guardian.ledger") == "root\n"
