@@ -111,7 +111,11 @@ def test_a_blocked_process_counts_as_dead_only_if_no_backend_was_missed(tmp_path
         stack.callback(disk.remove)
         disk.make()
         disk.freeze()
-        writer = subprocess.Popen(["touch", "file"], cwd=place, start_new_session=True)
+        writer = subprocess.Popen(
+            ["sh", "-c", "echo; : >file"], cwd=place, stdout=subprocess.PIPE, start_new_session=True
+        )
+        with writer.stdout:  # until then, state D may only mean that its program is being read
+            writer.stdout.readline()
         until("a blocked write", lambda: procfs.stat(writer.pid).state == "D")
         killer = ProcessKiller(found(server, None)._replace(directory=str(place)))
         server.first.kill()
