@@ -35,8 +35,9 @@ def site(
             # Two nodes can elect before the third has formed. A fault would then cost the quorum.
             cluster.cluster.interrupt.wait("the votes of all", partial(all_follow, cluster), 30)
             cluster.wait_coordinator()
-            create = "create table if not exists rows (n int); select 1"
-            cluster.cluster.interrupt.wait("a table", lambda: databases.ask(VIP, create) == "1", 30)
+            databases.query(VIP, "create table if not exists rows (n int)")
+            for name in databases.names:  # or an asynchronous failover could lose the table
+                databases.query(databases.address(name), "select count(*) from rows")
             with guarded(databases.expect_safe) if failover == "auto" else nullcontext():
                 yield cluster, databases
             cluster.expect_one_holder()
