@@ -73,7 +73,7 @@ OWN_FIELDS: Final = (
     "verdict", "reason", "epoch", "veto", "handicap", "elsewhere", "note", "consent",
     "preparation",
 )  # fmt: skip
-SERVICE_ACTIONS: Final = ("restart", "reset", "stop", "start", "promote", "fenced")
+SERVICE_ACTIONS: Final = ("restart", "reset", "stop", "start", "promote", "rejoin", "fenced")
 INT_MAX: Final = 2**31 - 1
 EPOCH_MAX: Final = 2**63 - 1
 ROWS_MAX: Final = 64

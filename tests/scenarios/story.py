@@ -143,7 +143,7 @@ class Story:
     def do_expect_split(self, *names: str) -> None:
         """`expect-split a`: exactly this node knows that it has led beside its successor."""
         nodes = {name: m.node for name, m in self.world.machines.items() if m.node is not None}
-        found = tuple(name for name, node in nodes.items() if node._parts.split_epoch)
+        found = tuple(name for name, node in nodes.items() if node._vote_removal.split_epoch)
         self.expect(found == names, f"a split brain known on {names}, not on {found}")
 
     def do_fence_device(self, how: str) -> None:

@@ -18,7 +18,7 @@ from tests.simulation.node_process import NodeProcess
 from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core.messages import GONE_NO, Beacon, Grant, Release, Tenure, Vote
-from watchdog.core.two_node.deciding_vote import TERM_STEP
+from watchdog.core.terms import PAIR_STEP
 
 
 class Watched(Protocol):
@@ -101,7 +101,7 @@ class DocumentedExceptions:
 
     def saw_takeover(self, known_term: int, wall_ms: int) -> None:
         """A node of a pair continues without its peer, and skips terms by its wall clock."""
-        self._took_over_behind |= max(known_term + TERM_STEP, wall_ms) <= self._highest
+        self._took_over_behind |= max(known_term + PAIR_STEP, wall_ms) <= self._highest
 
     def saw_record(self, machine: Watched, record: fx.HardState) -> None:
         """The first record after a loss has the term with which the node recovered."""

@@ -140,9 +140,6 @@ class ClusterView(NamedTuple):
     or no other node can."""
     served_epoch: int = 0
     """The last epoch in which this node has served since `vote_since_ms`, or 0."""
-    split_epoch: int = 0
-    """The last epoch in which this node still led although another had taken over without it, or 0.
-    That happens if an operator, a fence agent or a gateway test has wrongly declared it off."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

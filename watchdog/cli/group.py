@@ -89,7 +89,7 @@ RECOVERY: Final = {
     ),
     "rejoin": (
         "watchdog.cli.operations.recovery:rejoin_command",
-        "Discard this node's restored PostgreSQL data.",
+        "Discard this node's restored or diverged PostgreSQL data.",
     ),
     "form": (
         "watchdog.cli.operations.recovery:form_command",

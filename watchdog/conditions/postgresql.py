@@ -172,7 +172,7 @@ RESTORED: Final = Condition(
     meaning="The server's data no longer continues that of the cluster. An operator must choose "
     "which to keep.",
     confirm="Compare the timelines and checkpoints that `pg_controldata` prints on each node.",
-    cause="its data was restored or promoted outside quorumdog, or written in a split brain",
+    cause="its data was restored or promoted outside quorumdog",
     remedy="to keep that data, run `quorumdog takeover` on {server}; otherwise run `quorumdog "
     "rejoin` there",
     explains=WHILE_DOWN,
@@ -182,6 +182,11 @@ RESTORED_WITHOUT_PRIMARY: Final = RESTORED.variant(
     remedy="to keep that data, run `quorumdog takeover` on {server}; otherwise run `quorumdog "
     "takeover` on another node"
 )
+SPLIT: Final = RESTORED.variant(
+    cause="it was the primary when its node was declared off, and may have commits that the new "
+    "primary lacks"
+)
+SPLIT_WITHOUT_PRIMARY: Final = SPLIT.variant(remedy=RESTORED_WITHOUT_PRIMARY.remedy)
 DATA_UNREADABLE: Final = Condition(
     Pg.DATA_UNREADABLE,
     Severity.PROBLEM,

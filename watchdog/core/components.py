@@ -59,8 +59,6 @@ class NodeComponents:
 
         An epoch is the election term in which a node became leader.
         """
-        self.split_epoch = 0
-        """See `ClusterView.split_epoch`."""
         self.last_end: tuple[str, Reason] | None = None
         """The last leader that is known to have lost leadership, and the reason."""
         self._promotion_until_ns: int | None = None
@@ -238,8 +236,6 @@ class NodeComponents:
         """Resign because `peer`, the other node of a two-node cluster, also leads."""
         self.out.raise_alarm(alarm_texts.YIELDS_TO_RIVAL.report(peer=peer, term=term))
         self.deciding_vote.give_up(f"{peer} leads too")
-        if self.leadership is not None:
-            self.split_epoch = self.leadership.epoch
         self.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 
     def exit(self, code: int, why: str) -> None:

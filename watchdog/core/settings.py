@@ -88,16 +88,6 @@ class Settings:
         return Membership(0, 0, 0, tuple(member.entry for member in self.members)), self.digest
 
 
-LEFT_OUT_STEP: Final = 100_000
-"""The minimum increase of the term when votes are removed. Elections among the lost nodes cannot
-raise their term this far, so a term shows whether it predates the removal."""
-
-
-def is_before_left_out(command_term: int, term: int) -> bool:
-    """Return True if `quorumdog form --without` was run between `command_term` and `term`."""
-    return term - command_term >= LEFT_OUT_STEP // 2
-
-
 def promise_covers(promise_ms: int, hard_ms: int) -> bool:
     """Return True if a voter's wait outlasts the leader's hold on the VIPs, despite clock drift.
 

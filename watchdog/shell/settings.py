@@ -15,7 +15,8 @@ from typing import Final
 from watchdog.core.effects import HardState
 from watchdog.core.events import Reconfigured
 from watchdog.core.members.membership import MemberEntries, MemberEntry, Membership, are_same
-from watchdog.core.settings import Member, Settings, is_before_left_out
+from watchdog.core.settings import Member, Settings
+from watchdog.core.terms import is_before_takeover
 from watchdog.plan.model import STORED_NOTICE, MemberPlan, Plan
 from watchdog.timing.instant import MS, SECOND
 
@@ -85,7 +86,7 @@ def settings_for(plan: Plan, record: HardState | None) -> Settings:
         return _with_list(plan, record, record.membership)
     if record is None or record.digest == node.digest:
         return _settings(plan, node.members)
-    if not node.accept_membership or is_before_left_out(node.stored_term, record.term):
+    if not node.accept_membership or is_before_takeover(node.stored_term, record.term):
         return _with_stored_weights(plan, record)
     _refuse_unfinished(record)
     return replace(_settings(plan, node.members), old_members=record.members)

@@ -98,6 +98,8 @@ class PostgresMachine(Machine):
     def __init__(self, world: Any, name: str, file: ConfigFile) -> None:
         super().__init__(world.context, len(world.machines), name, file)
         self.database = world.database
+        self.has_overruled = False
+        """An operator has declared the peer off here, or accepted a loss."""
         self.has_server = not file.members[self.index].witness
         self.kernel = PostgresKernel(self)
         data = DataDirectory(world.first_timeline, INITIAL_END)

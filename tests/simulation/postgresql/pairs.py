@@ -43,9 +43,14 @@ class PostgresPairMachine(PostgresMachine, PairMachine):
 
         self.context.heap.after(self.fence_ns, finish)
 
+    def continue_without(self, peer: str) -> None:
+        self.has_overruled = True
+        super().continue_without(peer)
+
     def accept_loss(self) -> None:
         """`quorumdog takeover --accept-loss`."""
         if self.keeper.accept_loss():
+            self.has_overruled = True
             self.postgres.trace("the operator accepts the loss")
 
 

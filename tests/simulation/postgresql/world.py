@@ -27,6 +27,7 @@ COMMITS_RESUME: Final = "commits resume"
 STANDBYS_FOLLOW: Final = "all standbys follow"
 DELAY_RESTORED: Final = "a suspended apply delay is restored"
 FALLBACK_ENDS: Final = "an outdated standby becomes promotable again"
+HELD_NEEDLESSLY: Final = "an automatic failover holds no server"
 RECOVERY_NS: Final = 150 * SECOND
 """Covers a slow start that began before the healing, the keeper's backoff, and an election."""
 
@@ -146,6 +147,7 @@ class PostgresWorld(World):
             holder = self.holder
             if holder is None or not holder.postgres.accepts_writes:
                 return False
+            self._discard_split_data()
             timeline = holder.postgres.instance.target
             commit = timeline.first_commit_after(timeline.begin, start)
             expected = (server for server in self.servers if not _is_held_back(server, timeline))
@@ -153,6 +155,14 @@ class PostgresWorld(World):
             return commit is not None and flushed > commit
 
         self.wait_until(STANDBYS_FOLLOW, is_replicated)
+
+    def _discard_split_data(self) -> None:
+        """Run `quorumdog rejoin` where it is asked for. Only an operator's takeover may need it."""
+        for server in self.servers:
+            if server.machine.keeper.stored.provenance.is_split:
+                if not any(machine.has_overruled for machine in self.machines):
+                    raise Violation(HELD_NEEDLESSLY, f"{server.name} waits for an operator")
+                server.machine.keeper.accept_loss("rejoin")
 
     def wait_until(
         self, checker: str, is_met: Callable[[], object], limit_ns: int = RECOVERY_NS

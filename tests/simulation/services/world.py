@@ -154,6 +154,8 @@ class ServiceWorld(World):
         best.machine.keeper.command("reset")
         if primary := self.primary:
             for server in self.servers:
+                if self.mix.two_node:  # only there does the operator declare a node off
+                    server.machine.keeper.command("rejoin")
                 if isinstance(server, Mariadb) and server is not primary:
                     _repair_replica(server, primary)
         elif not self.checker.heirs or self._is_incomparable:

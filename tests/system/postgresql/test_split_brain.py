@@ -62,12 +62,23 @@ class SplitCluster:
         self.insert("beta", 2)
         self.insert("alpha", 3)
 
-    def restart_rival_and_heal(self):
-        assert self.cluster.stop("beta", WAIT_S) == 0
+    def heal(self):
         for name in self.others:
             self.cluster.unblock("beta", name)
             self.cluster.unblock(name, "beta")
+
+    def restart_rival_and_heal(self):
+        assert self.cluster.stop("beta", WAIT_S) == 0
+        self.heal()
         self.cluster.start("beta")
+
+    def wait_until_alone(self):
+        """Until then, a pair loses no more than `lag_max_mib` allows."""
+
+        def is_alone():
+            return self.cluster.log("alpha").rpartition("alone=")[2].startswith("true")
+
+        self.cluster.wait("alpha alone", is_alone, WAIT_S)
 
     def wait_until_held(self):
         def is_held():
@@ -114,6 +125,33 @@ def split_cluster(*, has_witness: bool) -> Iterator[SplitCluster]:
 @pytest.mark.parametrize("has_witness", [True, False], ids=["witness", "pair"])
 def test_a_primary_that_has_served_beside_its_successor_keeps_its_commits(has_witness):
     with split_cluster(has_witness=has_witness) as site:
+        if not has_witness:
+            site.wait_until_alone()
         site.restart_rival_and_heal()
         site.wait_until_held()
         site.keep_data_of_alpha()
+
+
+def test_it_also_keeps_them_if_it_was_restarted_as_a_standby_before_the_sides_met():
+    with split_cluster(has_witness=True) as site:
+        site.cluster.stop("gamma", WAIT_S)
+
+        def is_standby():
+            return site.ask("alpha", "select pg_is_in_recovery()") == "t"
+
+        site.cluster.wait("alpha as a standby", is_standby, WAIT_S)
+        site.heal()
+        site.wait_until_held()
+        site.keep_data_of_alpha()
+
+
+def test_an_operator_discards_the_commits_of_a_primary_whose_machine_has_crashed_since():
+    with split_cluster(has_witness=True) as site:
+        site.cluster.kill("alpha", "guardian")
+        site.cluster.cluster.running["alpha"].wait(5)
+        site.databases.fleet.kill("alpha")
+        site.heal()
+        site.cluster.start("alpha")
+        site.wait_until_held()
+        site.run("alpha", "rejoin", "--accept-loss")
+        site.wait_for_rows("alpha", "1 2")

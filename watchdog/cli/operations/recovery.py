@@ -63,7 +63,7 @@ This node will take over from {names}. quorumdog cannot verify the following, so
   {names} is powered off or fully disconnected, and stays so until this command returns (about 6 s
   with the default timing). If it still holds the VIP, it will be held twice.
 
-{names} keeps its vote. When it is back, it rejoins as the standby by itself.
+{names} keeps its vote. When it is back, it rejoins as the standby.
 """
 
 
@@ -81,7 +81,7 @@ def form_command(*, without: str | None, yes: bool, **where: Unpack[DaemonOption
     name or version. docs/operations.md describes this recovery and how to restore the nodes.
 
     In a pair with `two_node`, `--without PEER` takes over from a peer that is off or frozen. The
-    peer keeps its vote, and rejoins by itself.
+    peer keeps its vote, and rejoins as the standby.
 
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
@@ -144,9 +144,9 @@ def takeover_command(
     lost; confirm with --accept-loss. All other servers then become standbys, including a running
     primary, and the commits that only they have are discarded.
 
-    It also applies to a former primary that has served beside its successor in a split brain. Such
-    a server is held like restored data: this command keeps its data, and `quorumdog rejoin`
-    discards it.
+    It also applies to a former primary whose node was declared off, and may have served on in a
+    split brain. Such a server is held like restored data: this command keeps its data, and
+    `quorumdog rejoin` discards it.
 
     For a replicated service, use `quorumdog service promote`. To take over from the lost peer of a
     pair, use `quorumdog form --without PEER`.
@@ -183,12 +183,12 @@ def choose_data(verb: str, where: DaemonOptions, *, accept_loss: bool) -> None:
 
 @click.command(cls=HintingCommand, params=[*DAEMON_PARAMS, ACCEPT_LOSS])
 def rejoin_command(*, accept_loss: bool, **where: Unpack[DaemonOptions]) -> None:
-    """Discard this node's restored PostgreSQL data, and make the server a standby.
+    """Discard this node's restored or diverged PostgreSQL data, and make the server a standby.
 
     A server that was restored or promoted outside quorumdog is never rewound or re-cloned
-    automatically. Nor is a former primary that has served beside its successor in a split brain.
-    This command shows what the server would lose; confirm with --accept-loss. To keep its data
-    instead, run `quorumdog takeover`.
+    automatically. Nor is a former primary that may have served on in a split brain. This command
+    shows what the server would lose; confirm with --accept-loss. To keep its data instead, run
+    `quorumdog takeover`. For a replicated service, use `quorumdog service rejoin`.
 
     Exit code: 0 the rejoin has begun, 1 refused or not confirmed (the reason is printed), 3 the
     daemon is unreachable.

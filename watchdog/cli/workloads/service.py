@@ -135,6 +135,21 @@ def promote(name: str, *, dry_run: bool, yes: bool, **where: Any) -> None:
     click.echo(_send(daemon, "promote", name))
 
 
+@command.command(params=[click.Argument(["name"]), *RISKY_PARAMS])
+def rejoin(name: str, *, dry_run: bool, yes: bool, **where: Any) -> None:
+    """Start a former primary as a replica, and discard its last writes.
+
+    A primary whose node was declared off may have served beside its successor. It stays stopped
+    until you run this on its node. Back up its data first, unless that node really was off.
+    """
+    daemon = local.find(**where)
+    body = daemon.status()
+    _service_or_exit(body, name)
+    preview = f"{name} on {body['local']} would become a replica, and lose whatever only it has"
+    _confirm_or_exit([preview], dry_run=dry_run, yes=yes)
+    click.echo(_send(daemon, "rejoin", name))
+
+
 @command.command(params=[click.Argument(["name"], metavar="NODE"), *RISKY_PARAMS])
 def fenced(name: str, *, dry_run: bool, yes: bool, **where: Any) -> None:
     """Confirm that you have powered off a node.

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from watchdog.config.errors import ConfigDiagnostic, ConfigError
 from watchdog.core.members.membership import Membership, members_digest
-from watchdog.core.settings import is_before_left_out
+from watchdog.core.terms import is_before_takeover
 from watchdog.plan.model import STORED_NOTICE
 from watchdog.quorum import Weights
 
@@ -245,7 +245,7 @@ def is_accepted(
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return False
     is_same = stored is not None and accepted == _change(plan, stored, listed)
-    return is_same and not is_before_left_out(accepted_term, term)
+    return is_same and not is_before_takeover(accepted_term, term)
 
 
 def _change(plan: Mapping[str, Any], stored: Stored, listed: Membership | None) -> dict[str, Any]:

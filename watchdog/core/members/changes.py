@@ -42,7 +42,7 @@ from watchdog.core.members.membership import (
     votes_of,
 )
 from watchdog.core.messages import Beacon, Hello, MembersRequest, ResignReply, Vote
-from watchdog.core.settings import LEFT_OUT_STEP, is_before_left_out
+from watchdog.core.terms import LEFT_OUT_STEP, is_before_takeover
 from watchdog.quorum import Weights
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND, Instant
@@ -69,6 +69,8 @@ class VoteRemoval:
         """The digest of the list that is being stored for the next process."""
         self._agreed: set[str] = set()
         """The peers that have themselves confirmed that they have no vote."""
+        self.split_epoch = 0
+        """The last epoch in which this node still led after a peer had removed its vote, or 0."""
         self._rid: int | None = None
         self._exit_ns: int | None = None
 
@@ -140,7 +142,7 @@ class VoteRemoval:
         if hello.membership is not None:
             return  # `MemberLists` adopts it
         # In a split brain, this node's term may have overtaken the peer's since they met.
-        split_epoch = self._parts.split_epoch if self._parts.ctx.me in hello.left_out else 0
+        split_epoch = self.split_epoch if self._parts.ctx.me in hello.left_out else 0
         known_term = split_epoch or self._parts.store.term
         if not hello.left_out or hello.term <= known_term or self._digest is not None:
             return
@@ -189,7 +191,7 @@ class VoteRemoval:
         else:
             is_newer = hello.membership > roster.membership
         if is_newer and hello.term > parts.leadership.epoch and roster.is_trusted(peer, hello):
-            parts.split_epoch = parts.leadership.epoch
+            self.split_epoch = parts.leadership.epoch
 
     def check_for_rival(self, peer: str, asked: Vote | Beacon, now: Instant) -> None:
         """Resign if a node whose vote was removed campaigns or leads under the old member list.
@@ -319,7 +321,7 @@ class MemberLists:
             return False
         if not any(entry.weight and entry.name in roster.left_out for entry in theirs.present):
             return False
-        return bool(roster.me.weight) and is_before_left_out(theirs.term, self._parts.store.term)
+        return bool(roster.me.weight) and is_before_takeover(theirs.term, self._parts.store.term)
 
     def _was_abandoned(self, theirs: Membership, leadership: Leadership) -> bool:
         """Return True if `theirs` is an earlier coordinator's change that never committed."""

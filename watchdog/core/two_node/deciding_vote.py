@@ -12,17 +12,13 @@ from watchdog.core.context import NodeContext
 from watchdog.core.election.bootstrap import Bootstrap
 from watchdog.core.election.leadership import Candidacy
 from watchdog.core.messages import GONE_NO, Grant, Release
+from watchdog.core.terms import PAIR_STEP
 from watchdog.timing.instant import SECOND, Instant, elapsed_hi
 
 ABSENCE_MAX_NS: Final = 5 * SECOND
 """A node that has not run, or has had no network, for this long may have been replaced."""
 DRAIN_NS: Final = 1 * SECOND
 """How long a node must run after a freeze or an outage until all queued messages are read."""
-TERM_STEP: Final = 1_000
-"""The minimum by which a takeover raises the election term.
-
-The new term must exceed any term that the peer has used in elections that it held alone.
-"""
 
 
 class VoteSource(Enum):
@@ -183,7 +179,7 @@ class DecidingVote:
         """Take the vote from a peer that is off, and skip the terms that it may have used."""
         assert self.mode, "a takeover without a two-node mode"
         known = max(self._ctx.store.term, self._ctx.guardian.last_epoch)
-        self._candidacy.hint(max(known + TERM_STEP, self._bootstrap.unix_ms(now)))
+        self._candidacy.hint(max(known + PAIR_STEP, self._bootstrap.unix_ms(now)))
         self._take(source)
 
     def _take(self, source: VoteSource) -> None:

@@ -11,7 +11,7 @@ from tests.integration.plans import changed, plan_for
 from tests.unit.watchdog.shell import samples
 from watchdog.core.effects import HardState
 from watchdog.core.members.membership import MemberEntry, Membership, votes_of
-from watchdog.core.settings import LEFT_OUT_STEP
+from watchdog.core.terms import LEFT_OUT_STEP
 from watchdog.plan.model import STORED_NOTICE, LifecheckPlan
 from watchdog.shell.settings import (
     MembershipError,

@@ -255,6 +255,8 @@ class Provenance(NamedTuple):
     restored_in: int = 0
     """The epoch of the last known primary at the time when a restore of the local data was
     detected; 0 if none was."""
+    is_split: bool = False
+    """The data was not restored, but may have been written in a split brain in `restored_in`."""
 
 
 RECORD_KEY: Final = "line"

@@ -68,6 +68,8 @@ class PromotionChoice(NamedTuple):
     # derived anew in each step
     is_disabled: bool = False
     has_quorum: bool = False
+    is_held: bool = False
+    """The instance may have writes from a split brain, and stays stopped for an operator."""
     instances: Mapping[str, Instance] = {}
     absent: Mapping[str, int] = {}
     """For how long each member that does not report has been waited for."""
@@ -403,7 +405,7 @@ class PromotionChoice(NamedTuple):
         rank = self.rank
         if not rank.is_source or rank.is_forced:
             return False
-        if not self.has_quorum or self.is_snapshot_in_doubt:
+        if self.is_held or not self.has_quorum or self.is_snapshot_in_doubt:
             return True
         if not self.promoted:
             better = self.better_than(self.me)

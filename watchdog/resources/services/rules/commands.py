@@ -31,6 +31,9 @@ def execute(
     if action == "promote":
         why = planner.force(name)
         return not why, why or f"{name} will be promoted on {planner.me}"
+    if action == "rejoin":
+        why = planner.discard(name)
+        return not why, why or f"{name} starts on {planner.me} as a replica"
     if action == STOP:
         planner.commands.issue(entry._replace(for_ms=FOREVER_MS, by=by, reason=reason))
         text = f"{name} stops, and stays stopped until `quorumdog service start {name}`"

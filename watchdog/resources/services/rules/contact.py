@@ -9,6 +9,7 @@ A silent primary may be serving until another node leads. So what a node knows s
 if that takes no longer than an undisturbed takeover.
 """
 
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from watchdog.resources.services.rules.payload import ElectionState, RecordCopy
@@ -17,8 +18,22 @@ SLACK_MS: Final = 5_000
 """What a takeover may need beyond its configured waits: probes, a second round of votes, syncs."""
 OPERATOR_WAIT_MS: Final = 5_000
 """`form --without` waits this long, and for a lease to expire, while the peer is already off."""
+POWER_OFF_MS: Final = 30_000
+"""How long a working fence device may take."""
 PULSES_PER_COVER: Final = 4
 PULSE_PERIOD_MIN_MS: Final = 250
+
+
+def _takeover_ms(election: ElectionState) -> int:
+    """Return how soon after its peer has fallen silent a node takes over, or begins to fence."""
+    delay_ms = election.fence_delay_ms if election.two_node == "fence" else 0
+    return election.silence_ms + SLACK_MS + delay_ms
+
+
+def is_alone(election: ElectionState, absent: Mapping[str, int]) -> bool:
+    """Return True if the peer of a pair has been `absent` for longer than its takeover takes."""
+    power_off_ms = POWER_OFF_MS if election.two_node == "fence" else 0
+    return absent.get(election.pair_peer, 0) > _takeover_ms(election) + power_off_ms
 
 
 class PeerContact(NamedTuple):
@@ -47,9 +62,7 @@ class PeerContact(NamedTuple):
         fence, source = election.peer_fence, election.vote_source
         if fence.no == self.timely_fence and (fence.action == "off" or source == "fence"):
             return True
-        limit_ms = election.silence_ms + SLACK_MS
-        if election.two_node == "fence":
-            limit_ms += election.fence_delay_ms
+        limit_ms = _takeover_ms(election)
         if source == "operator":
             limit_ms += election.silence_ms + OPERATOR_WAIT_MS
         return (election.vote_since_ms or now) - self.seen_ms <= limit_ms

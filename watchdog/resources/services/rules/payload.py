@@ -87,6 +87,8 @@ class DataRank(NamedTuple):
     """For Redis without an append-only file: the last generation that it has had for some seconds.
     Its snapshot may have all of that, or be hours older. It is above 0 from before the first write
     until a clean stop."""
+    was_alone: bool = False
+    """As the primary of a pair, it has served without its peer for longer than a takeover takes."""
 
 
 class ServiceRecord(NamedTuple):

@@ -204,6 +204,15 @@ class ServicePlanner:
         self._step_promotion(promotion.Forced(name, self.election.epoch))
         return ""
 
+    def discard(self, name: str) -> str:
+        """Accept that an operator gives up this node's held data. Return an error, or ""."""
+        if not self.promotion.is_held(name):
+            return f"{name} does not wait for a decision on this node"
+        if not self.promotion.choices[name].promoted:
+            return f"{name} has no primary; to keep this data, use `quorumdog service promote`"
+        self._step_promotion(promotion.Discarded(name))
+        return ""
+
     def _step_promotion(self, event: promotion.Event) -> None:
         self.promotion = promotion.step(self.promotion, event)
 
@@ -481,10 +490,11 @@ class ServicePlanner:
                 return peer.payload.rows.get(service.plan.name, ServiceRow())
         return ServiceRow()
 
-    def _promoted_on(self, service: ServiceState) -> str:
-        """Return the peer on which the service is promoted, or ""."""
+    def _source_of(self, service: ServiceState) -> str:
+        """Return the peer whose promoted instance the local one must follow, or ""."""
         is_promoted = self._coordinator_row(service).state == "promoted"
-        return (self.election.coordinator or "") if is_promoted else ""
+        may_follow = is_promoted and not self.promotion.is_held(service.plan.name)
+        return (self.election.coordinator or "") if may_follow else ""
 
     def _begin(self, service: ServiceState, verb: Verb) -> None:
         request, limit_ms = service.probe_request, service.kill_after_ms
@@ -527,6 +537,7 @@ class ServicePlanner:
             must_stop = is_broken or service.must_restart or self.commands.stop_of(name) is not None
             must_stop |= service.status == "stopping" or any(not x.is_exclusive for x in lost)
             must_stop |= any(x.must_restart and name in x.partners for x in self.services.values())
+            must_stop |= self.promotion.is_held(name)
             is_permitted = self._is_coordinator and service.epoch
             may_stay = is_permitted and not lost and service.status != "demoting"
             if service.is_unmanaged and not service.epoch and not service.probe_request:
@@ -662,7 +673,7 @@ class ServicePlanner:
 
     def _schedule_local_job(self, name: str) -> None:
         service = self.services[name]
-        job, leader = service.job, self._promoted_on(service)
+        job, leader = service.job, self._source_of(service)
         if job is not None:
             # An agent may wait for a former coordinator, and a start must not wait for two probes.
             if job.leader in ("", leader) and not (

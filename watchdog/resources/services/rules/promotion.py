@@ -30,6 +30,7 @@ from watchdog.resources.services.rules.rank import (
     LocalData,
     Writing,
     before_writes,
+    discarded,
     forced,
     promotion_of,
     ranks_after_reboot,
@@ -66,7 +67,11 @@ class Forced(NamedTuple):
     epoch: int
 
 
-Event = Observed | Claimed | Saved | Forced
+class Discarded(NamedTuple):
+    name: str
+
+
+Event = Observed | Claimed | Saved | Forced | Discarded
 
 
 class PromotionState(NamedTuple):
@@ -163,6 +168,9 @@ class PromotionState(NamedTuple):
         best = [node for node, own in scores.items() if own == max(scores.values())]
         return best[0] if len(best) == 1 else ""
 
+    def is_held(self, name: str) -> bool:
+        return name in self.choices and self.choices[name].is_held
+
     def must_stay_stopped(self, name: str) -> bool:
         """Return True if a start of the service here could destroy the data of its replicas."""
         return name in self.choices and self.choices[name].must_stay_stopped
@@ -208,6 +216,8 @@ def _with_event(state: PromotionState, event: Event) -> PromotionState:
                 recorders[name] = recorder.saved(recorders[name], copies[name].record)
         case Forced(name, epoch):
             choices[name] = choices[name]._replace(data=forced(choices[name].data, epoch))
+        case Discarded(name):
+            choices[name] = choices[name]._replace(data=discarded(choices[name].data))
         case _:
             assert_never(event)
     return state._replace(choices=choices, recorders=recorders)

@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from watchdog.core.terms import may_have_served_on
 from watchdog.observation import Unknown
 from watchdog.resources.services.rules.blockers import Blocker, quoted
 from watchdog.resources.services.rules.evidence import (
@@ -145,6 +146,8 @@ class LocalData(NamedTuple):
     """The same for the next value of `DataRank.unlogged`."""
     is_recovered: bool = False
     """The generation comes from the stamp, so the state file has missed how the instance ended."""
+    discarded: int = 0
+    """The last epoch whose writes an operator has given up with `quorumdog service rejoin`."""
 
     @property
     def lagging(self) -> frozenset[str]:
@@ -169,6 +172,7 @@ class DataFacts(NamedTuple):
     """The newest one, of which only a witness may know."""
     now: int
     is_disabled: bool
+    is_alone: bool = False
 
 
 def tracked(data: LocalData, facts: DataFacts) -> LocalData:
@@ -199,6 +203,23 @@ def forced(data: LocalData, epoch: int) -> LocalData:
     return data._replace(rank=rank._replace(saved=rank.generation, is_forced=True))
 
 
+def discarded(data: LocalData) -> LocalData:
+    return data._replace(discarded=_epoch_of(data.rank.generation))
+
+
+def is_split(data: LocalData, *, is_pair: bool) -> bool:
+    """Return True if this former primary may have writes from a split brain."""
+    rank = data.rank
+    epoch, successor = _epoch_of(rank.generation), _epoch_of(rank.newest)
+    if not rank.is_source or epoch <= data.discarded:
+        return False
+    return may_have_served_on(epoch, successor, is_pair=is_pair, was_alone=rank.was_alone)
+
+
+def _epoch_of(generation: int) -> int:
+    return generation // GENERATIONS_PER_PROMOTION // PROMOTIONS_PER_EPOCH
+
+
 def _promoted(data: LocalData, epoch: int) -> DataRank:
     rank = _advanced(data.rank, next_promotion(epoch, max(data.rank.newest, data.recorded)))
     return rank._replace(is_source=True, is_syncing=False, is_forced=False)
@@ -210,7 +231,8 @@ def _advanced(rank: DataRank, generation: int, stamp: int = 0) -> DataRank:
 
 
 def _completed(rank: DataRank, generation: int) -> DataRank:
-    return _advanced(rank._replace(is_live=True, is_source=False, is_syncing=False), generation)
+    rank = rank._replace(is_live=True, is_source=False, is_syncing=False, was_alone=False)
+    return _advanced(rank, generation)
 
 
 def _with_news(rank: DataRank, facts: DataFacts) -> DataRank:
@@ -273,6 +295,7 @@ def _as_primary(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
     has_lost = last.replicas is None or last.replicas - replicas or last.within_reach - within_reach
     if has_lost and not facts.is_disabled:
         rank = _advanced(rank, rank.generation + 1)
+    rank = rank._replace(was_alone=not replicas and (rank.was_alone or facts.is_alone))
     return rank, Writing(replicas, within_reach, limit, receipts)
 
 

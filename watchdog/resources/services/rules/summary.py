@@ -168,6 +168,12 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
                 f"no quorum has stored which replicas of {name} are complete, which can block "
                 f"a failover; look for `services_not_stored` in the log of each node"
             )
+        if planner.promotion.is_held(name):
+            found[AlarmName.SERVICE_REPLICATION] = (
+                f"{name} stays stopped here: it was the primary when this node was declared off, "
+                f"and may have writes that the new primary lacks; back up its data, then run "
+                f"`quorumdog service rejoin {name}` on {planner.me}"
+            )
         if service.unsafe_settings:
             risk, remedy = durability.describe([*service.unsafe_settings])
             found[AlarmName.SERVICE_SETTINGS] = f"{name} {risk}; {remedy}"

@@ -2,8 +2,8 @@
 
 from collections.abc import Mapping
 
+from watchdog.resources.services.rules import contact, released
 from watchdog.resources.services.rules import record as records
-from watchdog.resources.services.rules import released
 from watchdog.resources.services.rules.choice import (
     Occupied,
     PromotionChoice,
@@ -19,6 +19,7 @@ from watchdog.resources.services.rules.rank import (
     PROMOTIONS_PER_EPOCH,
     DataFacts,
     Instance,
+    is_split,
     promotion_of,
     tracked,
 )
@@ -42,6 +43,7 @@ def refreshed(
     new = choice._replace(
         seat=seat,
         has_quorum=election.has_quorum,
+        is_held=is_split(choice.data, is_pair=bool(peer)),
         unseen=peer if is_behind and peer in choice.absent else "",
         source_position=_source_position(choice, election),
         compares_positions=choice.compares_positions or bool(choice.service.agent.score_wait),
@@ -76,7 +78,8 @@ def _with_instances(
             rank = released.assumed_rank(row, choice.unranked_starts.get(node), choice.rank.newest)
         peers[node] = Instance(row, rank, sent.replication.get(name))
     leader = _coordinator_in(peers, election, "promoted")
-    facts = DataFacts(me, service, peers, leader, newest, now, choice.is_disabled)
+    is_alone = contact.is_alone(election, choice.absent)
+    facts = DataFacts(me, service, peers, leader, newest, now, choice.is_disabled, is_alone)
     data = tracked(choice.data, facts)
     for node in data.lagging & peers.keys():
         peers[node] = peers[node]._replace(rank=peers[node].rank._replace(is_syncing=True))

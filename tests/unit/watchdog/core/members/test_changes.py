@@ -31,7 +31,8 @@ from watchdog.core.events import MessageReceived, ResourceReported
 from watchdog.core.members.changes import BUSY, NO_LEADER, OUTDATED, UNCONFIRMED
 from watchdog.core.members.membership import Membership, members_digest, votes_of
 from watchdog.core.messages import Hello, StateRequest
-from watchdog.core.settings import LEFT_OUT_STEP, LENT_MAX_MS
+from watchdog.core.settings import LENT_MAX_MS
+from watchdog.core.terms import LEFT_OUT_STEP
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, header, write
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.status.reasons import ReasonCode
@@ -170,7 +171,7 @@ def test_a_coordinator_that_was_left_out_reports_the_split_brain_whatever_its_te
     epoch = rig.parts.leadership.epoch
     rig.parts.store.adopt(200)
     rig.hear("c", shrunk("a", "b"))
-    assert rig.parts.split_epoch == epoch
+    assert rig.node._vote_removal.split_epoch == epoch
     stored = made(rig, Save)[-1].record
     assert (stored.term, stored.members) == (200, (("a", 0), ("b", 0), ("c", 1)))
 
@@ -183,7 +184,7 @@ def test_an_older_or_unrelated_list_or_the_loss_of_another_vote_is_no_split_brai
 ) -> None:
     rig = leader()
     rig.hear("c", said)
-    assert not rig.parts.split_epoch
+    assert not rig.node._vote_removal.split_epoch
 
 
 @pytest.mark.parametrize(("number", "is_split"), [(0, False), (99, True)])
@@ -192,7 +193,7 @@ def test_a_stored_list_without_the_coordinator_s_vote_counts_if_it_is_newer(numb
     ours = rig.parts.roster.membership
     said = replace(shrunk("a", "b"), membership=ours._replace(number=number, term=number))
     rig.hear("c", said)
-    assert bool(rig.parts.split_epoch) is is_split
+    assert bool(rig.node._vote_removal.split_epoch) is is_split
 
 
 def test_a_survivor_joins_when_the_reachable_lost_nodes_have_agreed() -> None:

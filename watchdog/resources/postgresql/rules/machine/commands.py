@@ -33,7 +33,7 @@ def take_over(state: KeeperState) -> Offer | Blocker:
 def rejoin(state: KeeperState) -> Offer | Blocker:
     view, leader, own = state.view, state.view.coordinator_payload, state.view.poll.extent
     if not state.is_held:
-        return Blocker("no restored server waits for a decision on this node")
+        return Blocker("no restored or diverged server waits for a decision on this node")
     if view.cluster.paused:
         return PAUSED
     if leader is None or not view.is_led:
@@ -70,7 +70,7 @@ def _promote_standby(state: KeeperState) -> Offer | Blocker:
 
 def _declaration_blocker(state: KeeperState) -> Blocker | None:
     view, cluster = state.view, state.view.cluster
-    if restore.is_unfinished(view):
+    if state.hold.is_unfinished(view):
         return Blocker(f"{restore.UNFINISHED.cause}; {restore.UNFINISHED.remedy}")
     if cluster.paused:
         return PAUSED

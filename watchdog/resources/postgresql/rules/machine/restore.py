@@ -9,8 +9,8 @@ and directly as a primary: a standby would replay the unwanted WAL from the arch
 replaces every primary that the nodes have recorded, and all other servers must rejoin
 (`KeeperView.is_superseded`).
 
-A primary is also held if it has served beside its successor, because a rejoin would discard commits
-that no failover has given up.
+A primary is also held if it may have served beside its successor, because a rejoin would discard
+commits that no failover has given up. By then it may have been restarted as a standby.
 
 With `failover = "off"` nothing is held, but a primary can still be declared.
 """
@@ -18,8 +18,9 @@ With `failover = "off"` nothing is held, but a primary can still be declared.
 from typing import Final, NamedTuple, Self
 
 from watchdog.conditions import postgresql as conditions
-from watchdog.conditions.model import Report
-from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartPrimary
+from watchdog.conditions.model import Condition, Report
+from watchdog.core.terms import may_have_served_on
+from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartPrimary, StopServer
 from watchdog.resources.postgresql.rules.machine.events import (
     ActionDone,
     ActionFailed,
@@ -48,7 +49,7 @@ STREAMING_POLLS: Final = 5
 standby without an operator's decision. One poll is not enough, because a diverged standby also
 streams for a moment."""
 UNFINISHED: Final = conditions.RESTORE_UNFINISHED.report()
-UNDECIDED: Final = conditions.RESTORED.cause
+STOP_DECLARED: Final = StopServer("in order to start it as the primary")
 
 
 class Declared(NamedTuple):
@@ -89,9 +90,10 @@ class RestoreHold(NamedTuple):
         match event:
             case Polled() if view.config.is_automatic:
                 return self._with_provenance(view)._with_poll_counted(view)
-            case ClusterChanged() if epoch := _split_epoch(view):
-                restored_in = self.provenance.restored_in or epoch
-                return self._replace(provenance=self.provenance._replace(restored_in=restored_in))
+            case ClusterChanged() if not self.provenance.restored_in:
+                if epoch := _split_epoch(view):
+                    split = self.provenance._replace(restored_in=epoch, is_split=True)
+                    return self._replace(provenance=split)
             case Consent.KEEP_RESTORED if record := view.last_record:
                 return self._replace(decision=Declared(record))
             case Consent.DISCARD_RESTORED if record := view.last_record:
@@ -131,7 +133,8 @@ class RestoreHold(NamedTuple):
         match self.decision:
             case Declared(replaces):
                 record = view.last_record or replaces
-                return view.is_standby or (record != replaces and record.node != view.node)
+                is_replaced = record != replaces and record.node != view.node
+                return is_replaced or (view.is_standby and not self.provenance.is_split)
             case Discarded(source):
                 return view.last_record != source or not self.is_held(view)
         return False
@@ -146,6 +149,11 @@ class RestoreHold(NamedTuple):
         if self.provenance.restored_in:
             return True
         return view.config.is_automatic and is_restore_in_progress(self.provenance, view.poll, view)
+
+    def is_unfinished(self, view: KeeperView) -> bool:
+        origin = view.poll.origin
+        is_recovering = view.poll.role is ServerRole.STANDBY and not self.provenance.is_split
+        return origin.is_incomplete or origin.needs_recovery or is_recovering
 
     def _may_lead(self, view: KeeperView) -> bool:
         """Return True if a server that was restored or promoted by hand needs no confirmation.
@@ -165,7 +173,7 @@ class RestoreHold(NamedTuple):
     def blocker(self, view: KeeperView) -> Blocker | None:
         """Return why the node of a held server must not lead."""
         if not self._may_lead(view):
-            return Blocker(UNFINISHED.cause if is_unfinished(view) else UNDECIDED)
+            return Blocker(self._condition(view).cause)
         if view.leads or view.hears_quorum:
             return None
         return Blocker("waits for a quorum that remembers the last primary")
@@ -174,13 +182,23 @@ class RestoreHold(NamedTuple):
         """Return the problem that asks the operator for a decision, if one is needed."""
         if not self.is_held(view) or self.decision is not None or self._may_lead(view):
             return None
-        if is_unfinished(view):
-            return UNFINISHED
-        found = conditions.RESTORED if view.is_led else conditions.RESTORED_WITHOUT_PRIMARY
-        return found.report(server=view.node)
+        return (
+            UNFINISHED
+            if self.is_unfinished(view)
+            else self._condition(view).report(server=view.node)
+        )
+
+    def _condition(self, view: KeeperView) -> Condition:
+        if self.is_unfinished(view):
+            return conditions.RESTORE_UNFINISHED
+        if self.provenance.is_split:
+            return conditions.SPLIT if view.is_led else conditions.SPLIT_WITHOUT_PRIMARY
+        return conditions.RESTORED if view.is_led else conditions.RESTORED_WITHOUT_PRIMARY
 
     def due_action(self, view: KeeperView) -> Action | None:
         match self.decision:
+            case Declared() if view.is_standby:
+                return STOP_DECLARED
             case Declared():
                 is_down = view.server.role is ServerRole.ABSENT
                 return StartPrimary(view.epoch) if view.epoch is not None and is_down else None
@@ -191,20 +209,13 @@ class RestoreHold(NamedTuple):
 
 
 def _split_epoch(view: KeeperView) -> int:
-    """Return the epoch of the local primary if it still led after it had been replaced; or 0.
-
-    The election reports that if it has met the other side's coordinator or member list. In a pair,
-    a successor that has stopped leading since is revealed only by its later record.
-    """
-    own, cluster = view.stored.record, view.cluster
-    if own is None or own.node != view.node or not view.config.is_automatic:
+    """Return the epoch of the local primary if it may have served beside its successor; or 0."""
+    stored, own, last = view.stored, view.stored.record, view.last_record
+    if own is None or last is None or not view.config.is_automatic:
         return 0
-    peer = view.payloads.get(cluster.pair_peer)
-    is_outdated = view.has_claimed and peer is not None and peer.record.epoch > own.epoch
-    is_reported = own.epoch == cluster.split_epoch and not view.leads
-    return own.epoch if is_outdated or is_reported else 0
-
-
-def is_unfinished(view: KeeperView) -> bool:
-    origin = view.poll.origin
-    return origin.is_incomplete or origin.needs_recovery or view.poll.role is ServerRole.STANDBY
+    if own.node != view.node or last.node == view.node or view.declared_in > own.epoch:
+        return 0
+    was_alone = stored.is_alone and not stored.promise_ms  # a promise limits the loss
+    is_pair = bool(view.cluster.two_node)
+    is_split = may_have_served_on(own.epoch, last.epoch, is_pair=is_pair, was_alone=was_alone)
+    return own.epoch if is_split else 0

@@ -133,7 +133,7 @@ def _is_kill_pending(state: KeeperState) -> bool:
 
 
 def _data_restored(_: Following, state: KeeperState, __: Event) -> Held | None:
-    """The data was restored or promoted outside quorumdog, or written in a split brain."""
+    """The data was restored or promoted outside quorumdog, or may stem from a split brain."""
     return Held() if state.is_operator_in_control else None
 
 

@@ -4,8 +4,9 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import ADDRESSES, Cluster, service
 from watchdog.child.resource_api import PeerFence
+from watchdog.core.terms import PAIR_STEP
 from watchdog.resources.services.rules.choice import ABSENT_MS
-from watchdog.resources.services.rules.contact import SLACK_MS
+from watchdog.resources.services.rules.contact import POWER_OFF_MS, SLACK_MS
 from watchdog.resources.services.rules.fencing import PeerFencing
 from watchdog.resources.services.rules.payload import ElectionState
 
@@ -117,6 +118,30 @@ def test_a_replica_that_may_have_missed_writes_waits_for_the_operator_and_does_n
     assert "quorumdog service promote db" in cluster.nodes["b"].waiting
     assert cluster.order("b", "promote", "db")[0]
     assert cluster.settle() == ["b promote db"]
+
+
+@pytest.mark.parametrize(
+    ("mode", "alone_ms", "is_held"),
+    [
+        ("manual", SLACK_MS // 2, False),
+        ("manual", 2 * SLACK_MS, True),
+        ("fence", 2 * SLACK_MS, False),
+        ("fence", 2 * POWER_OFF_MS, True),
+    ],
+)
+def test_a_primary_is_held_only_if_it_was_alone_for_longer_than_a_takeover(mode, alone_ms, is_held):
+    cluster = pair(DB, mode=mode)
+    cluster.away = {"b", "c"}
+    cluster.settle()
+    cluster.settle(alone_ms)
+    lose_a(cluster)
+    cluster.reboot("a")
+    cluster.election = cluster.election._replace(epoch=PAIR_STEP)
+    take_over(cluster, "operator")
+    cluster.order("b", "promote", "db")
+    cluster.settle()
+    cluster.away = {"c"}
+    assert ("a follow db" not in cluster.settle() + cluster.settle(ABSENT_MS)) == is_held
 
 
 def test_the_reply_warns_that_the_absent_peer_has_missed_a_command():

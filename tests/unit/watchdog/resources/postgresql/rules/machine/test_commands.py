@@ -154,7 +154,7 @@ def test_restored_data_can_be_discarded(server):
 
 @cases(
     ("state", "why"),
-    ordinary_data=(standby(), "no restored server"),
+    ordinary_data=(standby(), "no restored or diverged server"),
     paused=(vary(HELD, paused=True), "paused"),
     no_coordinator=(vary(HELD, coordinator=None), "no primary runs"),
     the_primary_is_down=(vary(HELD, a={"answered": None}), "no primary runs"),

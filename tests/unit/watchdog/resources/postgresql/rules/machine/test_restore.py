@@ -16,6 +16,8 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     standby,
     vary,
 )
+from watchdog.conditions import postgresql as conditions
+from watchdog.core.terms import LEFT_OUT_STEP, PAIR_STEP
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql.rules.actions import (
     Rejoin,
@@ -30,8 +32,8 @@ from watchdog.resources.postgresql.rules.machine.recovery import (
     STOP_RIVAL,
 )
 from watchdog.resources.postgresql.rules.machine.restore import (
+    STOP_DECLARED,
     STREAMING_POLLS,
-    UNDECIDED,
     UNFINISHED,
     Declared,
     Discarded,
@@ -83,23 +85,50 @@ def test_data_is_held_only_with_automatic_failover(is_automatic):
     assert polled(state, server=CRASHED, origin={"is_restoring": True}).is_held == is_automatic
 
 
-LATER = {"record": PrimaryRecord(RECORD.epoch + 1, RECORD.system, RECORD.timeline + 1, "b")}
-DEPOSED = vary(LEADER, epoch=0, coordinator=None, split_epoch=RECORD.epoch)
+def successor(step, **more):
+    return {
+        "record": PrimaryRecord(RECORD.epoch + step, RECORD.system, RECORD.timeline + 1, "b"),
+        **more,
+    }
+
+
+DEPOSED = vary(LEADER, epoch=0, coordinator="b")
+LEFT_OUT = vary(DEPOSED, b=successor(LEFT_OUT_STEP))
+TAKEN_OVER = pair(DEPOSED, b=successor(PAIR_STEP), stored={"is_alone": True, "promise_ms": 0})
+
+
+def told(state):
+    return after(state, events.ClusterChanged(state.view.cluster))
 
 
 @cases(
     "state, is_held",
-    reported=(DEPOSED, True),
-    still_leading=(vary(LEADER, split_epoch=RECORD.epoch), False),
-    another_epoch=(vary(DEPOSED, split_epoch=RECORD.epoch - 1), False),
-    manual=(vary(DEPOSED, is_automatic=False), False),
-    standby=(vary(FOLLOWER, split_epoch=RECORD.epoch), False),
-    rival_of_a_pair=(pair(LEADER, b=LATER), True),
-    steady_pair=(pair(LEADER), False),
-    ordinary_failover=(pair(LEADER, b=LATER, epoch=0, coordinator="b"), False),
+    left_out=(LEFT_OUT, True),
+    stopped=(vary(LEFT_OUT, server=CRASHED), True),
+    restarted_as_standby=(vary(LEFT_OUT, server=STANDBY), True),
+    still_leading=(vary(LEADER, b=successor(LEFT_OUT_STEP)), True),
+    ordinary_failover=(vary(DEPOSED, b=successor(PAIR_STEP)), False),
+    no_successor_yet=(DEPOSED, False),
+    declared=(vary(DEPOSED, b=successor(LEFT_OUT_STEP, declared_in=RECORD.epoch + 1)), False),
+    manual=(vary(LEFT_OUT, is_automatic=False), False),
+    standby=(vary(FOLLOWER, c=successor(LEFT_OUT_STEP)), False),
+    alone_in_a_pair=(TAKEN_OVER, True),
+    bound_by_a_promise=(vary(TAKEN_OVER, stored={"promise_ms": 7000}), False),
+    not_alone=(vary(TAKEN_OVER, stored={"is_alone": False}), False),
+    switchover_of_a_pair=(vary(TAKEN_OVER, b=successor(1)), False),
 )
-def test_a_primary_that_has_served_beside_its_successor_is_held(state, is_held):
-    assert after(state, events.ClusterChanged(state.view.cluster)).is_held == is_held
+def test_a_primary_that_may_have_served_beside_its_successor_is_held(state, is_held):
+    assert told(state).is_held == is_held
+
+
+def test_a_held_primary_that_was_restarted_as_a_standby_can_be_declared():
+    state = polled(told(LEFT_OUT), server=STANDBY, is_streaming=False)
+    assert state.hold.problem(state.view).cause == conditions.SPLIT.cause
+    assert due(state) is None
+    state = polled(after(state, Consent.KEEP_RESTORED))
+    assert due(state) is STOP_DECLARED
+    epoch = RECORD.epoch + LEFT_OUT_STEP + 1
+    assert due(polled(state, server=CRASHED, epoch=epoch)) == StartPrimary(epoch)
 
 
 def test_a_primary_that_goes_back_during_a_pause_was_restored():
@@ -173,8 +202,8 @@ def test_no_decision_is_needed_if(state):
     its_claim_has_ended_unconfirmed=vary(IN_PLACE, hold={"provenance": {"timeline": 1}}, epoch=0),
 )
 def test_held_data_does_not_lead_without_a_decision_if(state):
-    assert state.hold.blocker(state.view) == Blocker(UNDECIDED)
-    assert state.hold.problem(state.view).cause == UNDECIDED
+    assert state.hold.blocker(state.view) == Blocker(conditions.RESTORED.cause)
+    assert state.hold.problem(state.view).cause == conditions.RESTORED.cause
 
 
 def test_a_promoted_standby_waits_for_nodes_that_may_know_a_later_primary():

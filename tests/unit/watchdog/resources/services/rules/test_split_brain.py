@@ -1,0 +1,69 @@
+"""A former primary whose node was declared off keeps its data until an operator gives it up."""
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.test_promotion import filled
+from watchdog.core.terms import LEFT_OUT_STEP
+from watchdog.resources.services.rules import summary
+from watchdog.resources.services.rules.choice import ABSENT_MS
+
+
+def replaced(step=LEFT_OUT_STEP):
+    """Return a cluster in which `b` was promoted `step` terms after `a`, which is still away."""
+    cluster = filled(is_durable=True)
+    cluster.reboot("a")
+    cluster.away = {"a"}
+    cluster.election = cluster.election._replace(epoch=step)
+    cluster.elect("b")
+    assert "b promote db" in cluster.settle()
+    return cluster
+
+
+def returned(cluster):
+    cluster.away = set()
+    return cluster.settle() + cluster.settle(10 * ABSENT_MS)
+
+
+def test_after_an_ordinary_failover_the_former_primary_follows_by_itself():
+    assert returned(replaced(step=1)) == ["a start db", "a follow db"]
+
+
+def test_after_a_takeover_it_stays_stopped_and_names_the_command():
+    cluster = replaced()
+    assert returned(cluster) == []
+    alarm = summary.alarms_of(cluster.nodes["a"])["SERVICE_REPLICATION"]
+    assert alarm.endswith("`quorumdog service rejoin db` on a")
+
+
+@pytest.mark.parametrize("action", ["start", "reset", "reboot"])
+def test_only_a_rejoin_ends_the_hold(action):
+    cluster = replaced()
+    returned(cluster)
+    if action == "reboot":
+        cluster.reboot("a")
+    else:
+        assert cluster.order("a", action, "db")[0]
+    assert returned(cluster) == []
+    assert cluster.order("a", "rejoin", "db") == (True, "db starts on a as a replica")
+    assert returned(cluster) == ["a start db", "a follow db"]
+    cluster.reboot("a")
+    assert returned(cluster) == ["a start db", "a follow db"]
+
+
+def test_an_instance_that_runs_is_stopped_before_it_can_follow():
+    cluster = replaced()
+    cluster.real["a", "db"] = "running"
+    assert returned(cluster) == ["a stop db"]
+
+
+def test_a_rejoin_is_refused_without_a_hold_and_without_a_primary():
+    cluster = replaced()
+    returned(cluster)
+    assert cluster.order("c", "rejoin", "db") == (
+        False,
+        "db does not wait for a decision on this node",
+    )
+    cluster.order("b", "stop", "db")
+    cluster.settle()
+    is_accepted, why = cluster.order("a", "rejoin", "db")
+    assert (is_accepted, "has no primary" in why) == (False, True)
