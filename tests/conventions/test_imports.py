@@ -42,6 +42,7 @@ SHARED = (
     "watchdog.quorum",
     "watchdog.status",
     "watchdog.system",
+    "watchdog.terms",
     "watchdog.timing",
 )
 """What every process may import."""
@@ -54,6 +55,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "watchdog.timing": ((), ()),
     "watchdog.authkey": ((), ()),
     "watchdog.quorum": ((), ()),
+    "watchdog.terms": ((), ()),
     "watchdog.masking": ((), ()),
     "watchdog.observation": ((), ()),
     "watchdog.conditions": ((), ()),
@@ -74,6 +76,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.log.events",
             "watchdog.providers.protocol",
             "watchdog.quorum",
+            "watchdog.terms",
             "watchdog.child.resource_api",
             "watchdog.conditions",
             "watchdog.status",
@@ -211,6 +214,7 @@ PURE = (
     "watchdog.status.postgresql",
     "watchdog.core",
     "watchdog.quorum",
+    "watchdog.terms",
     "watchdog.child.resource_api",
     "watchdog.wire",
     "watchdog.system.slot_format",

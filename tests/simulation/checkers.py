@@ -18,7 +18,7 @@ from tests.simulation.node_process import NodeProcess
 from watchdog.child import packets
 from watchdog.core import effects as fx
 from watchdog.core.messages import GONE_NO, Beacon, Grant, Release, Tenure, Vote
-from watchdog.core.terms import PAIR_STEP
+from watchdog.terms import PAIR_STEP
 
 
 class Watched(Protocol):

@@ -16,8 +16,8 @@ from watchdog.core.effects import HardState
 from watchdog.core.events import Reconfigured
 from watchdog.core.members.membership import MemberEntries, MemberEntry, Membership, are_same
 from watchdog.core.settings import Member, Settings
-from watchdog.core.terms import is_before_takeover
 from watchdog.plan.model import STORED_NOTICE, MemberPlan, Plan
+from watchdog.terms import is_before_takeover
 from watchdog.timing.instant import MS, SECOND
 
 PRIORITY: Final = 1

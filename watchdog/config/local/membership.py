@@ -21,9 +21,9 @@ from typing import Any, Final
 
 from watchdog.config.errors import ConfigDiagnostic, ConfigError
 from watchdog.core.members.membership import Membership, members_digest
-from watchdog.core.terms import is_before_takeover
 from watchdog.plan.model import STORED_NOTICE
 from watchdog.quorum import Weights
+from watchdog.terms import is_before_takeover
 
 Stored = Sequence[tuple[str, int]]
 """The (name, vote weight) of each member, as stored in the node's state file."""

@@ -42,9 +42,9 @@ from watchdog.core.members.membership import (
     votes_of,
 )
 from watchdog.core.messages import Beacon, Hello, MembersRequest, ResignReply, Vote
-from watchdog.core.terms import LEFT_OUT_STEP, is_before_takeover
 from watchdog.quorum import Weights
 from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.terms import LEFT_OUT_STEP, is_before_takeover
 from watchdog.timing.instant import MS, SECOND, Instant
 
 NO_VOTE: Final = (

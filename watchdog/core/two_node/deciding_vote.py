@@ -12,7 +12,7 @@ from watchdog.core.context import NodeContext
 from watchdog.core.election.bootstrap import Bootstrap
 from watchdog.core.election.leadership import Candidacy
 from watchdog.core.messages import GONE_NO, Grant, Release
-from watchdog.core.terms import PAIR_STEP
+from watchdog.terms import PAIR_STEP
 from watchdog.timing.instant import SECOND, Instant, elapsed_hi
 
 ABSENCE_MAX_NS: Final = 5 * SECOND

@@ -11,7 +11,6 @@ from tests.integration.plans import changed, plan_for
 from tests.unit.watchdog.shell import samples
 from watchdog.core.effects import HardState
 from watchdog.core.members.membership import MemberEntry, Membership, votes_of
-from watchdog.core.terms import LEFT_OUT_STEP
 from watchdog.plan.model import STORED_NOTICE, LifecheckPlan
 from watchdog.shell.settings import (
     MembershipError,
@@ -21,6 +20,7 @@ from watchdog.shell.settings import (
     settings_for,
     with_members,
 )
+from watchdog.terms import LEFT_OUT_STEP
 from watchdog.timing.instant import MS
 
 PLAN = samples.plan(notices=(f"{STORED_NOTICE}delta is in the file", "the disk is full"))

@@ -15,7 +15,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from watchdog.core.terms import may_have_served_on
 from watchdog.observation import Unknown
 from watchdog.resources.services.rules.blockers import Blocker, quoted
 from watchdog.resources.services.rules.evidence import (
@@ -35,6 +34,7 @@ from watchdog.resources.services.rules.state import (
     ReplicationSample,
     ServiceState,
 )
+from watchdog.terms import may_have_served_on
 
 GENERATIONS_PER_PROMOTION: Final = 1_000_000
 PROMOTIONS_PER_EPOCH: Final = 1_000

@@ -22,7 +22,7 @@ from watchdog.config.local.membership import (
 )
 from watchdog.config.plan import resolve
 from watchdog.core.members.membership import MemberEntry, Membership, members_digest
-from watchdog.core.terms import LEFT_OUT_STEP
+from watchdog.terms import LEFT_OUT_STEP
 
 STORED = (("alpha", 1), ("beta", 1), ("gamma", 1))
 ADDRESSES = {"alpha": "10.0.0.11", "beta": "10.0.0.12", "gamma": "10.0.0.13"}

@@ -32,10 +32,10 @@ from watchdog.core.members.changes import BUSY, NO_LEADER, OUTDATED, UNCONFIRMED
 from watchdog.core.members.membership import Membership, members_digest, votes_of
 from watchdog.core.messages import Hello, StateRequest
 from watchdog.core.settings import LENT_MAX_MS
-from watchdog.core.terms import LEFT_OUT_STEP
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, header, write
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.status.reasons import ReasonCode
+from watchdog.terms import LEFT_OUT_STEP
 
 ALONE = (("a", 1), ("b", 0), ("c", 0))
 SILENT_MS = 20_000

@@ -19,7 +19,6 @@ from typing import Final, NamedTuple, Self
 
 from watchdog.conditions import postgresql as conditions
 from watchdog.conditions.model import Condition, Report
-from watchdog.core.terms import may_have_served_on
 from watchdog.resources.postgresql.rules.actions import Action, Rejoin, StartPrimary, StopServer
 from watchdog.resources.postgresql.rules.machine.events import (
     ActionDone,
@@ -43,6 +42,7 @@ from watchdog.resources.postgresql.rules.server import (
     ServerRole,
     conflict,
 )
+from watchdog.terms import may_have_served_on
 
 STREAMING_POLLS: Final = 5
 """If a restored server streams from the primary for this many polls in a row, it is accepted as a

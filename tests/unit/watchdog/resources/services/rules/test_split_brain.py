@@ -3,9 +3,9 @@
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.test_promotion import filled
-from watchdog.core.terms import LEFT_OUT_STEP
 from watchdog.resources.services.rules import summary
 from watchdog.resources.services.rules.choice import ABSENT_MS
+from watchdog.terms import LEFT_OUT_STEP
 
 
 def replaced(step=LEFT_OUT_STEP):

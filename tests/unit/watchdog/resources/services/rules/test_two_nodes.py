@@ -4,11 +4,11 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import ADDRESSES, Cluster, service
 from watchdog.child.resource_api import PeerFence
-from watchdog.core.terms import PAIR_STEP
 from watchdog.resources.services.rules.choice import ABSENT_MS
 from watchdog.resources.services.rules.contact import POWER_OFF_MS, SLACK_MS
 from watchdog.resources.services.rules.fencing import PeerFencing
 from watchdog.resources.services.rules.payload import ElectionState
+from watchdog.terms import PAIR_STEP
 
 DB = service("db", where="promoted", notify_timeout_ms=90_000, restarts=100)
 

@@ -17,7 +17,6 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     vary,
 )
 from watchdog.conditions import postgresql as conditions
-from watchdog.core.terms import LEFT_OUT_STEP, PAIR_STEP
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql.rules.actions import (
     Rejoin,
@@ -46,6 +45,7 @@ from watchdog.resources.postgresql.rules.server import (
     PrimaryRecord,
     Provenance,
 )
+from watchdog.terms import LEFT_OUT_STEP, PAIR_STEP
 
 LEADER = leader(hold={"provenance": Provenance(timeline=2)})
 FOLLOWER = standby(hold={"provenance": Provenance(timeline=0)})
