@@ -183,8 +183,7 @@ RESTORED_WITHOUT_PRIMARY: Final = RESTORED.variant(
     "takeover` on another node"
 )
 SPLIT: Final = RESTORED.variant(
-    cause="it was the primary when its node was declared off, and may have commits that the new "
-    "primary lacks"
+    cause="it was the primary before a takeover, and may have commits that the new primary lacks"
 )
 SPLIT_WITHOUT_PRIMARY: Final = SPLIT.variant(remedy=RESTORED_WITHOUT_PRIMARY.remedy)
 DATA_UNREADABLE: Final = Condition(

@@ -183,12 +183,6 @@ def test_a_standby_that_has_missed_commits_needs_the_operator(manual: Site) -> N
     assert "may be lost" in manual.run(standby, "takeover", "--accept-loss")
     manual.wait_for_commits(standby)
     manual.switch.power_on(primary)
-    manual.wait_for_text(primary, "may have commits that the new primary lacks")
-    manual.pair.wait(
-        "the rejoin",
-        lambda: quorumdog(manual.pair, primary, "rejoin", "--accept-loss").returncode == 0,
-        30,
-    )
     assert manual.settle() == (standby, primary)
 
 

@@ -144,9 +144,8 @@ def rejoin(name: str, *, dry_run: bool, yes: bool, **where: Any) -> None:
     """
     daemon = local.find(**where)
     body = daemon.status()
-    _service_or_exit(body, name)
-    preview = f"{name} on {body['local']} would become a replica, and lose whatever only it has"
-    _confirm_or_exit([preview], dry_run=dry_run, yes=yes)
+    preview = service_preview.of_rejoin(_service_or_exit(body, name), body)
+    _confirm_or_exit(preview, dry_run=dry_run, yes=yes)
     click.echo(_send(daemon, "rejoin", name))
 
 

@@ -1,4 +1,4 @@
-"""Describes what `service promote` and `service fenced` would put at risk."""
+"""Describes what `service promote`, `service rejoin` and `service fenced` would put at risk."""
 
 from collections.abc import Iterator
 
@@ -43,6 +43,16 @@ def _loss(node: str, record: ServiceRecordStatus, unit: str) -> str:
     if (count := record["ahead"].get(node)) is None:
         return "cannot be compared, and would lose whatever only it has"
     return f"would lose writes ({unit}: {count:,})" if count else "has no later position"
+
+
+def of_rejoin(service: ServiceStatus, body: StatusReply) -> Iterator[str]:
+    me, name, row = body["local"], service["name"], service["nodes"].get(body["local"])
+    if service["state"] != InstanceState.PROMOTED:
+        yield f"{name} has no primary to follow, so this would be refused"
+    elif row is None or row["state"] != InstanceState.STOPPED:
+        yield f"{name} is not stopped on {me}, so this would be refused"
+    else:
+        yield f"{name} on {me} would follow {service['node']}, and lose whatever only {me} has"
 
 
 def of_fencing(node: str, body: StatusReply) -> Iterator[str]:

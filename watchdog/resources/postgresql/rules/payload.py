@@ -178,6 +178,8 @@ class KeeperPayload(NamedTuple):
     is_restored: bool = False
     """The sender's data conflicts with the recorded primary, for example after a restore from a
     backup. An operator must decide which data to keep."""
+    is_split: bool = False
+    """That data is a former primary's. No operator has put it there, so no restart waits."""
     is_declared: bool = False
     """An operator has declared the sender's server the primary, which is not confirmed yet."""
     declared_in: int = 0
@@ -258,6 +260,7 @@ def write(payload: KeeperPayload) -> str:
         "pair": payload.pair,
         "fallback": payload.fallback,
         "restored": payload.is_restored,
+        "split": payload.is_split,
         "declared": payload.is_declared,
         "declared_in": payload.declared_in,
         "asks_in": payload.asks_in,
@@ -352,6 +355,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         pair=pair_report_of(extension.get("pair")),
         fallback=_fallback(extension.get("fallback")),
         is_restored=extension.get("restored") is True,
+        is_split=extension.get("split") is True,
         is_declared=extension.get("declared") is True,
         declared_in=epoch if isinstance(epoch := extension.get("declared_in"), int) else 0,
         is_reached_outdated=extension.get("outdated") is True,

@@ -209,7 +209,7 @@ class ServicePlanner:
         if not self.promotion.is_held(name):
             return f"{name} does not wait for a decision on this node"
         if not self.promotion.choices[name].promoted:
-            return f"{name} has no primary; to keep this data, use `quorumdog service promote`"
+            return f"{name} has no primary to follow; try again when `quorumdog service` shows one"
         self._step_promotion(promotion.Discarded(name))
         return ""
 
@@ -275,6 +275,8 @@ class ServicePlanner:
         for name, choice in self.promotion.choices.items():
             if choice.data.has_new_source:
                 self.apply(name, Signal.SOURCE_LOST)
+            if choice.is_held and self.services[name].state == "promoted":
+                self.apply(name, Signal.LEASE_ENDED)  # a demotion would make it follow
         self.catch_up.update(services, self.election, self.now)
         for service in (x for x in services if x.may_adopt):
             needs, may_start = (

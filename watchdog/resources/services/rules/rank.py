@@ -172,6 +172,7 @@ class DataFacts(NamedTuple):
     """The newest one, of which only a witness may know."""
     now: int
     is_disabled: bool
+    is_pair: bool = False
     is_alone: bool = False
 
 
@@ -180,7 +181,7 @@ def tracked(data: LocalData, facts: DataFacts) -> LocalData:
     service, recorded = facts.service, max(data.recorded, facts.record.generation)
     rank = _with_stamp(_with_restarts(_with_news(data.rank, facts), data.role, facts), facts)
     old, data = data.rank, data._replace(rank=rank, recorded=recorded)
-    if service.status == "promoted" and service.epoch:
+    if service.status == "promoted" and service.epoch and not is_split(data, is_pair=facts.is_pair):
         rank, role = _as_primary(data, facts)
     elif service.status == "running":
         rank, role = _as_replica(data, facts)

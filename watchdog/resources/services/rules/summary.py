@@ -170,9 +170,9 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
             )
         if planner.promotion.is_held(name):
             found[AlarmName.SERVICE_REPLICATION] = (
-                f"{name} stays stopped here: it was the primary when this node was declared off, "
-                f"and may have writes that the new primary lacks; back up its data, then run "
-                f"`quorumdog service rejoin {name}` on {planner.me}"
+                f"{name} stays stopped here: it was the primary before a takeover, and may have "
+                f"writes that the new primary lacks; run `quorumdog service rejoin {name}` on "
+                f"{planner.me} to discard them, or first back up its data"
             )
         if service.unsafe_settings:
             risk, remedy = durability.describe([*service.unsafe_settings])

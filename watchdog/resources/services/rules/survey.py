@@ -78,8 +78,10 @@ def _with_instances(
             rank = released.assumed_rank(row, choice.unranked_starts.get(node), choice.rank.newest)
         peers[node] = Instance(row, rank, sent.replication.get(name))
     leader = _coordinator_in(peers, election, "promoted")
-    is_alone = contact.is_alone(election, choice.absent)
-    facts = DataFacts(me, service, peers, leader, newest, now, choice.is_disabled, is_alone)
+    is_pair, is_alone = bool(election.pair_peer), contact.is_alone(election, choice.absent)
+    facts = DataFacts(
+        me, service, peers, leader, newest, now, choice.is_disabled, is_pair, is_alone
+    )
     data = tracked(choice.data, facts)
     for node in data.lagging & peers.keys():
         peers[node] = peers[node]._replace(rank=peers[node].rank._replace(is_syncing=True))

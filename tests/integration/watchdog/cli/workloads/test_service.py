@@ -65,6 +65,19 @@ def test_the_preview_of_a_promotion_points_out_a_missing_quorum(tmp_path, has_qu
     assert ("refused until" in found.stdout) != has_quorum
 
 
+@pytest.mark.parametrize(
+    ("state", "own", "text"),
+    [
+        ("promoted", "stopped", "and lose whatever only alpha has"),
+        ("promoted", "promoted", "is not stopped on alpha"),
+        ("stopped", "stopped", "has no primary"),
+    ],
+)
+def test_the_preview_of_a_rejoin_names_the_loss_or_the_refusal(tmp_path, state, own, text) -> None:
+    body = with_app(where="promoted", state=state, place={"state": own})
+    assert text in run(tmp_path, [body], "rejoin", "app", "--dry-run").stdout
+
+
 @pytest.mark.parametrize(("node", "is_unknown"), [("beta", False), ("btea", True)])
 def test_the_preview_of_a_fence_points_out_a_wrong_node(tmp_path, node, is_unknown) -> None:
     found = run(tmp_path, [waiting_for_beta()], "fenced", node, "--dry-run")

@@ -120,6 +120,7 @@ def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
         disk=state.disks.published(view, record),
         pair=_pair_report(state, record),
         is_restored=state.is_held,
+        is_split=state.hold.provenance.is_split,
         asks_in=selection.request_to_peers(state) or 0,
     )
 

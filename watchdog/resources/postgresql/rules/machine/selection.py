@@ -271,7 +271,7 @@ def awaited_restore(state: KeeperState, record: PrimaryRecord) -> str | None:
     if record == state.standby.restored:
         return record.node
     is_restart = _is_restart(state, record)
-    restored = (node for node, payload in state.view.payloads.items() if payload.is_restored)
+    restored = (node for node, x in state.view.payloads.items() if x.is_restored and not x.is_split)
     return min((node for node in restored if is_restart or node == record.node), default=None)
 
 

@@ -32,7 +32,7 @@ def test_after_a_takeover_it_stays_stopped_and_names_the_command():
     cluster = replaced()
     assert returned(cluster) == []
     alarm = summary.alarms_of(cluster.nodes["a"])["SERVICE_REPLICATION"]
-    assert alarm.endswith("`quorumdog service rejoin db` on a")
+    assert "; run `quorumdog service rejoin db` on a " in alarm
 
 
 @pytest.mark.parametrize("action", ["start", "reset", "reboot"])

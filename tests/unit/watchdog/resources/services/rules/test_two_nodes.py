@@ -144,6 +144,21 @@ def test_a_primary_is_held_only_if_it_was_alone_for_longer_than_a_takeover(mode,
     assert ("a follow db" not in cluster.settle() + cluster.settle(ABSENT_MS)) == is_held
 
 
+def test_a_primary_that_hears_of_its_successor_before_it_resigns_is_stopped_without_a_demotion():
+    cluster, other_side = pair(DB, mode="manual"), pair(DB, mode="manual")
+    cluster.away = {"b", "c"}
+    cluster.settle()
+    cluster.settle(2 * SLACK_MS)
+    lose_a(other_side)
+    other_side.election = other_side.election._replace(epoch=PAIR_STEP)
+    assert take_over(other_side, "operator") == ["b promote db"]
+    cluster.payloads["b"], cluster.away, cluster.done = other_side.payloads["b"], {"c"}, []
+    for _ in range(5):
+        cluster.step("a")
+    assert cluster.done == ["a stop db"]
+    assert cluster.nodes["a"].promotion.is_held("db")
+
+
 def test_the_reply_warns_that_the_absent_peer_has_missed_a_command():
     cluster = pair()
     assert "unreachable" not in cluster.order("a", "stop", "app")[1]

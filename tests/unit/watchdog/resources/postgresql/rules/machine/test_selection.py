@@ -255,6 +255,7 @@ def test_a_failover_waits_for_a_node_that_may_have_better_data(state, why):
         "c",
     ),
     only_a_standby_was_restored=(elected(c={"is_restored": True}, seen_leading=None), "b"),
+    former_primary_is_held=(elected(c={"is_restored": True, "is_split": True}, **RESTARTED), "b"),
     stop_was_witnessed=(elected(c={"is_restored": True}, is_stopped=True), "b"),
     policy_is_of_an_earlier_primary=(
         elected(c=None, w={"record": OLDER._replace(timeline=1), "policy": SYNCHRONOUS}),
