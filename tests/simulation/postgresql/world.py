@@ -147,7 +147,6 @@ class PostgresWorld(World):
             holder = self.holder
             if holder is None or not holder.postgres.accepts_writes:
                 return False
-            self._discard_split_data()
             timeline = holder.postgres.instance.target
             commit = timeline.first_commit_after(timeline.begin, start)
             expected = (server for server in self.servers if not _is_held_back(server, timeline))
@@ -173,6 +172,7 @@ class PostgresWorld(World):
             if self.heap.now > deadline:
                 states = "; ".join(self._describe(machine) for machine in self.machines)
                 raise Violation(checker, f"not within {limit_ns // SECOND} s. {states}")
+            self._discard_split_data()
             self.advance(POLL_NS)
 
     @staticmethod

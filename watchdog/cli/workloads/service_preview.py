@@ -48,11 +48,10 @@ def _loss(node: str, record: ServiceRecordStatus, unit: str) -> str:
 def of_rejoin(service: ServiceStatus, body: StatusReply) -> Iterator[str]:
     me, name, row = body["local"], service["name"], service["nodes"].get(body["local"])
     if service["state"] != InstanceState.PROMOTED:
-        yield f"{name} has no primary to follow, so this would be refused"
+        yield f"warning: this is refused while {name} has no primary"
     elif row is None or row["state"] != InstanceState.STOPPED:
-        yield f"{name} is not stopped on {me}, so this would be refused"
-    else:
-        yield f"{name} on {me} would follow {service['node']}, and lose whatever only {me} has"
+        yield f"warning: this is refused unless `status` asks for it on {me}"
+    yield f"{name} on {me} would become a replica, and lose whatever only {me} has"
 
 
 def of_fencing(node: str, body: StatusReply) -> Iterator[str]:

@@ -101,7 +101,8 @@ class OcfEnvironment:
             if name in self._notifying:
                 continue
             is_acting = name in self._acting
-            if not services[name].is_up or (is_acting and services[name].status == "stopping"):
+            is_excluded = not services[name].is_up or self._planner.promotion.is_held(name)
+            if is_excluded or (is_acting and services[name].status == "stopping"):
                 notifier.queue.clear()
             elif notifier.queue and not is_acting:
                 task = self._tasks.create_task(self._notify(name, notifier))

@@ -89,6 +89,8 @@ class DataRank(NamedTuple):
     until a clean stop."""
     was_alone: bool = False
     """As the primary of a pair, it has served without its peer for longer than a takeover takes."""
+    was_held: bool = False
+    """An operator has forced this instance while it was held. If that lapses, it is held again."""
 
 
 class ServiceRecord(NamedTuple):

@@ -209,7 +209,10 @@ class ServicePlanner:
         if not self.promotion.is_held(name):
             return f"{name} does not wait for a decision on this node"
         if not self.promotion.choices[name].promoted:
-            return f"{name} has no primary to follow; try again when `quorumdog service` shows one"
+            return (
+                f"{name} has no primary to follow; wait for one or, to keep this node's data, "
+                f"run `quorumdog service promote {name}`"
+            )
         self._step_promotion(promotion.Discarded(name))
         return ""
 

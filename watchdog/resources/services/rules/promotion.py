@@ -215,7 +215,8 @@ def _with_event(state: PromotionState, event: Event) -> PromotionState:
             for name in recorders.keys() & copies.keys():
                 recorders[name] = recorder.saved(recorders[name], copies[name].record)
         case Forced(name, epoch):
-            choices[name] = choices[name]._replace(data=forced(choices[name].data, epoch))
+            choice = choices[name]
+            choices[name] = choice._replace(data=forced(choice.data, epoch, is_held=choice.is_held))
         case Discarded(name):
             choices[name] = choices[name]._replace(data=discarded(choices[name].data))
         case _:

@@ -198,9 +198,9 @@ def before_writes(data: LocalData, service: ServiceState) -> DataRank:
     return data.rank._replace(unlogged=data.rank.unlogged or JUST_UNLOGGED)
 
 
-def forced(data: LocalData, epoch: int) -> LocalData:
+def forced(data: LocalData, epoch: int, *, is_held: bool) -> LocalData:
     """Rank this instance above all others, because an operator has chosen its data."""
-    rank = _promoted(data, epoch)
+    rank = _promoted(data, epoch)._replace(was_held=is_held or data.rank.was_held)
     return data._replace(rank=rank._replace(saved=rank.generation, is_forced=True))
 
 
@@ -212,9 +212,11 @@ def is_split(data: LocalData, *, is_pair: bool) -> bool:
     """Return True if this former primary may have writes from a split brain."""
     rank = data.rank
     epoch, successor = _epoch_of(rank.generation), _epoch_of(rank.newest)
-    if not rank.is_source or epoch <= data.discarded:
+    if not rank.is_source or rank.is_forced or epoch <= data.discarded:
         return False
-    return may_have_served_on(epoch, successor, is_pair=is_pair, was_alone=rank.was_alone)
+    return rank.was_held or may_have_served_on(
+        epoch, successor, is_pair=is_pair, was_alone=rank.was_alone
+    )
 
 
 def _epoch_of(generation: int) -> int:
@@ -232,8 +234,8 @@ def _advanced(rank: DataRank, generation: int, stamp: int = 0) -> DataRank:
 
 
 def _completed(rank: DataRank, generation: int) -> DataRank:
-    rank = rank._replace(is_live=True, is_source=False, is_syncing=False, was_alone=False)
-    return _advanced(rank, generation)
+    rank = rank._replace(is_live=True, is_source=False, is_syncing=False)
+    return _advanced(rank._replace(was_alone=False, was_held=False), generation)
 
 
 def _with_news(rank: DataRank, facts: DataFacts) -> DataRank:
@@ -282,7 +284,7 @@ def _as_primary(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
     last = data.role if isinstance(data.role, Writing) else Writing()
     is_claimed = rank.generation < data.recorded
     if is_claimed or rank.is_forced or not (rank.is_live and rank.is_source):
-        rank = _promoted(data, service.epoch)._replace(is_live=True)
+        rank = _promoted(data, service.epoch)._replace(is_live=True, was_held=False)
         last = last._replace(replicas=frozenset(), within_reach=frozenset())
     own = Instance(ServiceRow(), rank)
     samples = {name: peer.sample for name, peer in peers.items() if peer.sample}

@@ -69,13 +69,16 @@ def test_the_preview_of_a_promotion_points_out_a_missing_quorum(tmp_path, has_qu
     ("state", "own", "text"),
     [
         ("promoted", "stopped", "and lose whatever only alpha has"),
-        ("promoted", "promoted", "is not stopped on alpha"),
+        ("promoted", "promoted", "is refused unless"),
         ("stopped", "stopped", "has no primary"),
     ],
 )
-def test_the_preview_of_a_rejoin_names_the_loss_or_the_refusal(tmp_path, state, own, text) -> None:
+def test_the_preview_of_a_rejoin_names_the_loss_and_any_obstacle(
+    tmp_path, state, own, text
+) -> None:
     body = with_app(where="promoted", state=state, place={"state": own})
-    assert text in run(tmp_path, [body], "rejoin", "app", "--dry-run").stdout
+    printed = run(tmp_path, [body], "rejoin", "app", "--dry-run").stdout
+    assert (text in printed, "lose whatever" in printed) == (True, True)
 
 
 @pytest.mark.parametrize(("node", "is_unknown"), [("beta", False), ("btea", True)])

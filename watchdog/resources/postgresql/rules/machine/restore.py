@@ -215,7 +215,8 @@ def _split_epoch(view: KeeperView) -> int:
         return 0
     if own.node != view.node or last.node == view.node or view.declared_in > own.epoch:
         return 0
-    was_alone = stored.is_alone and not stored.promise_ms  # a promise limits the loss
+    is_limited = stored.promise_ms or (stored.policy and stored.policy.is_synchronous)
+    was_alone = stored.is_alone and not is_limited
     is_pair = bool(view.cluster.two_node)
     is_split = may_have_served_on(own.epoch, last.epoch, is_pair=is_pair, was_alone=was_alone)
     return own.epoch if is_split else 0

@@ -67,3 +67,35 @@ def test_a_rejoin_is_refused_without_a_hold_and_without_a_primary():
     cluster.settle()
     is_accepted, why = cluster.order("a", "rejoin", "db")
     assert (is_accepted, "has no primary" in why) == (False, True)
+
+
+def without_successor():
+    cluster = replaced()
+    returned(cluster)
+    cluster.crash("b", "db")
+    cluster.away = {"b"}
+    return cluster
+
+
+def test_an_operator_keeps_the_held_data_by_promoting_it():
+    cluster = without_successor()
+    cluster.election = cluster.election._replace(coordinator=None)
+    cluster.settle()
+    assert cluster.order("a", "promote", "db")[0]
+    assert "a promote db" in cluster.run_elections() + cluster.run_elections(ABSENT_MS)
+    assert cluster.nodes["a"].services["db"].state == "promoted"
+    assert not cluster.nodes["a"].promotion.ranks["db"].was_held
+
+
+def test_a_forced_promotion_that_comes_too_late_leaves_the_data_held():
+    cluster = without_successor()
+    cluster.elect("c")
+    for _ in range(30):
+        cluster.step("a")
+        cluster.step("c")
+        if cluster.nodes["c"].services["db"].status == "promoting":
+            break
+    assert cluster.order("a", "promote", "db")[0]
+    done = cluster.run_elections() + cluster.run_elections(10 * ABSENT_MS)
+    assert ("c promote db" in done, "a follow db" in done) == (True, False)
+    assert cluster.nodes["a"].promotion.is_held("db")

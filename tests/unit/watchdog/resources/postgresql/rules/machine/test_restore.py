@@ -45,6 +45,7 @@ from watchdog.resources.postgresql.rules.server import (
     PrimaryRecord,
     Provenance,
 )
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 from watchdog.terms import LEFT_OUT_STEP, PAIR_STEP
 
 LEADER = leader(hold={"provenance": Provenance(timeline=2)})
@@ -114,6 +115,7 @@ def told(state):
     standby=(vary(FOLLOWER, c=successor(LEFT_OUT_STEP)), False),
     alone_in_a_pair=(TAKEN_OVER, True),
     bound_by_a_promise=(vary(TAKEN_OVER, stored={"promise_ms": 7000}), False),
+    commits_have_waited=(vary(TAKEN_OVER, stored={"policy": CommitPolicy("b", waits=True)}), False),
     not_alone=(vary(TAKEN_OVER, stored={"is_alone": False}), False),
     switchover_of_a_pair=(vary(TAKEN_OVER, b=successor(1)), False),
 )

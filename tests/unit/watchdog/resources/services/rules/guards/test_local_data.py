@@ -72,7 +72,7 @@ def test_a_reboot_ends_what_was_only_in_memory():
 
 
 def test_an_operators_choice_outranks_every_known_generation():
-    rank = forced(LocalData(live(is_syncing=True).rank, recorded=LATER), 1).rank
+    rank = forced(LocalData(live(is_syncing=True).rank, recorded=LATER), 1, is_held=False).rank
     assert rank.generation > LATER
     assert rank == live(rank.generation, saved=rank.generation, is_source=True, is_forced=True).rank
 
