@@ -394,7 +394,10 @@ class Candidacy:
         ctx = self._ctx
         reason = self._refusal_of(peer, ask, now)
         left_ms = -(-ctx.voter.promise_left_ns(now) // MS)
-        reply = PreVoteReply(ask.rid, not reason, ctx.store.term, reason, max(0, left_ms))
+        # Nodes that have yet to learn that they were left out must stay below this term.
+        is_outdated = peer in ctx.roster.left_out and ask.digest != ctx.roster.digest
+        term = 0 if is_outdated else ctx.store.term
+        reply = PreVoteReply(ask.rid, not reason, term, reason, max(0, left_ms))
         ctx.send(peer, reply, now)
 
     def _refusal_of(self, peer: str, ask: PreVote, now: Instant) -> str:

@@ -100,6 +100,8 @@ class PeerHandler:
             roster.message_arrived(peer, now)
         if self._parts.state.now is State.IN_NW_TROUBLE and not isinstance(message, Release):
             return
+        if self._vote_removal.is_restarting and isinstance(message, PreVote | Vote | Beacon):
+            return  # even a refusal would spread the new term among the nodes with the old list
         self._dispatch(peer, message, now)
 
     def _dispatch(self, peer: str, message: Message, now: Instant) -> None:

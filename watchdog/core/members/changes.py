@@ -74,6 +74,11 @@ class VoteRemoval:
         self._rid: int | None = None
         self._exit_ns: int | None = None
 
+    @property
+    def is_restarting(self) -> bool:
+        """True once this process has given up its member list, and so must not vote."""
+        return self._digest is not None
+
     def update_alarm(self) -> None:
         out = self._parts.out
         if names := _sorted_names(self._parts.roster.left_out):
