@@ -147,6 +147,9 @@ class RollingRestart:
         click.echo("Plan:" if steps else "no server needs a restart; --all restarts them anyway")
         for number, step in enumerate(steps, 1):
             click.echo(printable(f"  {number}. {describe(step, servers)}"))
+        if any(step.in_place is InPlace.NO_SUCCESSOR for step in steps):
+            for name, obstacle in switchover.obstacles(self._body).items():
+                click.echo(printable(f"{name} cannot take over: {obstacle['text']}"))
         if steps:
             click.echo("Each step ends the sessions on the server that it restarts.")
         if steps and RoleCode.SYNCHRONOUS_STANDBY in _roles(self._body).values():

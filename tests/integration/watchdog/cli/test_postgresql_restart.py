@@ -20,7 +20,7 @@ class Cluster:
         self.socket = folder / "s"
         self.surveys = {x: {"pid": 1, "running": [100], "configured": [50]} for x in "abc"}
         self.planned, self.changes, self.objections = [], [], {}
-        self.health, self.problems = [], []
+        self.health, self.problems, self.obstacles = [], [], {}
         self.on_restart = lambda node: self.surveys[node].update(pid=2, running=[50])
 
     def run(self, *words):
@@ -32,7 +32,10 @@ class Cluster:
     def answer(self, request):
         verb, action = request["verb"], request.get("action")
         if verb == "status":
-            body = led_by_a() | {"coordinator_ready": True, "planned_work": self.planned}
+            body = led_by_a(**self.obstacles) | {
+                "coordinator_ready": True,
+                "planned_work": self.planned,
+            }
             for row, role in zip(body["nodes"], ("primary", "standby", "standby"), strict=True):
                 row |= {"reachable": True, "postgresql": {"role_code": role}}
                 row |= {"healthy": True, "eligible": True}
@@ -65,6 +68,15 @@ def test_without_a_confirmation_it_only_prints_the_plan(cluster, words, code):
     done = cluster.run(*words)
     assert (done.exit_code, cluster.changes) == (code, [])
     assert "1. restart the primary a in place (max_connections)" in done.stdout
+
+
+def test_the_plan_says_why_no_standby_can_take_over(cluster):
+    for survey in cluster.surveys.values():
+        survey["configured"] = [200]
+    cluster.obstacles = dict.fromkeys("bc", "drill_failed")
+    printed = cluster.run("--dry-run").stdout
+    assert "because no standby can take over" in printed
+    assert "b cannot take over: drill_failed" in printed
 
 
 def test_the_progress_has_the_numbers_of_the_plan(cluster):
