@@ -169,8 +169,8 @@ RESTORED: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="The server's data no longer continues that of the cluster. An operator must choose "
-    "which to keep.",
+    meaning="The server's data was restored, or it is a former primary that may have served on "
+    "after `form --without`. An operator must choose which data to keep.",
     confirm="Compare the timelines and checkpoints that `pg_controldata` prints on each node.",
     cause="its data was restored or promoted outside quorumdog",
     remedy="to keep that data, run `quorumdog takeover` on {server}; otherwise run `quorumdog "
@@ -183,7 +183,9 @@ RESTORED_WITHOUT_PRIMARY: Final = RESTORED.variant(
     "takeover` on another node"
 )
 SPLIT: Final = RESTORED.variant(
-    cause="it was the primary before a takeover, and may have commits that the new primary lacks"
+    cause="it was the primary before a takeover, and may have commits that the new primary lacks",
+    remedy="to discard them, run `quorumdog rejoin` on {server}; to discard those of the new "
+    "primary instead, run `quorumdog takeover` there",
 )
 SPLIT_WITHOUT_PRIMARY: Final = SPLIT.variant(remedy=RESTORED_WITHOUT_PRIMARY.remedy)
 DATA_UNREADABLE: Final = Condition(

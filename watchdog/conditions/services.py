@@ -160,7 +160,8 @@ SERVICE_REPLICATION: Final = Condition(
     meaning="A Redis or MariaDB replica has not replicated for 5 s, a server has not reported its "
     "position for 30 s, no quorum has stored for 30 s which replicas are complete, or a former "
     "primary waits for `service rejoin`. A failover may wait (docs/replication.md#promotion).",
-    confirm="Run `INFO replication` in Redis, or `SHOW REPLICA STATUS` in MariaDB.",
+    confirm="If the server runs, use `INFO replication` in Redis, or `SHOW REPLICA STATUS` in "
+    "MariaDB.",
     cause=OWN_MESSAGE,
     remedy="repair the replication on {node}",
     traits=Trait.OWN_REMEDY,

@@ -59,7 +59,7 @@ def reinstalled_machine(world: World, server: Server) -> None:
 def forget_state(world: World, machine: Any) -> None:
     """Only one machine in a round loses the daemon's files: a quorum cannot survive more."""
     if world.amnesiac in (None, machine):
-        world.amnesiac = machine
+        world.amnesiac, world.may_skip_terms = machine, True
         machine.lose_power()
         wipe(world, machine, world.rng)
         machine.keeper.stored = None

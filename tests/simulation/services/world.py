@@ -43,6 +43,8 @@ class ServiceWorld(World):
         super().__init__(mix)
         self.servers: list[Server] = [x.server for x in self.machines if x.has_services]
         self.amnesiac: ServiceMachine | None = None
+        self.may_skip_terms = bool(mix.two_node)
+        """Only a takeover or a recovery from lost state may leave a former primary held."""
         self.damaged: set[Server] = set()
         """The servers whose files were lost or replaced since the service was last complete."""
         self.backups: dict[Server, DataDirectory] = {}
@@ -154,7 +156,7 @@ class ServiceWorld(World):
         best.machine.keeper.command("reset")
         if primary := self.primary:
             for server in self.servers:
-                if self.mix.two_node:  # only there does the operator declare a node off
+                if self.may_skip_terms:
                     server.machine.keeper.command("rejoin")
                 if isinstance(server, Mariadb) and server is not primary:
                     _repair_replica(server, primary)

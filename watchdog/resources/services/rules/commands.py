@@ -42,6 +42,8 @@ def execute(
         text = f"{name} may run again"
         if planner.is_disabled(planner.services[name]):
             text = f"{name} starts when the services that it needs are started, too"
+        if planner.promotion.is_held(name):
+            text += f", but on {planner.me} only after `quorumdog service rejoin {name}`"
     if (peer := planner.election.pair_peer) and not planner.election.peers:
         text += f"; {peer} is unreachable, and does not know of this if it takes over alone"
     return True, text + released.witness_warning(planner.election, planner.me)

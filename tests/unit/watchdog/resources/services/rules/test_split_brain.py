@@ -50,6 +50,12 @@ def test_only_a_rejoin_ends_the_hold(action):
     assert returned(cluster) == ["a start db", "a follow db"]
 
 
+def test_the_reply_to_a_start_names_the_hold():
+    cluster = replaced()
+    returned(cluster)
+    assert "on a only after `quorumdog service rejoin db`" in cluster.order("a", "start", "db")[1]
+
+
 def test_an_instance_that_runs_is_stopped_before_it_can_follow():
     cluster = replaced()
     cluster.real["a", "db"] = "running"
