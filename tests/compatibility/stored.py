@@ -294,11 +294,6 @@ def explained(directory):
     return {"why": why, "history": events[-10:], "history --moves": moves}
 
 
-def _has_same_items(old, new):
-    """A record that is stored as a list may gain flags at its end, if they are off."""
-    return len(new) >= len(old) and all(item is False for item in new[len(old) :])
-
-
 def lost(old, new, path=""):
     """Describe each part of the JSON value `old` that `new` lacks. Sentences may be reworded."""
     if isinstance(old, dict) and isinstance(new, dict):
@@ -307,8 +302,8 @@ def lost(old, new, path=""):
                 yield from lost(value, new[key], f"{path}.{key}")
             else:
                 yield f"{path}.{key} is missing"
-    elif isinstance(old, list) and isinstance(new, list) and _has_same_items(old, new):
-        for index, (value, other) in enumerate(zip(old, new, strict=False)):
+    elif isinstance(old, list) and isinstance(new, list) and len(old) == len(new):
+        for index, (value, other) in enumerate(zip(old, new, strict=True)):
             yield from lost(value, other, f"{path}[{index}]")
     elif old != new and not (isinstance(old, str) and isinstance(new, str) and " " in old):
         yield f"{path} was {old!r} and is {new!r}"

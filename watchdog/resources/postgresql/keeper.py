@@ -68,6 +68,7 @@ class KeeperStateFile:
     def save(self, stored: KeeperRecord) -> None:
         """Write the state durably. Raises OSError."""
         values = stored._asdict() | {"policy": encoded_policy(stored.policy)}
+        *values["provenance"], values["is_split"] = stored.provenance  # the list keeps its length
         values = {RECORD_KEY: values.pop("record"), **values}
         self._file.write(json.dumps(values, ensure_ascii=False).encode())
 
@@ -79,7 +80,8 @@ def _decode_state(payload: bytes | None) -> KeeperRecord:
     known = {key: values[key] for key in KeeperRecord._fields if key in values}  # may be missing
     known["policy"] = policy_of(values.get("policy"))
     known["record"] = PrimaryRecord(*values[RECORD_KEY]) if values[RECORD_KEY] else None
-    known["provenance"] = Provenance(*values.get("provenance", ())[: len(Provenance._fields)])
+    provenance = Provenance(*values.get("provenance", ())[: len(Provenance._fields)])
+    known["provenance"] = provenance._replace(is_split=values.get("is_split", False))
     return KeeperRecord(**known)
 
 

@@ -24,6 +24,7 @@ from watchdog.resources.postgresql.rules.payload import NO_RECORD, KeeperPayload
 from watchdog.resources.postgresql.rules.server import (
     KeeperRecord,
     PrimaryRecord,
+    Provenance,
     ServerRole,
     ServerState,
 )
@@ -344,7 +345,13 @@ def test_a_new_state_file_loads_as_an_empty_record(descriptor: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "stored", [KNOWN, KeeperRecord(PrimaryRecord(9, 7, 2, "b")), KeeperRecord()]
+    "stored",
+    [
+        KNOWN,
+        KeeperRecord(PrimaryRecord(9, 7, 2, "b")),
+        KeeperRecord(),
+        KeeperRecord(provenance=Provenance(2, restored_in=9, is_split=True)),
+    ],
 )
 def test_the_last_record_is_read_again(stored: KeeperRecord, descriptor: int) -> None:
     """By the next process."""
