@@ -148,34 +148,32 @@ def test_clients_are_reset_after_a_partition_even_if_the_old_sockets_are_gone(
     _expect_errors(pairs)
 
 
-def test_the_successor_resets_the_clients_of_a_holder_that_stays_unreachable(
-    cluster: SystemCluster, service: SilentService
-) -> None:
-    """Further connections make the list so long that its transfer shows in the TCP counters."""
+def test_the_successor_resets_the_clients_of_a_holder_that_stays_unreachable() -> None:
+    """The list shows in the TCP counters: a witness gets the same heartbeats, but no list."""
+    nodes = {"gamma": 'role = "witness"'}
+    with run_cluster(3, nodes=nodes) as cluster, SilentService(cluster) as service:
+        (standby,) = {"alpha", "beta"} - {service.node}
 
-    def delivered_bytes() -> dict[str, int]:
-        query = ["ss", "-HtniO", "state", "established", "( sport = :9000 or dport = :9000 )"]
-        report = run(cluster.lab.command(service.node, query))
-        found = re.findall(r"(\S+:\d+ +\S+:\d+) .*bytes_acked:(\d+)", report)
-        return {" ".join(ends.split()): int(count) for ends, count in found}
+        def surplus() -> int:
+            query = ["ss", "-HtniO", "state", "established", "( sport = :9000 or dport = :9000 )"]
+            report = run(cluster.lab.command(service.node, query))
+            found = re.findall(r"\S+:\d+ +(\S+):\d+ .*bytes_acked:(\d+)", report)
+            sent = {address: int(count) for address, count in found}
+            return sent[cluster.address(standby)] - sent[cluster.address("gamma")]
 
-    def is_copied() -> bool:
-        return sum(n - before.get(ends, 0) > 8000 for ends, n in delivered_bytes().items()) == 2
+        def expect_copy(more: int, size: int) -> None:
+            for _ in range(more):
+                service.connect(VIP)
+            until("the standby has the list", lambda: surplus() - before > size, PATIENCE_S)
 
-    pairs, before = service.connect_each_kind(), delivered_bytes()
-    for _ in range(250):
-        service.connect(VIP)
-    until("both standbys have the list", is_copied, PATIENCE_S)
-    others = [name for name in cluster.names if name != service.node]
-    for other in others:
-        cluster.block(service.node, other)
-    try:
+        pairs, before = service.connect_each_kind(), surplus()
+        expect_copy(150, 5000)
+        expect_copy(100, 13_000)  # more than the longest list, so one list has arrived whole
+        for other in standby, "gamma":
+            cluster.block(service.node, other)
         for client, _ in pairs:
             with pytest.raises(ConnectionError):
                 client.recv(1)
-    finally:
-        for other in others:
-            cluster.unblock(service.node, other)
 
 
 def test_a_tickle_does_not_harm_a_connection_to_the_holder(service: SilentService) -> None:
