@@ -29,6 +29,12 @@ def quorumdog(cluster: SystemCluster, name: str, *words: str) -> subprocess.Comp
     )
 
 
+def is_alone(body) -> bool:
+    """Return True once a status shows no peer. `form --without` also needs the links closed."""
+    heard = [x for x in body["nodes"] if x["reachable"] or x["reason_code"] == "silent"]
+    return body["coordinator"] is None and len(heard) == 1
+
+
 def switch_over(
     cluster: SystemCluster, at: str, *options: str, to: str | None = None, seconds: float = READY_S
 ) -> None:

@@ -140,6 +140,9 @@ class ClusterView(NamedTuple):
     or no other node can."""
     served_epoch: int = 0
     """The last epoch in which this node has served since `vote_since_ms`, or 0."""
+    declared_off: tuple[str, ...] = ()
+    """The members that a takeover has left out: those without a vote, or the peer of a pair until
+    it supports this node again."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

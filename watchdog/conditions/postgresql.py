@@ -183,7 +183,7 @@ RESTORED_WITHOUT_PRIMARY: Final = RESTORED.variant(
     "takeover` on another node"
 )
 SPLIT: Final = RESTORED.variant(
-    cause="it was the primary before a takeover, and may have commits that the new primary lacks",
+    cause="it was declared off as the primary, and may have commits that the new primary lacks",
     remedy="to discard them, run `quorumdog rejoin` on {server}; to discard those of the new "
     "primary instead, run `quorumdog takeover` there",
 )

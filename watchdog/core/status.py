@@ -196,6 +196,7 @@ def cluster_view(
         peer_fence=peer_fence,
         vote_since_ms=vote.since_ns // MS,
         served_epoch=vote.served_epoch,
+        declared_off=(pair_peer,) if vote.is_peer_declared_off else roster.left_out,
         incarnation=parts.ctx.inc[:8].hex(),
         peer_exited=bool(pair_peer) and roster.lost_reason(pair_peer, now) is LostReason.GONE,
         isolated=bool(pair_peer and why_isolated(parts)),

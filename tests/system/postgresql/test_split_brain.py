@@ -12,7 +12,8 @@ from harness.cluster import VIPS, diagnosed, open_cluster
 from harness.databases import Databases
 from harness.hosts import create_hosts
 from harness.safety import expect_safe
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import is_alone, quorumdog
+from watchdog.cli.demo.lab import run
 
 TABLE = '[postgresql]\ndata = "{home}/pg"\nlag_max_mib = "any"\n'
 WAIT_S = 60
@@ -42,25 +43,36 @@ class SplitCluster:
         sql = f"insert into rows select {row} on conflict do nothing"
         self.cluster.wait(f"a commit on {name}", lambda: self.ask(name, sql) is not None, WAIT_S)
 
-    def split(self):
+    def split(self, *, on_both_sides):
         if "gamma" not in self.others:
             caught_up = "alone=false"
             self.cluster.wait(caught_up, lambda: caught_up in self.cluster.log("alpha"), WAIT_S)
         self.cluster.wait("a complete standby", lambda: not self.problems("beta"), WAIT_S)
+        if on_both_sides:
+            self.remove_witness()
         self.insert("alpha", 1)
         self.wait_for_rows("beta", "1")
         for name in self.others:
             self.cluster.block("beta", name)
             self.cluster.block(name, "beta")
 
-        def is_alone():
-            body = self.cluster.status("beta")
-            return body["coordinator"] is None and sum(x["reachable"] for x in body["nodes"]) == 1
-
-        self.cluster.wait("beta alone", is_alone, WAIT_S)
-        self.run("beta", "form", "--without", ",".join(self.others), "--yes")
+        self.continue_alone("beta", self.others)
+        if on_both_sides:
+            self.continue_alone("alpha", ["beta"])
         self.insert("beta", 2)
         self.insert("alpha", 3)
+
+    def remove_witness(self):
+        """Only after an online change does one side adopt the member list of the other."""
+        nodes = self.cluster.cluster
+        config = "--config", str(nodes.config("alpha"))
+        run(nodes.command("alpha", "node", "remove", "gamma", *config))
+        self.cluster.stop("gamma", WAIT_S)
+        self.others = ["alpha"]
+
+    def continue_alone(self, name, lost):
+        self.cluster.wait(f"{name} alone", lambda: is_alone(self.cluster.status(name)), WAIT_S)
+        self.run(name, "form", "--without", ",".join(lost), "--yes")
 
     def heal(self):
         for name in self.others:
@@ -75,10 +87,10 @@ class SplitCluster:
     def wait_until_alone(self):
         """Until then, a pair loses no more than `lag_max_mib` allows."""
 
-        def is_alone():
+        def is_stored():
             return self.cluster.log("alpha").rpartition("alone=")[2].startswith("true")
 
-        self.cluster.wait("alpha alone", is_alone, WAIT_S)
+        self.cluster.wait("alpha alone", is_stored, WAIT_S)
 
     def wait_until_held(self):
         def is_held():
@@ -99,7 +111,7 @@ class SplitCluster:
 
 
 @contextmanager
-def split_cluster(*, has_witness: bool) -> Iterator[SplitCluster]:
+def split_cluster(*, has_witness: bool, on_both_sides: bool = False) -> Iterator[SplitCluster]:
     nodes = {"alpha": "priority = 9", "beta": "priority = 8"}
     nodes |= {"gamma": 'role = "witness"'} if has_witness else {}
     mode = "" if has_witness else 'two_node = "manual"'
@@ -115,7 +127,7 @@ def split_cluster(*, has_witness: bool) -> Iterator[SplitCluster]:
             assert cluster.wait_healthy(WAIT_S) == "alpha"
             site = SplitCluster(cluster, databases)
             with diagnosed(cluster, lambda: None):
-                site.split()
+                site.split(on_both_sides=on_both_sides)
                 yield site
         finally:
             cluster.stop_all()
@@ -152,6 +164,15 @@ def test_an_operator_discards_the_commits_of_a_primary_whose_machine_has_crashed
         site.databases.fleet.kill("alpha")
         site.heal()
         site.cluster.start("alpha")
+        site.wait_until_held()
+        site.run("alpha", "rejoin", "--accept-loss")
+        site.wait_for_rows("alpha", "1 2")
+
+
+def test_it_also_keeps_them_if_each_side_was_told_that_the_other_one_is_off():
+    """The two takeovers are seconds apart, and so are their terms."""
+    with split_cluster(has_witness=True, on_both_sides=True) as site:
+        site.heal()
         site.wait_until_held()
         site.run("alpha", "rejoin", "--accept-loss")
         site.wait_for_rows("alpha", "1 2")

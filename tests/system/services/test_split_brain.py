@@ -7,7 +7,7 @@ from harness.cluster import VIPS, diagnosed, open_cluster
 from harness.hosts import create_hosts
 from harness.processes import put_script
 from harness.safety import expect_safe
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import is_alone, quorumdog
 from tests.system.services.managed import Managed
 from tests.system.services.test_promotion import AGENT, TABLE, wait_complete
 
@@ -17,15 +17,11 @@ def split(lab, old, new, other):
         lab.cluster.block(new, name)
         lab.cluster.block(name, new)
 
-    def is_alone():
-        body = lab.status(new)
-        return body["coordinator"] is None and sum(x["reachable"] for x in body["nodes"]) == 1
-
     def is_promoted():
         quorumdog(lab.cluster, new, "service", "promote", "db")
         return lab.row(new, "db").get("state") == "promoted"
 
-    lab.wait(is_alone)
+    lab.wait(lambda: is_alone(lab.status(new)))
     lab.command(new, "form", "--without", f"{old},{other}", "--yes")
     lab.wait(is_promoted)
     for name in old, new:

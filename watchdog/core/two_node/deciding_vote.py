@@ -51,6 +51,8 @@ class DecidingVote:
         """The term in which the peer was elected, if it handed over after a clean stop; else 0."""
         self.served_epoch = 0
         """The last epoch in which this node had the VIPs and the vote, if it has kept the vote."""
+        self.is_peer_declared_off = False
+        """True from a takeover until the peer supports this node, or this node loses the vote."""
         self.returned_ns: int | None = None
         """When this node last returned from a freeze or network outage of ABSENCE_MAX_NS."""
         self.was_away = False
@@ -111,7 +113,7 @@ class DecidingVote:
     def give_up(self, why: str) -> None:
         if self.source is not None:
             self.source, self.since_ns, self.inherited = None, 0, 0
-            self.served_epoch = 0
+            self.served_epoch, self.is_peer_declared_off = 0, False
             self._ctx.roster.set_tie_breaker(is_me=False)
             self._ctx.out.log("deciding_vote", held=False, why=why)
 
@@ -155,6 +157,7 @@ class DecidingVote:
         """Take the deciding vote, which the peer passes on by supporting this node's lease."""
         if self.mode and grant.two_node == self.mode and peer == self._ctx.roster.pair_peer:
             self._take(VoteSource.GRANT)
+            self.is_peer_declared_off = False
 
     def release_received(self, release: Release, now: Instant) -> None:
         """Take the vote if `release` passes it on. Call this before the voter sees `release`."""
@@ -181,6 +184,7 @@ class DecidingVote:
         known = max(self._ctx.store.term, self._ctx.guardian.last_epoch)
         self._candidacy.hint(max(known + PAIR_STEP, self._bootstrap.unix_ms(now)))
         self._take(source)
+        self.is_peer_declared_off = True
 
     def _take(self, source: VoteSource) -> None:
         if self.source is None:

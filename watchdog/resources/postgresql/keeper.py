@@ -82,6 +82,7 @@ def _decode_state(payload: bytes | None) -> KeeperRecord:
     known["record"] = PrimaryRecord(*values[RECORD_KEY]) if values[RECORD_KEY] else None
     provenance = Provenance(*values.get("provenance", ())[: len(Provenance._fields)])
     known["provenance"] = provenance._replace(is_split=values.get("is_split", False))
+    known["declared_off"] = tuple(values.get("declared_off", ()))
     return KeeperRecord(**known)
 
 

@@ -299,6 +299,8 @@ class KeeperRecord(NamedTuple):
     """Odd while the recorded primary's standby is outdated; None if that primary has sent none."""
     is_fallback_obeyed: bool = False
     """When they last reported, the other servers' keepers would not promote an outdated standby."""
+    declared_off: tuple[str, ...] = ()
+    """The members that a takeover had left out when the local primary last served."""
 
 
 def describe_record(record: PrimaryRecord | None) -> str:

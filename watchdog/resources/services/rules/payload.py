@@ -90,7 +90,10 @@ class DataRank(NamedTuple):
     was_alone: bool = False
     """As the primary of a pair, it has served without its peer for longer than a takeover takes."""
     was_held: bool = False
-    """An operator has forced this instance while it was held. If that lapses, it is held again."""
+    """This former primary is held, whatever the epochs show. A forced promotion suspends that."""
+    side: int = 0
+    """A checksum of the members that a takeover had left out when this primary last served; 0 if
+    there were none."""
 
 
 class ServiceRecord(NamedTuple):
@@ -303,6 +306,7 @@ class ElectionState(NamedTuple):
     successor: str = ""
     must_leave: bool = False
     vote_since_ms: int = 0
+    declared_off: tuple[str, ...] = ()
     silence_ms: int = 0
     """The time after which the lease of a silent coordinator has expired."""
     fence_delay_ms: int = 0
@@ -358,6 +362,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
         successor=view.successor,
         must_leave=view.must,
         vote_since_ms=view.vote_since_ms,
+        declared_off=view.declared_off,
     )
 
 

@@ -174,12 +174,16 @@ class DataFacts(NamedTuple):
     is_disabled: bool
     is_pair: bool = False
     is_alone: bool = False
+    side: int = 0
+    """The present value for `DataRank.side`."""
+    leads: bool = False
 
 
 def tracked(data: LocalData, facts: DataFacts) -> LocalData:
     """Call this between any two agent actions, so that no stop or promotion is missed."""
     service, recorded = facts.service, max(data.recorded, facts.record.generation)
     rank = _with_stamp(_with_restarts(_with_news(data.rank, facts), data.role, facts), facts)
+    rank = _with_successor(rank, facts)
     old, data = data.rank, data._replace(rank=rank, recorded=recorded)
     if service.status == "promoted" and service.epoch and not is_split(data, is_pair=facts.is_pair):
         rank, role = _as_primary(data, facts)
@@ -211,12 +215,27 @@ def discarded(data: LocalData) -> LocalData:
 def is_split(data: LocalData, *, is_pair: bool) -> bool:
     """Return True if this former primary may have writes from a split brain."""
     rank = data.rank
-    epoch, successor = _epoch_of(rank.generation), _epoch_of(rank.newest)
-    if not rank.is_source or rank.is_forced or epoch <= data.discarded:
+    if not rank.is_source or rank.is_forced or _epoch_of(rank.generation) <= data.discarded:
         return False
-    return rank.was_held or may_have_served_on(
-        epoch, successor, is_pair=is_pair, was_alone=rank.was_alone
+    return rank.was_held or _may_have_served_on(rank, is_pair=is_pair)
+
+
+def _may_have_served_on(rank: DataRank, *, is_pair: bool, is_other_side: bool = False) -> bool:
+    epochs = _epoch_of(rank.generation), _epoch_of(rank.newest)
+    return may_have_served_on(
+        *epochs, is_pair=is_pair, was_alone=rank.was_alone, is_other_side=is_other_side
     )
+
+
+def _with_successor(rank: DataRank, facts: DataFacts) -> DataRank:
+    """Hold a primary that served after a takeover, if the other side has replaced it."""
+    is_replaced = facts.leader or _epoch_of(rank.newest) > _epoch_of(rank.generation)
+    if not (rank.side and is_replaced):
+        return rank
+    if rank.side == facts.side:
+        return rank._replace(side=0) if facts.leader else rank
+    is_held = _may_have_served_on(rank, is_pair=facts.is_pair, is_other_side=True)
+    return rank._replace(side=0, was_held=rank.was_held or is_held)
 
 
 def _epoch_of(generation: int) -> int:
@@ -235,7 +254,7 @@ def _advanced(rank: DataRank, generation: int, stamp: int = 0) -> DataRank:
 
 def _completed(rank: DataRank, generation: int) -> DataRank:
     rank = rank._replace(is_live=True, is_source=False, is_syncing=False)
-    return _advanced(rank._replace(was_alone=False, was_held=False), generation)
+    return _advanced(rank._replace(was_alone=False, was_held=False, side=0), generation)
 
 
 def _with_news(rank: DataRank, facts: DataFacts) -> DataRank:
@@ -299,6 +318,8 @@ def _as_primary(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
     if has_lost and not facts.is_disabled:
         rank = _advanced(rank, rank.generation + 1)
     rank = rank._replace(was_alone=not replicas and (rank.was_alone or facts.is_alone))
+    if facts.leads:
+        rank = rank._replace(side=facts.side)
     return rank, Writing(replicas, within_reach, limit, receipts)
 
 

@@ -170,7 +170,7 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
             )
         if planner.promotion.is_held(name):
             found[AlarmName.SERVICE_REPLICATION] = (
-                f"{name} stays stopped here: it was the primary before a takeover, and may have "
+                f"{name} stays stopped here: it was declared off as the primary, and may have "
                 f"writes that the new primary lacks; run `quorumdog service rejoin {name}` on "
                 f"{planner.me} to discard them, or first back up its data"
             )

@@ -1,5 +1,6 @@
 """Gathers what is known about all instances of a promotable service, and applies the record."""
 
+import zlib
 from collections.abc import Mapping
 
 from watchdog.resources.services.rules import contact, released
@@ -79,9 +80,10 @@ def _with_instances(
         peers[node] = Instance(row, rank, sent.replication.get(name))
     leader = _coordinator_in(peers, election, "promoted")
     is_pair, is_alone = bool(election.pair_peer), contact.is_alone(election, choice.absent)
+    side = zlib.crc32(" ".join(election.declared_off).encode())
     facts = DataFacts(
         me, service, peers, leader, newest, now, choice.is_disabled, is_pair, is_alone
-    )
+    )._replace(side=side, leads=bool(election.epoch))
     data = tracked(choice.data, facts)
     for node in data.lagging & peers.keys():
         peers[node] = peers[node]._replace(rank=peers[node].rank._replace(is_syncing=True))

@@ -9,6 +9,7 @@ from tests.unit.watchdog.core.support import beacon, grant_to, sent
 from tests.unit.watchdog.core.two_node.pair import pair_leader
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.messages import Beacon, Nack
+from watchdog.core.two_node.deciding_vote import VoteSource
 
 
 def granted(own: str, theirs: str):
@@ -39,3 +40,12 @@ def test_of_two_coordinators_in_one_term_the_first_by_name_stays() -> None:
     rig.hear("b", beacon("b", term=8))
     assert (phase(rig), log_events(rig, "resigns")) == ("escalated", [])
     assert rig.parts.deciding_vote.is_held
+
+
+def test_the_peer_counts_as_declared_off_from_a_takeover_until_it_supports_this_node() -> None:
+    rig = granted("manual", "manual")
+    assert rig.node.cluster_view().declared_off == ()
+    rig.parts.deciding_vote.take_over(VoteSource.OPERATOR, rig.now)
+    assert rig.node.cluster_view().declared_off == ("b",)
+    rig.hear("b", replace(grant_to(sent(rig.log, Beacon)[-1][1], "b"), two_node="manual"))
+    assert rig.node.cluster_view().declared_off == ()

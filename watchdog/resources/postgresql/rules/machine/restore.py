@@ -216,7 +216,12 @@ def _split_epoch(view: KeeperView) -> int:
     if own.node != view.node or last.node == view.node or view.declared_in > own.epoch:
         return 0
     is_limited = stored.promise_ms or (stored.policy and stored.policy.is_synchronous)
-    was_alone = stored.is_alone and not is_limited
-    is_pair = bool(view.cluster.two_node)
-    is_split = may_have_served_on(own.epoch, last.epoch, is_pair=is_pair, was_alone=was_alone)
+    off = stored.declared_off
+    is_split = may_have_served_on(
+        own.epoch,
+        last.epoch,
+        is_pair=bool(view.cluster.two_node),
+        was_alone=stored.is_alone and not is_limited,
+        is_other_side=last.node in off or off not in ((), view.cluster.declared_off),
+    )
     return own.epoch if is_split else 0

@@ -57,6 +57,7 @@ def wanted_record(state: KeeperState) -> KeeperRecord:
         flushed=flush_mark.to_store(state.standby.flush_sample, view, record, declared_in),
         fallback_no=fallback.number_to_store(view, record, is_alone=is_alone) if record else None,
         is_fallback_obeyed=view.config.is_automatic and fallback.is_obeyed(view),
+        declared_off=_declared_off(state, record),
     )
 
 
@@ -110,6 +111,16 @@ def _declared_in(state: KeeperState, record: PrimaryRecord | None) -> int:
     if record is not None and record == view.own_record and state.hold.is_declared:
         return max(view.declared_in, record.epoch)
     return view.declared_in
+
+
+def _declared_off(state: KeeperState, record: PrimaryRecord | None) -> tuple[str, ...]:
+    view = state.view
+    if record is None or record.node != view.node:
+        return ()
+    if record.epoch != view.epoch:
+        return view.stored.declared_off
+    unsettled = () if state.is_confirmed else view.stored.declared_off
+    return tuple(sorted({*view.cluster.declared_off, *unsettled}))
 
 
 def _is_stopped(state: KeeperState, record: PrimaryRecord | None) -> bool:

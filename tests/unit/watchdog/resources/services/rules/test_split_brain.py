@@ -8,12 +8,17 @@ from watchdog.resources.services.rules.choice import ABSENT_MS
 from watchdog.terms import LEFT_OUT_STEP
 
 
-def replaced(step=LEFT_OUT_STEP):
-    """Return a cluster in which `b` was promoted `step` terms after `a`, which is still away."""
+def replaced(step=LEFT_OUT_STEP, *, before=(), after=()):
+    """Return a cluster in which `b` was promoted `step` terms after `a`, which is still away.
+
+    `before` and `after` are the nodes that count as declared off under `a` and under `b`.
+    """
     cluster = filled(is_durable=True)
+    cluster.election = cluster.election._replace(declared_off=before)
+    cluster.settle()
     cluster.reboot("a")
     cluster.away = {"a"}
-    cluster.election = cluster.election._replace(epoch=step)
+    cluster.election = cluster.election._replace(epoch=step, declared_off=after)
     cluster.elect("b")
     assert "b promote db" in cluster.settle()
     return cluster
@@ -26,6 +31,22 @@ def returned(cluster):
 
 def test_after_an_ordinary_failover_the_former_primary_follows_by_itself():
     assert returned(replaced(step=1)) == ["a start db", "a follow db"]
+
+
+@pytest.mark.parametrize("after", [("a",), ()], ids=["without_a_vote", "votes_restored"])
+def test_after_a_takeover_on_both_sides_it_is_held_although_the_terms_are_close(after):
+    cluster = replaced(step=1, before=("b", "c"), after=after)
+    assert returned(cluster) == []
+    assert cluster.order("a", "rejoin", "db")[0]
+    assert returned(cluster) == ["a start db", "a follow db"]
+
+
+def test_after_a_failover_among_the_survivors_of_a_takeover_it_follows_by_itself():
+    cluster = replaced(step=1, before=("d",), after=("d",))
+    assert returned(cluster) == ["a start db", "a follow db"]
+    cluster.election = cluster.election._replace(declared_off=())
+    assert returned(cluster) == []
+    assert not cluster.nodes["a"].promotion.is_held("db")
 
 
 def test_after_a_takeover_it_stays_stopped_and_names_the_command():

@@ -37,6 +37,7 @@ from watchdog.resources.postgresql.rules.machine.restore import (
     Declared,
     Discarded,
 )
+from watchdog.resources.postgresql.rules.machine.storage import wanted_record
 from watchdog.resources.postgresql.rules.machine.view import (
     Blocker,
 )
@@ -96,6 +97,7 @@ def successor(step, **more):
 DEPOSED = vary(LEADER, epoch=0, coordinator="b")
 LEFT_OUT = vary(DEPOSED, b=successor(LEFT_OUT_STEP))
 TAKEN_OVER = pair(DEPOSED, b=successor(PAIR_STEP), stored={"is_alone": True, "promise_ms": 0})
+BOTH_SIDES = vary(DEPOSED, b=successor(1), stored={"declared_off": ("b", "c")})
 
 
 def told(state):
@@ -118,9 +120,28 @@ def told(state):
     commits_have_waited=(vary(TAKEN_OVER, stored={"policy": CommitPolicy("b", waits=True)}), False),
     not_alone=(vary(TAKEN_OVER, stored={"is_alone": False}), False),
     switchover_of_a_pair=(vary(TAKEN_OVER, b=successor(1)), False),
+    both_sides_took_over=(vary(BOTH_SIDES, declared_off=("b", "c")), True),
+    in_the_same_epoch=(vary(BOTH_SIDES, b=successor(0), declared_off=("a", "c")), True),
+    successor_has_handed_over=(vary(BOTH_SIDES, stored={"declared_off": ("c",)}), True),
+    failover_among_survivors=(
+        vary(BOTH_SIDES, stored={"declared_off": ("c",)}, declared_off=("c",)),
+        False,
+    ),
+    both_of_a_pair=(vary(TAKEN_OVER, b=successor(1), stored={"declared_off": ("b",)}), True),
 )
 def test_a_primary_that_may_have_served_beside_its_successor_is_held(state, is_held):
     assert told(state).is_held == is_held
+
+
+@cases(
+    "state, names",
+    primary=(vary(LEADER, declared_off=("b",)), ("b",)),
+    votes_restored=(vary(LEADER, stored={"declared_off": ("b",)}), ()),
+    deposed=(vary(DEPOSED, stored={"declared_off": ("b",)}, declared_off=("a",)), ("b",)),
+    standby=(vary(FOLLOWER, stored={"declared_off": ("b",)}, declared_off=("c",)), ()),
+)
+def test_a_primary_stores_the_nodes_without_which_it_serves(state, names):
+    assert wanted_record(state).declared_off == names
 
 
 def test_a_held_primary_that_was_restarted_as_a_standby_can_be_declared():
