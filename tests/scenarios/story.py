@@ -140,6 +140,12 @@ class Story:
         holders = tuple(name for name, node in nodes.items() if node._parts.deciding_vote.is_held)
         self.expect(holders == names, f"the deciding vote on {names}, not on {holders}")
 
+    def do_expect_declared_off(self, at: str, *names: str) -> None:
+        """`expect-declared-off a b`: the resource managers of a are told that only b is off."""
+        node = self.machine(at).node
+        found = node and node.cluster_view().declared_off
+        self.expect(found == names, f"{names} declared off on {at}, not {found}")
+
     def do_expect_split(self, *names: str) -> None:
         """`expect-split a`: exactly this node knows that it has led beside its successor."""
         nodes = {name: m.node for name, m in self.world.machines.items() if m.node is not None}

@@ -141,7 +141,7 @@ class ClusterView(NamedTuple):
     served_epoch: int = 0
     """The last epoch in which this node has served since `vote_since_ms`, or 0."""
     declared_off: tuple[str, ...] = ()
-    """The members that a takeover has left out: those without a vote, or the peer of a pair until
+    """The members that have lost their vote. In a pair: the peer, from a takeover or its exit until
     it supports this node again."""
 
     def voters(self, own: str) -> Weights:

@@ -170,7 +170,7 @@ RESTORED: Final = Condition(
     Impact.LEAD,
     blocks_switchover=True,
     meaning="The server's data was restored, or it is a former primary that may have served on "
-    "after `form --without`. An operator must choose which data to keep.",
+    "after it was declared off. An operator must choose which data to keep.",
     confirm="Compare the timelines and checkpoints that `pg_controldata` prints on each node.",
     cause="its data was restored or promoted outside quorumdog",
     remedy="to keep that data, run `quorumdog takeover` on {server}; otherwise run `quorumdog "

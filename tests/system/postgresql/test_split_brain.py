@@ -3,7 +3,6 @@
 Two holders are expected here. But when the sides meet, no commit may be discarded unasked.
 """
 
-from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
@@ -43,12 +42,12 @@ class SplitCluster:
         sql = f"insert into rows select {row} on conflict do nothing"
         self.cluster.wait(f"a commit on {name}", lambda: self.ask(name, sql) is not None, WAIT_S)
 
-    def split(self, *, on_both_sides):
+    def split(self, *, on_both_sides, is_list_stored):
         if "gamma" not in self.others:
             caught_up = "alone=false"
             self.cluster.wait(caught_up, lambda: caught_up in self.cluster.log("alpha"), WAIT_S)
         self.cluster.wait("a complete standby", lambda: not self.problems("beta"), WAIT_S)
-        if on_both_sides:
+        if is_list_stored:
             self.remove_witness()
         self.insert("alpha", 1)
         self.wait_for_rows("beta", "1")
@@ -56,9 +55,11 @@ class SplitCluster:
             self.cluster.block("beta", name)
             self.cluster.block(name, "beta")
 
+        if on_both_sides:
+            self.cluster.stop("gamma", WAIT_S)
         self.continue_alone("beta", self.others)
         if on_both_sides:
-            self.continue_alone("alpha", ["beta"])
+            self.continue_alone("alpha", ["beta", *self.others[1:]])
         self.insert("beta", 2)
         self.insert("alpha", 3)
 
@@ -67,7 +68,6 @@ class SplitCluster:
         nodes = self.cluster.cluster
         config = "--config", str(nodes.config("alpha"))
         run(nodes.command("alpha", "node", "remove", "gamma", *config))
-        self.cluster.stop("gamma", WAIT_S)
         self.others = ["alpha"]
 
     def continue_alone(self, name, lost):
@@ -111,7 +111,7 @@ class SplitCluster:
 
 
 @contextmanager
-def split_cluster(*, has_witness: bool, on_both_sides: bool = False) -> Iterator[SplitCluster]:
+def split_cluster(*, has_witness, on_both_sides=False, is_list_stored=False):
     nodes = {"alpha": "priority = 9", "beta": "priority = 8"}
     nodes |= {"gamma": 'role = "witness"'} if has_witness else {}
     mode = "" if has_witness else 'two_node = "manual"'
@@ -127,7 +127,7 @@ def split_cluster(*, has_witness: bool, on_both_sides: bool = False) -> Iterator
             assert cluster.wait_healthy(WAIT_S) == "alpha"
             site = SplitCluster(cluster, databases)
             with diagnosed(cluster, lambda: None):
-                site.split(on_both_sides=on_both_sides)
+                site.split(on_both_sides=on_both_sides, is_list_stored=is_list_stored)
                 yield site
         finally:
             cluster.stop_all()
@@ -171,8 +171,20 @@ def test_an_operator_discards_the_commits_of_a_primary_whose_machine_has_crashed
 
 def test_it_also_keeps_them_if_each_side_was_told_that_the_other_one_is_off():
     """The two takeovers are seconds apart, and so are their terms."""
-    with split_cluster(has_witness=True, on_both_sides=True) as site:
+    with split_cluster(has_witness=True, on_both_sides=True, is_list_stored=True) as site:
         site.heal()
         site.wait_until_held()
         site.run("alpha", "rejoin", "--accept-loss")
         site.wait_for_rows("alpha", "1 2")
+
+
+def test_sides_that_have_left_each_other_out_merge_once_one_forgets_its_election_state():
+    """The procedure of the manual, for members that were never changed online."""
+    with split_cluster(has_witness=True, on_both_sides=True) as site:
+        assert site.cluster.stop("beta", WAIT_S) == 0
+        site.heal()
+        (site.cluster.home("beta") / "data" / "state").unlink()
+        site.cluster.start("beta")
+        site.wait_until_held()
+        site.wait_for_rows("beta", "1 2")
+        site.keep_data_of_alpha()

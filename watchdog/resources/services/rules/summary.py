@@ -169,10 +169,15 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
                 f"a failover; look for `services_not_stored` in the log of each node"
             )
         if planner.promotion.is_held(name):
+            remedy = (
+                f"run `quorumdog service rejoin {name}` on {planner.me} to discard them, or first "
+                "back up its data"
+                if planner.promotion.choices[name].promoted
+                else f"run `quorumdog service promote {name}` on the node whose data you want"
+            )
             found[AlarmName.SERVICE_REPLICATION] = (
                 f"{name} stays stopped here: it was declared off as the primary, and may have "
-                f"writes that the new primary lacks; run `quorumdog service rejoin {name}` on "
-                f"{planner.me} to discard them, or first back up its data"
+                f"writes that the new primary lacks; {remedy}"
             )
         if service.unsafe_settings:
             risk, remedy = durability.describe([*service.unsafe_settings])

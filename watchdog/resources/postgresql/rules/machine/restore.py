@@ -217,11 +217,12 @@ def _split_epoch(view: KeeperView) -> int:
         return 0
     is_limited = stored.promise_ms or (stored.policy and stored.policy.is_synchronous)
     off = stored.declared_off
+    has_changed = bool(off) and off != view.cluster.declared_off
     is_split = may_have_served_on(
         own.epoch,
         last.epoch,
         is_pair=bool(view.cluster.two_node),
         was_alone=stored.is_alone and not is_limited,
-        is_other_side=last.node in off or off not in ((), view.cluster.declared_off),
+        is_other_side=last.node in off or has_changed,
     )
     return own.epoch if is_split else 0

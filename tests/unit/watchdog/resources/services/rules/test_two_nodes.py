@@ -4,6 +4,7 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import ADDRESSES, Cluster, service
 from watchdog.child.resource_api import PeerFence
+from watchdog.resources.services.rules import summary
 from watchdog.resources.services.rules.choice import ABSENT_MS
 from watchdog.resources.services.rules.contact import POWER_OFF_MS, SLACK_MS
 from watchdog.resources.services.rules.fencing import PeerFencing
@@ -156,6 +157,35 @@ def test_a_primary_that_hears_of_its_successor_before_it_resigns_is_stopped_with
     for _ in range(5):
         cluster.step("a")
     assert cluster.done == ["a stop db"]
+    assert cluster.nodes["a"].promotion.is_held("db")
+
+
+def split_pair():
+    """Return a pair in which each node has served alone. They are about to meet, and `a` leads."""
+    cluster, other_side = pair(DB, mode="manual"), pair(DB, mode="manual")
+    cluster.away = {"b", "c"}
+    cluster.settle()
+    cluster.settle(2 * SLACK_MS)
+    lose_a(other_side)
+    other_side.election = other_side.election._replace(epoch=PAIR_STEP, declared_off=("a",))
+    assert take_over(other_side, "operator") == ["b promote db"]
+    other_side.settle(2 * SLACK_MS)
+    cluster.payloads["b"] = other_side.payloads["b"]
+    cluster.reboot("b")
+    cluster.away = {"c"}
+    return cluster
+
+
+def test_if_both_former_primaries_are_held_the_alarm_asks_for_a_promotion():
+    cluster = split_pair()
+    cluster.step("b")
+    assert not any("follow" in done for done in cluster.settle() + cluster.settle(ABSENT_MS))
+    for node in "ab":
+        alarm = summary.alarms_of(cluster.nodes[node])["SERVICE_REPLICATION"]
+        assert "run `quorumdog service promote db` on the node whose data" in alarm
+    cluster.election = cluster.election._replace(epoch=PAIR_STEP + 1)
+    assert cluster.order("b", "promote", "db")[0]
+    assert "b promote db" in cluster.run_elections() + cluster.run_elections(ABSENT_MS)
     assert cluster.nodes["a"].promotion.is_held("db")
 
 
