@@ -17,17 +17,14 @@ def is_before_takeover(earlier: int, term: int, *, is_pair: bool = False) -> boo
     return term - earlier >= (PAIR_STEP if is_pair else LEFT_OUT_STEP) // 2
 
 
-def may_have_served_on(
-    epoch: int, successor: int, *, is_pair: bool, was_alone: bool, is_other_side: bool
-) -> bool:
+def may_have_served_on(epoch: int, successor: int, *, is_pair: bool, was_alone: bool) -> bool:
     """Return True if the primary of `epoch` may have served beside that of the epoch `successor`.
 
     Nothing shows whether a node was rightly declared off, so that primary may have any number of
     writes that no other node has. In a pair, takeovers are routine, and lose only what a failover
     may lose, unless the primary `was_alone` for longer than a takeover takes.
 
-    If both sides of a partition take over, their terms can be close or equal. But the primary then
-    knows of its own takeover, and so that the successor `is_other_side`.
+    If both sides of a partition take over, their terms can be close or equal. So a primary also
+    stores the members that it has itself served without (`ClusterView.declared_off`).
     """
-    is_apart = is_other_side or is_before_takeover(epoch, successor, is_pair=is_pair)
-    return is_apart and (was_alone or not is_pair)
+    return is_before_takeover(epoch, successor, is_pair=is_pair) and (was_alone or not is_pair)

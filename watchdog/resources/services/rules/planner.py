@@ -210,8 +210,8 @@ class ServicePlanner:
             return f"{name} does not wait for a decision on this node"
         if not self.promotion.choices[name].promoted:
             return (
-                f"{name} has no primary to follow; wait for one or, to keep this node's data, "
-                f"run `quorumdog service promote {name}`"
+                f"{name} has no primary to follow; wait for one or, to keep this node's data "
+                f"instead of that of the other nodes, run `quorumdog service promote {name}`"
             )
         self._step_promotion(promotion.Discarded(name))
         return ""

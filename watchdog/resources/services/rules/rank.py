@@ -215,15 +215,11 @@ def discarded(data: LocalData) -> LocalData:
 def is_split(data: LocalData, *, is_pair: bool) -> bool:
     """Return True if this former primary may have writes from a split brain."""
     rank = data.rank
-    if not rank.is_source or rank.is_forced or _epoch_of(rank.generation) <= data.discarded:
+    epoch, successor = _epoch_of(rank.generation), _epoch_of(rank.newest)
+    if not rank.is_source or rank.is_forced or epoch <= data.discarded:
         return False
-    return rank.was_held or _may_have_served_on(rank, is_pair=is_pair)
-
-
-def _may_have_served_on(rank: DataRank, *, is_pair: bool, is_other_side: bool = False) -> bool:
-    epochs = _epoch_of(rank.generation), _epoch_of(rank.newest)
-    return may_have_served_on(
-        *epochs, is_pair=is_pair, was_alone=rank.was_alone, is_other_side=is_other_side
+    return rank.was_held or may_have_served_on(
+        epoch, successor, is_pair=is_pair, was_alone=rank.was_alone
     )
 
 
@@ -234,8 +230,7 @@ def _with_successor(rank: DataRank, facts: DataFacts) -> DataRank:
         return rank
     if rank.side == facts.side:
         return rank._replace(side=0) if facts.leader else rank
-    is_held = _may_have_served_on(rank, is_pair=facts.is_pair, is_other_side=True)
-    return rank._replace(side=0, was_held=rank.was_held or is_held)
+    return rank._replace(side=0, was_held=True)
 
 
 def _epoch_of(generation: int) -> int:

@@ -215,14 +215,10 @@ def _split_epoch(view: KeeperView) -> int:
         return 0
     if own.node != view.node or last.node == view.node or view.declared_in > own.epoch:
         return 0
+    if (off := stored.declared_off) and (last.node in off or off != view.cluster.declared_off):
+        return own.epoch  # it served after a takeover, and the other side has replaced it
     is_limited = stored.promise_ms or (stored.policy and stored.policy.is_synchronous)
-    off = stored.declared_off
-    has_changed = bool(off) and off != view.cluster.declared_off
-    is_split = may_have_served_on(
-        own.epoch,
-        last.epoch,
-        is_pair=bool(view.cluster.two_node),
-        was_alone=stored.is_alone and not is_limited,
-        is_other_side=last.node in off or has_changed,
-    )
+    was_alone = stored.is_alone and not is_limited
+    is_pair = bool(view.cluster.two_node)
+    is_split = may_have_served_on(own.epoch, last.epoch, is_pair=is_pair, was_alone=was_alone)
     return own.epoch if is_split else 0

@@ -160,24 +160,32 @@ def test_a_primary_that_hears_of_its_successor_before_it_resigns_is_stopped_with
     assert cluster.nodes["a"].promotion.is_held("db")
 
 
-def split_pair():
+def split_pair(*, b_epoch, alone_ms):
     """Return a pair in which each node has served alone. They are about to meet, and `a` leads."""
     cluster, other_side = pair(DB, mode="manual"), pair(DB, mode="manual")
     cluster.away = {"b", "c"}
     cluster.settle()
     cluster.settle(2 * SLACK_MS)
     lose_a(other_side)
-    other_side.election = other_side.election._replace(epoch=PAIR_STEP, declared_off=("a",))
+    other_side.election = other_side.election._replace(epoch=b_epoch, declared_off=("a",))
     assert take_over(other_side, "operator") == ["b promote db"]
-    other_side.settle(2 * SLACK_MS)
+    other_side.settle(alone_ms)
     cluster.payloads["b"] = other_side.payloads["b"]
     cluster.reboot("b")
     cluster.away = {"c"}
     return cluster
 
 
+def test_a_primary_is_held_however_briefly_it_has_served_after_its_own_takeover():
+    cluster = split_pair(b_epoch=2, alone_ms=1000)
+    cluster.election = cluster.election._replace(epoch=PAIR_STEP)
+    cluster.step("b")
+    cluster.settle()
+    assert cluster.nodes["b"].promotion.is_held("db")
+
+
 def test_if_both_former_primaries_are_held_the_alarm_asks_for_a_promotion():
-    cluster = split_pair()
+    cluster = split_pair(b_epoch=PAIR_STEP, alone_ms=2 * SLACK_MS)
     cluster.step("b")
     assert not any("follow" in done for done in cluster.settle() + cluster.settle(ABSENT_MS))
     for node in "ab":

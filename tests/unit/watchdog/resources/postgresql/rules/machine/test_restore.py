@@ -128,6 +128,7 @@ def told(state):
         False,
     ),
     both_of_a_pair=(vary(TAKEN_OVER, b=successor(1), stored={"declared_off": ("b",)}), True),
+    however_briefly=(vary(TAKEN_OVER, stored={"declared_off": ("b",), "promise_ms": 7000}), True),
 )
 def test_a_primary_that_may_have_served_beside_its_successor_is_held(state, is_held):
     assert told(state).is_held == is_held
