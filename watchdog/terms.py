@@ -23,8 +23,5 @@ def may_have_served_on(epoch: int, successor: int, *, is_pair: bool, was_alone: 
     Nothing shows whether a node was rightly declared off, so that primary may have any number of
     writes that no other node has. In a pair, takeovers are routine, and lose only what a failover
     may lose, unless the primary `was_alone` for longer than a takeover takes.
-
-    If both sides of a partition take over, their terms can be close or equal. So a primary also
-    stores the members that it has itself served without (`ClusterView.declared_off`).
     """
     return is_before_takeover(epoch, successor, is_pair=is_pair) and (was_alone or not is_pair)

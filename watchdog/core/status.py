@@ -154,6 +154,7 @@ def cluster_view(
     commands = parts.maintenance.services if is_runner else ()
     vote, facts = parts.deciding_vote, roster.own_facts
     pair_peer = vote.mode and (roster.pair_peer or "")
+    off_peer = roster.pair_peer if epoch and vote.is_peer_declared_off else None
     return ClusterView(
         epoch=epoch,
         coordinator=parts.coordinator(),
@@ -196,7 +197,7 @@ def cluster_view(
         peer_fence=peer_fence,
         vote_since_ms=vote.since_ns // MS,
         served_epoch=vote.served_epoch,
-        declared_off=(pair_peer,) if vote.is_peer_declared_off else roster.left_out,
+        declared_off=(off_peer,) if off_peer else roster.left_out,
         incarnation=parts.ctx.inc[:8].hex(),
         peer_exited=bool(pair_peer) and roster.lost_reason(pair_peer, now) is LostReason.GONE,
         isolated=bool(pair_peer and why_isolated(parts)),

@@ -324,6 +324,9 @@ class Candidacy:
         """Record the term from a peer's rejection, so that the next candidacy uses a higher one."""
         self._hint = max(self._hint, term)
 
+    def forget_hint(self) -> None:
+        self._hint = 0
+
     def next_term(self) -> int:
         return max(self._ctx.store.term, self._hint) + 1
 

@@ -267,7 +267,8 @@ class PeerHandler:
     def _grant(self, peer: str, grant: Grant, now: Instant) -> None:
         parts = self._parts
         claim = parts.active or parts.candidacy.ballot
-        if grant.two_node and claim is not None and claim.lease.counts(peer, grant, now):
+        is_relevant = grant.two_node or parts.deciding_vote.is_peer_declared_off
+        if is_relevant and claim is not None and claim.lease.counts(peer, grant, now):
             parts.deciding_vote.granted(peer, grant)
         if parts.leadership is not None:
             parts.leadership.granted(peer, grant, now)

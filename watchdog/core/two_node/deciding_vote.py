@@ -52,7 +52,7 @@ class DecidingVote:
         self.served_epoch = 0
         """The last epoch in which this node had the VIPs and the vote, if it has kept the vote."""
         self.is_peer_declared_off = False
-        """True from a takeover until the peer supports this node, or this node loses the vote."""
+        """True from a takeover until the peer supports this node again."""
         self.returned_ns: int | None = None
         """When this node last returned from a freeze or network outage of ABSENCE_MAX_NS."""
         self.was_away = False
@@ -113,7 +113,8 @@ class DecidingVote:
     def give_up(self, why: str) -> None:
         if self.source is not None:
             self.source, self.since_ns, self.inherited = None, 0, 0
-            self.served_epoch, self.is_peer_declared_off = 0, False
+            self.served_epoch = 0
+            self._candidacy.forget_hint()  # or an ordinary election would look like a takeover
             self._ctx.roster.set_tie_breaker(is_me=False)
             self._ctx.out.log("deciding_vote", held=False, why=why)
 
@@ -157,7 +158,7 @@ class DecidingVote:
         """Take the deciding vote, which the peer passes on by supporting this node's lease."""
         if self.mode and grant.two_node == self.mode and peer == self._ctx.roster.pair_peer:
             self._take(VoteSource.GRANT)
-            self.is_peer_declared_off = False
+        self.is_peer_declared_off = False
 
     def release_received(self, release: Release, now: Instant) -> None:
         """Take the vote if `release` passes it on. Call this before the voter sees `release`."""

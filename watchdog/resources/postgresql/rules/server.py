@@ -300,7 +300,7 @@ class KeeperRecord(NamedTuple):
     is_fallback_obeyed: bool = False
     """When they last reported, the other servers' keepers would not promote an outdated standby."""
     declared_off: tuple[str, ...] = ()
-    """The members that a takeover had left out when the local primary last served."""
+    """`ClusterView.declared_off` when the local primary last served."""
 
 
 def describe_record(record: PrimaryRecord | None) -> str:

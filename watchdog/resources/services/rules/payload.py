@@ -92,8 +92,7 @@ class DataRank(NamedTuple):
     was_held: bool = False
     """This former primary is held, whatever the epochs show. A forced promotion suspends that."""
     side: int = 0
-    """A checksum of the members that a takeover had left out when this primary last served; 0 if
-    there were none."""
+    """A checksum of `ClusterView.declared_off` when this primary last served; 0 if it was empty."""
 
 
 class ServiceRecord(NamedTuple):

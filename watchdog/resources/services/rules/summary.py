@@ -173,11 +173,12 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
                 f"run `quorumdog service rejoin {name}` on {planner.me} to discard them, or first "
                 "back up its data"
                 if planner.promotion.choices[name].promoted
-                else f"run `quorumdog service promote {name}` on the node whose data you want"
+                else "wait for a primary or, to keep this node's data instead of that of the "
+                f"others, back up both and run `quorumdog service promote {name}` on {planner.me}"
             )
             found[AlarmName.SERVICE_REPLICATION] = (
                 f"{name} stays stopped here: it was declared off as the primary, and may have "
-                f"writes that the new primary lacks; {remedy}"
+                f"writes that the other nodes lack; {remedy}"
             )
         if service.unsafe_settings:
             risk, remedy = durability.describe([*service.unsafe_settings])

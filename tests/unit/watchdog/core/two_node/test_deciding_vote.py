@@ -42,10 +42,22 @@ def test_of_two_coordinators_in_one_term_the_first_by_name_stays() -> None:
     assert rig.parts.deciding_vote.is_held
 
 
-def test_the_peer_counts_as_declared_off_from_a_takeover_until_it_supports_this_node() -> None:
+@pytest.mark.parametrize("mode", ["manual", ""])
+def test_the_peer_counts_as_declared_off_from_a_takeover_until_it_supports_this_node(mode) -> None:
     rig = granted("manual", "manual")
     assert rig.node.cluster_view().declared_off == ()
     rig.parts.deciding_vote.take_over(VoteSource.OPERATOR, rig.now)
     assert rig.node.cluster_view().declared_off == ("b",)
-    rig.hear("b", replace(grant_to(sent(rig.log, Beacon)[-1][1], "b"), two_node="manual"))
+    rig.parts.deciding_vote.give_up("the two-node mode has changed")
+    assert rig.node.cluster_view().declared_off == ("b",), "its lease has not ended yet"
+    rig.hear("b", replace(grant_to(sent(rig.log, Beacon)[-1][1], "b"), two_node=mode))
     assert rig.node.cluster_view().declared_off == ()
+
+
+def test_a_takeover_that_ends_unused_does_not_make_a_later_election_skip_terms() -> None:
+    """The gap would look like a takeover to the former primary, which would then be held."""
+    rig = pair_leader("manual")
+    rig.parts.deciding_vote.take_over(VoteSource.PEER_EXIT, rig.now)
+    assert rig.parts.candidacy.next_term() > 1000
+    rig.parts.deciding_vote.give_up("this node supports b")
+    assert rig.parts.candidacy.next_term() == 9

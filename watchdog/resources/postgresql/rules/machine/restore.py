@@ -216,7 +216,7 @@ def _split_epoch(view: KeeperView) -> int:
     if own.node != view.node or last.node == view.node or view.declared_in > own.epoch:
         return 0
     if (off := stored.declared_off) and (last.node in off or off != view.cluster.declared_off):
-        return own.epoch  # it served after a takeover, and the other side has replaced it
+        return own.epoch  # both sides may have taken over, and then their terms can be close
     is_limited = stored.promise_ms or (stored.policy and stored.policy.is_synchronous)
     was_alone = stored.is_alone and not is_limited
     is_pair = bool(view.cluster.two_node)

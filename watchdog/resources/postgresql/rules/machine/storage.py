@@ -114,11 +114,13 @@ def _declared_in(state: KeeperState, record: PrimaryRecord | None) -> int:
 
 
 def _declared_off(state: KeeperState, record: PrimaryRecord | None) -> tuple[str, ...]:
+    """Nodes that have accepted this node's record are no longer another side."""
     view = state.view
     if record is None or record.node != view.node:
         return ()
     if record.epoch != view.epoch:
-        return view.stored.declared_off
+        informed = {node for node, payload in view.payloads.items() if payload.record == record}
+        return () if informed.issuperset(view.stored.declared_off) else view.stored.declared_off
     unsettled = () if state.is_confirmed else view.stored.declared_off
     return tuple(sorted({*view.cluster.declared_off, *unsettled}))
 

@@ -138,7 +138,8 @@ def test_a_primary_that_may_have_served_beside_its_successor_is_held(state, is_h
     "state, names",
     primary=(vary(LEADER, declared_off=("b",)), ("b",)),
     votes_restored=(vary(LEADER, stored={"declared_off": ("b",)}), ()),
-    deposed=(vary(DEPOSED, stored={"declared_off": ("b",)}, declared_off=("a",)), ("b",)),
+    deposed=(vary(DEPOSED, stored={"declared_off": ("d",)}, declared_off=("a",)), ("d",)),
+    known_to_them=(vary(DEPOSED, stored={"declared_off": ("b",)}, b={"record": RECORD}), ()),
     standby=(vary(FOLLOWER, stored={"declared_off": ("b",)}, declared_off=("c",)), ()),
 )
 def test_a_primary_stores_the_nodes_without_which_it_serves(state, names):
