@@ -142,7 +142,7 @@ class ClusterView(NamedTuple):
     """The last epoch in which this node has served since `vote_since_ms`, or 0."""
     declared_off: tuple[str, ...] = ()
     """The members that have lost their vote. For the coordinator of a pair: the peer, from a
-    takeover until it supports this node again."""
+    takeover or its exit until it supports this node again."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

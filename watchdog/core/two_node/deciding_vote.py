@@ -52,7 +52,7 @@ class DecidingVote:
         self.served_epoch = 0
         """The last epoch in which this node had the VIPs and the vote, if it has kept the vote."""
         self.is_peer_declared_off = False
-        """True from a takeover until the peer supports this node again."""
+        """True from a takeover until the peer supports this node again, or hands over to it."""
         self.returned_ns: int | None = None
         """When this node last returned from a freeze or network outage of ABSENCE_MAX_NS."""
         self.was_away = False
@@ -177,6 +177,7 @@ class DecidingVote:
         elif release.successor == ctx.me and tenure == ctx.voter.last_supported:
             self._candidacy.hint(release.term)
             self._take(VoteSource.HANDOVER)
+            self.is_peer_declared_off = False
             self.inherited = release.prepared
 
     def take_over(self, source: VoteSource, now: Instant) -> None:

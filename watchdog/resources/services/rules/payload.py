@@ -92,7 +92,8 @@ class DataRank(NamedTuple):
     was_held: bool = False
     """This former primary is held, whatever the epochs show. A forced promotion suspends that."""
     side: int = 0
-    """A checksum of `ClusterView.declared_off` when this primary last served; 0 if it was empty."""
+    """A checksum of `ClusterView.declared_off` when this primary last served; 0 if it was empty.
+    To save space, it is not sent to the peers, and is stored only if it is set."""
 
 
 class ServiceRecord(NamedTuple):
@@ -250,7 +251,8 @@ class ServicesPayload(NamedTuple):
     @property
     def text(self) -> str:
         """This state as JSON in printable ASCII."""
-        return _encode(self._asdict())
+        ranks = {name: rank if rank.side else rank[:-1] for name, rank in self.ranks.items()}
+        return _encode(self._asdict() | {"ranks": ranks})
 
 
 class RunnerPeer(NamedTuple):

@@ -64,7 +64,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         planner.machine,
         planner.is_stuck,
         failed=planner.failed,
-        ranks=planner.promotion.ranks,
+        ranks={name: x._replace(side=0) for name, x in planner.promotion.ranks.items()},
         active=tuple(name for name, service in planner.services.items() if service.is_active),
         is_cut_off=planner.fencing.is_cut_off,
         replication={n: x.replication for n, x in planner.services.items() if x.is_measured},
@@ -173,8 +173,8 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
                 f"run `quorumdog service rejoin {name}` on {planner.me} to discard them, or first "
                 "back up its data"
                 if planner.promotion.choices[name].promoted
-                else "wait for a primary or, to keep this node's data instead of that of the "
-                f"others, back up both and run `quorumdog service promote {name}` on {planner.me}"
+                else "wait for a primary or, to keep this node's data and discard that of the "
+                f"others, back up all and run `quorumdog service promote {name}` on {planner.me}"
             )
             found[AlarmName.SERVICE_REPLICATION] = (
                 f"{name} stays stopped here: it was declared off as the primary, and may have "

@@ -114,7 +114,7 @@ def _declared_in(state: KeeperState, record: PrimaryRecord | None) -> int:
 
 
 def _declared_off(state: KeeperState, record: PrimaryRecord | None) -> tuple[str, ...]:
-    """Nodes that have accepted this node's record are no longer another side."""
+    """Return the members without which the local primary last served, until they learn of it."""
     view = state.view
     if record is None or record.node != view.node:
         return ()

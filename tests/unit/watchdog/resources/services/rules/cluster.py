@@ -233,9 +233,9 @@ class Cluster:
         if f"{name} save" not in self.hanging:
             planner.saved(summary.stored_of(planner))
             self.closed[name] = [n for n, x in planner.promotion.recorders.items() if x.is_closed]
-        self.payloads[name] = payload.read(
-            planner.fencing.payload_prefix() + summary.payload_of(planner, 0).text
-        )
+        # A restart reads this too, so it has the ranks as they are stored.
+        sent = summary.payload_of(planner, 0)._replace(ranks=planner.promotion.ranks)
+        self.payloads[name] = payload.read(planner.fencing.payload_prefix() + sent.text)
         if name in self.unranked:
             self.payloads[name] = self.payloads[name]._replace(ranks={})
 

@@ -76,3 +76,8 @@ def test_a_row_may_lack_the_score(more, score) -> None:
     assert read(json.dumps(sent)) == ServicesPayload(
         {"db": ServiceRow("running", 0, 1, score=score)}
     )
+
+
+def test_the_side_of_a_former_primary_survives_encoding() -> None:
+    stored = ServicesPayload(ranks={"a": DataRank(5, side=7), "b": DataRank(5, was_held=True)})
+    assert read(stored.text) == stored

@@ -41,6 +41,14 @@ def test_after_a_takeover_on_both_sides_it_is_held_although_the_terms_are_close(
     assert returned(cluster) == ["a start db", "a follow db"]
 
 
+def test_the_side_is_stored_but_not_sent():
+    cluster = filled(is_durable=True)
+    cluster.election = cluster.election._replace(declared_off=("d",))
+    cluster.settle()
+    assert summary.stored_of(cluster.nodes["a"]).ranks["db"].side
+    assert not summary.payload_of(cluster.nodes["a"], 0).ranks["db"].side
+
+
 def test_after_a_failover_among_the_survivors_of_a_takeover_it_follows_by_itself():
     cluster = replaced(step=1, before=("d",), after=("d",))
     assert returned(cluster) == ["a start db", "a follow db"]

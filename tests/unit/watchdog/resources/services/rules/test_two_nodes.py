@@ -190,7 +190,7 @@ def test_if_both_former_primaries_are_held_the_alarm_asks_for_a_promotion():
     assert not any("follow" in done for done in cluster.settle() + cluster.settle(ABSENT_MS))
     for node in "ab":
         alarm = summary.alarms_of(cluster.nodes[node])["SERVICE_REPLICATION"]
-        assert f"back up both and run `quorumdog service promote db` on {node}" in alarm
+        assert f"back up all and run `quorumdog service promote db` on {node}" in alarm
     cluster.election = cluster.election._replace(epoch=PAIR_STEP + 1)
     assert cluster.order("b", "promote", "db")[0]
     assert "b promote db" in cluster.run_elections() + cluster.run_elections(ABSENT_MS)
