@@ -170,7 +170,7 @@ def test_an_operator_discards_the_commits_of_a_primary_whose_machine_has_crashed
 
 
 def test_it_also_keeps_them_if_each_side_was_told_that_the_other_one_is_off():
-    """The two takeovers are seconds apart, and so are their terms."""
+    """So soon after the bootstrap, both takeovers choose the same term."""
     with split_cluster(has_witness=True, on_both_sides=True, is_list_stored=True) as site:
         site.heal()
         site.wait_until_held()
