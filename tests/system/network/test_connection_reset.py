@@ -150,26 +150,30 @@ def test_clients_are_reset_after_a_partition_even_if_the_old_sockets_are_gone(
 
 def test_the_successor_resets_the_clients_of_a_holder_that_stays_unreachable() -> None:
     """The list shows in the TCP counters: a witness gets the same heartbeats, but no list."""
-    nodes = {"gamma": 'role = "witness"'}
-    with run_cluster(3, nodes=nodes) as cluster, SilentService(cluster) as service:
-        (standby,) = {"alpha", "beta"} - {service.node}
+    nodes = {"delta": 'role = "witness"'}
+    with run_cluster(4, nodes=nodes) as cluster, SilentService(cluster) as service:
+        standbys = sorted({"alpha", "beta", "gamma"} - {service.node})
 
-        def surplus() -> int:
+        def surplus() -> list[int]:
             query = ["ss", "-HtniO", "state", "established", "( sport = :9000 or dport = :9000 )"]
             report = run(cluster.lab.command(service.node, query))
             found = re.findall(r"\S+:\d+ +(\S+):\d+ .*bytes_acked:(\d+)", report)
             sent = {address: int(count) for address, count in found}
-            return sent[cluster.address(standby)] - sent[cluster.address("gamma")]
+            return [sent[cluster.address(x)] - sent[cluster.address("delta")] for x in standbys]
 
         def expect_copy(more: int, size: int) -> None:
             for _ in range(more):
                 service.connect(VIP)
-            until("the standby has the list", lambda: surplus() - before > size, PATIENCE_S)
+            until(
+                "both standbys have the list",
+                lambda: all(n - was > size for n, was in zip(surplus(), before, strict=True)),
+                PATIENCE_S,
+            )
 
         pairs, before = service.connect_each_kind(), surplus()
         expect_copy(150, 5000)
         expect_copy(100, 13_000)  # more than the longest list, so one list has arrived whole
-        for other in standby, "gamma":
+        for other in *standbys, "delta":
             cluster.block(service.node, other)
         for client, _ in pairs:
             with pytest.raises(ConnectionError):
