@@ -5,12 +5,15 @@ environment, whose source directory is a symbolic link. Changing the link acts l
 upgrade: running processes keep the old code, and new ones load the new.
 """
 
+import atexit
 import compileall
 import shutil
 import subprocess
 import sys
 import sysconfig
+import tempfile
 import venv
+from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -21,6 +24,7 @@ V0_1_0: Final = "1cc84ef"
 V0_2_0: Final = "9795431b"
 V0_3_0: Final = "e8f70936"
 V0_4_0: Final = "dc052164"
+V0_5_0: Final = "42fbe264"
 PACKAGES: Final = ("watchdog", "ipc", "lifecheck")
 
 
@@ -36,6 +40,7 @@ RELEASES: Final = {
     "0.2.0": Release(V0_2_0, b"watchdog.keeper", b"watchdog.runner"),
     "0.3.0": Release(V0_3_0),
     "0.4.0": Release(V0_4_0),
+    "0.5.0": Release(V0_5_0),
 }
 """The releases that manage PostgreSQL and services, which 0.1.0 does not."""
 GIT: Final = ("git", "-c", f"safe.directory={REPOSITORY}", "-C", str(REPOSITORY))
@@ -73,14 +78,28 @@ def compile_packages(directory: Path) -> None:
         compileall.compile_dir(directory / package, quiet=2)
 
 
+def install(commit: str, directory: Path) -> None:
+    """Unpack a release with its bytecode. Compiling takes seconds, so a process does it once."""
+    shutil.copytree(_compiled(commit), directory, dirs_exist_ok=True)
+
+
+@cache
+def _compiled(commit: str) -> Path:
+    directory = Path(tempfile.mkdtemp(prefix="quorumdog-release-"))
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    directory.chmod(0o755)
+    export(commit, directory)
+    compile_packages(directory)
+    return directory
+
+
 def use_release(daemons: DemoCluster, commit: str) -> None:
     """Install `commit` in a virtual environment, and run all daemons and commands from there."""
     environment = daemons.folder / "venv"
     venv.create(environment, symlinks=True)
     (libraries,) = environment.glob("lib/*/site-packages")
     (libraries / "dependencies.pth").write_text(sysconfig.get_path("purelib"), encoding="utf-8")
-    export(commit, libraries)
-    compile_packages(libraries)
+    install(commit, libraries)
     command, python = daemons.command, str(environment / "bin/python")
 
     def released(name: str, *arguments: str) -> list[str]:
@@ -95,8 +114,7 @@ class ReleasedNodes:
     def __init__(self, cluster: DemoCluster, commit: str) -> None:
         self._directory = cluster.folder
         self.source = cluster.folder / "release"
-        export(commit, self.source)
-        compile_packages(self.source)
+        install(commit, self.source)
         for name in cluster.names:
             environment = self._environment(name)
             venv.create(environment, symlinks=True)

@@ -5,4 +5,4 @@ I/O. `guardian` is the privileged process that adds and removes the addresses. A
 describes all packages and defines the terms.
 """
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"

@@ -84,6 +84,8 @@ def scenario_recordings():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(machine, "Node", recorded_node)
         for story in STORIES:
+            if "earlier-version" in story.read_text(encoding="utf-8"):
+                continue  # its nodes are patched, so they do not decide as the release does
             with suppress(StoryError):  # another seed may elect another node
                 run_story(commands_of(story.read_text(encoding="utf-8")))
     texts = {name: "".join(lines) for name, lines in recordings.items()}

@@ -14,15 +14,16 @@ from harness.cluster import run_cluster
 from harness.pair import add_cable, run_pair, wait_settled
 from harness.processes import put_script
 from ipc import client
+from tests.nemesis.volumes import TABLESPACE, DatabasesWithVolumes
 from tests.system.interfaces import health
 from tests.system.network.test_external import cloud_cluster
-from tests.system.postgresql.test_cluster import site
+from tests.system.postgresql.test_cluster import TABLE, site
 from tests.system.services import test_promotion
 from tests.system.services.managed import managed, table
 from watchdog.cli.demo.lab import INTERFACE, VIP
 from watchdog.guardian import directories
 from watchdog.guardian.resources import service_groups
-from watchdog.resources.postgresql import markers
+from watchdog.resources.postgresql import markers, volumes
 
 TIMEOUT_S = 120
 CHECKS = """
@@ -62,6 +63,7 @@ command = ["/bin/true"]
 user = "root"
 """
 """It begins with the rest of the `[external.web]` table of `cloud_cluster`."""
+WITNESS = 'role = "witness"'
 SERVED = "data/last-served"
 VARIABLE_KEYS = re.compile(r".*\.(fields|refusals)")
 """Objects whose keys depend on what has happened."""
@@ -139,6 +141,15 @@ class Observation:
         self.cluster.start("alpha", "--record", str(self.home / "data/recording"))
         self.move_to("alpha")
 
+    def keep(self, name, pattern, text=b""):
+        """Keep a file from the cluster's directory, as soon as it contains `text`."""
+
+        def is_written():
+            self.files[name] = b"".join(map(Path.read_bytes, self.home.parent.glob(pattern)))
+            return self.files[name] and text in self.files[name]
+
+        self.wait(pattern, is_written)
+
     def keep_files(self):
         """Keep the data directory, the records below /run, the plan and the key."""
         groups = service_groups.PREFIX + directories.group_tag_of(str(self.home / "data"))
@@ -190,7 +201,7 @@ def checks():
         client.call(cluster.cluster.socket("alpha"), "plan_switchover", {"in_ms": 3_600_000})
         seen.run("inform", "gamma", "dead", "-m", "test")
         seen.status("planned-work", condition=lambda body: len(body["planned_work"]) == 3)
-        for words in ("why", "history", "history --moves", "nodes"):
+        for words in ("why", "history", "history --moves", "nodes", "node list"):
             seen.json(*words.split())
         for path in ("/v1/cluster", "/v1/why", "/v1/history"):
             seen.outputs.append((path, json.loads(health.ask(cluster, "alpha", path).body)))
@@ -212,6 +223,32 @@ def postgresql():
         # Only `quorumdog postgresql prepare` writes this file, and the harness does not run that.
         mark = markers.prepared_mark(databases.data("alpha"), "alpha")
         seen.files[markers.PREPARED_FILE] = mark.encode()
+        return seen
+
+
+def fallback():
+    """A primary with a tablespace, and a witness. The synchronous standby is outdated."""
+    tables = TABLE % "auto" + "synchronous_fallback = true\n"
+    with run_cluster(3, start=False, tables=tables, nodes={"gamma": WITNESS}) as cluster:
+        seen = Observation(cluster)
+        databases = DatabasesWithVolumes(cluster, "ANY 1 (alpha, beta)", witnesses=1)
+        try:
+            databases.create()
+            databases.query(databases.address("alpha"), "create table rows (n int)")
+            cluster.cluster.start_all()
+            seen.move_to("alpha")
+            cluster.cut("beta")
+            insert = "insert into rows select 1 returning n"
+            seen.wait("a commit", lambda: databases.try_query(VIP, insert) == "1")
+            for label, node in (("alone", "alpha"), ("witness", "gamma")):
+                seen.status(label, node, lambda body: "standby_incomplete" in str(body))
+            seen.keep_files()
+            seen.keep("witness.keeper", "gamma/data/guardian.keeper")
+            seen.keep("tablespace.record", f"alpha/pg/{volumes.RECORD.format('*[0-9]')}")
+            seen.keep(volumes.STAMP, f"alpha/{TABLESPACE}/{volumes.STAMP}")
+            seen.keep(volumes.PROBE, f"alpha/pg/{volumes.PROBE}", b"WAL")
+        finally:
+            databases.fleet.end()
         return seen
 
 
@@ -243,6 +280,27 @@ def promotion():
         seen.wait("the promotion", lambda: lab.row("alpha", "db").get("state") == "promoted")
         seen.status("promoted", condition=lambda body: body["failover"]["state"] == "ready")
         seen.json("service")
+        seen.keep_files()
+        return seen
+
+
+def quorum_record():
+    """A promoted service whose data has stamps, and whose record a witness stores too."""
+
+    def install(lab):
+        for name in lab.cluster.names:
+            put_script(lab.file(name, "db"), test_promotion.AGENT)
+            lab.file(name, "store").mkdir()
+
+    tables = test_promotion.TABLE + '\ndata_dir = "{home}/store"'
+    with managed(tables, before_start=install, nodes={"gamma": WITNESS}) as lab:
+        seen = Observation(lab.cluster)
+        seen.move_to("alpha")
+        seen.wait("the promotion", lambda: lab.row("alpha", "db").get("state") == "promoted")
+        seen.status("promoted", condition=lambda body: body["failover"]["state"] == "ready")
+        seen.json("service")
+        seen.keep("quorumdog.stamp", "alpha/store/quorumdog.stamp", b'"is_source": true')
+        seen.keep("witness.services", "gamma/data/guardian.services")
         seen.keep_files()
         return seen
 
@@ -285,7 +343,10 @@ def pair():
         return seen
 
 
-CLUSTERS = {one.__name__: one for one in (checks, postgresql, services, promotion, drills, pair)}
+CLUSTERS = {
+    one.__name__: one
+    for one in (checks, postgresql, fallback, services, promotion, quorum_record, drills, pair)
+}
 
 
 def json_types(outputs):

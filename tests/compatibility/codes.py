@@ -69,7 +69,7 @@ def node_alarm():
 
 def guardian_alarm():
     """The guardian's alarms that it also sends to the node process."""
-    return set(_arguments(_modules("watchdog/guardian/"), "RaiseAlarm"))
+    return set(_arguments(_modules("watchdog/guardian/"), "RaiseAlarm", "Warned"))
 
 
 def logged_alarm():

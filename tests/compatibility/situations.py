@@ -300,6 +300,22 @@ def _probes(scene, target, **outcomes):
         scene.publish("probes", {"id": probe_id, "results": {f"{outcome} {target}": "1"}}, name)
 
 
+def _certificate(scene, *, has_expired):
+    ending = {"target": "https://example.org/", "ends_at": "2030-01-01", "has_expired": has_expired}
+    _probes(scene, "address")
+    scene.publish("probes", {"id": f"1 {vips_digest([VIP])}", "certificate": ending}, "b")
+
+
+def _program(scene, use):
+    fault = {"option": "hooks.escalation", "use": use, "error": TEXT, "repair": "the remedy"}
+    scene.publish("inspection", {"programs": [fault]})
+
+
+def _closed_ports(scene, **peers):
+    for name, peer in peers.items():
+        scene.publish("inspection", {"closed_peers": [peer]}, name)
+
+
 def _network(scene, coordinator=None, *, is_partial=False, **own):
     link = {"vip": VIP, "interface": "eth0", "mtu": 1500, "routers": [ROUTER]}
     link |= {"answering": [ROUTER], "routes": {"0.0.0.0/0": ROUTER}}
@@ -391,6 +407,11 @@ CLUSTER = {
     "other checks": (_other_checks, PEER),
     "drill failed": (_drill_failed, ANY),
     "drill running": (partial(_fact, topic="drill", id=1), PEER),
+    "takeover program unusable": (partial(_program, use="takeover"), ANY),
+    "other program unusable": (partial(_program, use="other"), ANY),
+    "notify script failed": (partial(_fact, topic="inspection", master_error=TEXT), ANY),
+    "peer port closed": (partial(_closed_ports, a="b"), PEER),
+    "both peer ports closed": (partial(_closed_ports, a="b", b="a"), PEER),
 }
 SERVICE = {
     "failed": (partial(_service, state="failed"), ANY),
@@ -431,6 +452,8 @@ PROBE = {
     "port refused for one": (partial(_probes, target="80", b="refused", c="ok"), PEER),
     "port never open": (partial(_probes, target="postgresql", b="never_open"), PEER),
     "no path": (partial(_probes, target="80", b="no_path"), PEER),
+    "certificate expiring": (partial(_certificate, has_expired=False), LEADER),
+    "certificate expired": (partial(_certificate, has_expired=True), LEADER),
 }
 NETWORK = {
     "equal": _network,
@@ -445,6 +468,9 @@ NETWORK = {
     "detour with rp_filter": partial(_network, detours={DEFAULT_ROUTE: "eth1"}, rp_filter=True),
     "rp_filter": partial(_network, routes={DEFAULT_ROUTE: "elsewhere"}, rp_filter=True),
     "discarding route": partial(_network, discards=["192.0.2.0/24"]),
+    "diverted route": partial(
+        _network, coordinator={"undiverted": [DEFAULT_ROUTE]}, diverted=[DEFAULT_ROUTE]
+    ),
     "no forwarding": partial(_network, coordinator={"is_router": True}),
     "small MTU": partial(_network, mtu=1400),
     "no jumbo frames": partial(_network, coordinator={"mtu": 9000}),

@@ -31,14 +31,16 @@ from watchdog.guardian import directories, ledger
 from watchdog.guardian.ledger import SERVER, LedgerFile, read_server, split_targets
 from watchdog.log import history_format
 from watchdog.plan.model import parse_plan, routes_from
-from watchdog.resources.postgresql import markers
+from watchdog.resources.postgresql import markers, volumes
 from watchdog.resources.postgresql.admin.installation import AdoptionFile
 from watchdog.resources.postgresql.keeper import KeeperStateFile
+from watchdog.resources.services import stamp_file
 from watchdog.resources.services.rules import payload
 from watchdog.resources.services.runner import DefinitionFile, RankFile
 from watchdog.scripts import notifier
+from watchdog.shell.handlers.pgpool_clients import ClientRecord
 from watchdog.shell.monitors import serving
-from watchdog.status.parse import parse
+from watchdog.status.parse import converted, parse
 from watchdog.system import slot_format
 from watchdog.web import metrics
 from watchdog.wire import keyring
@@ -76,6 +78,8 @@ REQUESTS = [
     {"verb": "inform", "node": "beta", "verdict": "dead", "message": "test"},
     {"verb": "answer", "rid": 3, "ok": True, "body": {"a": 1}},
     {"verb": "service", "action": "stop", "name": "app", "by": "root", "reason": "test"},
+    {"verb": "service", "action": "rejoin", "name": "db"},
+    {"verb": "restart_servers", "id": 7, "round": 2, "action": "restart", "node": "beta", "pid": 9},
     {"verb": "check_set", "name": "port", "settings": {"every": "1s"}},
     {"verb": "check_set_all", "name": "port", "settings": {"every": "1s"}},
     {"verb": "check_reset", "name": "port"},
@@ -122,8 +126,12 @@ def _cluster_id(file):
     return bytes.fromhex(json.loads(file.with_name("plan.json").read_bytes())["cluster_id"])
 
 
+def _node(file):
+    return "gamma" if file.stem == "witness" else NODE
+
+
 def _payload(file):
-    loaded = slot_format.choose(file.read_bytes(), _cluster_id(file), NODE)
+    loaded = slot_format.choose(file.read_bytes(), _cluster_id(file), _node(file))
     assert loaded.fault is None, loaded
     return loaded.payload
 
@@ -135,7 +143,8 @@ def _key_ring(file):
 
 def _postgresql_record(file):
     with file.open("r+b") as opened:
-        store, before = KeeperStateFile(opened.fileno(), _cluster_id(file), NODE), _payload(file)
+        store = KeeperStateFile(opened.fileno(), _cluster_id(file), _node(file))
+        before = _payload(file)
         record, error = store.load()
         store.save(record)  # several fields have equal values, so compare them by key too
     none(lost(json.loads(before), json.loads(_payload(file)), file.name))
@@ -188,26 +197,55 @@ def _ledger(file):
     return record, note, services
 
 
+def _running_scripts(file):
+    return [*notifier.RUNNING.iter_unpack(file.read_bytes())]
+
+
+def _services(file):
+    return payload.read(zlib.decompress(_payload(file)).decode())
+
+
+def _tablespace(file):
+    """Put the record and the stamp where a server has them."""
+    data, oid = file.parent, "1"
+    (data / "global").mkdir(exist_ok=True)
+    (data / "PG_VERSION").write_text("15\n")
+    record = data / f"global/pgsql_tmp.quorumdog-tablespace-{oid}"
+    record.write_bytes(file.read_bytes())
+    directory = Path(json.loads(record.read_bytes())[0])
+    return (
+        volumes.Tablespace(data, oid, directory, None).record,
+        f"stamp {volumes.Tablespace(data, oid, data, None)._stamp}",
+    )
+
+
 READERS = {
     "addresses.json": lambda file: read_addresses(str(file.parent), _cluster_id(file).hex()),
     "definitions.json": _definitions,
     "guardian.keeper": _postgresql_record,
     "guardian.ledger": _ledger,
     "guardian.note": _guardian_note,
-    "guardian.notify.VI_1": lambda file: [*notifier.RUNNING.iter_unpack(file.read_bytes())],
+    "guardian.notify.VI_1": _running_scripts,
+    "guardian.notify.web": _running_scripts,
     "guardian.server": _server_changes,
     "guardian.server.start": _last_start,
-    "guardian.services": lambda file: payload.read(zlib.decompress(_payload(file)).decode()),
+    "guardian.services": _services,
     "guardian.vips": _vips,
     "history": lambda file: history_format.read(file.read_bytes()),
     "keys": _key_ring,
     "last-served": serving._load,
+    "monitors": lambda file: converted(ClientRecord, json.loads(file.read_bytes())),
+    "pgsql_tmp.quorumdog-disk": lambda file: volumes._wal_mark(file.parent),
     "plan.json": lambda file: parse_plan(file.read_bytes()),
     "operator-commands": lambda file: unpack_commands(_payload(file), 0),
     "planned-work": lambda file: unpack_work(_payload(file), 0),
     "quorumdog.prepared": lambda file: markers.read_prepared_mark(file.parent, NODE),
+    "quorumdog.stamp": lambda file: stamp_file.read(file, json.loads(file.read_bytes())["owner"]),
     "ranks": _ranks,
     "state": lambda file: unpack_record(_payload(file)),
+    "tablespace.record": _tablespace,
+    "witness.keeper": _postgresql_record,
+    "witness.services": _services,
 }
 
 

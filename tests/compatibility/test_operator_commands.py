@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from harness.release import V0_1_0, V0_2_0, V0_3_0, V0_4_0, export
+from harness.release import RELEASES, V0_1_0, V0_2_0, V0_3_0, V0_4_0, V0_5_0, export
 from tests.wire.samples import FULL, largest_store
 from watchdog.core.maintenance import WORK_MAX, entries_of, split_for_0_2
 from watchdog.core.members.membership import ONLINE_MEMBERS_MAX, MemberEntry, Membership
@@ -31,7 +31,7 @@ def count_entries(commit, code, data, directory):
 
 
 @pytest.mark.parametrize(
-    ("commit", "count"), [(V0_1_0, 0), (V0_2_0, WORK_MAX), (V0_3_0, WORK_MAX), (V0_4_0, WORK_MAX)]
+    ("commit", "count"), [(V0_1_0, 0), *((one.commit, WORK_MAX) for one in RELEASES.values())]
 )
 def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
     entries = tuple(MemberEntry(f"{n:063}", "fd00::1", 9000, 1) for n in range(ONLINE_MEMBERS_MAX))
@@ -57,7 +57,9 @@ def test_a_release_accepts_the_largest_hello(commit, count, tmp_path):
     assert count_entries(commit, READ_HELLO, payload, tmp_path / "release") == count
 
 
-@pytest.mark.parametrize(("commit", "module"), [(V0_3_0, "maintenance"), (V0_4_0, "record")])
+@pytest.mark.parametrize(
+    ("commit", "module"), [(V0_3_0, "maintenance"), (V0_4_0, "record"), (V0_5_0, "record")]
+)
 def test_a_release_reads_the_stored_commands_after_a_downgrade(commit, module, tmp_path):
     payload = pack_commands(largest_store(), 0)
     count = len(unpack_commands(payload, 0))

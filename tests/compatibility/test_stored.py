@@ -14,7 +14,17 @@ CLUSTERS = sorted(str(path.relative_to(stored.RELEASES)) for path in stored.RELE
 RECORDINGS = sorted(
     str(path.relative_to(stored.RELEASES)) for path in stored.RELEASES.rglob("recording*.xz")
 )
-COMPOSED_NAMES = {"plan.json", "guardian.note", "guardian.notify.VI_1", "guardian.server.start"}
+COMPOSED_NAMES = {
+    "plan.json",
+    "guardian.note",
+    "guardian.notify.VI_1",
+    "guardian.notify.web",
+    "guardian.server.start",
+    "pgsql_tmp.quorumdog-disk",
+    "tablespace.record",
+    "witness.keeper",
+    "witness.services",
+}
 """The fixtures whose name is not a literal in the product."""
 
 
@@ -38,6 +48,7 @@ def test_every_stored_file_is_read_completely(cluster):
 def test_every_captured_file_has_a_reader(cluster):
     directory, _ = cluster
     read_elsewhere = {"authkey", "guardian.primary", "recording", "statuses.json"}
+    read_elsewhere.add("pgsql_tmp.quorumdog-volume")  # with tablespace.record
     assert {file.name for file in directory.iterdir()} <= {*stored.READERS, *read_elsewhere}
 
 
