@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from watchdog.cli.demo.lab import TooLateError, backoff_s
+from watchdog.cli.demo.lab import Interrupt, TooLateError, backoff_s
 
 TIMEOUTS: Final = (TooLateError, TimeoutError, subprocess.TimeoutExpired)
 MISSED_BY_DAEMON: Final = re.compile(
@@ -24,6 +24,7 @@ STALL_MS: Final = 500
 """A stall that endangers a lease, after which a test may wait in vain."""
 SHORT_STALL_MS: Final = 200
 """A stall that can spoil a measurement. It cannot explain a hang."""
+PAUSE_MAX_S: Final = 0.5
 
 
 class TooSlowError(TooLateError):
@@ -55,14 +56,37 @@ def expect_no_timeout(is_in_time: object, message: object) -> None:
         raise TooLateError(str(message))
 
 
-def until(what: str, condition: Callable[[], Any], seconds: float = 15.0) -> Any:
+def pause_s(waited_s: float, poll_s: float) -> float:
+    """Return the pause after a poll that took `poll_s`.
+
+    A status request or a query takes CPU time from the cluster that the test is waiting for. Such
+    polls get about a tenth of the time, unless that would prolong the wait by more than a tenth.
+    """
+    return max(backoff_s(waited_s), min(10 * poll_s, waited_s / 10, PAUSE_MAX_S))
+
+
+def until(
+    what: str,
+    condition: Callable[[], Any],
+    seconds: float = 15.0,
+    sleep: Callable[[float], None] | None = None,
+) -> Any:
     """Poll until `condition` returns a true value, and return it."""
-    began = time.monotonic()
+    began = polled = time.monotonic()
     while not (found := condition()):
-        waited_s = time.monotonic() - began
-        expect_no_timeout(waited_s < seconds, f"did not happen within {seconds} s: {what}")
-        time.sleep(backoff_s(waited_s))
+        now = time.monotonic()
+        left_s = began + seconds - now
+        expect_no_timeout(left_s > 0, f"waited {seconds:g} s, but not yet: {what}")
+        (sleep or time.sleep)(min(pause_s(now - began, now - polled), left_s))
+        polled = time.monotonic()
     return found
+
+
+class PacedInterrupt(Interrupt):
+    """Makes the waits of a demo cluster poll as `until` does."""
+
+    def wait(self, what: str, is_so: Callable[[], bool], seconds: float) -> None:
+        until(what, is_so, seconds, self.pause)
 
 
 def is_timeout(failure: BaseException | None) -> bool:

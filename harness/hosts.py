@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness import leftovers
+from harness.deadlines import PacedInterrupt
 from harness.lab import FaultLab
 from harness.release import use_release
 from watchdog.cli.demo.lab import Interrupt
@@ -87,7 +88,7 @@ def create_hosts(
     lab = lab_type(f"qt{os.getpid()}x{next(_serial)}", (*names, *outsiders), keeps_cgroups=cgroups)
     try:
         with built(lab):
-            yield Hosts(lab, tuple(names), folder, interrupt or Interrupt((), has_backoff=True))
+            yield Hosts(lab, tuple(names), folder, interrupt or PacedInterrupt(()))
     finally:
         try:
             leftovers.remove_cgroups(leftovers.tags_below(folder))

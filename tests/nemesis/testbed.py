@@ -229,10 +229,12 @@ class NemesisTestbed:
 
     def all_say_well(self) -> bool:
         """True if every node reports that all is well, and none is in its sit-out."""
-        bodies = [self.cluster.cluster.status(name) for name in self.names]
-        if self.monitored and "no lifecheck is registered" in str(bodies):
-            return False
-        return all(body is not None and is_healthy(body) for body in bodies)
+        return all(
+            body is not None
+            and is_healthy(body)
+            and not (self.monitored and "no lifecheck is registered" in str(body))
+            for body in map(self.cluster.cluster.status, self.names)
+        )
 
     def alarms(self) -> list[str]:
         """Alarms that the nodes still show."""

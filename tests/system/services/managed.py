@@ -8,6 +8,7 @@ import os
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
 
@@ -134,10 +135,11 @@ class Managed:
         leaders: set[str] = set()
 
         def look() -> bool:
-            bodies = [self.status(name) for name in self.cluster.cluster.names]
+            names = self.cluster.cluster.names
+            bodies = list(takewhile(_is_settled, map(self.status, names)))
             leaders.clear()
             leaders.update(body.get("coordinator") for body in bodies)
-            return len(leaders) == 1 and all(map(_is_settled, bodies))
+            return len(leaders) == 1 and len(bodies) == len(names)
 
         self.wait(look)
         self.forget()

@@ -253,7 +253,7 @@ class DemoCluster:
         return found[0] if len(found) == 1 else None
 
     def is_healthy(self) -> bool:
-        bodies = [self.status(name) for name in self.names]
+        bodies = map(self.status, self.names)
         return all(
             body is not None
             and exit_code(normalize(body)) == 0
