@@ -11,7 +11,10 @@ import pytest
 from hypothesis import settings
 
 from harness import leftovers
+from tests import rare_markers
 from tests.needs import NeedsSelector
+from tests.reporting import Reporter
+from tests.run_directory import RunDirectory
 from watchdog.cli.demo import host, main
 
 settings.register_profile("conventions", deadline=None, derandomize=True, max_examples=100)
@@ -23,6 +26,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--again", action="store_true", help="run only the tests in that file")
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
     host.extend_path()
     leftovers.isolate_shared_memory()
@@ -32,6 +36,10 @@ def pytest_configure(config: pytest.Config) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, 4096)), hard))
     config.pluginmanager.register(NeedsSelector(config))
+    config.pluginmanager.register(Reporter())
+    config.pluginmanager.register(rare_markers)
+    if not config.option.basetemp:  # an xdist worker gets a directory below that of its run
+        config.pluginmanager.register(RunDirectory(config))
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -131,6 +131,13 @@ class NeedsSelector:
         self._is_worker = hasattr(config, "workerinput")
         self._left_out: LeftOut = {}
 
+    def pytest_ignore_collect(self, collection_path: Path, config: pytest.Config) -> bool | None:
+        if self._is_again and collection_path.match("test_*.py"):
+            prefix = f"{collection_path.relative_to(config.rootpath)}::"
+            if not any(test.startswith(prefix) for test in read(self._file)):
+                return True
+        return None
+
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         if self._is_again:
             left_out = read(self._file)

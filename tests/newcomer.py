@@ -19,6 +19,7 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from tests.suites import durations
 from tests.support import REPOSITORY
 
 UID: Final = 23456
@@ -64,8 +65,10 @@ NEWCOMERS: Final = {
         ),
         "raw sockets|switching users|shellcheck",
     ),
+    "capabilities": Newcomer(0, WITH_DOCKER_CAPABILITIES, "VIP|partition|raw sockets|shellcheck"),
 }
-"""`container` is root as in a default Docker container, on a kernel without IPv6."""
+"""`container` is root as in a default Docker container, on a kernel without IPv6. `capabilities` is
+a root with the same capabilities, who may create user namespaces."""
 
 CLONE_NEWUSER: Final = 0x10000000
 SCMP_ACT_ALLOW: Final = 0x7FFF0000
@@ -106,6 +109,7 @@ def make(newcomer: Newcomer, clone: Path, *arguments: str) -> None:
     """Run make in the clone, and pass its output on. Exit unless it ends as it should."""
     path = [one for one in os.get_exec_path() if not re.search("^/root/|/sbin$", one)]
     environment = {name: text for name, text in os.environ.items() if not name.startswith("MAKE")}
+    environment.pop(durations.VARIABLE, None)  # a newcomer may not write that file
     settings = [f"HOME={clone.parent}", f"PATH={os.pathsep.join(path)}"]
     command = [
         *newcomer.prefix,

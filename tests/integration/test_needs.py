@@ -87,6 +87,13 @@ def test_a_test_that_failed_in_the_second_run_fails_its_retry_too(play, tmp_path
     assert [play(source, *options, "--again")[0] for _ in range(2)] == [1, 1]
 
 
+@pytest.mark.slow
+def test_a_marker_that_a_search_of_the_file_would_miss_is_refused(play):
+    code, output = play("@getattr(pytest.mark, 'slow')\ndef test_it(): pass\n")
+    assert code == pytest.ExitCode.USAGE_ERROR
+    assert "write pytest.mark.slow in its file" in output
+
+
 def test_a_suite_that_needs_root_is_refused_instead_of_passing_without_a_test(play, tmp_path):
     """Whoever runs this, the empty PATH makes `ip netns` unavailable."""
     (tmp_path / "tests/boot").mkdir(parents=True)

@@ -17,6 +17,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.integration.plans import changed, plan_for
+from tests.support import open_to_other_users
 from tests.unit.watchdog.guardian.programs.test_hooks import FakeHooks, FakeLoop
 from watchdog.child.packets import Notify, RestartEnded, RestartWanted
 from watchdog.guardian import loop
@@ -121,10 +122,7 @@ def test_a_fork_bomb_meets_the_limit_of_its_user_and_is_killed_as_a_whole(
     monkeypatch.setitem(hook_start.PROCESSES_MAX, "state_change", 64)
     user = pwd.getpwnam("games")
     rig = Rig(f"test{os.getpid()}", user.pw_name)
-    for folder in (tmp_path, *tmp_path.parents):
-        if folder.owner() != "root" or "pytest-of" not in str(folder):
-            break
-        folder.chmod(0o755)
+    open_to_other_users(tmp_path)
     script = tmp_path / "bomb"
     refused = tmp_path / "refused"
     shutil.copy("/bin/sleep", tmp_path)
