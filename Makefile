@@ -17,8 +17,7 @@ MARKER ?=
 # Parts of `check` and `test` to omit, such as "mypy simulation".
 OMIT :=
 # Each user has a cache directory, so that `make test` still works after `sudo make test`.
-ACCOUNT := uid$(shell id -u)
-OWN_CACHE := .$(ACCOUNT)_cache
+OWN_CACHE := .uid$(shell id -u)_cache
 # The tests that this machine does not permit (tests/needs.py). A commit may run `check` during `test`.
 LEFT_OUT ?= $(OWN_CACHE)/left-out
 test check: export LEFT_OUT = $(OWN_CACHE)/left-out-$@
@@ -28,7 +27,7 @@ SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packagin
 	tests/*/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
 
 .PHONY: help setup demo test newcomers long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
-	bench delays cover install uninstall deb rpm packages soak mutate docs
+	bench delays cover install uninstall deb rpm packages soak mutate docs extended repeat
 .DEFAULT_GOAL := help
 # Targets run one at a time, even with -j. Only the parts of `check` and `test` run in parallel.
 ifeq ($(filter part-%,$(MAKECMDGOALS)),)
@@ -75,27 +74,25 @@ test: $(STAMP) ## `check`, integration tests, scenarios, a simulation, a real cl
 		$(MAKE) --no-print-directory part-$$part || exit; done
 	@$(PY) -m tests.needs report $(LEFT_OUT) $(OMIT)
 
-newcomers: $(STAMP) ## `demo` and `test` in new clones, as an ordinary user and as in a container (as root)
+NEWCOMERS ?= user container capabilities
+
+newcomers: $(STAMP) ## `demo` and `test` in new clones, as an ordinary user and as restricted roots (as root)
 	@sh packaging/prerequisites.sh $(PYTHON) check network
-	$(PY) -m tests.newcomer user OMIT="$(OMIT)"
-	$(PY) -m tests.newcomer container OMIT="$(OMIT)"
+	for newcomer in $(NEWCOMERS); do $(PY) -m tests.newcomer $$newcomer OMIT="$(OMIT)" || exit; done
 
 all: test long ## `test`, then `long`
 
-# The simulation runs at idle priority, in parallel with the tests, which mostly wait. With
-# autogrouping, its session needs a low priority too (see sched(7)).
-# The first failure of either side stops the other. `set -m` gives the tests a process group for that.
-IDLY := setsid sh -c 'echo 19 >/proc/self/autogroup; exec chrt --idle 0 "$$@"' idly
-
-long: SHELL := /bin/bash
+# tests/suites/plans.py lists what these two run.
 long: $(STAMP) ## what `test` omits: slow tests, planted bugs, other system tests, fuzzing, 100 hours
-	@log=$$(mktemp); $(IDLY) $(MAKE) --no-print-directory sim ARGS="--minutes 30" >$$log 2>&1 & \
-		sim=$$!; set -m; \
-		$(MAKE) --no-print-directory slow planted system fuzz MARKER="not promise" </dev/null & \
-		tests=$$!; set +m; \
-		trap '{ kill -- -$$sim; kill -INT -- -$$tests; wait; } 2>/dev/null; cat $$log; rm $$log' EXIT; \
-		trap 'exit 130' INT TERM; \
-		wait -n && wait $$tests && wait $$sim
+	@exec $(PY) -m tests.suites long
+
+extended: $(STAMP) ## all that CI has no time for; continues where it stopped (as root; SUITES="boot sim-*")
+	@set -f; exec $(PY) -m tests.suites extended $(SUITES) $(ARGS)
+
+TIMES ?= 10
+
+repeat: $(STAMP) ## the system and integration tests changed SINCE=commit, TIMES=10 times under CPU load
+	@exec $(PY) -m tests.suites.repeat --since="$(SINCE)" --times="$(TIMES)" $(TESTS)
 
 FAST := tests/conventions tests/unit tests/wire tests/compatibility tests/scenarios tests/integration
 HUNG := -o faulthandler_exit_on_timeout=true
@@ -117,8 +114,6 @@ PYTEST = $(PY) -m pytest -q -p no:logging --randomly-seed=$(strip $(shell od -An
 	--randomly-dont-reset-seed -m "not slow" --left-out=$(LEFT_OUT) $(HUNG) $(ARGS)
 # Runs a command, and then in a user namespace those of its tests that can run only there.
 WHERE_PERMITTED := $(PY) -m tests.needs run $(LEFT_OUT)
-# pytest names its temporary directory after LOGNAME, which may be long, missing or another user's.
-part-%: export LOGNAME := $(ACCOUNT)
 part-%: export MYPY_CACHE_DIR := $(OWN_CACHE)/mypy
 part-%: export RUFF_CACHE_DIR := $(OWN_CACHE)/ruff
 
@@ -190,6 +185,8 @@ sim: $(STAMP) ## simulate: HOURS=100 cluster-hours, or SEEDS=20000, or SEED=123 
 	$(PY) -m tests.simulation $(if $(SEED),--seed $(SEED),$(if $(SEEDS),--seeds $(SEEDS),--hours $(HOURS))) \
 		$(if $(SEED),,--jobs $(JOBS)) $(ARGS)
 
+# At idle priority, a test may take any time.
+planted: export PYTEST_ADDOPTS += -o faulthandler_timeout=0
 planted: $(STAMP) ## plant each known bug; a checker, or a fuzzer, must find it
 	$(PY) -m pytest -q -n $(JOBS) --dist worksteal tests/simulation
 	$(PY) -m pytest -q -p no:randomly tests/fuzz tests/mutation
@@ -228,6 +225,8 @@ databases: $(STAMP) ## the PostgreSQL tests on VERSIONS="13 15 17 18" (as root; 
 # What `long` and `databases` would install between their tests. .ci/run makes these in parallel.
 fetch-packages::
 	@sh packaging/prerequisites.sh $(PYTHON) agents network system bgp
+
+fetch-system:: fetch-packages $(VENV)/.providers
 
 fetch-libraries:: $(VENV)/.providers
 	@for version in $(VERSIONS); do \

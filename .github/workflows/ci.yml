@@ -13,14 +13,30 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  test:
-    name: Python ${{ matrix.python }}
+  plan:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: |
+          suites=$(python3 -m tests.suites ci --list)
+          echo "suites=$suites" >>"$GITHUB_OUTPUT"
+
+  suite:
+    name: ${{ matrix.suite }}, Python ${{ matrix.python }}
+    needs: plan
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
         python: ["3.11", "3.12", "3.13", "3.14"]
+        suite: ${{ fromJSON(needs.plan.outputs.suites) }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -29,4 +45,6 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           python: ${{ matrix.python }}
-      - run: sudo env "PATH=$PATH" PYTHON=python3 .ci/run
+      - run: sudo env "PATH=$PATH" PYTHON=python3 .ci/run "$SUITE"
+        env:
+          SUITE: ${{ matrix.suite }}

@@ -1,4 +1,4 @@
-# The suites that .ci/run omits or shortens.
+# The suites of `make extended`, which .ci/run omits or shortens.
 name: Weekly
 
 on:
@@ -10,31 +10,29 @@ permissions:
   contents: read
 
 jobs:
+  plan:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: |
+          suites=$(python3 -m tests.suites extended --list)
+          echo "suites=$suites" >>"$GITHUB_OUTPUT"
+
   suite:
-    name: make ${{ matrix.target }} ${{ matrix.args }}
+    name: ${{ matrix.suite }}
+    needs: plan
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - target: boot
-          - target: packages
-          - target: kernels
-          - target: databases
-          - target: soak
-          - target: cover
-          - target: sim
-          - { target: sim, args: --services --hours 20 }
-          - target: fuzz
-          - target: nemesis
-          - { target: nemesis, args: --postgresql sync }
-          - { target: nemesis, args: --pgbouncer }
-          - { target: nemesis, args: --production }
-          - { target: nemesis, args: --service redis }
-          - { target: nemesis, args: --service mariadb }
-          - { target: nemesis, args: --latent }
-          - { target: nemesis, args: --provider }
+        suite: ${{ fromJSON(needs.plan.outputs.suites) }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -43,7 +41,11 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           python: "3.13"
-      - run: sudo env "PATH=$PATH" make "$TARGET" ARGS="$ARGS"
+      - run: sudo env "PATH=$PATH" make extended SUITES="$SUITE"
         env:
-          TARGET: ${{ matrix.target }}
-          ARGS: ${{ matrix.args }}
+          SUITE: ${{ matrix.suite }}
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.suite }}
+          path: build/extended

@@ -2,21 +2,30 @@
 
 import re
 
+from tests.suites import durations
 from tests.support import REPOSITORY
 from tests.system.__main__ import FOLDER, NEMESIS
-from tests.system.file_queue import FIRST_LANE, LONGEST, files_of_lane
+from tests.system.file_queue import CPU_INTENSIVE, DURATIONS, files_of_lane
 
-
-def test_the_queue_lists_existing_files_once() -> None:
-    names = [*FIRST_LANE, *LONGEST]
-    assert len(names) == len(set(names))
-    assert [name for name in names if not (FOLDER / name).is_file()] == []
+FILES = set(FOLDER.rglob("test_*.py"))
 
 
 def test_only_the_first_lane_may_run_every_file() -> None:
-    files = set(FOLDER.rglob("test_*.py"))
-    assert set(files_of_lane(0, files)) == files
-    assert files - set(files_of_lane(1, files)) == {FOLDER / name for name in FIRST_LANE}
+    assert set(files_of_lane(0, FILES)) == FILES
+    assert FILES - set(files_of_lane(1, FILES)) == {FOLDER / name for name in CPU_INTENSIVE}
+
+
+def test_new_files_start_first_and_then_the_longest() -> None:
+    seconds = {REPOSITORY / name: value for name, value in durations.read(DURATIONS).items()}
+    first, *rest = files_of_lane(1, [*seconds, FOLDER / "test_new.py"])
+    assert first.name == "test_new.py"
+    assert [seconds[file] for file in rest] == sorted(map(seconds.get, rest), reverse=True)
+    assert len(FILES - seconds.keys()) < len(FILES) / 5, "update tests/system/durations.txt"
+
+
+def test_the_shards_together_run_every_file_once() -> None:
+    shards = (files_of_lane(0, FILES, (number, 3)) for number in (1, 2, 3))
+    assert sorted(file for shard in shards for file in shard) == sorted(FILES)
 
 
 def test_every_test_directory_is_run_by_a_make_target() -> None:

@@ -24,6 +24,8 @@ from harness.deadlines import SHORT_STALL_MS
 from harness.processes import REPOSITORY
 from harness.release import compile_packages
 from harness.safety import UNSAFE
+from tests.suites.suite import FAIL_FAST
+from tests.suites.summaries import RETRY
 from tests.system.stall_sampler import Sampler
 
 FOLDER: Final = Path(__file__).parent
@@ -38,6 +40,8 @@ STEADY_WAITS: Final = 24
 FAILED: Final = 1
 NONE_SELECTED: Final = 5
 """Exit code of a pytest whose options select no test."""
+ORDINARY: Final = {None, 0, FAILED, NONE_SELECTED}
+"""The states of a lane that let the others continue."""
 
 
 def start(arguments: Sequence[str], output: IO[str] | None) -> subprocess.Popen[bytes]:
@@ -47,7 +51,7 @@ def start(arguments: Sequence[str], output: IO[str] | None) -> subprocess.Popen[
 
 
 def run_lanes(arguments: Sequence[Sequence[str]]) -> list[int]:
-    """Run one pytest for each lane, until all have exited or one finds a safety violation."""
+    """Run one pytest for each lane, until all have exited or one has stopped early."""
     with ExitStack() as stack:
         buffers = [
             stack.enter_context(tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace"))
@@ -55,7 +59,7 @@ def run_lanes(arguments: Sequence[Sequence[str]]) -> list[int]:
         ]
         running = list(map(start, arguments, [None, *buffers]))
         try:
-            while None in (codes := [lane.poll() for lane in running]) and UNSAFE not in codes:
+            while None in (codes := [lane.poll() for lane in running]) and {*codes} <= ORDINARY:
                 time.sleep(0.1)
             for lane in running:
                 lane.send_signal(signal.SIGINT)  # pytest then tears its clusters down
@@ -80,6 +84,7 @@ def run(
     lanes: Sequence[Sequence[str]],
     options: Sequence[str],
     before_retry: Callable[[], None] = wait_until_steady,
+    retries_max: int = RETRIES_MAX,
 ) -> int:
     """Run each lane with its arguments, then retry after stalls. Returns the exit status."""
     with tempfile.TemporaryDirectory() as folder:
@@ -96,10 +101,10 @@ def run(
         for code, tests in zip(codes, failed, strict=True)
     )
     missed = {test: reason for tests in failed for test, reason in tests.items()}
-    if not is_explained or not all(missed.values()) or len(missed) > RETRIES_MAX:
+    if not is_explained or not all(missed.values()) or len(missed) > retries_max:
         return FAILED
     for test, reason in missed.items():
-        print(f"RETRY after a stall: {test}: {reason}", flush=True)
+        print(f"{RETRY}: {test}: {reason}", flush=True)
     before_retry()
     return start([*options, *missed], None).wait()
 
@@ -110,13 +115,23 @@ def main() -> int:
         prog="python -m tests.system", epilog="Other options go to pytest.", allow_abbrev=False
     )
     parser.add_argument("--lanes", type=int, default=default, help="pytest processes (%(default)s)")
+    parser.add_argument("--only", action="append", metavar="TEST", help="a file, or FILE::TEST")
+    parser.add_argument("--no-retry", action="store_true", help="not even after a stall")
+    parser.add_argument(
+        "--shard", type=int, nargs=2, default=(1, 1), metavar="N", help="`2 3`: the second third"
+    )
     own, options = parser.parse_known_args()
     if own.lanes < 1:
         parser.error("--lanes must be at least 1")
+    if not 1 <= own.shard[0] <= own.shard[1]:
+        parser.error("--shard takes a number from 1 to COUNT, and then COUNT")
     compile_packages(REPOSITORY)
     with tempfile.TemporaryDirectory() as claims:
-        shared = [str(FOLDER), str(NEMESIS), f"--claims={claims}"]
-        return run([[*shared, f"--lane={lane}"] for lane in range(own.lanes)], options)
+        shared = [*(own.only or (str(FOLDER), str(NEMESIS))), f"--claims={claims}"]
+        shared += ["--shard", *map(str, own.shard)]
+        shared += ["--fail-fast"] if os.environ.get(FAIL_FAST) else []
+        lanes = [[*shared, f"--lane={lane}"] for lane in range(own.lanes)]
+        return run(lanes, options, retries_max=0 if own.no_retry else RETRIES_MAX)
 
 
 if __name__ == "__main__":

@@ -6,18 +6,21 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import nullcontext, suppress
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
+from tests.integration.namespaces import private_network
 from tests.support import REPOSITORY
 from tests.system.failures import FailureClassifier
 from tests.system.file_queue import FileQueue
 from tests.system.postgresql.servers import Servers
 from tests.system.versions import VersionSelector
+from watchdog.cli.demo import host
 
 FOLDER = Path(__file__).parent
 INSTALL_S = 240
@@ -31,6 +34,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--failed-to", help="file for the tests that failed, as JSON")
     parser.addoption("--claims", type=Path, help="directory in which the lanes claim test files")
     parser.addoption("--lane", type=int, default=0, help="number of this lane")
+    parser.addoption("--shard", type=int, nargs=2, default=(1, 1), help="a number and a count")
+    parser.addoption("--fail-fast", action="store_true", help="stop at the first final failure")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -38,7 +43,17 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(FailureClassifier(lambda item: FOLDER in item.path.parents))
     config.pluginmanager.register(VersionSelector())
     if claims := config.getoption("--claims", None):
-        config.pluginmanager.register(FileQueue(claims, config.getoption("--lane")))
+        queue = FileQueue(claims, config.getoption("--lane"), config.getoption("--shard"))
+        config.pluginmanager.register(queue)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _own_network(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Run each file in a network namespace, so that no other lane can take its loopback ports."""
+    needs_host = request.node.get_closest_marker("host_network")
+    is_private = not needs_host and host.has(host.Feature.NETWORK_NAMESPACES)
+    with private_network() if is_private else nullcontext():
+        yield
 
 
 @cache

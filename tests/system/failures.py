@@ -15,6 +15,7 @@ from _pytest.runner import runtestprotocol
 
 from harness.deadlines import SHORT_STALL_MS, STALL_MS, TooSlowError, daemon_logs, is_timeout
 from harness.safety import UNSAFE, broken_now, is_broken
+from tests.suites.summaries import Kind
 from tests.system.stall_sampler import Sampler, Stall
 
 LINE_MAX: Final = 300
@@ -79,10 +80,18 @@ class FailureClassifier:
             stall = self._running.longest()
             report.sections.append(("longest stall of the machine", str(stall)))
             reason = retry_reason(failure, stall, daemon_logs.missed_deadline())
-        self._failed.setdefault(item.nodeid, reason)
+        if self._failed.setdefault(item.nodeid, reason):
+            report.kind = Kind.STALLED.value
+        elif item.config.getoption("fail_fast", False) and not item.session.shouldfail:
+            item.session.shouldfail = "stopping at the first final failure"
         if found := broken_now():
             report.sections.append(("safety check", f"{type(found).__name__}: {found}"))
+            report.summary = [
+                *getattr(report, "summary", ()),
+                *report.sections[-1][1].splitlines()[:1],
+            ]
         if found or is_broken(failure):
+            report.kind = Kind.UNSAFE.value
             self._is_unsafe = True
             self._failed[item.nodeid] = ""
             item.session.shouldfail = f"SAFETY VIOLATION in {item.nodeid}"
@@ -92,6 +101,8 @@ class FailureClassifier:
         """Report to the runner."""
         if self._is_unsafe:
             session.exitstatus = UNSAFE
+        elif session.shouldfail:
+            session.exitstatus = pytest.ExitCode.INTERRUPTED  # this stops the other lanes
         if session.shouldfail or session.shouldstop:  # a retry would not run the remaining tests
             self._failed = dict.fromkeys(self._failed, "")
         if path := session.config.getoption("failed_to", None):

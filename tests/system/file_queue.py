@@ -4,29 +4,21 @@ Every lane collects all tests and goes through the files in the same order. It r
 the first lane to claim it. The tests of a file stay together, because they share clusters.
 """
 
+import math
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
 import pytest
 
-HOST_NETWORK: Final = (
-    "checks/test_probes_real.py",
-    "interfaces/test_http_process.py",
-    "postgresql/test_admin.py",
-    "postgresql/test_drift.py",
-    "postgresql/test_clone.py",
-    "postgresql/test_readiness.py",
-    "postgresql/test_rejoin.py",
-    "postgresql/test_replication.py",
-    "postgresql/test_session.py",
-    "postgresql/test_start_lock.py",
-    "services/test_fence_agents.py",
-    "services/test_replicated_servers.py",
-)
-"""These pick a free port outside of a namespace and bind it later."""
+from tests.suites import durations
+from tests.support import REPOSITORY
+
+FOLDER: Final = Path(__file__).parent
+DURATIONS: Final = FOLDER / "durations.txt"
+"""A copy of `build/ci/system.durations`."""
 CPU_INTENSIVE: Final = (
     "test_nemesis.py",
     "test_upgrade.py",
@@ -34,69 +26,35 @@ CPU_INTENSIVE: Final = (
     "two_node/test_postgresql.py",
     "install/test_install.py",
 )
-"""Together, these would make other tests miss their deadlines."""
-FIRST_LANE: Final = (*CPU_INTENSIVE, *HOST_NETWORK)
-"""Only lane 0 runs these, so they never overlap."""
-LONGEST: Final = (
-    "postgresql/test_cluster.py",
-    "two_node/test_gateway.py",
-    "network/test_loss.py",
-    "network/test_bgp.py",
-    "postgresql/test_replay.py",
-    "postgresql/test_restore.py",
-    "postgresql/test_disks.py",
-    "postgresql/test_prepare.py",
-    "postgresql/test_load_balancer.py",
-    "two_node/test_changes.py",
-    "operations/test_members.py",
-    "services/test_faults.py",
-    "test_package_upgrade.py",
-    "operations/test_demo.py",
-    "two_node/test_manual.py",
-    "two_node/test_services.py",
-    "postgresql/test_with_services.py",
-    "failover/test_unmoved.py",
-    "test_json_fields.py",
-    "services/test_agents.py",
-    "services/test_promotion.py",
-    "operations/test_notify_scripts.py",
-    "operations/test_rolling.py",
-    "operations/test_why.py",
-    "network/test_gate_cluster.py",
-    "security/test_bad_input_state.py",
-    "security/test_bad_input_start.py",
-    "two_node/test_fence.py",
-    "providers/test_hetzner.py",
-    "providers/test_dns.py",
-    "postgresql/test_volumes.py",
-    "operations/test_pgpool.py",
-    "services/test_record.py",
-    "services/test_fence.py",
-    "two_node/test_second_link.py",
-)
-"""These start first, so that all lanes finish at about the same time."""
+"""Together, these would make other tests miss their deadlines, so only lane 0 runs them."""
 
 
-def files_of_lane(lane: int, files: Iterable[Path]) -> list[Path]:
-    """Return the files that a lane may run, in the order in which it tries to claim them."""
-    folder = Path(__file__).parent
-    rank = {folder / name: place for place, name in enumerate((*FIRST_LANE, *LONGEST))}
-    reserved = {folder / name for name in FIRST_LANE if lane != 0}
-    return sorted(set(files) - reserved, key=lambda file: (rank.get(file, len(rank)), file))
+def files_of_lane(lane: int, files: Iterable[Path], shard: Sequence[int] = (1, 1)) -> list[Path]:
+    """Return the files that a lane may run, in the order in which it tries to claim them.
+
+    The longest come first, so that all lanes finish together. A file that has not been measured
+    precedes them: it is new, and the most likely to fail. `shard` is a number and a count.
+    """
+    seconds = {REPOSITORY / name: value for name, value in durations.read(DURATIONS).items()}
+    reserved = {FOLDER / name for name in CPU_INTENSIVE}
+    ordered = sorted(set(files), key=lambda x: (x not in reserved, -seconds.get(x, math.inf), x))
+    number, count = shard
+    return [file for file in ordered[number - 1 :: count] if lane == 0 or file not in reserved]
 
 
 class FileQueue:
     """`claims` is a directory that all lanes share. It gets one entry for each claimed file."""
 
-    def __init__(self, claims: Path, lane: int) -> None:
+    def __init__(self, claims: Path, lane: int, shard: Sequence[int] = (1, 1)) -> None:
         self._claims = claims
         self._lane = lane
+        self._shard = shard
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool | None:
         if session.testsfailed or session.config.option.collectonly:
             return None  # pytest's own loop handles both
-        for file in files_of_lane(self._lane, (item.path for item in session.items)):
+        for file in files_of_lane(self._lane, (item.path for item in session.items), self._shard):
             if self._claim(file):
                 _run(session, [item for item in session.items if item.path == file])
         return True

@@ -18,6 +18,8 @@ from tests.conventions.test_docs import LINK
 from tests.support import REPOSITORY
 from tests.system.conftest import installing
 
+pytestmark = pytest.mark.host_network
+
 SECONDS_MAX = 240
 UNIT = "usr/lib/systemd/system/quorumdog.service"
 

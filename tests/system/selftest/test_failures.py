@@ -34,6 +34,7 @@ class Scripted(Sampler):
 
 def pytest_addoption(parser):
     parser.addoption("--failed-to")
+    parser.addoption("--fail-fast", action="store_true")
 
 def pytest_configure(config):
     read = partial(procfs.read_steal, "stat")
@@ -73,11 +74,11 @@ def play(tmp_path, monkeypatch, capfd):
     Path("conftest.py").write_text(CONFTEST)
     Path("notes").touch()
 
-    def run_sources(*sources, options=()):
+    def run_sources(*sources, options=(), **more):
         files = {f"test_{number}.py": source for number, source in enumerate(sources)}
         for name, source in files.items():
             Path(name).write_text(HEAD + source)
-        code = run([[name] for name in files], options, before_retry=lambda: None)
+        code = run([[name] for name in files], options, before_retry=lambda: None, **more)
         return code, capfd.readouterr().out, Path("notes").read_text().split()
 
     return run_sources
@@ -92,12 +93,22 @@ def test_lanes_that_share_a_queue_run_each_file_once(play) -> None:
     assert (code, sorted(noted)) == (0, ["last", "next", "next"]), output
 
 
-def test_a_missed_deadline_during_a_stall_is_retried_at_the_end_and_printed(play) -> None:
+@pytest.mark.parametrize("options", [[], ["--fail-fast"]])
+def test_a_missed_deadline_during_a_stall_is_retried_at_the_end_and_printed(play, options) -> None:
     """Tests that passed do not run again."""
-    code, output, noted = play(LATE_ONCE + NEXT, "")
+    code, output, noted = play(LATE_ONCE + NEXT, "", options=options)
     assert (code, noted) == (0, ["late", "next", "late"]), output
     assert "RETRY after a stall: test_0.py::test_late: " in output
     assert " ms of CPU steal, and TooSlowError: no VIP" in output
+
+
+def test_retries_can_be_turned_off(play) -> None:
+    code, output, noted = play(LATE_ONCE, retries_max=0)
+    assert (code, noted) == (1, ["late"]), output
+
+
+def test_a_file_has_a_network_of_its_own() -> None:
+    assert not Path("/proc/thread-self/ns/net").samefile(f"/proc/{os.getppid()}/ns/net")
 
 
 def test_an_intermittent_hang_fails_the_run(play) -> None:
@@ -185,7 +196,11 @@ def test_a_shared_cluster_is_checked_after_a_missed_deadline(play, fixture) -> N
     assert "1 acknowledged rows were lost" in output
 
 
-def test_a_safety_violation_interrupts_the_other_lane(play) -> None:
+@pytest.mark.parametrize(
+    ("error", "options", "status"),
+    [("SafetyViolation", [], UNSAFE), ("AssertionError", ["--fail-fast"], 1)],
+)
+def test_a_failure_that_stops_one_lane_interrupts_the_other(play, error, options, status) -> None:
     """That lane still cleans up."""
     slow = """
 def test_slow():
@@ -194,14 +209,14 @@ def test_slow():
     finally:
         note("cleaned")
 """
-    bad = """
+    bad = f"""
 def test_bad():
     while not Path("notes").read_text():
         time.sleep(0.05)
-    raise SafetyViolation
+    raise {error}
 """
-    code, output, noted = play(slow + NEXT, bad)
-    assert (code, noted) == (UNSAFE, ["began", "cleaned"]), output
+    code, output, noted = play(slow + NEXT, bad, options=options)
+    assert (code, noted) == (status, ["began", "cleaned"]), output
 
 
 @pytest.mark.parametrize("fails_in", ["cluster", "test"])

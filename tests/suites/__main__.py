@@ -1,0 +1,89 @@
+"""Runs a plan of suites (plans.py), and prints a table of the results.
+
+`ci` and `long` stop at the first failure. `extended` does not, and continues an earlier run of the
+same source: it skips the suites that have passed or failed, unless they are named.
+"""
+
+import argparse
+import fnmatch
+import json
+import math
+import os
+import subprocess
+import sys
+import time
+import zlib
+from collections.abc import Sequence
+from typing import Final
+
+from tests.suites import plans, report
+from tests.suites.changed import git
+from tests.suites.runner import ANY_FAILURE, Policy, Runner, results_directory, stored_results
+from tests.suites.suite import FAIL_FAST, Mode, Suite, Verdict
+
+CI_LIMIT_S: Final = 85 * 60
+SUITE_LIMIT_S: Final = 170 * 60
+"""Both are below the limits of the workflows, so that a run can still report where it was."""
+PLANS: Final = {"ci": plans.CI, "long": plans.LONG, "extended": plans.EXTENDED}
+JOBS: Final = PLANS | {"ci": plans.CI_JOBS}
+"""The suites that can be selected by name."""
+
+
+def revision() -> str:
+    """Identify the source: its commit, and any uncommitted changes to tracked files."""
+    commit, changes = git("rev-parse", "--short=10", "HEAD").strip(), git("diff", "HEAD")
+    return f"{commit}-{zlib.crc32(changes.encode()):08x}" if changes else commit
+
+
+def run_afresh(name: str, suites: Sequence[Suite], *, keeps_going: bool) -> int:
+    stops_at = {Verdict.UNSAFE} if keeps_going else ANY_FAILURE
+    policy = Policy(stops_at, run_limit_s=CI_LIMIT_S if name == "ci" else math.inf)
+    os.environ[FAIL_FAST] = "" if keeps_going else "1"
+    began_s = time.monotonic()
+    with results_directory(name) as directory:
+        results = Runner(directory, policy).run(suites)
+        print(f"\nThe run took {(time.monotonic() - began_s) / 60:.1f} minutes.")
+        return report.conclude(suites, results, directory)
+
+
+def resume(name: str, suites: Sequence[Suite], *, repeats: bool) -> int:
+    """Run the suites without a result, or with `repeats` all. A safety violation always stays."""
+    final = {Verdict.UNSAFE} if repeats else {Verdict.PASSED, *ANY_FAILURE}
+    policy = Policy((), prints_logs=False, suite_limit_s=SUITE_LIMIT_S)
+    with results_directory(name, keeps_results=True) as directory:
+        done = {x for x, result in stored_results(directory).items() if result.verdict in final}
+        due = [suite for suite in suites if suite.name not in done]
+        print(f"{len(due)} of {len(suites)} suites are left to run. Their logs go to {directory}")
+        return report.conclude(suites, Runner(directory, policy).run(due), directory)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.suites", description=__doc__)
+    parser.add_argument("plan", choices=PLANS)
+    parser.add_argument("suites", nargs="*", default=[], help="names, or patterns like 'sim-*'")
+    parser.add_argument("--list", action="store_true", help="print the names as JSON")
+    parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
+    options = parser.parse_intermixed_args()
+    jobs = {suite.name: suite for suite in JOBS[options.plan]}
+    if options.list:
+        print(json.dumps(list(jobs)))
+        return 0
+    named: dict[str, Suite] = {}
+    for pattern in options.suites:
+        if not (names := fnmatch.filter(jobs, pattern)):
+            parser.error(f"there is no suite {pattern}; choose from {', '.join(jobs)}")
+        named |= {name: jobs[name]._replace(mode=Mode.ALONE) for name in names}
+    suites = list(named.values() or PLANS[options.plan])
+    if not named and os.geteuid() != 0:
+        parser.error("run it as root: the system tests create network namespaces")
+    if options.plan != "extended":
+        return run_afresh(options.plan, suites, keeps_going=options.keep_going)
+    try:
+        source = revision()
+    except (OSError, subprocess.CalledProcessError):
+        parser.error("cannot read the git history, which the tests need; use a clone made with git")
+    return resume(f"extended/{source}", suites, repeats=bool(named))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

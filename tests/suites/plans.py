@@ -1,0 +1,81 @@
+"""The suites of `.ci/run`, `make long` and `make extended`. The workflows list them from here."""
+
+import platform
+from typing import Final
+
+from tests.suites.suite import Mode, Suite
+
+POSTGRESQL: Final = (13, 15, 17, 18)
+SYSTEM_SHARDS: Final = 3
+OMIT: Final = "OMIT='mypy unit-1 scenarios simulation'"
+"""These parts cannot depend on privileges."""
+SYSTEM: Final = "make system MARKER='not promise'"
+
+# The diagram renderer has no other Linux build.
+DOCS: Final = [Suite("docs", "make docs", Mode.TOGETHER)] * (platform.machine() == "x86_64")
+
+CI: Final = (
+    Suite("setup", "make setup"),
+    Suite("test", "make test", pytest_runs=6),
+    # A background suite starts together with the suite above it.
+    Suite("planted", "make planted", Mode.BACKGROUND, pytest_runs=2),
+    Suite("sim", "make sim HOURS=12", Mode.BACKGROUND),
+    *(Suite(name, f"make newcomers NEWCOMERS={name} {OMIT}") for name in ("user", "container")),
+    # The README's commands above must pass without what these install.
+    Suite("fetch-packages", "make fetch-packages", Mode.TOGETHER),
+    Suite("fetch-libraries", f"make fetch-libraries VERSIONS={POSTGRESQL[-1]}", Mode.TOGETHER),
+    *DOCS,
+    Suite("fuzz", "make fuzz INPUTS=20000"),
+    Suite("slow", "make slow", pytest_runs=1),
+    Suite(
+        "databases",
+        f"make databases VERSIONS={POSTGRESQL[-1]} MARKER=postgresql_short",
+        pytest_runs=1,
+    ),
+    Suite("system", SYSTEM, pytest_runs=1),
+)
+SHARDS: Final = tuple(
+    Suite(f"system-{number}", f"{SYSTEM} ARGS='--shard {number} {SYSTEM_SHARDS}'", pytest_runs=1)
+    for number in range(1, SYSTEM_SHARDS + 1)
+)
+CI_JOBS: Final = (
+    *(suite for suite in CI if not suite.name.startswith(("setup", "fetch-", "system"))),
+    *SHARDS,
+)
+"""The same tests, divided among machines. Each target installs what it needs."""
+
+LONG: Final = (
+    Suite("planted", "make planted", Mode.BACKGROUND),
+    Suite("sim", "make sim ARGS='--minutes 30'", Mode.BACKGROUND),
+    Suite("slow", "make slow"),
+    Suite("fuzz", "make fuzz"),
+    Suite("system", SYSTEM),
+)
+
+NEMESES: Final = {
+    "3-nodes": "--nodes 3",
+    "5-nodes": "--nodes 5",
+    "witness": "--nodes 2w",
+    **{f"pair-{mode}": f"--two-node {mode}" for mode in ("manual", "fence", "gateway")},
+    **{f"postgresql-{mode}": f"--postgresql {mode}" for mode in ("sync", "async", "fallback")},
+    **{name: f"--service {name}" for name in ("redis", "redis-plain", "mariadb")},
+    **{name: f"--{name}" for name in ("pgbouncer", "production", "latent", "provider")},
+    "monitors": "--monitors --faults 50",
+}
+EXTENDED: Final = (
+    *(Suite(f"mutate-{name}", f"make mutate RULES={name}") for name in ("postgresql", "services")),
+    Suite("fuzz", "make fuzz"),
+    Suite("kernels", "make kernels"),
+    Suite("newcomers", "make newcomers"),
+    Suite("soak", "make soak"),
+    Suite("cover", "make cover"),
+    Suite("packages", "make packages"),
+    Suite("boot", "make boot"),
+    *(Suite(f"databases-{major}", f"make databases VERSIONS={major}") for major in POSTGRESQL),
+    Suite("sim-mixed", "make sim HOURS=100"),
+    *(
+        Suite(f"sim-{kind}", f"make sim HOURS=20 ARGS=--{kind}")
+        for kind in ("pairs", "postgresql", "services")
+    ),
+    *(Suite(f"nemesis-{name}", f"make nemesis ARGS='{words}'") for name, words in NEMESES.items()),
+)
