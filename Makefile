@@ -86,7 +86,7 @@ all: test long ## `test`, then `long`
 long: $(STAMP) ## what `test` omits: slow tests, planted bugs, other system tests, fuzzing, 100 hours
 	@exec $(PY) -m tests.suites long
 
-extended: $(STAMP) ## all that CI has no time for; continues where it stopped (as root; SUITES="boot sim-*")
+extended: $(STAMP) ## the suites that CI omits; continues where it stopped (as root; SUITES="boot sim-*")
 	@set -f; exec $(PY) -m tests.suites extended $(SUITES) $(ARGS)
 
 TIMES ?= 10
@@ -223,8 +223,9 @@ databases: $(STAMP) ## the PostgreSQL tests on VERSIONS="13 15 17 18" (as root; 
 	done
 
 # What `long` and `databases` would install between their tests. .ci/run makes these in parallel.
+# apt has its own session, so that the failure of another suite cannot interrupt it halfway.
 fetch-packages::
-	@sh packaging/prerequisites.sh $(PYTHON) agents network system bgp
+	@setsid --fork --wait sh packaging/prerequisites.sh $(PYTHON) agents network system bgp
 
 fetch-system:: fetch-packages $(VENV)/.providers
 

@@ -184,6 +184,7 @@ if [ -n "$missing" ]; then
         printf '#!/bin/sh\nexit 101\n' >"$policy"
         chmod 755 "$policy"
         trap 'rm -f "$policy"' EXIT
+        trap 'exit 130' INT TERM HUP
     fi
     { apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@" >/dev/null; } ||
         give_up "apt could not install these packages: $*. Install them, then try again."

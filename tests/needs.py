@@ -187,17 +187,26 @@ class NeedsSelector:
             file.write(f"{json.dumps(self._left_out)}\n".encode())
 
 
+def _call(command: list[str]) -> int:
+    """Unlike `subprocess.call`, let the command remove its clusters after Ctrl-C."""
+    with subprocess.Popen(command) as process:
+        try:
+            return process.wait()
+        finally:
+            process.wait()
+
+
 def run(file: Path, command: list[str]) -> int:
     """Run pytest's `command`. Run the tests that it leaves out in a user namespace, if any can."""
     earlier = len(runs_in(file))
-    if code := subprocess.call(command):
+    if code := _call(command):
         return code
     lacking = [needs for one in runs_in(file)[earlier:] for needs in one.values()]
     gained = {feature.name.lower() for feature in host.in_user_namespace()} if lacking else set()
     if not any(map(gained.issuperset, lacking)):
         return 0
     print("Running the skipped tests in a user namespace", flush=True)
-    return subprocess.call([*host.USER_NAMESPACE, *command, "--again"])
+    return _call([*host.USER_NAMESPACE, *command, "--again"])
 
 
 def main() -> None:

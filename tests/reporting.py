@@ -1,8 +1,8 @@
 """A pytest plug-in that summarizes each failure, and records the duration of each test file.
 
 A summary has the test, its assertion, and the command that repeats it. tests/suites finds these in
-the output, and prints them again at the end of a run. It also sets the variable TEST_DURATIONS to
-the file that collects the durations.
+the output, and prints them again at the end of a run. The variable TEST_DURATIONS names the file
+that collects the durations.
 """
 
 import os
@@ -36,11 +36,12 @@ def describe(error: pytest.ExceptionInfo[BaseException], file: Path) -> list[str
     return lines + [line for line in message.splitlines() if line.strip()][:MESSAGE_LINES]
 
 
-def command_for(test: str) -> str:
+def command_for(test: str, seed: int | None) -> str:
+    """With the `seed`, the test's whole file can be repeated in the same order."""
     settings = [f"{name}={shlex.quote(os.environ[name])}" for name in VARIABLES if os.getenv(name)]
-    return " ".join(
-        [*settings, shlex.join([os.path.relpath(sys.executable), "-m", "pytest", test])]
-    )
+    order = [] if seed is None else [f"--randomly-seed={seed}"]
+    words = [os.path.relpath(sys.executable), "-m", "pytest", *order, test]
+    return " ".join([*settings, shlex.join(words)])
 
 
 class Reporter:
@@ -87,10 +88,13 @@ class Reporter:
             self._failed[test] = Kind.INTERRUPTED, describe(excinfo, file)
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        seed = terminalreporter.config.getoption("randomly_seed", None)
         if self._failed:
             terminalreporter.section("how to repeat")
         for test, (kind, lines) in self._failed.items():
-            terminalreporter.write_line(summaries.render(kind, test, lines, command_for(test)))
+            terminalreporter.write_line(
+                summaries.render(kind, test, lines, command_for(test, seed))
+            )
 
     def pytest_unconfigure(self) -> None:
         if self._file:

@@ -15,7 +15,7 @@ from _pytest.pathlib import rm_rf
 
 
 class RunDirectory:
-    """Create it before pytest reads `--basetemp`. The directory is kept if a test has failed."""
+    """Create it before pytest reads `--basetemp`. A failed or interrupted run keeps its files."""
 
     def __init__(self, config: pytest.Config) -> None:
         self._path = config.option.basetemp = Path(tempfile.mkdtemp(prefix="pytest-"))
@@ -23,6 +23,9 @@ class RunDirectory:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self._is_kept |= report.failed
+
+    def pytest_keyboard_interrupt(self) -> None:
+        self._is_kept = True
 
     def pytest_unconfigure(self) -> None:
         if not self._is_kept:

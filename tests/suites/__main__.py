@@ -24,6 +24,7 @@ from tests.suites.suite import FAIL_FAST, Mode, Suite, Verdict
 CI_LIMIT_S: Final = 85 * 60
 SUITE_LIMIT_S: Final = 170 * 60
 """Both are below the limits of the workflows, so that a run can still report where it was."""
+NARROWING: Final = ("SEED", "SEEDS", "INPUTS", "MUTANTS", "FILES", "NEWCOMERS")
 PLANS: Final = {"ci": plans.CI, "long": plans.LONG, "extended": plans.EXTENDED}
 JOBS: Final = PLANS | {"ci": plans.CI_JOBS}
 """The suites that can be selected by name."""
@@ -76,6 +77,9 @@ def main() -> int:
     suites = list(named.values() or PLANS[options.plan])
     if not named and os.geteuid() != 0:
         parser.error("run it as root: the system tests create network namespaces")
+    narrowed = [name for name in NARROWING if os.getenv(name)]
+    if narrowed and options.plan != "long":
+        parser.error(f"unset {', '.join(narrowed)}: a partial suite would count as passed")
     if options.plan != "extended":
         return run_afresh(options.plan, suites, keeps_going=options.keep_going)
     try:

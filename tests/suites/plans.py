@@ -69,9 +69,12 @@ EXTENDED: Final = (
     Suite("newcomers", "make newcomers"),
     Suite("soak", "make soak"),
     Suite("cover", "make cover"),
-    Suite("packages", "make packages"),
-    Suite("boot", "make boot"),
-    *(Suite(f"databases-{major}", f"make databases VERSIONS={major}") for major in POSTGRESQL),
+    Suite("packages", "make packages", pytest_runs=1),
+    Suite("boot", "make boot", pytest_runs=1),
+    *(
+        Suite(f"databases-{major}", f"make databases VERSIONS={major}", pytest_runs=1)
+        for major in POSTGRESQL
+    ),
     Suite("sim-mixed", "make sim HOURS=100"),
     *(
         Suite(f"sim-{kind}", f"make sim HOURS=20 ARGS=--{kind}")

@@ -19,7 +19,7 @@ from tests.suites.suite import Suite, Verdict
 
 ROUND_LIMIT_S: Final = 7200
 SPIN: Final = "import os, sys\nwhile os.getppid() == int(sys.argv[1]): sum(range(100_000))"
-"""It ends with its parent, however that dies."""
+"""It exits when its parent dies."""
 
 
 @contextmanager
@@ -60,7 +60,7 @@ def _select(parser: argparse.ArgumentParser, commit: str, named: Sequence[str]) 
             parser.error(f"{file} does not exist; TESTS takes FILE or FILE::TEST")
         tests.append(os.path.relpath(file) + separator + name)
     if support:
-        print("Changed, but not followed; add tests that use them to TESTS:", *support, sep="\n  ")
+        print("These support files changed too; name their tests in TESTS:", *support, sep="\n  ")
     return tests
 
 

@@ -22,7 +22,10 @@ FAIL_FAST: Final = "FAIL_FAST"
 NOT_INHERITED: Final = ("MAKEFLAGS", "MAKELEVEL", "MFLAGS", "ARGS", "MARKER")
 PYTEST_TOTAL: Final = re.compile(r"^\d+ (?:passed|failed).*", re.MULTILINE)
 _LEFT_OUT: Final = re.compile(r"(^|[ ,])[1-9]\d* skipped|^Left out: .* To include", re.MULTILINE)
-_UNSAFE: Final = re.compile(r"^(SAFETY VIOLATION|UNSAFE):", re.MULTILINE)
+_UNSAFE: Final = re.compile(
+    r"^(SAFETY VIOLATION:|UNSAFE:|seed \d+ .*: VIOLATION of |make.* Error 86$)", re.MULTILINE
+)
+"""make hides the exit status of a safety violation (harness/safety.py), but prints it."""
 
 
 class Mode(enum.Enum):
@@ -39,7 +42,7 @@ class Suite(NamedTuple):
     command: str
     mode: Mode = Mode.ALONE
     pytest_runs: int = 0
-    """If set, so many runs of pytest must have run a test, and none may leave one out."""
+    """If set, at least this many runs of pytest must run a test, and none may leave one out."""
 
 
 class Verdict(enum.StrEnum):
@@ -64,7 +67,7 @@ def judge(suite: Suite, status: int, output: str) -> tuple[Verdict, str]:
     if status:
         return Verdict.UNSAFE if _UNSAFE.search(output) else Verdict.FAILED, f"exit status {status}"
     if suite.pytest_runs and _LEFT_OUT.search(output):
-        return Verdict.FAILED, "it left tests out, so it needs an unrestricted root"
+        return Verdict.FAILED, "it left tests out; the line `Left out` has the remedy"
     if (count := len(PYTEST_TOTAL.findall(output))) < suite.pytest_runs:
         return Verdict.FAILED, f"only {count} of {suite.pytest_runs} runs of pytest ran a test"
     return Verdict.PASSED, ""
