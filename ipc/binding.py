@@ -14,7 +14,7 @@ from typing import Final
 PATH_SIZE_MAX: Final = 107
 """Maximum length of the path of a Unix socket (Linux sun_path without its NUL byte)."""
 SOCKET_UMASK: Final = 0o117
-BACKLOG: Final = 64
+BACKLOG: Final = 1024
 
 
 class SocketPathError(Exception):

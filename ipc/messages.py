@@ -70,6 +70,8 @@ class Register:
     native: bool
     lease: bool = False
     """Repeat `armed` with its validity at each renewal of the lease."""
+    no_nodes: bool = False
+    """Omit the node list from the reply, and do not push it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,10 @@
 The server never waits for a client that does not read. The client is disconnected if more than 256
 KiB are queued or one frame takes too long to send. It receives the current state when it
 reconnects.
+
+A client that follows the lease trusts the last push that it can read, so the push that ends the
+lease must not wait here behind a full socket. Such a client gets *immediate* pushes: each is
+written at once, or the client is disconnected, which also ends its lease.
 """
 
 import asyncio
@@ -21,11 +25,14 @@ BYTES_MAX: Final = 256 * 1024
 class Outbox:
     """The queue of replies and notifications to be sent to one subscribed client."""
 
-    def __init__(self, number: int, connection: socket.socket) -> None:
+    def __init__(
+        self, number: int, connection: socket.socket, *, is_immediate: bool = False
+    ) -> None:
         self._number = number
         self._connection = connection
         self._frames: deque[bytes] = deque()
         self._size = 0
+        self._is_immediate = is_immediate
         self._has_work = asyncio.Event()
         self._is_flushed = asyncio.Event()
         self.dropped = ""
@@ -38,7 +45,9 @@ class Outbox:
 
     def push(self, kind: str, body: dict[str, object]) -> None:
         """Queue a frame for the client. A client that reads too slowly is disconnected."""
-        self._put(Reply(kind, body), first=False)
+        # Otherwise a reply is under way, and the client knows that it has more to read.
+        at_once = self._is_immediate and self._is_flushed.is_set()
+        self._put(Reply(kind, body), first=False, at_once=at_once)
 
     def open(self, reply: Reply) -> None:
         """Queue the reply to the subscription request ahead of any queued notifications."""
@@ -75,13 +84,24 @@ class Outbox:
         with suppress(OSError):  # the connection may already be closed
             self._connection.shutdown(socket.SHUT_RDWR)
 
-    def _put(self, reply: Reply, *, first: bool) -> None:
+    def _send(self, data: bytes) -> None:
+        try:
+            self._connection.sendall(data)
+        except BlockingIOError:
+            self.drop("slow_reader")
+        except OSError as error:
+            self.drop(type(error).__name__)
+
+    def _put(self, reply: Reply, *, first: bool, at_once: bool = False) -> None:
         if self.dropped:
             return
         try:
             data = pack_reply(reply.kind, reply.body)
         except FramingError:
             self.drop("push_too_long")
+            return
+        if at_once:
+            self._send(data)
             return
         if self._size and self._size + len(data) > BYTES_MAX:
             self.drop("slow_reader")

@@ -140,7 +140,7 @@ def parse_request(kind: str, body: dict[str, object]) -> Request:
             return Variable(_clean(name))
         case "0":
             name = _text(body, "Name", NAME_MAX) or DEFAULT_NAME
-            return Register(name, _flag(body, "Native"), _flag(body, "Lease"))
+            return Register(name, *(_flag(body, key) for key in ("Native", "Lease", "NoNodes")))
         case "q":
             return Native(parse_verb(body))
         case _ if kind in INTERNAL:

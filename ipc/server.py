@@ -14,7 +14,7 @@ import os
 import socket
 import struct
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -38,7 +38,7 @@ from ipc.messages import (
 from ipc.outbox import Outbox
 from ipc.requests import INTERNAL, SERVED, body_of, parse_request
 from ipc.reserve import Reserve, next_connection
-from ipc.words import AUTH_KEY_FIELD, NATIVE, OK, find
+from ipc.words import AUTH_KEY_FIELD, NATIVE, NO_DESCRIPTOR, OK, TOO_MANY_CLIENTS, find
 
 ACCEPT_PAUSE_S: Final = 0.1
 CHUNK: Final = 16 * 1024
@@ -88,7 +88,10 @@ class Server:
         handler: Handler,
         key: bytes | None = None,
         limits: Limits | None = None,
+        is_reserved: Callable[[Client, Register], bool] = lambda _client, _request: False,
     ) -> None:
+        """`is_reserved` recognizes the registration of one of the daemon's own processes."""
+        self._is_reserved = is_reserved
         self._listener = listener
         self._handler = handler
         self.key = key
@@ -146,7 +149,7 @@ class Server:
         for connection, _ in self._reserve.turn_away(self._listener):
             self.counts.turned_away["no_descriptor"] += 1
             connection.setblocking(False)
-            _send_now(connection, bad("no free descriptor, try again"))
+            _send_now(connection, bad(NO_DESCRIPTOR))
 
     def _receive(self, connection: socket.socket) -> None:
         connection.setblocking(False)
@@ -154,14 +157,16 @@ class Server:
         session = _Session(client, connection, Entry(client.uid), FrameReader(), self.key)
         if not self._admission.admit(session.entry):
             idle = self._admission.make_room(session.entry)
-            turned_away = session if idle is None else self._sessions[idle]
-            self.counts.turned_away["too_many_clients"] += 1
-            _send_now(turned_away.connection, bad("too many clients, try again"))
+            self._refuse(session if idle is None else self._sessions[idle])
             if idle is None or not self._admission.admit(session.entry):
                 connection.close()
                 return
         self._sessions[session.entry] = session
         self._tasks.create_task(self._serve(session))
+
+    def _refuse(self, session: _Session) -> None:
+        self.counts.turned_away["too_many_clients"] += 1
+        _send_now(session.connection, bad(TOO_MANY_CLIENTS))
 
     async def _serve(self, session: _Session) -> None:
         try:
@@ -183,22 +188,36 @@ class Server:
             frame = await _read_frame(session)
         if frame is None:
             return
-        session.entry.idle = False
+        # A long body waits for its turn, and the slots limit that queue.
+        if len(frame.data) > SHORT and not self._admission.activate(session.entry):
+            self._refuse(session)
+            return
         parsed = await self._parse_in_turn(frame, session)
         if isinstance(parsed, Register):
             await self._serve_registered(session, parsed)
+            return
+        if not self._admission.activate(session.entry):
+            self._refuse(session)
             return
         reply = await self._reply(session.client, parsed)
         async with asyncio.timeout(self._limits.request_s):
             data = pack_reply(reply.kind, reply.body)
             await asyncio.get_running_loop().sock_sendall(session.connection, data)
 
+    def _register(self, session: _Session, request: Register) -> bool:
+        admission, entry = self._admission, session.entry
+        if request.lease:
+            return admission.register_lease(entry)
+        if self._is_reserved(session.client, request):
+            return admission.register_reserved(entry)
+        return admission.activate(entry) and admission.register(entry)
+
     async def _serve_registered(self, session: _Session, request: Register) -> None:
-        if not self._admission.register(session.entry):
+        if not self._register(session, request):
             self.counts.turned_away["too_many_registered"] += 1
             _send_now(session.connection, bad("too many registered clients, try again"))
             return
-        outbox = Outbox(next(self._numbers), session.connection)
+        outbox = Outbox(next(self._numbers), session.connection, is_immediate=request.lease)
         client = replace(session.client, channel=outbox)
         reply = self._handler.registered(client, request, outbox)
         self.counts.served += 1

@@ -21,6 +21,11 @@ NODES_PUSH: Final = "4"
 NATIVE_PUSH: Final = "q"
 """Frame type of quorumdog's own notifications, which have no pgpool equivalent."""
 
+SOCKET_PREFIX: Final = ".s.PGPOOLWD_CMD."
+TOO_MANY_CLIENTS: Final = "too many clients, try again"
+NO_DESCRIPTOR: Final = "no free descriptor, try again"
+"""Clients recognize these two refusals by their text, so it must not change."""
+
 AUTH_KEY_FIELD: Final = "IPCAuthKey"
 TEXT_MAX: Final = 200
 """Maximum length of a name or a reason from a client, in characters."""

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import pytest
 
+from ipc import words
 from lifecheck import __main__ as lifecheck
 from lifecheck import detector
 from lifecheck.probes import PingSockets, make
@@ -15,7 +16,7 @@ from lifecheck.processes import accelerators
 from lifecheck.processes.matching import ProcessRule
 from watchdog.child import node_link
 from watchdog.cli.monitoring import status, status_details
-from watchdog.config import check_schema, values
+from watchdog.config import SOCKET_PREFIX, check_schema, values
 from watchdog.config.checks import check_row
 from watchdog.config.partial import read_check
 from watchdog.core import events
@@ -49,6 +50,7 @@ SAMPLES: Final[dict[str, dict[str, Any]]] = {
         (node_process.EXIT_REFUSED, supervisors.EXIT_REFUSED),
         (web.EXIT_REFUSED, supervisors.EXIT_REFUSED),
         (lifecheck.EXIT_REFUSED, supervisors.EXIT_REFUSED),
+        (words.SOCKET_PREFIX, SOCKET_PREFIX),
         (node_link.NAME, events.LIFECHECK),
         (status_details.LIFECHECK, events.LIFECHECK),
         (set(metrics.STATES), {state.value for state in State}),

@@ -20,6 +20,7 @@ from typing import Final
 
 from ipc import binding
 from ipc import server as ipc_server
+from ipc.admission import Quota
 from ipc.key import clean
 from watchdog.child import packets
 from watchdog.child.resource_api import KEEPER, RUNNER, ClusterView
@@ -290,7 +291,9 @@ class NodeDaemon:
         self._use_members(self._election.node.membership)
         self._use_links()
         self._keys.apply()
-        self._election.begin(self._executor, self._recorder, self._after_step)
+        self._election.begin(
+            self._executor, self._recorder, self._after_step, self._subscribers.update_leases
+        )
 
     def _create_self_tests(self) -> tuple[InspectionMonitor, ServingMonitor]:
         inspection = InspectionMonitor(self._inbox, self._reachable, self._peers.is_closed)
@@ -338,7 +341,13 @@ class NodeDaemon:
         ipc = self._plan.node.ipc
         path, gid = Path(ipc.path), group_id(ipc.group)
         with binding.bind(path, gid) as listener:
-            control = ipc_server.Server(listener, self._control, read_ipc_key(ipc.authkey_file))
+            control = ipc_server.Server(
+                listener,
+                self._control,
+                read_ipc_key(ipc.authkey_file),
+                ipc_server.Limits(Quota.for_open_files(os.sysconf("SC_OPEN_MAX"))),
+                self._lifecheck.is_own_process,
+            )
             self._open()
             self._lifecheck.start()
             self._lifecheck.pgpool.load(control.key)

@@ -297,6 +297,7 @@ class ElectionLoop:
         self._executor: EffectExecutor | None = None
         self._recorder: Recorder | None = None
         self._after_step: Callable[[Event, tuple[Effect, ...]], None] = lambda *_: None
+        self._after_idle_step: Callable[[], None] = lambda: None
         self._exit: asyncio.Future[int] | None = None
         self._timer = -1
         self._armed_ns = 0
@@ -313,8 +314,10 @@ class ElectionLoop:
         executor: EffectExecutor,
         recorder: Recorder | None,
         after_step: Callable[[Event, tuple[Effect, ...]], None],
+        after_idle_step: Callable[[], None] = lambda: None,
     ) -> None:
         self._executor, self._recorder, self._after_step = executor, recorder, after_step
+        self._after_idle_step = after_idle_step
 
     async def run(self) -> int:
         """Handle events and timers in callbacks of the event loop; return the exit code.
@@ -390,5 +393,7 @@ class ElectionLoop:
         assert self._executor is not None
         for effect in outcome:
             self._executor.perform(effect)
-        if not self.node.was_idle:
+        if self.node.was_idle:
+            self._after_idle_step()
+        else:
             self._after_step(event, outcome)

@@ -114,3 +114,41 @@ def test_no_group_exceeds_its_limit(arrivals: list[tuple[int, bool]]) -> None:
         assert len(held) <= 32
         assert sum(v.uid not in (0, OWN) for v in held) <= 16
         assert all(sum(v.uid == u for v in held) <= 8 for u in (0, OWN, 1, 2, 3, 4))
+
+
+@pytest.mark.parametrize("uid", [0, OWN, 1000])
+def test_no_established_connections_keep_the_daemons_processes_out(uid: int) -> None:
+    admission = Admission(Quota.for_open_files(1024), OWN)
+    for _ in range(256):
+        assert admission.register_lease(*fill(admission, uid, 1, idle=True))
+    fill(admission, uid, 8)
+    fill(admission, 1001, 8)
+    (late,) = fill(admission, uid, 1, idle=True)
+    assert not admission.activate(late)
+    assert not admission.register_lease(late)
+    assert admission.register_reserved(late)
+
+
+def test_leases_are_limited_for_each_user_and_in_total() -> None:
+    admission = Admission(Quota(leases_per_user=2, leases=3), OWN)
+    entries = fill(admission, 1000, 3) + fill(admission, 1001, 2)
+    assert list(map(admission.register_lease, entries)) == [True, True, False, True, False]
+    admission.leave(entries[0])
+    assert admission.register_lease(entries[-1])
+
+
+def test_a_reserved_slot_is_free_again_when_its_process_leaves() -> None:
+    admission = Admission(Quota(per_user=1, pending=1), OWN)
+    old, new = fill(admission, 0, 2, idle=True)
+    assert admission.register_reserved(old)
+    assert not admission.register_reserved(new)
+    admission.leave(old)
+    assert admission.register_reserved(new)
+
+
+def test_an_evicted_connection_gets_no_slot() -> None:
+    admission = Admission(Quota(per_user=1), OWN)
+    (old,) = fill(admission, 0, 1, idle=True)
+    assert admission.make_room(Entry(0)) is old
+    assert not admission.activate(old)
+    assert not admission.register_lease(old)

@@ -111,6 +111,7 @@ class Subscribers:
         """Maps a channel ID to a resource manager's name and the cluster state last sent to it."""
         self._channels: dict[int, Channel] = {}
         self._natives: set[int] = set()
+        self._node_readers: dict[int, Channel] = {}
         self._last: StatusSummary | None = None
         self._servers: tuple[tuple[str, str], ...] = ()
         self._has_new_members = False
@@ -120,24 +121,34 @@ class Subscribers:
         return len(self._channels)
 
     def add(
-        self, channel: Channel, *, native: bool, lease: bool = False, source: str = ""
+        self,
+        channel: Channel,
+        *,
+        native: bool,
+        lease: bool = False,
+        nodes: bool = True,
+        source: str = "",
     ) -> dict[str, object]:
         if not self._channels:
             self._last = self._summary()
         self._channels[channel.id] = channel
         if lease:
             self._leases[channel.id] = {}
-            self._update_leases()
+            self.update_leases()
         elif native:
             self._natives.add(channel.id)
             channel.push(NATIVE_PUSH, _armed(self._summary().armed_epoch))
         if source in (KEEPER, RUNNER):
             self._managers[channel.id] = source, None
             self._update_managers()
+        if not nodes:
+            return {}
+        self._node_readers[channel.id] = channel
         return self._listing()
 
     def remove(self, channel: Channel) -> None:
         self._channels.pop(channel.id, None)
+        self._node_readers.pop(channel.id, None)
         self._natives.discard(channel.id)
         self._leases.pop(channel.id, None)
         self._managers.pop(channel.id, None)
@@ -155,8 +166,7 @@ class Subscribers:
         if not self._channels:
             return
         self._update_managers()
-        if self._leases:
-            self._update_leases()
+        self.update_leases()
         old, new = self._last, self._summary()
         if old is None or (old == new and not self._has_new_members):
             return
@@ -171,10 +181,13 @@ class Subscribers:
         if events:
             nodes = self._listing()
             for event in events:
-                for channel in tuple(self._channels.values()):
+                for channel in tuple(self._node_readers.values()):
                     channel.push(NODES_PUSH, {**nodes, "Event": event})
 
-    def _update_leases(self) -> None:
+    def update_leases(self) -> None:
+        """Push a change of the lease. After an idle step, this is enough in place of `notify`."""
+        if not self._leases:
+            return
         epoch, end_ns = self._summary().armed_epoch, self._lease_end_ns()
         state, validity = _armed(NO_EPOCH), {}
         if epoch != NO_EPOCH and end_ns is not None:
@@ -301,7 +314,11 @@ class ControlHandler:
         if self._may_report(client) and not request.lease:  # it must not pass for a monitor
             name = self._lifecheck.register(client, request, channel)
         listing = self._subscribers.add(
-            channel, native=request.native, lease=request.lease, source=name
+            channel,
+            native=request.native,
+            lease=request.lease,
+            nodes=not request.no_nodes,
+            source=name,
         )
         return ok(listing)
 

@@ -304,29 +304,31 @@ class HealthRegistry:
 
     # --- registrations
 
+    def is_own_process(self, client: Client, request: Register) -> bool:
+        """Return True if this registers the built-in health-check process or a resource manager."""
+        is_trusted = client.uid in (0, os.geteuid())
+        return request.native and (
+            (is_trusted and request.name == LIFECHECK)
+            or self.resources.is_manager(request.name, client.uid, is_trusted=is_trusted)
+        )
+
     def register(self, client: Client, request: Register, channel: Channel) -> str:
         """Register a client that may report node health; return the name that labels its reports.
 
         The built-in health-check process and the resource managers have fixed names. A client that
         registers with such a name replaces the previous one, provided it runs as the right user.
         """
-        is_ours = client.uid in (0, os.geteuid())
-        is_builtin = is_ours and request.native and request.name == LIFECHECK
-        is_manager = request.native and self.resources.is_manager(
-            request.name, client.uid, is_trusted=is_ours
-        )
-        name = f"{request.name}#{channel.id}"
-        if is_builtin or is_manager:
-            name = request.name
+        is_own = self.is_own_process(client, request)
+        name = request.name if is_own else f"{request.name}#{channel.id}"
         source = HealthClient(name, request.name, client.uid, client.pid, channel)
         source.listed = set(self._names)
         self._sources[channel.id] = source
-        if is_builtin:
+        if name == LIFECHECK:
             if self._builtin is not None:
                 self._withdraw(self._builtin, "another one has registered")
             self._cancel_requests()
             self._builtin = source
-        if is_manager:
+        elif is_own:
             if name in self._managers:
                 self._withdraw(self._managers[name], "another one has registered")
             self._managers[name] = source

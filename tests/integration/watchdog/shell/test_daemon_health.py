@@ -5,8 +5,11 @@ pushes.
 """
 
 import asyncio
+import os
 import time
+from contextlib import ExitStack
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -255,3 +258,40 @@ def test_a_bug_in_a_prediction_is_reported_and_keeps_the_coordinator(plan, monke
         code, rig = play(plan, story)
     assert code == 0
     assert "status_crashed" in rig.log()
+
+
+def test_lifecheck_registers_although_its_user_has_no_registration_left(plan: Plan) -> None:
+    def talk() -> None:
+        path = plan.node.ipc.path
+        with ExitStack() as held:
+            for _ in range(64):
+                held.enter_context(subscribe(path, native=True, lease=True))
+            for _ in range(14 if os.geteuid() == 0 else 6):
+                held.enter_context(subscribe(path))
+            with pytest.raises(RefusedError, match="too many"):
+                subscribe(path, "other", native=True)
+            with subscribe(path, "lifecheck", native=True):
+                assert call(path, "ping")
+
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
+        await asyncio.to_thread(talk)
+        await stop(rig)
+
+    assert play(plan, story)[0] == 0
+
+
+@pytest.mark.slow
+def test_an_idle_daemon_pushes_each_renewal_before_the_lease_expires(tmp_path: Path) -> None:
+    plan = lonely_plan(tmp_path, free_port())
+
+    async def story(rig: DaemonRig) -> None:
+        await rig.until_escalated()
+        with await asyncio.to_thread(subscribe, plan.node.ipc.path, lease=True) as line:
+            await asyncio.sleep(5)
+            pushes = [push.body for push in iter(lambda: line.wait(0), None)]
+        ends = [push["until_boottime_ns"] for push in pushes if push.get("event") == "armed"]
+        assert max(new - old for old, new in pairwise(ends)) < plan.timing.soft_ns
+        await stop(rig)
+
+    assert play(plan, story)[0] == 0

@@ -129,6 +129,14 @@ def test_only_a_client_that_asks_for_the_lease_gets_each_renewal() -> None:
     assert native.bodies("q") == [{"event": "disarmed"}, {"event": "armed", "epoch": 7}]
 
 
+def test_a_client_can_decline_the_node_list() -> None:
+    """Encoding it for each of an application's workers would delay a failover."""
+    rig, channel = SubscribersRig(), FakeChannel()
+    assert rig.subscribers.add(channel, native=True, lease=True, nodes=False) == {}
+    rig.change(coordinator="alpha")
+    assert channel.bodies("4") == []
+
+
 def test_a_client_that_registers_late_gets_the_armed_epoch() -> None:
     """For example a lifecheck that was restarted."""
     rig, late = SubscribersRig(), FakeChannel()
