@@ -101,6 +101,7 @@ for group in "$@"; do
         need redis-server redis-server
         need /usr/sbin/mariadbd mariadb-server
         need haproxy haproxy
+        need gunicorn gunicorn
         need_agent /usr/lib/ocf/resource.d/heartbeat/redis resource-agents
         need modprobe kmod # its agent Filesystem needs these two
         need fuser psmisc

@@ -108,6 +108,8 @@ def metrics():
 def ipc_package():
     """Public constants, functions, classes and parameters of the `ipc` package."""
     for found in pkgutil.iter_modules(ipc.__path__, "ipc."):
+        if found.name.startswith("ipc._"):
+            continue
         module = importlib.import_module(found.name)
         yield found.name
         imported = {
