@@ -1,5 +1,6 @@
 """One non-blocking connection that follows the daemon's lease, for `ipc.lease`."""
 
+import os
 import socket
 import time
 from contextlib import ExitStack, suppress
@@ -35,6 +36,7 @@ class LeaseConnection:
         self._frames = FrameReader(REPLY_SIZE_MAX)
         with ExitStack() as on_error:
             self._socket = on_error.enter_context(socket.socket(socket.AF_UNIX))
+            self._identity = os.fstat(self._socket.fileno())
             self._socket.setblocking(False)
             try:
                 self._socket.connect(str(path))
@@ -46,14 +48,18 @@ class LeaseConnection:
             on_error.pop_all()
 
     def close(self) -> None:
-        with suppress(OSError):  # a program that detaches itself may have closed all descriptors
+        if self._owns_descriptor():
             self._socket.close()
+        else:
+            self._socket.detach()
 
     def has_expired(self) -> bool:
         return self.epoch is not None and _now_ns() >= self._until_ns
 
     def read(self) -> None:
         """Apply all pending frames. Raises DisconnectedError, RefusedError."""
+        if not self._owns_descriptor():
+            raise DisconnectedError("this program closed the connection")
         try:
             while data := self._socket.recv(CHUNK):
                 while (frame := self._frames.feed(data)) is not None:
@@ -67,6 +73,13 @@ class LeaseConnection:
             what = f"{self._path} is not quorumdog's control socket: {error}"
             raise RefusedError(BAD, what) from error
         raise DisconnectedError("the daemon closed the connection")
+
+    def _owns_descriptor(self) -> bool:
+        """A program that daemonizes closes all descriptors, and then reuses their numbers."""
+        try:
+            return os.path.samestat(self._identity, os.fstat(self._socket.fileno()))
+        except OSError:
+            return False
 
     def _apply(self, frame: Frame) -> None:
         if frame.kind == NATIVE_PUSH:

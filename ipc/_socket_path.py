@@ -6,6 +6,7 @@ mistake. A missing directory is none: it does not exist until the daemon's first
 
 import errno
 import os
+import pwd
 import stat
 import time
 from contextlib import suppress
@@ -16,7 +17,8 @@ from ipc.words import SOCKET_PREFIX
 
 _START_S: Final = 30.0
 """How long a starting daemon may take to give the run directory to `[ipc] group`."""
-_RUN_MODES: Final = (0o750, 0o2750)
+_UNIT_MODE: Final = 0o2750
+_RUN_MODES: Final = (0o750, _UNIT_MODE)
 
 
 def find_mistake(path: Path, error: OSError, *, has_connected: bool) -> str | None:
@@ -49,10 +51,27 @@ def _is_being_prepared(path: Path, has_connected: bool) -> bool:
     if os.access(path.parent, os.X_OK, effective_ids=True):
         return not os.path.lexists(path)  # the daemon has set the group since the attempt
     return (
-        (found.st_gid == 0 or has_connected)
+        (found.st_gid == 0 or has_connected or _is_reset_by_unit(found))
         and stat.S_IMODE(found.st_mode) in _RUN_MODES
         and abs(time.time() - found.st_ctime) < _START_S
+        and not _is_bound(path)
     )
+
+
+def _is_reset_by_unit(directory: os.stat_result) -> bool:
+    try:
+        login_group = pwd.getpwuid(directory.st_uid).pw_gid
+    except KeyError:
+        return False
+    return directory.st_gid == login_group and stat.S_IMODE(directory.st_mode) == _UNIT_MODE
+
+
+def _is_bound(path: Path) -> bool:
+    """Needs no access to the directory, but sees only this network namespace."""
+    try:
+        return b" %b\n" % os.fsencode(path.absolute()) in Path("/proc/net/unix").read_bytes()
+    except OSError:
+        return False
 
 
 def _wrong_name(path: Path) -> str | None:

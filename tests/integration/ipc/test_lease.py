@@ -3,12 +3,13 @@
 import asyncio
 import os
 import pickle
+import pwd
 import socket
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from pathlib import Path
 from subprocess import PIPE, Popen
 
@@ -23,6 +24,7 @@ from ipc.words import BAD, NATIVE_PUSH, OK, SOCKET_PREFIX
 from tests.integration.ipc_serving import FakeCluster, Served, serving
 
 SOCKET = f"{SOCKET_PREFIX}9000"
+NONBLOCKING = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
 DISARMED = {"event": "disarmed"}
 VALID = {"event": "armed", "epoch": 7, "until_boottime_ns": 2**62}
 
@@ -138,6 +140,31 @@ def test_threads_share_one_connection(tmp_path):
         with ThreadPoolExecutor(16) as pool:
             assert list(pool.map(ask, range(16))) == [{7}] * 16
         assert list(daemon.channels) == [1]
+
+
+@pytest.mark.parametrize("is_reused", [False, True])
+def test_the_lease_ends_if_the_program_closes_its_descriptor(leading, is_reused):
+    lease, _ = leading
+    fd = lease._reader()._connection._socket.fileno()
+    with ExitStack() as stack:
+        quiet, _ = map(stack.enter_context, socket.socketpair(type=NONBLOCKING))
+        os.close(fd)
+        if is_reused:
+            stack.callback(os.close, os.dup2(quiet.fileno(), fd))
+        assert not lease
+        assert not is_reused or os.path.sameopenfile(fd, quiet.fileno())
+
+
+def test_a_child_that_closes_the_lease_leaves_the_parents_connection_open(tmp_path):
+    program = (
+        "import os, sys; from ipc.lease import Lease; lease = Lease(sys.argv[1], timeout_s=60); "
+        "lease.epoch(); os.fork() or sys.exit(lease.close()); os.wait(); "
+        "os.unlink(sys.argv[1]); print(lease.epoch())"
+    )
+    argv = [sys.executable, "-c", program, tmp_path / "link"]
+    (tmp_path / "link").symlink_to("s")
+    with Served(tmp_path / "s", Leader()), Popen(argv, stdout=PIPE) as process:
+        assert process.communicate()[0] == b"7\n"
 
 
 def test_a_pickled_lease_does_not_carry_the_answer(leading):
@@ -275,18 +302,30 @@ def test_a_daemon_with_another_clock_is_an_error(tmp_path, until_ns):
 
 
 @pytest.mark.needs("other_users")
-@pytest.mark.parametrize(("group", "output"), [(0, "cannot tell"), (1, "RefusedError")])
-def test_a_missing_permission_is_an_error_once_the_daemon_has_set_the_group(
-    tmp_path, group, output
+@pytest.mark.parametrize(
+    ("owner", "group_of", "mode", "is_listening", "output"),
+    [
+        ("root", "root", 0o750, False, "cannot tell"),
+        ("root", "root", 0o750, True, "RefusedError"),
+        ("root", "daemon", 0o750, False, "RefusedError"),
+        ("daemon", "daemon", 0o2750, False, "cannot tell"),  # the unit, with User=
+        ("daemon", "daemon", 0o2750, True, "RefusedError"),
+    ],
+)
+def test_a_missing_permission_is_an_error_unless_the_daemon_is_starting(
+    tmp_path, owner, group_of, mode, is_listening, output
 ):
     tmp_path.chmod(0o711)
     (tmp_path / "run").mkdir()
-    os.chown(tmp_path / "run", 0, group)
-    (tmp_path / "run").chmod(0o750)
+    os.chown(tmp_path / "run", pwd.getpwnam(owner).pw_uid, pwd.getpwnam(group_of).pw_gid)
+    (tmp_path / "run").chmod(mode)
     program = (
         "import os; from ipc.lease import Lease; "
         f"os.chdir('{tmp_path}'); os.setgroups([]); os.setgid(65534); os.setuid(65534); "
-        f"Lease('run/{SOCKET}').epoch()"
+        "Lease('run/s').epoch()"
     )
-    with Popen([sys.executable, "-c", program], stderr=PIPE, text=True) as process:
+    with (
+        bind(tmp_path / "run/s") if is_listening else nullcontext(),
+        Popen([sys.executable, "-c", program], stderr=PIPE, text=True) as process,
+    ):
         assert output in process.communicate()[1]
