@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import subprocess
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -54,6 +55,19 @@ def test_a_killed_primary_becomes_a_standby_again(make_servers: Make) -> None:
     assert servers.work("start", "a", "b") == ""
     servers.wait("a", ROWS, "1")
     assert servers.ask("a", "show cluster_name") == "a"
+
+
+def test_a_job_that_outlasts_the_daemon_writes_nothing_into_a_restore(make_servers, monkeypatch):
+    servers = make_servers()
+    signal = servers.data("a") / STANDBY_SIGNAL
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as guardian:
+        monkeypatch.setenv("GUARDIAN_PID", str(guardian.pid))
+        assert servers.work("adopt", "a") == ""
+        servers.stop("a")
+        assert servers.work("adopt", "a") == ""
+    signal.unlink()  # as the copy of a cold backup does
+    assert servers.work("adopt", "a") == ""
+    assert not signal.exists()
 
 
 def test_an_unseen_server_becomes_a_standby_once_its_database_has_a_primary(make_servers):

@@ -268,7 +268,8 @@ wait only until the unit has started. The type is therefore oneshot, which count
 the program exits."""
 DURING_SHUTDOWN: Final = ("--property=DefaultDependencies=no", "--property=Before=shutdown.target")
 """Unit options that let `standby.signal` be written while systemd is shutting the host down."""
-CLOSE_NS: Final = SECOND
+CLOSE_NS: Final = 4 * SECOND
+"""How long the exit waits for the last job. It must fit into `systemd_notify.SPARE_NS`."""
 CLOSE_POLLS_MAX: Final = 1000
 CLOSE_PAUSE_S: Final = 0.005
 
@@ -315,10 +316,14 @@ class AdminLauncher:
         self._answer = None
 
     def close(self) -> None:
-        """At shutdown, configure PostgreSQL to start only as a standby; wait up to 1 s for that."""
-        if not self._is_used or self._is_busy():
+        """At shutdown, configure PostgreSQL to start only as a standby, and wait for that.
+
+        A job that outlasts this process leaves a stopped server's data to its operator.
+        """
+        if self._is_used and not self._is_busy():
+            self._start("adopt", "")
+        if self._running != "adopt":
             return
-        self._start("adopt", "")
         until = Due(clock.now(), CLOSE_NS)
         for _ in range(CLOSE_POLLS_MAX):
             self._reaper.reap()
@@ -343,7 +348,9 @@ class AdminLauncher:
 
     def _start(self, work: str, node: str) -> str:
         try:
-            pid = children.spawn(self._argv(work, node), {}, children.ENVIRONMENT)
+            pid = children.spawn(
+                self._argv(work, node), {}, children.ENVIRONMENT | _variables(work)
+            )
         except OSError as error:
             return error.strerror or str(error)
         scheduling.apply_to_hook(pid, self._plan.node.scheduling)
@@ -365,7 +372,9 @@ class AdminLauncher:
         argv = [*ADMIN_PROGRAM, work, *(f"--{name}={value}" for name, value in parts.items())]
         if is_under_systemd():
             unit = f"--unit=quorumdog-server-work-{self._tag}"
-            return [*SYSTEMD_RUN, *(DURING_SHUTDOWN if work == "adopt" else ()), unit, "--", *argv]
+            options = DURING_SHUTDOWN if work == "adopt" else ()
+            variables = (f"--setenv={name}={value}" for name, value in _variables(work).items())
+            return [*SYSTEMD_RUN, *options, *variables, unit, "--", *argv]
         return in_group(self._group, processes.KEPT_OOM_SCORE, argv)
 
     def _on_exited(self, code: int) -> None:
@@ -374,6 +383,11 @@ class AdminLauncher:
         answer, self._answer = self._answer, None
         if answer:
             answer(RequestEnded(0, ok=code == 0, detail="" if code == 0 else f"exit code {code}"))
+
+
+def _variables(work: str) -> dict[str, str]:
+    """These are not options, because the program would refuse those after a downgrade."""
+    return {"GUARDIAN_PID": str(os.getpid())} if work == "adopt" else {}
 
 
 def is_under_systemd() -> bool:

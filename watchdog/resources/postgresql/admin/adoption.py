@@ -100,11 +100,15 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     the cluster's only server, so it is left alone until a primary of its database is recorded. The
     keeper does not wait for the first job, but it stores that record before the server gets the
     VIPs, and before a pause lifts the start lock.
+
+    Once the daemon has exited, an operator may restore the data, and a plain copy shows no sign of
+    that. So a late job leaves the data alone, including the start lock of a former primary.
     """
     found = postmaster.find(instance.data)
     if found is None:
         if not markers.is_being_restored(instance.data) and _claim(instance, state, node):
-            lifecycle.mark_standby(instance.data)
+            if not _has_daemon_exited():
+                lifecycle.mark_standby(instance.data)
             _guard_boot(instance, state)
         if state.changes.unit and lifecycle.SYSTEMD.exists():
             lifecycle.forget_failure(state.changes.unit)
@@ -119,6 +123,12 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     if lifecycle.SYSTEMD.exists():
         _take_unit(state, found.pid)
     _guard_boot(instance, state)
+
+
+def _has_daemon_exited() -> bool:
+    """A guardian of version 0.5.0 or older does not pass its pid."""
+    pid = os.environ.get("GUARDIAN_PID")
+    return pid is not None and not postmaster.is_alive(int(pid))
 
 
 def guard(data: Path, state: AdoptionFile, node: str) -> None:

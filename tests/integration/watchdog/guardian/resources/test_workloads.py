@@ -5,6 +5,7 @@ Requests that the keeper and the service runner send to the guardian.
 
 import os
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -20,6 +21,8 @@ from watchdog.child.packets import (
 )
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
+from watchdog.guardian.programs.spawning import Reaper
+from watchdog.guardian.resources import workloads
 from watchdog.guardian.resources.workloads import KeeperHandler, PostgresTerminator
 from watchdog.guardian.rules.actions import Input, ServerKilled, ServerRegistered
 
@@ -149,3 +152,25 @@ def test_the_runner_may_only_release_its_own_hold_on_the_vips():
     assert (released, answers) == ([("runner", 5)], [RequestEnded(1, ok=True, detail="")])
     with pytest.raises(PacketError):
         handler.handle_runner(pack(FOUND), answers.append)
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["its own", "the keeper's"])
+def test_the_exit_awaits_the_last_job_which_knows_the_guardian(is_running, tmp_path, monkeypatch):
+    script = f"sleep 0.1; echo $0 $GUARDIAN_PID >>{tmp_path}/jobs"
+    monkeypatch.setattr(workloads, "ADMIN_PROGRAM", ("/bin/sh", "-c", script))
+    monkeypatch.setattr(
+        workloads, "HookGroup", lambda *_, **__: SimpleNamespace(join_file=os.devnull)
+    )
+    monkeypatch.setattr(workloads, "CLOSE_NS", 100 * workloads.CLOSE_NS)
+    monkeypatch.setattr(workloads, "CLOSE_POLLS_MAX", 100 * workloads.CLOSE_POLLS_MAX)
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    server = SimpleNamespace(takes_over=True, data="/nonexistent", rejoin="copy")
+    node = SimpleNamespace(
+        name="a", postgresql=server, peers=(), data_dir="", run_dir="", scheduling="none"
+    )
+    log = SimpleNamespace(info=lambda *_, **__: None)
+    launcher = workloads.AdminLauncher(SimpleNamespace(node=node), Reaper(), log, "test")
+    if is_running:
+        launcher.run(ServerWanted(1, "adopt", ""), lambda _: None)
+    launcher.close()
+    assert (tmp_path / "jobs").read_text() == f"adopt {os.getpid()}\n"
