@@ -29,6 +29,10 @@ def _end_always_known(right: Function) -> Function:
     return lambda *args: right(*args)._replace(is_end_known=True)
 
 
+def _list_always_proven(right: Function) -> Function:
+    return lambda *args: right(*args)._replace(lacks_list_proof=False)
+
+
 def _unbound(right: Function) -> Function:
     def step(state: Any, event: Any) -> Any:
         view = state.view._replace(config=state.view.config._replace(has_guardian_support=False))
@@ -172,10 +176,24 @@ POSTGRES_PLANTS: Final = {
     Plant(
         "asynchronous commits are not held during the promise",
         PairPrimary,
-        "_override",
-        lambda _: lambda *_: None,
+        "_may_lag_unnoticed",
+        lambda _: lambda *_: False,
         "isolated_asynchronous_primary_is_fenced",
     ): checkers.BOUNDED_LOSS,
+    Plant(
+        "the setting of the hold is taken for its effect",
+        monitor,
+        "_server",
+        _list_always_proven,
+        "isolated_primary_is_killed_if_its_checkpointer_ignores_the_hold",
+    ): checkers.BOUNDED_LOSS,
+    Plant(
+        "a new standby list is taken for its effect",
+        monitor,
+        "_server",
+        _list_always_proven,
+        "a_list_that_the_checkpointer_has_not_read_proves_no_lossless_failover",
+    ): checkers.HONEST_LOSS,
     Plant(
         "the standby of a pair trusts its old knowledge",
         PairProof,

@@ -100,6 +100,14 @@ def slow_data_disk(world: World, rng: Random) -> bool:
     return _set_for_a_while(world, rng, "sync_ns", rng.randrange(3 * SECOND), 0)
 
 
+def checkpointer_busy(world: World, rng: Random) -> bool:
+    """A change of the standby list has no effect for a while."""
+    running = [server for server in world.servers if server.instance is not None]
+    for server in running:
+        server.occupy_checkpointer(_duration_ns(rng))
+    return bool(running)
+
+
 def replication_cut(world: World, rng: Random) -> bool:
     """A standby stops receiving WAL."""
     return _set_for_a_while(world, rng, "is_cut_off", True, False)
@@ -251,5 +259,6 @@ POSTGRES_FAULTS: Final[dict[str, Fault]] = {
         slow_data_disk,
         daemon_freezes,
         planned_restart,
+        checkpointer_busy,
     )
 }

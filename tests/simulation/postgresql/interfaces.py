@@ -74,11 +74,19 @@ class SimulatedSession:
     async def ask(self, sql: str) -> Row:
         """Execute a statement. Its result is slightly out of date when it arrives."""
         await self.round_trip()
+        while sql == "CHECKPOINT" and self.server.is_checkpointer_busy:
+            await self._wait()
         row = self._execute(sql)
+        while sql == controller.TEST_COMMIT and self.server.is_test_commit_waiting:
+            await self._wait()
         await self.round_trip()
         return row
 
     poll = ask
+
+    async def _wait(self) -> None:
+        await asyncio.sleep(0.1)
+        await self.round_trip()
 
     async def rows(self, sql: str) -> list[Row]:
         """Databases are not modelled."""
@@ -87,7 +95,10 @@ class SimulatedSession:
 
     async def begin(self, sql: str) -> None:
         """Execute a statement without waiting."""
-        self._execute(sql)
+        if sql == "CHECKPOINT" and self.server.is_checkpointer_busy:
+            self._instance.checkpoint_due_ns = 0
+        else:
+            self._execute(sql)
 
     def _execute(self, sql: str) -> Row:
         server, instance = self.server, self._instance
@@ -108,7 +119,9 @@ class SimulatedSession:
             ):
                 return (None,)
             case "SHOW synchronous_standby_names":
-                return (server.machine.database.standby_names,)
+                return (server.standby_names,)
+            case controller.TEST_COMMIT:
+                server.commit_for_keeper()
             case "CHECKPOINT":
                 server.checkpoint()
             case controller.TERMINATE_CONFLICTS:
@@ -146,7 +159,9 @@ def _settings(server: PostgresServer) -> dict[str, object]:
     database, override = server.machine.database, server.names_override
     return {
         "system": SYSTEM,
-        "names": database.standby_names if override is None else override,
+        "names": server.standby_names,
+        # The worst case: no poll happens to see a client's commit waiting.
+        "is_list_proven": not server.instance.has_reloaded or server.is_test_commit_waiting,
         "saved_names": override is not None
         and json.dumps([override, database.standby_names, True]),
         "waits": database.awaits_standbys,

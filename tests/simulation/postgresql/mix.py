@@ -39,6 +39,7 @@ SWITCHOVERS: Final = ("switchover", "resign", "switchover in trouble")
 LOSS_ACCEPTED: Final = "loss accepted"
 LONG_ABSENCE: Final = "long absence of the standby"
 PAIR_KINDS: Final = (OPERATOR, HANDOVER_CUT, BOOTS_ALONE, LOSS_ACCEPTED, LONG_ABSENCE)
+CHECKPOINTER_BUSY: Final = "checkpointer busy"
 PAIR_SHARE: Final = 0.25
 
 
@@ -88,7 +89,8 @@ def draw_cluster(
     topology = topology or ("2" if pair_rng.random() < PAIR_SHARE else drawn[1])
     mix = draw(seed, profile=profile or drawn[0], topology=topology)
     kinds = [kind for kind in GENERAL_KINDS if rng.random() < 0.2]
-    kinds += [kind for kind in (*POSTGRES_FAULTS, *SWITCHOVERS) if rng.random() < 0.5]
+    specific = (kind for kind in (*POSTGRES_FAULTS, *SWITCHOVERS) if kind != CHECKPOINTER_BUSY)
+    kinds += [kind for kind in specific if rng.random() < 0.5]
     kinds += [STOP_ALL] if STOP_ALL in mix.kinds else []
     if topology == "2":
         kinds = [kind for kind in kinds if pair_rng.random() < 0.5]
@@ -98,6 +100,8 @@ def draw_cluster(
     if falls_back and topology == "2w":
         kinds = [kind for kind in kinds if pair_rng.random() < 0.3]
         kinds += [kind for kind in FALLBACK_FAULTS if pair_rng.random() < 0.7]
+    if kinds and pair_rng.random() < 0.5:  # it only matters together with another fault
+        kinds.append(CHECKPOINTER_BUSY)
     mix = replace(
         mix,
         kinds=tuple(kinds) or ("power loss",),

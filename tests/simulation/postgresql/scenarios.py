@@ -1016,6 +1016,82 @@ def isolated_primary_that_cannot_hold_its_commits_is_killed(world, alpha, beta):
 
 
 @scenario("fence", standby_count=0, lag_max=1 << 20)
+def isolated_primary_is_killed_if_its_checkpointer_ignores_the_hold(world, alpha, beta):
+    world.checker.unnoticed_s = 7
+    alpha.occupy_checkpointer(HOUR_NS)
+    isolated_primary_is_fenced_before_it_falls_back(world, alpha, beta)
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
+def isolated_primary_is_killed_if_its_checkpointer_ignores_a_new_list(world, alpha, beta):
+    alpha.occupy_checkpointer(HOUR_NS)
+    world.make_synchronous()
+    world.checker.is_synchronous = False
+    world.network.isolate(alpha.machine.index)
+    beta.machine.fence_ns = 9 * SECOND
+    world.wait_until(EXPECTATION, lambda: not alpha.accepts_writes, 8 * SECOND)
+    world.advance(FAILOVER_NS)  # a fence may be under way
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
+def primary_survives_a_hold_that_takes_effect_late(world, alpha, beta):
+    instance = alpha.instance
+    alpha.occupy_checkpointer(3500 * MS)
+    beta.machine.lose_power()
+    world.advance(40 * SECOND)
+    _expect_primary(world, alpha)
+    if alpha.instance is not instance:
+        raise Violation(EXPECTATION, "the primary was killed")
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
+def primary_needs_no_hold_while_the_standby_of_a_silent_keeper_streams(world, alpha, beta):
+    alpha.occupy_checkpointer(HOUR_NS)
+    beta.machine.keeper.loop.is_frozen = True
+    for _ in range(12):
+        world.advance(SECOND)
+        world.expect_commits(SECOND)
+    beta.machine.keeper.thaw()
+
+
+@scenario(standby_count=0)
+def a_list_that_the_checkpointer_has_not_read_proves_no_lossless_failover(world, alpha, *standbys):
+    alpha.occupy_checkpointer(HOUR_NS)
+    world.make_synchronous()
+    world.checker.is_synchronous = False
+    world.advance(5 * SECOND)
+    for server in standbys:
+        server.is_cut_off = True
+    world.advance(200 * MS)
+    alpha.machine.lose_power()
+    for server in standbys:
+        server.is_cut_off = False
+    world.expect_commits(FAILOVER_NS)
+
+
+@scenario(standby_count=0)
+def a_promotion_waits_until_the_checkpointer_has_read_the_list(world, alpha, beta, gamma):
+    for server in (beta, gamma):
+        server.occupy_checkpointer(15 * SECOND)
+    world.make_synchronous()
+    world.advance(5 * SECOND)
+    alpha.machine.lose_power()
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes or gamma.accepts_writes, FAILOVER_NS)
+    if any(one.accepts_writes and not one.instance.has_list for one in (beta, gamma)):
+        raise Violation(EXPECTATION, "commits do not wait for a standby")
+
+
+@scenario(standby_count=0)
+def a_busy_checkpointer_delays_no_promotion_under_a_proven_list(world, alpha, beta, gamma):
+    world.make_synchronous()
+    world.advance(5 * SECOND)
+    for server in (beta, gamma):
+        server.occupy_checkpointer(HOUR_NS)
+    alpha.machine.lose_power()
+    world.expect_commits(FAILOVER_NS)
+
+
+@scenario("fence", standby_count=0, lag_max=1 << 20)
 def isolated_primary_is_killed_if_its_keeper_hangs(world, alpha, beta):
     world.checker.unnoticed_s, beta.machine.fence_ns = 9, 9 * SECOND
     alpha.machine.keeper.loop.is_frozen = True

@@ -9,6 +9,8 @@ The recovery loop follows `WaitForWALToBecomeAvailable` (xlogrecovery.c) and wal
 - A promotion request cannot be withdrawn. It ends a pause and an apply delay, but not a recovery
   conflict, and takes effect after all local WAL has been replayed.
 - The new timeline's number depends only on the local history files.
+- Commits wait only once the checkpointer has read a standby list, and until it has read an empty
+  one (syncrep.c).
 """
 
 from collections.abc import Callable
@@ -79,8 +81,13 @@ class Instance:
     is_hung: bool = False
     """The postmaster is stopped by SIGSTOP. Its children keep running."""
     pending_signals: list[Callable[[], None]] = field(default_factory=list)
-    names_override: str | None = None
-    """The server's `names_override`, as far as the checkpointer has applied it."""
+    has_list: bool = False
+    """The last `synchronous_standby_names` that the checkpointer has read was not empty."""
+    has_reloaded: bool = False
+    checkpointer_busy_until_ns: int = 0
+    """It handles neither a reload nor a request until then."""
+    test_commit: int = 0
+    """The end of the keeper's last commit that had to wait."""
     on_disconnect: list[Callable[[], None]] = field(default_factory=list)
 
 
@@ -129,6 +136,16 @@ class PostgresServer:
         """Whether a client that connects directly, by TCP, can write."""
         is_primary = self.accepts_connections and not self.instance.in_recovery
         return is_primary and self.is_port_open
+
+    @property
+    def standby_names(self) -> str:
+        """What `SHOW synchronous_standby_names` returns."""
+        override = self.names_override
+        return self.machine.database.standby_names if override is None else override
+
+    @property
+    def is_checkpointer_busy(self) -> bool:
+        return self._heap.now < self.instance.checkpointer_busy_until_ns
 
     @property
     def is_port_open(self) -> bool:
@@ -188,7 +205,7 @@ class PostgresServer:
             consistent_at=consistent_at,
             busy_until_ns=self._after_disk_work(),
             checkpoint_due_ns=self._heap.now + self._rng.randrange(CHECKPOINT_NS),
-            names_override=self.names_override,
+            has_list=bool(self.standby_names),
         )
         self.trace("started")
         self._heap.after(MS, self._step, self.instance)
@@ -239,11 +256,15 @@ class PostgresServer:
     def reload(self) -> None:
         """SIGHUP wakes a startup process that waits for its next connection attempt."""
         run = self.instance
-        run.retry_at_ns = 0
-        if run.names_override != self.names_override:
-            is_busy = not run.in_recovery and self.names_override is None
-            late_ns = self._rng.randrange(5 * SECOND) if is_busy else MS
-            self._heap.after(late_ns, lambda: setattr(run, "names_override", self.names_override))
+        run.retry_at_ns, run.has_reloaded = 0, True
+        is_changed = run.has_list != bool(self.standby_names)
+        if is_changed and not run.in_recovery and self.names_override is None:
+            self.occupy_checkpointer(self._rng.randrange(5 * SECOND))
+
+    def occupy_checkpointer(self, duration_ns: int) -> None:
+        """As by a late checkpoint, or by SIGSTOP."""
+        run, until_ns = self.instance, self._heap.now + duration_ns
+        run.checkpointer_busy_until_ns = max(run.checkpointer_busy_until_ns, until_ns)
 
     def stop_receiver(self) -> None:
         """The WAL receiver flushes what it has written, and exits (`WalRcvDie`)."""
@@ -258,7 +279,7 @@ class PostgresServer:
         """A checkpoint, or a restartpoint on a standby."""
         run, data = self.instance, self.data
         run.checkpoint_due_ns = self._heap.now + CHECKPOINT_NS
-        run.names_override = self.names_override
+        run.has_list = bool(self.standby_names)
         position = run.replayed if run.in_recovery else self._append(RECORD)
         data.checkpoint = data.min_recovery = (run.target.at(position), position)
 
@@ -282,8 +303,10 @@ class PostgresServer:
         if run.stop_at_ns is not None:
             self._continue_shutdown(run)
             return
-        if run.is_consistent and self._heap.now >= run.checkpoint_due_ns:
-            self.checkpoint()
+        if not self.is_checkpointer_busy:
+            run.has_list = bool(self.standby_names)
+            if run.is_consistent and self._heap.now >= run.checkpoint_due_ns:
+                self.checkpoint()
         if not run.in_recovery:
             self._serve_clients(run)
             return
@@ -337,15 +360,27 @@ class PostgresServer:
             run.target.commits.append((end, self._heap.now))
             self._acknowledge(run)
 
+    def commit_for_keeper(self) -> None:
+        end = self._append(RECORD)
+        self.instance.test_commit = end if self.instance.has_list else 0
+
+    @property
+    def is_test_commit_waiting(self) -> bool:
+        run = self.instance
+        confirmed = max((one.confirmed for one in run.standbys.values()), default=0)
+        return run.has_list and confirmed < run.test_commit
+
     def _acknowledge(self, run: Instance) -> None:
         awaits_replay = self.machine.database.synchronous_commit == "remote_apply"
         listed = self.machine.database.listed
         standbys = (one for name, one in run.standbys.items() if "*" in listed or name in listed)
         reports = (one.applied if awaits_replay else one.confirmed for one in standbys)
         confirmed = sorted(reports, reverse=True)
-        need = self.need
-        if run.names_override is not None:
-            need = bool(run.names_override) and self.machine.database.awaits_standbys
+        need = self.need if self.names_override is None else 1
+        if not (run.has_list and self.machine.database.awaits_standbys):
+            need = 0
+        elif not self.standby_names:
+            return  # no WAL sender releases the commits
         if len(confirmed) < need or not self.accepts_writes:
             return
         limit = confirmed[need - 1] if need else self.data.flushed[run.target]

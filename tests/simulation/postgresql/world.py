@@ -95,6 +95,8 @@ class PostgresWorld(World):
             server.is_cut_off, server.has_clients = False, True
             server.lacks_volume, server.wal_errno = False, 0
             server.continue_postmaster()
+            if server.instance is not None:
+                server.instance.checkpointer_busy_until_ns = 0
 
     def make_synchronous(self, count: int = 1, listed: tuple[str, ...] = ("*",)) -> None:
         """From now on commits wait for `count` standbys, and none may be lost."""
@@ -102,6 +104,9 @@ class PostgresWorld(World):
         self.checker.is_synchronous = True
         for server in self.servers:
             server.machine.database, server.need = self.database, count
+            if server.instance is not None:
+                server.instance.has_reloaded = True
+                server.instance.has_list |= not server.is_checkpointer_busy
 
     def expect_progress(self) -> None:
         """Commits must resume without an operator, and reach every standby."""

@@ -24,6 +24,7 @@ from harness.safety import expect_rows, expect_safe, guarded
 from tests.system.network.test_second_link import wait_links_up
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_cluster import rows
+from tests.system.postgresql.test_list_effect import CHECKPOINTER
 from watchdog.cli.demo.lab import VIP
 
 TABLE = '[postgresql]\ndata = "{home}/pg"\n'
@@ -101,9 +102,11 @@ def _kill_server(databases: Databases, name: str) -> None:
 
 
 @contextmanager
-def open_site(mode: str, *, names: str = NAMES, has_cable: bool = False) -> Iterator[Site]:
+def open_site(
+    mode: str, *, names: str = NAMES, has_cable: bool = False, options: str = ""
+) -> Iterator[Site]:
     fence = f'{FENCE_LINE}fence_delay = "2s"\nfence_timeout = "10s"' if mode == "fence" else ""
-    table = TABLE + FALLBACK * bool(names)
+    table = TABLE + FALLBACK * bool(names) + options
     with run_pair(mode, cluster=fence, tables=table, start=False) as pair:
         databases, done = Databases(pair, names), threading.Event()
         if has_cable:
@@ -216,3 +219,16 @@ def test_a_primary_without_the_lan_passes_its_vote_through_the_cable_and_is_not_
         site.wait_for_commits(second)
         assert site.switch.calls() == []
         assert "event=second_link_suspended" in site.pair.log(first)
+
+
+def test_a_primary_is_killed_if_its_checkpointer_ignores_the_hold() -> None:
+    with open_site("fence", names="", options="lag_max_mib = 1\n") as site:
+        primary, standby = site.settle()
+        server = site.databases.instance(primary)
+        checkpointer = int(site.ask(primary, CHECKPOINTER))
+        os.kill(checkpointer, signal.SIGSTOP)
+        site.pair.cut(standby)
+        site.switch.power_off(standby)
+        site.ask(primary, "create table bulk as select generate_series(1, 50000)")
+        site.pair.wait("the kill", lambda: checkpointer not in server.pids(), WAIT_S)
+        assert "its commits cannot be made to wait" in site.pair.log(primary)

@@ -310,6 +310,10 @@ PROMOTE_S: Final = 25.0
 """The time limit of a promotion. It is shorter than the election's own limit."""
 LEASE_POLL_MAX_S: Final = 0.05
 RESTART_POLL_S: Final = 0.05
+TEST_COMMIT: Final = """
+SELECT set_config('synchronous_commit', 'on', true), pg_logical_emit_message(true, 'quorumdog', '')
+"""
+"""SQL: a commit that changes no data. Only one that has written WAL waits for a standby."""
 SQL_ACTION_SYNCS: Final = 25
 PROMOTE_SYNCS: Final = 80
 """On a slow disk, the time limits are raised to allow for this many syncs. PostgreSQL needs five
@@ -336,6 +340,8 @@ class ServerController:
         self._admin = admin
         self.sync_s = 0.0
         """How long the disk has recently needed for a sync; 0 if it is not slow."""
+        self.is_list_unproven = False
+        self.begins_in_fallback = False
         self._progress = ""
         self._registered_pid = 0
         """The pid of the postmaster that the guardian process expects to be promoted."""
@@ -404,6 +410,11 @@ class ServerController:
             case _:
                 return await self._by_sql(action, SQL_ACTION_S, SQL_ACTION_SYNCS)
         return None
+
+    async def test_list(self, test: actions.ListTest) -> None:
+        """Commit, or wait for a checkpoint. Both can block until the caller cancels them."""
+        async with self._replication.sessions.borrow(await self._running(), self._user) as session:
+            await session.ask(TEST_COMMIT if test.by_commit else "CHECKPOINT")
 
     async def _restart(self, action: actions.Restart, is_wanted: Callable[[], bool]) -> None:
         server, drain_s = await self._running(), action.drain_ms / 1000
@@ -527,7 +538,16 @@ class ServerController:
             raise ConnectionResetError("the server was restarted during the promotion")
         await in_thread(partial(volumes.require_complete, pid=server.pid), self._data)
         await self._registration.register(server.pid, is_primary=True)
-        if names is not None and (names,) != await session.ask("SHOW synchronous_standby_names"):
-            await self._replication.configure(session, {"synchronous_standby_names": names})
+        if names is not None or self.is_list_unproven:
+            await self._apply_list(session, names)
         await self._replication.prepare_promotion(session)
         await promote(session, self._archive)
+
+    async def _apply_list(self, session: PgSession, names: str | None) -> None:
+        """Make the first commit after the promotion obey `names`, or else the present list."""
+        (shown,) = await session.ask("SHOW synchronous_standby_names")
+        wanted = shown if names is None else names
+        if wanted != shown:
+            await self._replication.configure(session, {"synchronous_standby_names": wanted})
+        if wanted and (self.is_list_unproven or not shown) and not self.begins_in_fallback:
+            await session.ask("CHECKPOINT")

@@ -10,18 +10,21 @@ import contextlib
 import itertools
 import json
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final, Protocol
 
 from watchdog.child.resource_api import ClusterView, NodeChannel, ResourceReport
 from watchdog.conditions import postgresql as conditions
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
+from watchdog.resources.postgresql.controller import while_wanted
 from watchdog.resources.postgresql.rules import actions, summary
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult, describe_action
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState, ServerMembers
 from watchdog.resources.postgresql.rules.machine import (
     commands,
     events,
+    list_effect,
     report,
     restart,
     schedule,
@@ -122,12 +125,19 @@ class Monitor(Protocol):
 class Controller(Protocol):
     sync_s: float
     """How long the disk has recently needed for a sync; 0 if it is not slow."""
+    is_list_unproven: bool
+    """Commits might ignore the standby list, so a promotion must first wait for its effect."""
+    begins_in_fallback: bool
+    """A promotion need not wait for that effect."""
 
     async def poll(self) -> ServerState:
         """Poll the server outside the regular schedule."""
 
     async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:
         """Run `action`. Raises OSError, PgRefusedError, PgProtocolError or ValueError."""
+
+    async def test_list(self, test: actions.ListTest) -> None:
+        """Commit, or wait for a checkpoint. Raises like `execute`."""
 
     async def has_lease(self, epoch: int) -> bool:
         """Return True if the guardian will kill the confirmed primary when `epoch` ends."""
@@ -206,6 +216,7 @@ class Keeper:
         """The action that is running."""
         self._may_save = asyncio.Event()
         self._may_act = asyncio.Event()
+        self._may_test_list = asyncio.Event()
         self._may_allow_vips = asyncio.Event()
         self._is_overdue = asyncio.Event()
         self._polling = asyncio.Lock()
@@ -228,6 +239,7 @@ class Keeper:
                 group.create_task(self._overdue_loop(self._monitor))
             if self._controller is not None:
                 group.create_task(self._action_loop(self._controller))
+                group.create_task(self._list_test_loop(self._controller))
                 group.create_task(self._allow_vips(self._controller))
             if self._stats_source is not None:
                 group.create_task(self._status_loop(self._stats_source, node))
@@ -537,6 +549,31 @@ class Keeper:
             more = {"why": action.why, "lost": action.lost, "action": "promote"}
         self._log.info("order_done", order=order, **more)
 
+    async def _list_test_loop(self, controller: Controller) -> None:
+        """A test has no deadline: it delays no action, and the rules assume that it fails."""
+
+        def is_due(test: actions.ListTest) -> bool:
+            return test == schedule.due_list_test(self.machine)
+
+        while await self._may_test_list.wait():
+            self._may_test_list.clear()
+            if (test := schedule.due_list_test(self.machine)) is not None:
+                with contextlib.suppress(InterruptedError):
+                    await while_wanted(self._test_list(controller, test), partial(is_due, test))
+
+    async def _test_list(self, controller: Controller, test: actions.ListTest) -> None:
+        pause_s = RETRY_S
+        while True:
+            with contextlib.suppress(*PG_ERRORS):
+                await controller.test_list(test)
+                if not test.by_commit:  # a commit that returns proves nothing
+                    break
+            await asyncio.sleep(pause_s)
+            pause_s = RETRY_S if test.by_commit else min(2 * pause_s, RETRY_MAX_S)
+        async with self._polling:
+            self._step(events.Checkpointed(test.change_no))
+        self._request_poll()
+
     async def _allow_vips(self, controller: Controller) -> None:
         while True:
             await self._may_allow_vips.wait()
@@ -557,6 +594,10 @@ class Keeper:
         self._update_steadiness()
         if self._controller is not None:
             self._controller.sync_s = self._state.sync_s
+            self._controller.is_list_unproven = not self.machine.view.list_effect.is_effective
+            self._controller.begins_in_fallback = list_effect.begins_in_fallback(self.machine.view)
+        if schedule.due_list_test(self.machine) is not None:
+            self._may_test_list.set()
         self._may_save.set()
         self._may_act.set()
 
@@ -574,6 +615,7 @@ class Keeper:
         shared.restore_problem = UNPREPARED if machine.is_unprepared else machine.hold.problem(view)
         shared.pair = report.pair_state(machine)
         shared.known_lists = view.known_lists
+        shared.is_list_in_doubt = view.list_effect.is_in_doubt
         shared.reached = 0 if view.is_reached_outdated else view.reached
         shared.sync_s = max(view.cluster.sync_ms, machine.disks.sync_ms) / 1000
 

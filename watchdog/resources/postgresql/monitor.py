@@ -65,11 +65,19 @@ IS_CONFLICT: Final = (
 )
 """An SQL condition on the startup process's row in pg_stat_activity. It is true while a conflicting
 query blocks WAL replay."""
+IS_LIST_PROVEN: Final = """CASE
+  WHEN current_setting('synchronous_standby_names') = '' THEN false
+  WHEN pg_postmaster_start_time() - pg_conf_load_time() BETWEEN '0' AND '10 s' THEN true
+  ELSE EXISTS (SELECT FROM pg_stat_get_activity(NULL)
+               WHERE wait_event_type = 'IPC' AND wait_event = 'SyncRep') END"""
+"""SQL: the server has not reloaded since it started with a standby list, or a commit waits. The
+upper bound allows for a clock that was set back. A lightweight lock is also called `SyncRep`."""
 QUERY: Final = f"""
 SELECT json_build_object(
   'system', (SELECT system_identifier FROM pg_control_system()),
   'names', current_setting('synchronous_standby_names'),
   'saved_names', current_setting('{SAVED_STANDBY_NAMES}', true),
+  'is_list_proven', {IS_LIST_PROVEN},
   'cluster_name', current_setting('cluster_name'),
   'waits', {COMMITS_WAIT},
   'awaits_replay', {AWAITS_REPLAY},
@@ -103,6 +111,7 @@ ELSE json_build_object(
 
 `received` is null until replay has first run out of local WAL, so it is read before `replayed`. A
 standby that has reconnected may still have its old WAL sender, so those are grouped.
+`is_list_proven` is read before `flushed`, so it holds for all later commits.
 """
 _reader: Final = ThreadPoolExecutor(1)
 _wal_reader: Final = ThreadPoolExecutor(1)
@@ -408,6 +417,7 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
         apply_delay=facts["apply_delay"],
         policy=CommitPolicy(names, facts["waits"], name, facts["awaits_replay"]),
         names_override=override,
+        lacks_list_proof=bool(facts["names"]) and not facts.get("is_list_proven"),
     )
     if "flushed" in facts:
         return server._replace(

@@ -171,6 +171,15 @@ Action = (
 )
 
 
+class ListTest(NamedTuple):
+    """Obtain a proof that the standby list is in effect. This runs beside the actions."""
+
+    change_no: int
+    by_commit: bool
+    """Make a commit that a poll can see waiting. Otherwise wait for a checkpoint, which is slower,
+    but also works on a standby, and if commits are confirmed too quickly to be seen."""
+
+
 class DetachResult(NamedTuple):
     """The state of a standby after it has stopped receiving WAL."""
 

@@ -64,6 +64,8 @@ class ClusterState:
         self.announced_lists: frozenset[str] = frozenset()
         """The old and new `synchronous_standby_names` while the local primary changes them."""
         self.known_lists = KnownLists()
+        self.is_list_in_doubt = False
+        """The local server shows a `synchronous_standby_names` that commits may still ignore."""
         self.flushed = 0
         """The last known WAL position of the local server."""
         self.reached = 0

@@ -179,6 +179,8 @@ class ServerState(NamedTuple):
     """`synchronous_standby_names` in the configuration files, if the server did not answer."""
     is_unlocked: bool = False
     """This process has lifted the start lock for a restart during a pause."""
+    lacks_list_proof: bool = False
+    """`synchronous_standby_names` is set, but this poll does not show that commits obey it."""
 
     @property
     def extent(self) -> WalExtent:

@@ -79,10 +79,11 @@ class SynchronousSince:
 
     def __init__(self) -> None:
         self.position: int | None = None
+        self.is_list_in_doubt = False
 
     def update(self, found: Mapping[str, Any]) -> None:
         """Store the flush position when commits become synchronous; clear it when that ends."""
-        if not (found["flush_lsn"] and _is_synchronous(found)):
+        if self.is_list_in_doubt or not (found["flush_lsn"] and _is_synchronous(found)):
             self.position = None
         elif self.position is None:
             self.position = position_of(found["flush_lsn"])
@@ -153,7 +154,7 @@ def facts(
     if standbys:
         best = min(standbys, key=lambda row: (row["behind_bytes"], row["behind_s"]))
         is_covered = position_of(best["flush_lsn"]) >= ((since and since.position) or 0)
-        if _is_synchronous(found) and is_covered:
+        if _is_synchronous(found) and is_covered and not (since and since.is_list_in_doubt):
             found["loss_bytes"] = found["loss_s"] = 0
         elif sample["commits_wait"] or best["behind_bytes"]:
             # Otherwise a commit may have returned that not even the primary has flushed.

@@ -10,6 +10,7 @@ the first ones, but takes any two while others are disconnected. `a, b` means `F
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 ANY_NAME: Final = "*"
@@ -115,6 +116,33 @@ def covering(lists: Iterable[str]) -> str:
     """Return a list with which a failover finds the commits made under any of these `lists`."""
     parsed = [read(text) for text in lists if text]
     return managed(min(one.need for one in parsed), {name for one in parsed for name in one.names})
+
+
+class ListPhase(Enum):
+    NONE = auto()
+    """The list is empty or unknown."""
+    PENDING = auto()
+    """The server shows a list, but commits may still ignore it."""
+    APPLIED = auto()
+    """A checkpoint has proved it, but the WAL position of the last poll is from before that."""
+    EFFECTIVE = auto()
+    """Every commit beyond the position of the last poll obeys the list."""
+
+
+class ListEffect(NamedTuple):
+    """Whether commits obey the local server's standby list; see `machine.list_effect`."""
+
+    phase: ListPhase = ListPhase.NONE
+    change_no: int = 0
+    """Counts the entries into PENDING, so that a checkpoint cannot vouch for a later change."""
+
+    @property
+    def is_effective(self) -> bool:
+        return self.phase is ListPhase.EFFECTIVE
+
+    @property
+    def is_in_doubt(self) -> bool:
+        return self.phase in (ListPhase.PENDING, ListPhase.APPLIED)
 
 
 class KnownLists(NamedTuple):

@@ -254,6 +254,7 @@ class ReplicationStats:
             awaits_delay = sample["replay_delayed"] and not sample["streaming"]
             self._state.publish(readiness.DELAY_KEY, awaits_delay or None)
             others = {node: at for node, at in self._members.items() if node != self._node}
+            self._since.is_list_in_doubt = self._state.is_list_in_doubt
             facts = stats.facts(sample, others, self._rules.standby_names(), self._since) | progress
             facts["failover"] = "auto" if self._plan.takes_over else "off"
         if not self._plan.takes_over:

@@ -282,7 +282,7 @@ class FakeController:
 
 
 def make_due(monkeypatch, action):
-    fake = SimpleNamespace(next_action=lambda _: action, is_poll_urgent=schedule.is_poll_urgent)
+    fake = SimpleNamespace(**vars(schedule) | {"next_action": lambda _: action})
     monkeypatch.setattr("watchdog.resources.postgresql.keeper.schedule", fake)
 
 

@@ -3,7 +3,8 @@
 New settings describe only later commits. An earlier one may exist only on a standby that is no
 longer listed, or on none. So the published policy also covers the stored one, until enough of the
 listed standbys have flushed all WAL from before the change. As that is in the state file, it does
-not matter who made the change, or whether the keeper has restarted since.
+not matter who made the change, or whether the keeper has restarted since. A list that replaces
+an empty one counts as changed only once it is in effect (`list_effect`).
 
 A primary that has stopped answering may have reloaded its files since the last poll. So the policy
 also covers the list in those files, and the report of a crash already carries it.
@@ -50,6 +51,10 @@ def _current(barrier: PolicyBarrier | None, view: KeeperView) -> PolicyBarrier:
     server = view.server
     policy = server.policy.announcing(server.announced_lists)
     policy = policy.with_members(_standby_names(view), server.senders)
+    # During a fallback, `pair_primary` awaits the effect, with a barrier of its own.
+    has_fallen_back = view.stored.is_alone and view.config.may_fall_back
+    if server.policy.names and view.list_effect.is_in_doubt and not has_fallen_back:
+        policy = policy._replace(waits=False)
     if barrier is None or barrier.policy != policy:
         barrier = PolicyBarrier(policy, server.position)
     caught_up = [name for name, flushed in server.flushed_by if flushed >= barrier.position]

@@ -76,6 +76,12 @@ class AnswersOverdue(NamedTuple):
     epoch: int
 
 
+class Checkpointed(NamedTuple):
+    """The CHECKPOINT of a `ListTest` has returned. No poll is in progress."""
+
+    change_no: int
+
+
 class Consent(Enum):
     """What an operator has permitted with `--accept-loss`."""
 
@@ -98,5 +104,6 @@ Event = (
     | ActionDone
     | ActionFailed
     | AnswersOverdue
+    | Checkpointed
     | Consent
 )

@@ -145,9 +145,9 @@ class PairPrimary(NamedTuple):
         return pair._replace(expires_ms=0) if pair._is_released(view) else pair
 
     def enforcing(self, view: KeeperView, now_ms: int, sync_ms: int, *, may_commit: bool) -> Self:
-        """Watch whether commits are held back. That needs a login and a working postmaster."""
+        """Watch whether commits are held back. That needs a working postmaster and checkpointer."""
         applies = may_commit and view.has_claimed and view.cluster.two_node
-        if not (applies and self._override(view)) or view.server.names_override:
+        if not (applies and self._is_unheld(view)):
             return self._replace(unheld_ms=None, must_stop=False)
         since_ms = self.unheld_ms or now_ms
         # A lag that is merely unknown may be a stalled disk, which the probe has yet to notice.
@@ -196,7 +196,8 @@ class PairPrimary(NamedTuple):
         return self._replace(wants_alone=True, promised=None, standby=standby)
 
     def _is_configured_list_in_effect(self, view: KeeperView) -> bool:
-        return not self.may_be_overridden and view.poll.names_override is None
+        is_restored = not self.may_be_overridden and view.poll.names_override is None
+        return is_restored and not view.list_effect.is_in_doubt
 
     def _has_caught_up(self, view: KeeperView) -> bool:
         has_all_commits = self.standby.has_barrier and self._is_configured_list_in_effect(view)
@@ -265,7 +266,8 @@ class PairPrimary(NamedTuple):
 
     def promised_until_ms(self, view: KeeperView) -> int:
         """Return until when this keeper must be able to hold commits back; 0 if it need not."""
-        if not view.cluster.two_node or view.config.lag_max is None or view.server.names_override:
+        is_held = view.server.names_override and view.list_effect.is_effective
+        if not view.cluster.two_node or view.config.lag_max is None or is_held:
             return 0
         return _expiry_ms(view) if self.expires_ms is None else self.expires_ms
 
@@ -281,25 +283,46 @@ class PairPrimary(NamedTuple):
         return OverrideStandbys(None, is_awaited=True) if is_due else None
 
     def _is_known_lag_allowed(self, view: KeeperView) -> bool:
-        lag = max(view.server.position, view.reached) - self.standby.streamed
-        return view.config.lag_max is None or lag <= view.config.lag_max
+        return _is_lag_allowed(view, self.standby.streamed)
+
+    def _may_lag_unnoticed(self, view: KeeperView) -> bool:
+        """Return True if the standby could lack more than `lag_max_mib` without knowing it."""
+        is_close = self._is_known_lag_allowed(view) and not view.is_reached_outdated
+        is_limited = view.config.lag_max is not None
+        return is_limited and not is_close and not self.standby.is_heard(view, SILENT_MS)
+
+    def _is_unheld(self, view: KeeperView) -> bool:
+        """Return True if a promise needs commits to wait, and nothing proves that they do."""
+        if view.list_effect.is_effective or self._is_expired(view):
+            return False
+        # If only the standby's keeper is silent, commits may wait too briefly to be seen.
+        peer = _peer_name(view).lower()
+        ends = (end for name, end in view.server.flushed_by if name.lower() == peer)
+        is_close = any(_is_lag_allowed(view, end) for end in ends) and not view.is_reached_outdated
+        return self._may_lag_unnoticed(view) and not is_close
 
     def _override(self, view: KeeperView) -> str | None:
         """Return the `synchronous_standby_names` to use instead of the configured value, if any."""
-        lag_max = view.config.lag_max
         is_pair = bool(view.cluster.two_node)
         if self._is_released(view) and (is_pair or fallback.is_stored_by_quorum(view)):
             return "" if falls_back(view) and not self.standby.keeps_up(view) else None
         policy = view.server.policy if view.server.is_known else view.policy
-        if not is_pair or lag_max is None or synchronous.read(policy.names).need:
+        if not is_pair or synchronous.read(policy.names).need:
             return None
-        # Asynchronous commits wait as soon as the standby could underestimate its lag.
-        is_close = self._is_known_lag_allowed(view) and not view.is_reached_outdated
         is_too_late = self._is_expired(view) and view.server.names_override is None
-        if is_close or is_too_late or self.standby.is_heard(view, SILENT_MS):
+        if is_too_late or not self._may_lag_unnoticed(view):
             return None
-        peer = view.cluster.pair_peer
-        return synchronous.identifier(dict(view.policy.aliases).get(peer, peer))
+        return synchronous.identifier(_peer_name(view))
+
+
+def _is_lag_allowed(view: KeeperView, flushed: int) -> bool:
+    lag = max(view.server.position, view.reached) - flushed
+    return view.config.lag_max is None or lag <= view.config.lag_max
+
+
+def _peer_name(view: KeeperView) -> str:
+    peer = view.cluster.pair_peer
+    return dict(view.policy.aliases).get(peer, peer)
 
 
 def falls_back(view: KeeperView) -> bool:

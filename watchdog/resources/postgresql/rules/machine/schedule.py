@@ -8,6 +8,7 @@ from watchdog.resources.postgresql.rules.actions import Action
 from watchdog.resources.postgresql.rules.machine import handover, phases, replay, selection
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, SetupState
+from watchdog.resources.postgresql.rules.synchronous import ListPhase
 
 UNKILLED_MS: Final = 3_000
 """How long a primary may keep running after its lease has ended, before the keeper stops it. While
@@ -32,6 +33,19 @@ def next_action(state: KeeperState) -> Action | None:
     return next((x for x in due if state.view.is_readable or not isinstance(x, ReliesOnData)), None)
 
 
+def due_list_test(state: KeeperState) -> actions.ListTest | None:
+    """A standby is tested too, so that its promotion need not wait for that."""
+    view, pair, effect = state.view, state.pair, state.view.list_effect
+    if effect.phase is not ListPhase.PENDING or state.is_operator_in_control:
+        return None
+    if pair.unheld_ms is not None:
+        return actions.ListTest(effect.change_no, by_commit=True)
+    has_own_checkpoint = view.is_primary and pair.wants_alone and pair.may_be_overridden
+    if view.server.names_override or has_own_checkpoint:
+        return None
+    return actions.ListTest(effect.change_no, by_commit=False)
+
+
 def may_recover(state: KeeperState) -> bool:
     """Return True if a start or rejoin could begin now. Only then do their timers start."""
     return state.may_act and not (_must_stop(state) or state.is_operator_in_control)
@@ -41,6 +55,8 @@ def is_poll_urgent(state: KeeperState) -> bool:
     """Return True if the election or a peer waits for the result of the next poll."""
     view = state.view
     if state.polls.predates_resume or handover.published_position(state) is not None:
+        return True
+    if state.pair.unheld_ms is not None and view.list_effect.is_in_doubt:
         return True
     if view.server.role is ServerRole.ABSENT:
         # A declared primary must be bound to the lease as soon as its postmaster exists.

@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from watchdog.resources.postgresql.rules.actions import Action, Restart
+from watchdog.resources.postgresql.rules.machine import list_effect
 from watchdog.resources.postgresql.rules.machine.commit_policy import PolicyBarrier
 from watchdog.resources.postgresql.rules.machine.disks import DiskWatch
 from watchdog.resources.postgresql.rules.machine.pair_primary import PairPrimary
@@ -147,7 +148,7 @@ class KeeperState(NamedTuple):
 
 def initial_state(config: KeeperConfig, stored: KeeperRecord) -> KeeperState:
     """Return the state of a new keeper process, which knows only its state file."""
-    view = KeeperView(config, stored=stored)
+    view = KeeperView(config, stored=stored, list_effect=list_effect.recovered(stored, config.node))
     notice = ASSUMED if stored.is_stopped else None
     if not config.is_automatic:
         return KeeperState(view, hold=RestoreHold(Provenance()), unlock_notice=notice)

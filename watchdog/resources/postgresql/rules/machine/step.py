@@ -17,6 +17,7 @@ from watchdog.resources.postgresql.rules.machine import (
     events,
     handover,
     invariants,
+    list_effect,
     primary_position,
     restart,
     schedule,
@@ -43,7 +44,7 @@ from watchdog.resources.postgresql.rules.server import (
 
 def step(state: KeeperState, event: events.Event) -> KeeperState:
     before = state.view
-    state = primary_position.updated(_with_event(state, event))
+    state = primary_position.updated(_with_list_effect(_with_event(state, event), event))
     state = _with_histories(state, event, before)
     state = transitions.settled(handover.with_event(state, event), event)
     if _is_agreed(state):
@@ -80,10 +81,23 @@ def _with_event(state: KeeperState, event: events.Event) -> KeeperState:
             return _with_success(state, action)._replace(running=None)
         case events.ActionFailed():
             return state._replace(running=None)
-        case events.AnswersOverdue() | events.Consent() | events.UnlockWanted():
+        case (
+            events.AnswersOverdue()
+            | events.Consent()
+            | events.UnlockWanted()
+            | events.Checkpointed()
+        ):
             return state
         case _:
             assert_never(event)
+
+
+def _with_list_effect(state: KeeperState, event: events.Event) -> KeeperState:
+    view = state.view
+    effect = list_effect.after(event, view, state.running.action if state.running else None)
+    if not view.config.is_automatic:  # such a keeper cannot obtain a proof
+        return state
+    return state._replace(view=view._replace(list_effect=effect))
 
 
 def _with_files(state: KeeperState, server: ServerState, now_ms: int) -> KeeperState:

@@ -26,7 +26,7 @@ from watchdog.resources.postgresql.rules.server import (
     newest,
     record_of,
 )
-from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, KnownLists
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, KnownLists, ListEffect
 
 NOT_POLLED: Final = ServerState(ServerRole.STARTING, "not polled yet")
 
@@ -83,6 +83,7 @@ class KeeperView(NamedTuple):
     """The primary kept running while its keeper could not measure it, so any lag is possible."""
     unpolled_lists: frozenset[str] = frozenset()
     """The new standby lists that the local primary's files have had since it last answered."""
+    list_effect: ListEffect = ListEffect()
 
     @property
     def node(self) -> str:

@@ -102,6 +102,10 @@ def test_commits_from_before_synchronous_replication_count_until_a_standby_has_t
         return facts(seen, members, {}, since)["loss_bytes"]
 
     assert (loss("0/10", "0/15"), loss("0/15", "0/1A")) == (5, 0)
+    since.is_list_in_doubt = True
+    assert loss("0/1A", "0/1F") == 5
+    since.is_list_in_doubt = False
+    assert (loss("0/20", "0/25"), loss("0/25", "0/2A")) == (5, 0)
 
 
 def standby_sample(replayed, backlog=0, behind=0):

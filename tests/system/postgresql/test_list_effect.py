@@ -1,0 +1,94 @@
+"""The proofs that a standby list is in effect, on real servers with a stopped checkpointer."""
+
+import asyncio
+import os
+import signal
+from contextlib import contextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from tests.system.postgresql.servers import PATIENCE_S
+from watchdog.resources.postgresql.controller import ServerController
+from watchdog.resources.postgresql.replication import Replication
+from watchdog.resources.postgresql.rules.actions import ListTest, OverrideStandbys, Promote
+
+CHECKPOINTER = "select pid from pg_stat_activity where backend_type = 'checkpointer'"
+WAITING = "select count(*) from pg_stat_activity where wait_event = '{}'"
+COMMIT, CHECKPOINT = ListTest(1, by_commit=True), ListTest(1, by_commit=False)
+pytestmark = pytest.mark.postgresql_short
+
+
+async def _nothing(*_, **__):
+    return None
+
+
+def controller_of(servers, name):
+    others = SimpleNamespace(
+        register=_nothing, may_restart=False, was_suspended=False, blocks_replay=_nothing
+    )
+    replication = Replication(name, {one: servers.address(one) for one in "ab"})
+    return ServerController(str(servers.data(name)), "postgres", replication, *[others] * 3)
+
+
+@contextmanager
+def stopped_checkpointer(servers, name):
+    servers.wait(name, WAITING.format("CheckpointerMain"), "1")
+    pid = int(servers.ask(name, CHECKPOINTER))
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+async def play(story):
+    async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
+        await story(group)
+
+
+async def blocked_in(group, servers, name, wait_event, work):
+    task = group.create_task(work)
+    await asyncio.to_thread(servers.wait, name, WAITING.format(wait_event), "1")
+    return task
+
+
+def test_a_list_is_proven_only_once_commits_obey_it(make_servers):
+    servers = make_servers("synchronous_commit = local\nautovacuum = off")
+    controller = controller_of(servers, "a")
+
+    async def story(group):
+        with stopped_checkpointer(servers, "a"):
+            await controller.execute(OverrideStandbys("b"), lambda: True)
+            await controller.test_list(COMMIT)
+            assert (await controller.poll()).lacks_list_proof
+            test = await blocked_in(
+                group, servers, "a", "CheckpointStart", controller.test_list(CHECKPOINT)
+            )
+        await test
+        commit = await blocked_in(group, servers, "a", "SyncRep", controller.test_list(COMMIT))
+        poll = await controller.poll()
+        assert (poll.names_override, poll.lacks_list_proof) == ("b", False)
+        commit.cancel()
+        servers.stop("a")
+        servers.start("a")
+        poll = await controller.poll()
+        assert (poll.names_override, poll.lacks_list_proof) == ("b", False)
+
+    asyncio.run(play(story))
+
+
+def test_a_promotion_waits_until_its_first_commit_obeys_the_new_list(make_servers):
+    servers = make_servers("autovacuum = off")
+    servers.copy()
+    controller = controller_of(servers, "b")
+
+    async def story(group):
+        with stopped_checkpointer(servers, "b"):
+            promotion = controller.execute(Promote(1, names="a"), lambda: True)
+            task = await blocked_in(group, servers, "b", "CheckpointStart", promotion)
+            assert servers.ask("b", "select pg_is_in_recovery()") == "t"
+        await task
+        (await blocked_in(group, servers, "b", "SyncRep", controller.test_list(COMMIT))).cancel()
+
+    asyncio.run(play(story))

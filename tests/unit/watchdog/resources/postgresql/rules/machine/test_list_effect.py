@@ -1,0 +1,160 @@
+"""No rule relies on a standby list before commits are proven to obey it."""
+
+from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    CRASHED,
+    HELD,
+    NOW,
+    POSITION,
+    PRIMARY,
+    PROMOTION,
+    RECORD,
+    SILENT,
+    cases,
+    leader,
+    promoting,
+    standby,
+    vary,
+)
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_commit_policy import stored_after
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_pair_primary import (
+    AHEAD,
+    CAUGHT_UP,
+)
+from watchdog.resources.postgresql.rules.actions import ListTest, OverrideStandbys
+from watchdog.resources.postgresql.rules.machine import events, list_effect, phases, schedule
+from watchdog.resources.postgresql.rules.machine.state import RunningAction
+from watchdog.resources.postgresql.rules.machine.step import step
+from watchdog.resources.postgresql.rules.server import KeeperRecord, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, ListEffect, ListPhase
+
+SYNCHRONOUS = CommitPolicy("b")
+OBEYED = PRIMARY._replace(policy=SYNCHRONOUS, flushed_by=(("b", POSITION),))
+SHOWN = OBEYED._replace(lacks_list_proof=True)
+CHECKPOINTED = events.Checkpointed(1)
+PENDING, EFFECTIVE = ListEffect(ListPhase.PENDING, 1), ListEffect(ListPhase.EFFECTIVE)
+AWAITED = events.ActionDone(OverrideStandbys(None, is_awaited=True))
+FAILED = events.ActionFailed(OverrideStandbys(""), "timeout")
+
+
+def after(state, *story):
+    for one in story:
+        state = step(state, events.Polled(one, NOW) if isinstance(one, ServerState) else one)
+    return state
+
+
+@cases(
+    ("story", "is_effective"),
+    only_shown=([SHOWN, SHOWN], False),
+    a_commit_has_waited=([SHOWN, OBEYED, SILENT, SHOWN], True),
+    checkpoint=([SHOWN, SHOWN, CHECKPOINTED, SHOWN], True),
+    checkpoint_after_a_fallback=([SHOWN, AWAITED, SHOWN], True),
+    merely_restored=([SHOWN, events.ActionDone(OverrideStandbys(None)), SHOWN], False),
+    position_predates_the_checkpoint=([SHOWN, CHECKPOINTED], False),
+    checkpoint_of_an_earlier_change=([SHOWN, PRIMARY, SHOWN, CHECKPOINTED, SHOWN], False),
+    checkpoint_under_an_empty_list=([SHOWN, PRIMARY, CHECKPOINTED, SHOWN], False),
+    cleared_in_between=([OBEYED, OBEYED._replace(names_override=""), SHOWN], False),
+    perhaps_cleared=([OBEYED, SILENT, FAILED, SHOWN], False),
+    not_cleared=([OBEYED, FAILED, SHOWN], True),
+    hold=([PRIMARY._replace(names_override="b")], True),
+    started_with_it=([CRASHED._replace(names_in_files="b"), SHOWN], True),
+    perhaps_started_without_it=([OBEYED, CRASHED, SHOWN], False),
+)
+def test_a_list_counts_only_with_a_proof(story, is_effective):
+    assert after(leader(), *story).view.list_effect.is_effective == is_effective
+
+
+@cases(
+    ("node", "stored", "is_effective"),
+    synchronous=("a", KeeperRecord(RECORD, policy=SYNCHRONOUS), True),
+    unproven=("a", KeeperRecord(RECORD, policy=SYNCHRONOUS._replace(waits=False)), False),
+    standby=("b", KeeperRecord(RECORD, policy=SYNCHRONOUS), False),
+    no_policy=("a", KeeperRecord(RECORD), False),
+    no_record=("a", KeeperRecord(), False),
+)
+def test_a_new_keeper_inherits_only_the_proof_of_its_own_primary(node, stored, is_effective):
+    assert list_effect.recovered(stored, node).is_effective == is_effective
+
+
+@cases(
+    ("changes", "role", "is_effective"),
+    promoted=({"members": ("a", "b")}, ServerRole.PRIMARY, True),
+    not_yet=({}, ServerRole.STANDBY, False),
+    in_a_fallback=({"members": ("a", "b"), "may_fall_back": True}, ServerRole.PRIMARY, False),
+    three_servers_never_fall_back=({"may_fall_back": True}, ServerRole.PRIMARY, True),
+)
+def test_a_promotion_that_waits_for_the_list_proves_it(changes, role, is_effective):
+    state = promoting(phases.Promoting, running=RunningAction(PROMOTION.action, RECORD), **changes)
+    assert after(state, SHOWN._replace(role=role)).view.list_effect.is_effective == is_effective
+
+
+def test_the_policy_is_synchronous_once_the_standby_has_all_commits_from_before_the_proof():
+    state, later = leader(policy=CommitPolicy()), OBEYED._replace(position=POSITION + 1)
+    caught_up = later._replace(flushed_by=(("b", POSITION + 1),))
+    assert not stored_after(state, [SHOWN]).is_synchronous
+    assert not stored_after(state, [SHOWN, later]).is_synchronous
+    assert stored_after(state, [SHOWN, later, caught_up]).is_synchronous
+
+
+@cases(
+    ("changes", "poll", "waits"),
+    hold=({}, PRIMARY._replace(names_override="b", lacks_list_proof=True), True),
+    fallback=({"is_alone": True, "may_fall_back": True}, SHOWN, True),
+    alone_without_the_option=({"is_alone": True}, SHOWN, False),
+    option_without_a_fallback=({"may_fall_back": True}, SHOWN, False),
+    manual_failover=({"is_automatic": False}, SHOWN, True),
+)
+def test_the_policy_awaits_no_proof_that_another_rule_awaits(changes, poll, waits):
+    assert after(leader(**changes), poll).barrier.policy.waits == waits
+
+
+def test_a_standby_stays_outdated_under_an_unproven_list():
+    poll = CAUGHT_UP.view.poll._replace(policy=SYNCHRONOUS)
+    assert not after(CAUGHT_UP, poll).pair.wants_alone
+    assert after(CAUGHT_UP, poll._replace(lacks_list_proof=True)).pair.wants_alone
+
+
+UNHELD = vary(AHEAD, names_override='"b"', list_effect=PENDING, pair={"unheld_ms": NOW})
+STREAMING = vary(UNHELD, flushed_by=(("B", POSITION + 1),))
+
+
+@cases(
+    ("state", "must_stop"),
+    only_set=(UNHELD, True),
+    configured=(vary(UNHELD, names_override=None, server={"policy": SYNCHRONOUS}), True),
+    proven=(vary(UNHELD, list_effect=EFFECTIVE), False),
+    expired=(vary(UNHELD, pair={"expires_ms": NOW}), False),
+    no_limit=(vary(UNHELD, lag_max=None, is_reached_outdated=True), False),
+    standby_is_close=(STREAMING, False),
+    standby_is_behind=(vary(UNHELD, flushed_by=(("b", POSITION),)), True),
+    another_client_is_close=(vary(UNHELD, flushed_by=(("x", POSITION + 1),)), True),
+    position_is_unknown=(vary(STREAMING, is_reached_outdated=True), True),
+)
+def test_the_setting_alone_does_not_save_a_primary_from_its_kill(state, must_stop):
+    assert state.pair.enforcing(state.view, NOW + 3000, 0, may_commit=True).must_stop == must_stop
+
+
+def test_the_node_process_watches_the_keeper_until_the_hold_is_proven():
+    held = vary(UNHELD, list_effect=EFFECTIVE)
+    states = UNHELD, held, vary(held, names_override=None)
+    assert [one.pair.promised_until_ms(one.view) > 0 for one in states] == [True, False, True]
+
+
+RETURNING = {"wants_alone": True, "may_be_overridden": True}
+CHECKPOINT = ListTest(1, by_commit=False)
+
+
+@cases(
+    ("state", "test"),
+    alone=(leader(list_effect=PENDING, pair={"wants_alone": True}), CHECKPOINT),
+    not_alone=(leader(list_effect=PENDING, pair={"may_be_overridden": True}), CHECKPOINT),
+    end_of_a_fallback=(leader(list_effect=PENDING, pair=RETURNING), None),
+    standby=(standby(list_effect=PENDING, pair=RETURNING), CHECKPOINT),
+    proven=(leader(list_effect=EFFECTIVE), None),
+    restored=(standby(list_effect=PENDING, hold=HELD), None),
+    hold=(UNHELD, ListTest(1, by_commit=True)),
+    hold_is_not_set_yet=(vary(UNHELD, list_effect=ListEffect()), None),
+    needless_hold=(vary(UNHELD, pair={"unheld_ms": None}), None),
+)
+def test_only_a_hold_is_tested_with_a_commit_and_frequent_polls(state, test):
+    assert schedule.due_list_test(state) == test
+    assert schedule.is_poll_urgent(state) == bool(test and test.by_commit)

@@ -1,0 +1,68 @@
+"""Tracks whether `synchronous_standby_names` is in effect on the local server.
+
+Commits do not read that setting. They obey a flag in shared memory, "the list is not empty", which
+only the checkpointer updates. It ignores a reload during a fast or late checkpoint, and while it
+syncs files. So a list that may have been empty counts only with one of these proofs:
+
+- The server has started with it.
+- A commit waits for a standby.
+- A CHECKPOINT has returned that was requested after the reload.
+
+A change between two lists needs no proof. The flag stays set, and a WAL sender handles a reload
+before it sends more WAL.
+"""
+
+from watchdog.resources.postgresql.rules.actions import Action, OverrideStandbys, Promote
+from watchdog.resources.postgresql.rules.machine.events import (
+    ActionDone,
+    ActionFailed,
+    Checkpointed,
+    Event,
+    Polled,
+)
+from watchdog.resources.postgresql.rules.machine.view import KeeperView
+from watchdog.resources.postgresql.rules.server import KeeperRecord, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.synchronous import ListEffect, ListPhase
+
+
+def recovered(stored: KeeperRecord, node: str) -> ListEffect:
+    """A primary stores a synchronous policy only after a proof."""
+    is_own = stored.record is not None and stored.record.node == node
+    is_proven = is_own and stored.policy is not None and stored.policy.is_synchronous
+    return ListEffect(ListPhase.EFFECTIVE if is_proven else ListPhase.NONE)
+
+
+def after(event: Event, view: KeeperView, running: Action | None) -> ListEffect:
+    effect = view.list_effect
+    match event:
+        case Polled(server):
+            phase = _polled(server, view, running)
+            is_new = phase is ListPhase.PENDING and effect.phase is not phase
+            return ListEffect(phase, effect.change_no + is_new)
+        case Checkpointed(effect.change_no) | ActionDone(OverrideStandbys(is_awaited=True)):
+            if effect.phase is ListPhase.PENDING:
+                return effect._replace(phase=ListPhase.APPLIED)
+        case ActionDone(OverrideStandbys()) | ActionFailed(OverrideStandbys()):
+            if not view.poll.is_known:  # the action may have cleared the list
+                return effect._replace(phase=ListPhase.NONE)
+    return effect
+
+
+def begins_in_fallback(view: KeeperView) -> bool:
+    """Return True if a promotion needs no proof, because the only standby is outdated after it."""
+    return view.config.may_fall_back and len(view.other_servers) <= 1
+
+
+def _polled(server: ServerState, view: KeeperView, running: Action | None) -> ListPhase:
+    phase = view.list_effect.phase
+    if server.role is ServerRole.ABSENT:
+        return ListPhase.EFFECTIVE if server.names_in_files else ListPhase.NONE
+    if not server.is_known:
+        return phase
+    if not (server.policy.names if server.names_override is None else server.names_override):
+        return ListPhase.NONE
+    is_promoted = isinstance(running, Promote) and server.role is ServerRole.PRIMARY
+    if is_promoted and not begins_in_fallback(view):
+        return ListPhase.EFFECTIVE  # the action has waited for a proof
+    is_proven = phase in (ListPhase.APPLIED, ListPhase.EFFECTIVE) or not server.lacks_list_proof
+    return ListPhase.EFFECTIVE if is_proven else ListPhase.PENDING
