@@ -3,7 +3,10 @@
 import pytest
 
 from tests.simulation.services.mix import REDIS
-from tests.simulation.services.scenarios import SCENARIOS, run_scenario
+from tests.simulation.services.scenarios import SCENARIOS, Scenario, run_scenario
+from watchdog.resources.services import runner
+from watchdog.resources.services.rules import payload
+from watchdog.timing.instant import SECOND
 
 
 @pytest.mark.parametrize(
@@ -18,3 +21,22 @@ from tests.simulation.services.scenarios import SCENARIOS, run_scenario
 )
 def test_redis_returns_with_its_acknowledged_writes(name):
     run_scenario(SCENARIOS[name], REDIS)
+
+
+def test_a_restarted_voter_acknowledges_the_record_that_it_had_to_shorten(monkeypatch):
+    def story(world):
+        world.expect_service()
+        primary = world.primary.machine.keeper
+        voter = next(x for x in world.servers if not x.is_primary).machine.keeper
+        primary.command("stop")  # the record then stays the same
+        world.advance(10 * SECOND)
+        voter.stop()
+        voter.start()
+        world.advance(3 * SECOND)
+        (copy,) = payload.read(voter.link.last_report.own.note).records.values()
+        assert voter.stored_record.is_shortened
+        assert (copy.record.is_shortened, copy.is_stored) == (False, True)
+        primary.command("start")
+
+    monkeypatch.setattr(runner, "fits_state_file", lambda _: False)
+    run_scenario(Scenario(story), REDIS)

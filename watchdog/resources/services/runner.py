@@ -551,6 +551,7 @@ class ServiceRunner:
                 wanted = wanted.shortened(0)
             wanted = self._ocf.added_to_stored(wanted)
             if wanted == self._stored:
+                planner.saved(whole)  # a peer may have sent the whole of a shortened record
                 continue
             try:
                 await asyncio.to_thread(self._file.write, zlib.compress(wanted.text.encode()))

@@ -109,7 +109,7 @@ class PromotionChoice(NamedTuple):
 
     @property
     def absent_holders(self) -> list[str]:
-        return [node for node in self.absent if self.record.lists(node)]
+        return [node for node in self.absent if self.record.may_list(node)]
 
     @property
     def knows_newest_record(self) -> bool:

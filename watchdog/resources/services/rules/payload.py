@@ -29,6 +29,10 @@ ROW_ITEMS_MIN: Final = 7
 RANK_ITEMS_MIN: Final = 8
 SAMPLE_ITEMS_MIN: Final = 10
 GENERATION_MAX: Final = 2**96
+OMITTED: Final = "*"
+"""Stands in a record for replicas whose names did not fit. It sorts before every node name, so a
+whole copy of a record replaces a shortened one. Version 0.5.0 takes it for an unknown node, and so
+stores it and passes it on, which it would not do with a new field."""
 is_machine: Final = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}@[0-9a-f:.]{2,45}").fullmatch
 _encode: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 _encode_raw: Final = json.JSONEncoder(ensure_ascii=False, check_circular=False).encode
@@ -107,7 +111,7 @@ class ServiceRecord(NamedTuple):
     """The lowest generation of a listed instance. One that has less has lost its data since."""
     primary: str = ""
     replicas: tuple[str, ...] = ()
-    """The complete replicas."""
+    """The complete replicas; see also `OMITTED`."""
     exempt: tuple[str, ...] = ()
     """The witnesses that keep no record, as those up to version 0.4.0."""
     stamp: int = 0
@@ -123,9 +127,20 @@ class ServiceRecord(NamedTuple):
     def is_inferred(self) -> bool:
         return not self.serial
 
+    @property
+    def is_shortened(self) -> bool:
+        return OMITTED in self.replicas
+
+    def shortened(self) -> "ServiceRecord":
+        return self._replace(replicas=(OMITTED,)) if self.replicas else self
+
     def lists(self, node: str) -> bool:
-        """Return True if `node` may have the current data. An inferred record rules out none."""
+        """Return True if `node` counts as having the current data. An inferred record lists all."""
         return self.is_inferred or node == self.primary or node in self.replicas
+
+    def may_list(self, node: str) -> bool:
+        """Return True unless the whole record is known not to list `node`."""
+        return self.is_shortened or self.lists(node)
 
 
 class RecordCopy(NamedTuple):
@@ -215,15 +230,13 @@ class ServicesPayload(NamedTuple):
     """The sender's copy of the record of each promotable service. Not sent up to 0.4.0."""
 
     def shortened(self, why_size: int) -> "ServicesPayload":
-        """Cut the failure messages, and drop the records' replicas.
+        """Cut the messages, and mark the records' replicas as unknown.
 
         A replica then matches a record only if it has the primary's generation.
         """
         rows = {name: x._replace(why=cut(x.why, why_size)) for name, x in self.rows.items()}
-        short = {
-            n: x._replace(record=x.record._replace(replicas=())) for n, x in self.records.items()
-        }
-        return self._replace(rows=rows, records=short)
+        short = {name: x._replace(record=x.record.shortened()) for name, x in self.records.items()}
+        return self._replace(rows=rows, waiting=cut(self.waiting), records=short)
 
     @property
     def commands(self) -> list[MaintenanceEntry]:

@@ -114,13 +114,14 @@ def admitted(
 
     Beside a matching instance, another one is admitted if it measurably has all of that one's data.
     So is a live one with the `saved` generation, because the matching one may have restarted from
-    an older snapshot. A claim has listed those.
+    an older snapshot. A claim has listed those, unless it is shortened.
     """
     matching = {node: x for node, x in instances.items() if matches(record, node, x.rank)}
     found = {node for node in matching if node not in emptied}
     found |= _with_all_of(found, instances)
-    if matching and not record.is_claim:
-        found |= {n for n, x in instances.items() if x.rank.is_live and x.rank.generation >= saved}
+    if matching and (record.is_shortened or not record.is_claim):
+        least = max(saved, record.oldest) if record.is_claim else saved
+        found |= {n for n, x in instances.items() if x.rank.is_live and x.rank.generation >= least}
     return found
 
 

@@ -7,6 +7,7 @@ from watchdog.child.resource_api import ClusterView, HandoverProgress, ResourceR
 from watchdog.conditions.alarms import AlarmName
 from watchdog.resources.services.rules import durability, recorder
 from watchdog.resources.services.rules.payload import (
+    OMITTED,
     WHY_SIZE_MAX,
     DataRank,
     RecordCopy,
@@ -264,7 +265,7 @@ def _record_status(planner: ServicePlanner, name: str) -> dict[str, object] | No
     }
     return {
         "primary": record.primary,
-        "replicas": list(record.replicas),
+        "replicas": [node for node in record.replicas if node != OMITTED],
         "matching": sorted(choice.complete),
         "empty": sorted(node for node, x in samples.items() if x.is_empty),
         "absent": sorted(planner.election.servers.keys() - choice.instances.keys()),
