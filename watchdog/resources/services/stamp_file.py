@@ -61,20 +61,22 @@ def write(path: Path, owner: str, stamp: DataStamp) -> None:
 def extent_of(index: Path) -> FileExtent:
     """Measure the files of Redis, given its manifest or its snapshot. Raises OSError.
 
-    The log is synced, so that a power failure cannot shorten it to less than the result.
+    The log is synced, so that a power failure cannot shorten it to less than the result. Before
+    version 7 there is no manifest, and a single log in the data directory. That one has no extent,
+    because a rewrite shrinks it without giving it a new number.
     """
     try:
         if index.suffix != ".manifest":
             with _open(index) as file:
                 found = SNAPSHOT_TIME.search(file.read(SIZE_MAX) or b"")
                 return FileExtent(snapshot_s=int.from_bytes(found[1], "little") if found else 0)
+        if not os.path.lexists(index):
+            _synced_size(index.parent.parent / index.stem)
+            return FileExtent()
         if not (log := last_log(index)):
             return FileExtent()
         path, number = log
-        with _open(path) as file:
-            size = os.fstat(file.fileno()).st_size
-            os.fdatasync(file.fileno())
-        return FileExtent(number, size)
+        return FileExtent(number, _synced_size(path))
     except FileNotFoundError:
         return FileExtent()
 
@@ -87,6 +89,13 @@ def last_log(manifest: Path) -> tuple[Path, int] | None:
         return None
     name, number = entries[-1]
     return manifest.parent / os.fsdecode(name), int(number)
+
+
+def _synced_size(path: Path) -> int:
+    with _open(path) as file:
+        size = os.fstat(file.fileno()).st_size
+        os.fdatasync(file.fileno())
+    return size
 
 
 def _open(path: Path) -> BinaryIO:

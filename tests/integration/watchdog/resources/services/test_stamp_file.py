@@ -1,9 +1,11 @@
 """The stamp in a directory that belongs to the server's account."""
 
+import os
+
 import pytest
 
 from watchdog.resources.services import stamp_file
-from watchdog.resources.services.rules.state import DataStamp
+from watchdog.resources.services.rules.state import DataStamp, FileExtent
 
 STAMP = DataStamp(3, 7, is_source=True)
 
@@ -28,3 +30,11 @@ def test_a_link_is_replaced_and_not_followed(tmp_path, name):
     (tmp_path / name).symlink_to("other")
     stamp_file.write(tmp_path / "a.stamp", "a", STAMP)
     assert (tmp_path / "other").read_text() == "kept"
+
+
+def test_the_single_log_of_redis_6_is_synced_but_not_measured(tmp_path, monkeypatch):
+    log, synced = tmp_path / "appendonly.aof", []
+    log.write_text("data")
+    monkeypatch.setattr(os, "fdatasync", lambda file: synced.append(os.fstat(file).st_ino))
+    assert stamp_file.extent_of(tmp_path / "appendonlydir/appendonly.aof.manifest") == FileExtent()
+    assert synced == [log.stat().st_ino]
