@@ -29,6 +29,7 @@ MODULES = {
     "services": (
         "choice",
         "contact",
+        "drbd",
         "evidence",
         "promotion",
         "rank",

@@ -102,6 +102,10 @@ class ServicePlan:
         return self.target.endswith("/redis")
 
     @property
+    def is_drbd(self) -> bool:
+        return self.kind == "ocf" and self.target.endswith("/drbd")
+
+    @property
     def lag_unit(self) -> str:
         """The unit of the service's replication lag; "" if that cannot be measured."""
         is_replicated = self.kind == "ocf" and self.where == "promoted"

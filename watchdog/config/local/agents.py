@@ -42,6 +42,7 @@ from watchdog.resources.agents.fence_checks import agent_name
 from watchdog.resources.agents.fencing import FENCE_AGENTS, STORAGE_AGENTS, FenceAgent, is_password
 from watchdog.resources.agents.metadata import AgentMetadata
 from watchdog.resources.agents.systemd import ShownUnit, UnitFamily, unit_properties
+from watchdog.resources.services.rules import drbd
 from watchdog.resources.services.rules.unit_order import UnitOrder
 from watchdog.system import executables
 
@@ -194,14 +195,34 @@ def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
     for name, service in () if config.is_witness(node) else config.service.items():
         plan = service_plan(name, service)
         is_oracle = plan.target.endswith("/mysql") and not shutil.which("mariadb")
-        if plan.where == "promoted" and (is_oracle or not plan.lag_unit):
+        if plan.where == "promoted" and plan.is_drbd:
+            yield _drbd_notice(plan)
+        elif plan.where == "promoted" and (is_oracle or not plan.lag_unit):
             yield OptionProblem(
                 ("service", name, "agent"),
                 f"the replication lag of [service.{name}] cannot be measured",
                 "only Redis and MariaDB are measured; with any other server, "
                 "a switchover can lose the writes that a replica has not received",
-                "replicate synchronously, or check the replica before a switchover",
+                "make each write wait for a replica, even a disconnected one, "
+                "or check the replica before a switchover",
             )
+
+
+def _drbd_notice(plan: ServicePlan) -> OptionProblem:
+    if key := drbd.hiding_parameter(plan):
+        return OptionProblem(
+            ("service", plan.name, "params"),
+            f"[service.{plan.name}] can neither fail over nor switch over",
+            f"with this `{key}`, the promotion score does not show that a secondary is up to date",
+            "remove that parameter",
+        )
+    return OptionProblem(
+        ("service", plan.name, "agent"),
+        f"a failover of [service.{plan.name}] can lose writes, even with DRBD's protocol C",
+        "a disconnected primary writes on alone, which only the secondary's next monitor reveals",
+        "lower `every` to lose less, or use the quorum of DRBD 9; "
+        "do not use crm-fence-peer.sh, which needs Pacemaker",
+    )
 
 
 def _can_promote(meta: AgentMetadata) -> bool:

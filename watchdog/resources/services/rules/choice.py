@@ -7,6 +7,7 @@ the last writes, so positions and then generations order them, as peers of versi
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
+from watchdog.resources.services.rules import drbd
 from watchdog.resources.services.rules import record as records
 from watchdog.resources.services.rules.blockers import Blocker, Cause
 from watchdog.resources.services.rules.payload import (
@@ -181,8 +182,20 @@ class PromotionChoice(NamedTuple):
         return best if self._quality(best) > self._quality(node) else ""
 
     def _ahead_of(self, node: str) -> str:
-        further = self._further_than(node) or self._kept_more_than(node)
+        further = self._further_than(node) or self._kept_more_than(node) or self._cut_from(node)
         return further or self._scored_above(node) or self._has_data_unlike(node)
+
+    def _cut_from(self, node: str) -> str:
+        """Return a demoted DRBD primary whose last writes may not have reached `node`, or ""."""
+        row, rank, _ = self.instances[node]
+        if rank.is_source or not drbd.may_be_behind(self.service.plan, row.score):
+            return ""
+        demoted = (
+            name
+            for name, (_, theirs, _) in self.instances.items()
+            if theirs.is_source and theirs.is_live and theirs.generation >= rank.generation
+        )
+        return next(demoted, "")
 
     def _may_lack_data(self, node: str) -> bool:
         """Return True if the instance on `node` may be empty, although the service is not.
@@ -418,6 +431,7 @@ class PromotionChoice(NamedTuple):
             one.rank.is_live and not one.follows(source)
             for node, one in self.instances.items()
             if node != self.promoted
+            if not self.service.plan.is_drbd  # its secondaries need this instance to be complete
         )
         plan = self.service.plan
         return is_pending and self.age_ms < plan.promote_timeout_ms + plan.notify_timeout_ms

@@ -4,7 +4,7 @@ No agent reports how recent its data is, so `tracked` derives that from what hap
 instance. Data is numbered in *generations*. Every promotion begins a new one. The promoted instance
 also begins one when it loses a replica, so that this replica ranks behind those that stayed. A
 replica has the generation of the promoted instance from the time that its post-promote notification
-returns successfully. Redis and MariaDB must also prove their rank; see `evidence`.
+returns successfully. Redis and MariaDB must also prove their rank (`evidence`), and so must `drbd`.
 
 An instance is *live* until it stops. After a restart it has only what it had saved, which for Redis
 may be an old snapshot. A generation counts as *saved* after a clean stop, or after one to two
@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
+from watchdog.resources.services.rules import drbd
 from watchdog.resources.services.rules.blockers import Blocker, quoted
 from watchdog.resources.services.rules.evidence import (
     LagLimit,
@@ -310,7 +311,11 @@ def _as_primary(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
     unmeasured = dict.fromkeys(replicas - samples.keys(), now)
     receipts = receipts._replace(reached_ms={**receipts.reached_ms, **unmeasured})
     has_lost = last.replicas is None or last.replicas - replicas or last.within_reach - within_reach
-    if has_lost and not facts.is_disabled:
+    # A secondary can become complete and lose its link again between two of its reports.
+    was_missed = service.plan.is_drbd and any(
+        peers[name].rank.generation == rank.generation for name in peers.keys() - replicas
+    )
+    if (has_lost or was_missed) and not facts.is_disabled:
         rank = _advanced(rank, rank.generation + 1)
     rank = rank._replace(was_alone=not replicas and (rank.was_alone or facts.is_alone))
     if facts.leads:
@@ -359,6 +364,8 @@ def _following(rank: DataRank, role: Role, facts: DataFacts) -> tuple[DataRank, 
     if not isinstance(role, Replicating) or role.source != source:
         return rank._replace(is_syncing=True, is_forced=False), anew._replace(is_new=True)
     if service.followed != facts.leader:  # also after a lost replication link
+        return rank._replace(is_syncing=True), anew
+    if drbd.may_be_behind(service.plan, service.agent.score):
         return rank._replace(is_syncing=True), anew
     if not service.is_measured:
         is_complete = rank.is_syncing and not unverified(service, rank)

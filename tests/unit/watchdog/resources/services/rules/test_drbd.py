@@ -1,0 +1,118 @@
+"""A DRBD secondary is complete only with the agent's highest score."""
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.cluster import running, service
+from tests.unit.watchdog.resources.services.rules.test_promotion import switch_over
+from tests.unit.watchdog.resources.services.rules.test_record import WitnessedCluster
+from tests.unit.watchdog.resources.services.rules.test_two_nodes import lose_a, pair, take_over
+from watchdog.resources.services.rules import drbd
+from watchdog.resources.services.rules.events import Signal
+from watchdog.resources.services.rules.recorder import GRACE_MS
+
+CONNECTED, DISCONNECTED, INCONSISTENT = 10_000, 1_000, 10
+
+
+def plan(**params):
+    return service("db", kind="ocf", target="/drbd", where="promoted", params=params)
+
+
+def monitor(cluster, **scores):
+    cluster.scores |= scores
+    for node in scores:
+        cluster.nodes[node].apply("db", Signal.MONITOR_DUE)
+        cluster.step(node)
+        cluster.step(node)
+
+
+def connected(cluster, nodes="ab"):
+    monitor(cluster, **dict.fromkeys(nodes, CONNECTED))
+    cluster.settle()
+    return cluster
+
+
+@pytest.fixture
+def cluster():
+    cluster = connected(WitnessedCluster("drbd"))
+    assert cluster.record.replicas == ("b",)
+    return cluster
+
+
+@pytest.mark.parametrize("score", [DISCONNECTED, INCONSISTENT, None])
+def test_a_secondary_that_does_not_replicate_does_not_take_over(cluster, score):
+    monitor(cluster, b=score)
+    cluster.run(GRACE_MS)
+    assert cluster.nodes["b"].ineligible
+    cluster.lose("a")
+    assert cluster.promoted() == ""
+    assert cluster.order("b", "promote", "db")[0]
+    assert cluster.promoted() == "b"
+
+
+def test_a_secondary_that_has_caught_up_again_takes_over(cluster):
+    for score in (DISCONNECTED, INCONSISTENT, CONNECTED):
+        monitor(cluster, b=score)
+        cluster.run(GRACE_MS)
+    cluster.lose("a")
+    assert cluster.promoted() == "b"
+
+
+def test_a_secondary_that_notices_the_death_of_the_primary_first_takes_over(cluster):
+    monitor(cluster, b=DISCONNECTED)
+    assert cluster.rank("b").is_syncing
+    cluster.lose("a")
+    assert cluster.promoted() == "b"
+
+
+def test_a_connection_too_brief_for_the_primary_to_see_does_not_count(cluster):
+    for scores in ([DISCONNECTED], [CONNECTED, DISCONNECTED]):
+        for score in scores:
+            monitor(cluster, b=score)
+        cluster.run(GRACE_MS)
+    cluster.lose("a")
+    assert cluster.promoted() == ""
+
+
+@pytest.mark.parametrize("has_served_on", [False, True])
+def test_the_secondary_of_a_pair_takes_over_unless_the_primary_went_on_alone(has_served_on):
+    cluster = connected(pair(plan()))
+    monitor(cluster, b=DISCONNECTED)
+    if has_served_on:
+        cluster.settle()
+    lose_a(cluster)
+    assert ("b promote db" in take_over(cluster, "fence")) != has_served_on
+
+
+@pytest.mark.parametrize(("score", "promoted"), [(CONNECTED, "b"), (DISCONNECTED, "a")])
+def test_a_switchover_is_undone_if_the_link_broke_after_the_last_monitor(cluster, score, promoted):
+    cluster.scores = dict.fromkeys("ab", score)
+    switch_over(cluster, "b")
+    assert cluster.promoted() == promoted
+
+
+def test_a_former_primary_restarts_although_a_third_node_misses_it():
+    cluster = connected(running(plan()), "abc")
+    cluster.scores = dict.fromkeys("abc", DISCONNECTED)
+    cluster.crash("a", "db")
+    assert {"b promote db", "a start db"} <= {*cluster.run_elections()}
+
+
+@pytest.mark.parametrize(
+    ("scores", "current"),
+    [
+        (" 1 2  3 4", [4]),
+        ("1 2 3 2000000", [1_000_000]),
+        ("1 2 4 4", []),
+        *((invalid, [CONNECTED]) for invalid in ("", "2 3 4", "1 2 4 3", "-1 2 3 4", "0 1 2 3 4")),
+    ],
+)
+def test_the_scores_are_read_as_the_agent_reads_them(scores, current):
+    own = plan(adjust_master_score=scores)
+    candidates = None, 3, 4, DISCONNECTED, CONNECTED, 1_000_000
+    assert [x for x in candidates if not drbd.may_be_behind(own, x)] == current
+    assert drbd.hiding_parameter(own) == ("" if current else "adjust_master_score")
+
+
+@pytest.mark.parametrize(("value", "hides"), [("true", True), ("unexpected", False)])
+def test_a_parameter_that_removes_the_score_of_a_healthy_secondary_is_found(value, hides):
+    assert bool(drbd.hiding_parameter(plan(remove_master_score_if_peer_primary=value))) == hides
