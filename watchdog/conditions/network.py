@@ -316,7 +316,7 @@ NETWORK_UNVERIFIED: Final = Condition(
     remedy="`quorumdog drill` tests whether it can serve",
 )
 NETWORK_TOO_LARGE: Final = NETWORK_UNVERIFIED.variant(
-    cause="{node} has too many routes or interfaces to compare them all"
+    cause="{node} has too many routes or interfaces to compare them all, or cannot read them"
 )
 
 # --- drills

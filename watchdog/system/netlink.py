@@ -1,6 +1,7 @@
 """Encodes and decodes netlink messages (netlink(7), rtnetlink(7), linux/if_addr.h). No I/O."""
 
 import errno
+import os
 import socket
 import struct
 from collections.abc import Iterator
@@ -92,3 +93,17 @@ def error_of(body: bytes) -> int:
         raise OSError(errno.EBADMSG, "netlink: an error without its number")
     code = -int(ERROR.unpack_from(body)[0])
     return code if 0 <= code <= ERRNO_MAX else errno.EPROTO
+
+
+def ends_dump(message: NetlinkMessage) -> bool:
+    """Return True for the last message of a successful dump. Raises OSError if it has failed.
+
+    A dump that fails after it has begun reports its errno in NLMSG_DONE, not in NLMSG_ERROR.
+    """
+    if message.kind == NLMSG_ERROR:
+        code = error_of(message.body) or errno.EPROTO
+    else:
+        code = error_of(message.body) if message.kind == NLMSG_DONE and message.body else 0
+    if code:
+        raise OSError(code, os.strerror(code))
+    return message.kind == NLMSG_DONE

@@ -30,6 +30,7 @@ from watchdog.system.netlink import (
 _IFA_F_PERMANENT: Final = 0x80
 _SIOCGIFFLAGS: Final = 0x8913
 _IFREQ: Final = struct.Struct("16sH22x")
+_DUMPS_MAX: Final = 5
 _READS_MAX: Final = 1024
 _TIMEOUT_S: Final = 2.0
 
@@ -54,13 +55,30 @@ def machine_addresses() -> frozenset[str]:
 
 
 def interface_addresses() -> list[InterfaceAddress]:
+    """A change during a dump can hide an address that stays, so such a dump is repeated.
+
+    If the changes never pause, the dumps are merged: the daemon must start on such a host too.
+    """
+    seen: dict[InterfaceAddress, None] = {}
+    for _ in range(_DUMPS_MAX):
+        found, is_torn = _dump()
+        if not is_torn:
+            return found
+        seen |= dict.fromkeys(found)
+    return [*seen]
+
+
+def _dump() -> tuple[list[InterfaceAddress], bool]:
     found: list[InterfaceAddress] = []
+    is_torn = False
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.settimeout(_TIMEOUT_S)
         kernel.send(request(RTM_GETADDR, NLM_F_DUMP, 1, bytes(ADDRESS.size)))
         for _ in range(_READS_MAX):
-            if _read_dump(kernel.recv(1 << 16), found):
-                return found
+            datagram = kernel.recv(1 << 16)
+            is_torn |= any(x.flags & netlink.NLM_F_DUMP_INTR for x in messages(datagram))
+            if _read_dump(datagram, found):
+                return found, is_torn
     raise OSError("the kernel's list of addresses does not end")
 
 
@@ -69,7 +87,7 @@ def _read_dump(datagram: bytes, found: list[InterfaceAddress]) -> bool:
     for message in messages(datagram):
         match message.kind:
             case netlink.NLMSG_DONE:
-                return True
+                return netlink.ends_dump(message)
             case netlink.NLMSG_ERROR:
                 raise OSError("the kernel refused to list its addresses")
             case netlink.RTM_NEWADDR:

@@ -48,14 +48,16 @@ class Baseline(NamedTuple):
     discards: frozenset[str] | None = None
     """The networks that have always been discarded; None before the first sample."""
 
-    def including(self, link: LinkFact) -> "Baseline":
+    def including(self, link: LinkFact, *, is_partial: bool = False) -> "Baseline":
+        """If the sample `is_partial`, its routes may be unknown instead of absent."""
         routes = _merged([*self.routes, *link["routes"].items()])
         discards = frozenset(link["discards"])
+        always = discards if self.discards is None else discards & self.discards
         return Baseline(
             self.traits | _traits(link),
             max(self.mtu, link["mtu"]),
             tuple(routes.items())[-REMEMBERED_ROUTES_MAX:],
-            discards if self.discards is None else discards & self.discards,
+            self.discards if is_partial else always,
         )
 
     def lost_by(self, link: LinkFact) -> list[str]:

@@ -101,6 +101,10 @@ def _parts(published: facts.Facts) -> list[NetworkFact]:
     return [part for topic in TOPICS if (part := facts.read(published, topic, NetworkFact))]
 
 
+def has_omissions(published: facts.Facts) -> bool:
+    return any(part["is_partial"] for part in _parts(published))
+
+
 def links_of(published: facts.Facts) -> dict[str, LinkFact]:
     return {link["vip"]: link for part in _parts(published) for link in part["links"]}
 
@@ -116,7 +120,7 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             if vip in required:
                 causes += compare(NodeLink(name, link), NodeLink(leader["name"], required[vip]))
         yield from dict.fromkeys(causes)  # both families have the same MTU
-        if any(part["is_partial"] for part in _parts(row["facts"])):
+        if has_omissions(row["facts"]):
             yield conditions.NETWORK_TOO_LARGE.at(name)
 
 

@@ -27,7 +27,6 @@ from watchdog.system.netlink import (
     NLM_F_DUMP_INTR,
     NLM_F_EXCL,
     NLM_F_REPLACE,
-    NLMSG_DONE,
     NLMSG_ERROR,
     RECEIVE_SIZE,
     RTM_DELADDR,
@@ -37,6 +36,7 @@ from watchdog.system.netlink import (
     NetlinkMessage,
     attribute,
     attributes,
+    ends_dump,
     error_of,
     messages,
     request,
@@ -151,13 +151,6 @@ def parse_address(body: bytes) -> Address | None:
             break
     is_whole = len(packed) == IP_SIZES[family]
     return Address(index, family, packed, prefix) if is_whole else None
-
-
-def _raise_if_failed(end: NetlinkMessage) -> None:
-    # A dump that fails midway (ENOMEM) reports its error in the DONE message.
-    code = error_of(end.body) if end.body or end.kind == NLMSG_ERROR else 0
-    if code or end.kind == NLMSG_ERROR:
-        raise OSError(code, os.strerror(code))
 
 
 def _parse_rank(body: bytes, interface: int) -> AddressRank | None:
@@ -284,8 +277,7 @@ class AddressSocket:
         """
         self._send(RTM_GETADDR, NLM_F_DUMP, ADDRESS.pack(family, 0, 0, 0, interface))
         for message in self._answers():
-            if message.kind in (NLMSG_DONE, NLMSG_ERROR):
-                _raise_if_failed(message)
+            if ends_dump(message):
                 yield message
                 return
             yield message

@@ -238,7 +238,7 @@ def answers(data: bytes, seq: int) -> tuple[list[NftReply], bool]:
         if message.seq != seq:
             raise ValueError(f"nf_tables: an answer to {message.seq}, asked was {seq}")
         if message.kind == netlink.NLMSG_DONE:
-            return found, True
+            return found, netlink.ends_dump(message)
         if message.kind == netlink.NLMSG_ERROR and len(message.body) >= 4:
             code = netlink.error_of(message.body)
             if code:

@@ -104,7 +104,9 @@ def dump_table(kind: int, family: int) -> tuple[bytes, ...]:
         kernel.send(netlink.request(kind, netlink.NLM_F_DUMP, 1, body))
         while len(found) <= ENTRIES_MAX:
             for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE, socket.MSG_DONTWAIT)):
-                if message.kind in (netlink.NLMSG_DONE, netlink.NLMSG_ERROR):
+                if message.flags & netlink.NLM_F_DUMP_INTR:
+                    raise OSError(errno.EAGAIN, "the table has changed during the dump")
+                if netlink.ends_dump(message):
                     return tuple(found)
                 if message.body[0] == family:
                     found.append(message.body)
@@ -245,7 +247,7 @@ class HostNetworkMonitor:
         self._to_guardian = to_guardian
         self._changed = asyncio.Event()
         self._hellos: dict[str, Hello] = {}
-        self._heard: dict[str, object] = {}
+        self._heard: dict[str, tuple[str | None, dict[str, bytes]]] = {}
         self._peers: dict[str, dict[str, LinkFact]] = {}
         self._misses: dict[ProbeNeighbour, int] = {}
         self._answered: set[ProbeNeighbour] = set()
@@ -407,8 +409,11 @@ class HostNetworkMonitor:
         if reference:
             found = network.compare(NodeLink(plan.node.name, link), NodeLink(leader, reference))
             self._is_faulty |= any(problem.impact for problem in found)
-        baseline = self._baselines.get(vip, Baseline()).including(link)
-        self._baselines[vip] = baseline.including(reference) if reference else baseline
+        baseline = self._baselines.get(vip, Baseline()).including(link, is_partial=not routing)
+        self._baselines[vip] = baseline
+        if reference:
+            is_partial = network.has_omissions(self._heard[leader][1])
+            self._baselines[vip] = baseline.including(reference, is_partial=is_partial)
         if leader == plan.node.name:
             link["lost"] = baseline.lost_by(link)
             if routing:
@@ -419,7 +424,7 @@ class HostNetworkMonitor:
                     self._search_clients(link, routing, index)
             if _runs_programs(plan):
                 link["detours"], link["uncovered"] = {}, []
-        self._omit_takeover_effects(link)
+        self._omit_takeover_effects(link, has_routes=routing is not None)
         return probes
 
     def _search_clients(self, link: LinkFact, routing: VipRouting, index: int) -> None:
@@ -430,14 +435,15 @@ class HostNetworkMonitor:
             )
             self._client_searches[link["vip"]] = search
 
-    def _omit_takeover_effects(self, link: LinkFact) -> None:
+    def _omit_takeover_effects(self, link: LinkFact, *, has_routes: bool) -> None:
         plan = self._plan()
         moving = {route.destination for route in plan.routes if route.table == MAIN}
         link["routes"] = {to: hop for to, hop in link["routes"].items() if to not in moving}
+        before = self._before_leading.get(link["vip"])
         if not self._has_led:
-            self._before_leading[link["vip"]] = link
+            if has_routes or not (before and before["routes"]):
+                self._before_leading[link["vip"]] = link
         elif _runs_programs(plan):
-            before = self._before_leading.get(link["vip"])
             kept = before["routes"] if before else {}
             link["routes"] = {to: hop for to, hop in link["routes"].items() if to in kept}
             link["is_router"] &= before is not None and before["forwards"]
@@ -532,11 +538,20 @@ def _has_forwarded(family: int) -> bool:
 def _dump(version: int) -> Dumps | None:
     family = socket.AF_INET if version == 4 else socket.AF_INET6
     try:
-        dumps = dump_table(GET_ROUTE, family), dump_table(GET_RULE, family)
+        dumps = dump_table(GET_ROUTE, family), _dump_rules(family)
     except OSError:
         return None
     _parsed(dumps)  # fills the cache outside of the event loop
     return dumps
+
+
+def _dump_rules(family: int) -> tuple[bytes, ...]:
+    try:
+        return dump_table(GET_RULE, family)
+    except OSError as error:
+        if error.errno in (errno.EOPNOTSUPP, errno.EAFNOSUPPORT):
+            return ()  # the kernel has no policy routing, or none for this family
+        raise
 
 
 @lru_cache(maxsize=4)

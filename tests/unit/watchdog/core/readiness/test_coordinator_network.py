@@ -100,3 +100,9 @@ def test_the_baseline_forgets_only_its_oldest_routes():
         baseline = baseline.including(link(routes={DEFAULT: ROUTER, one: ROUTER}))
     standby = link(routes=dict.fromkeys([DEFAULT, *networks], ROUTER))
     assert [*baseline.needed_routes([standby])] == [DEFAULT, *networks[1:]]
+
+
+def test_routes_that_could_not_be_read_do_not_make_an_old_blackhole_look_new():
+    usual = link(discards=["192.0.2.0/24"])
+    baseline = Baseline().including(usual).including(link(), is_partial=True)
+    assert baseline.lost_by(usual) == []

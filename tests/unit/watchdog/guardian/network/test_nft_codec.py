@@ -168,6 +168,12 @@ def test_query_replies_are_collected_until_the_final_message() -> None:
         nft_codec.answers(outcome(7, errno.ENOENT), 7)
 
 
+def test_a_list_that_fails_midway_is_not_complete() -> None:
+    done = netlink.request(netlink.NLMSG_DONE, 0, 7, netlink.ERROR.pack(-errno.ENOMEM))
+    with pytest.raises(OSError, match=rf"Errno {errno.ENOMEM}"):
+        nft_codec.answers(done, 7)
+
+
 @pytest.mark.parametrize(
     "data",
     [
