@@ -28,6 +28,7 @@ def test_a_restarted_voter_acknowledges_the_record_that_it_had_to_shorten(monkey
         world.expect_service()
         primary = world.primary.machine.keeper
         voter = next(x for x in world.servers if not x.is_primary).machine.keeper
+        assert world.wait_until(lambda: voter.stored_record.replicas, 10 * SECOND)
         primary.command("stop")  # the record then stays the same
         world.advance(10 * SECOND)
         voter.stop()
