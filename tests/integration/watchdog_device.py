@@ -1,7 +1,7 @@
-"""A simulated hardware watchdog: a terminal takes the bytes, and a function answers as its driver.
+"""A watchdog without a timer: a terminal takes the bytes, and a function answers as its driver.
 
 A terminal is a character device that any user can create. Its other side sees what was written, and
-that it was closed.
+that it was closed. `tests/simulation/watchdog_core.py` models the timer.
 """
 
 import os

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from tests.kernels import watchdogs
 from tests.system.network.gated import VIP, VIP6, FrameRecorder
 
 RESULT: Final = "RESULT"
@@ -24,10 +25,12 @@ FAMILIES: Final = {"IPv4": (VIP, "garp", "10.77.0.1"), "IPv6": (VIP6, "una", "fd
 REACHED: Final = "Clients reach the VIP ({})"
 ANNOUNCED: Final = "The node announces the VIP ({})"
 GATED: Final = "The gate blocks the VIP when quorumdog hangs ({})"
+RESET: Final = "The watchdog expires in time, also if quorumdog is killed (`{}`)"
 ACCELERATED: Final = "`{}` can be used"
 ACCELERATORS: Final = ("process_connector", "exit_tracepoint")
 TRIED: Final = (
     *(row.format(family) for row in (REACHED, ANNOUNCED, GATED) for family in FAMILIES),
+    *(RESET.format(driver) for driver in watchdogs.DRIVERS),
     *(ACCELERATED.format(name) for name in ACCELERATORS),
 )
 """The rows of the table in docs/reference/commands.md."""
@@ -156,7 +159,11 @@ def try_gate() -> None:
 
 
 def main() -> None:
-    step(f"Linux {platform.release()} runs; the node starts")
+    step(f"Linux {platform.release()} runs")
+    for driver in watchdogs.DRIVERS:
+        failures = watchdogs.failures(driver)
+        tell(RESET.format(driver), works=not failures, detail="; ".join(failures))
+    step("the node starts")
     make_network()
     recorder = FrameRecorder(CLIENT, "eth1")
     node = start_node()

@@ -17,6 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from tests.kernels.watchdogs import GUEST
 from tests.support import REPOSITORY
 
 CACHE: Final = REPOSITORY / "build" / "kernels"
@@ -34,7 +35,8 @@ FIRST_MODULES: Final = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 """What the first program needs to reach this machine's files; modprobe finds the rest there."""
 PC: Final = (
     *("qemu-system-x86_64", "-cpu", "max"),
-    *("-append", "console=ttyS0 loglevel=1 panic=1 no_timer_check"),
+    *("-device", "i6300esb", "-action", "watchdog=inject-nmi"),
+    *("-append", f"console=ttyS0 loglevel=1 panic=1 no_timer_check {GUEST}"),
 )
 MEMORY_MIB: Final = 1536
 SECONDS_MAX: Final = 1800.0

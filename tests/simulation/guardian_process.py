@@ -7,6 +7,7 @@ decision and its action), late (its timer, by up to `slack`), or dead. Its gate 
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol, assert_never
 
 from tests.simulation.context import Host
@@ -15,14 +16,16 @@ from tests.simulation.gate_thread import GateThread
 from tests.simulation.kernel import Kernel
 from tests.simulation.node_process import GUARD_DELAY_NS, NodeProcess
 from tests.simulation.sentinel_process import SentinelProcess
+from tests.simulation.watchdog_core import SimulatedWatchdog
 from watchdog.child import packets
 from watchdog.guardian.ledger import pack_record, unpack_record
+from watchdog.guardian.machine_reset import HardwareWatchdog
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import TEARING_DOWN, ClaimPhase
 from watchdog.guardian.rules.deadline import Deadline
-from watchdog.guardian.rules.policy import Policy
+from watchdog.guardian.rules.policy import Due, Policy
 from watchdog.system import slot_format
-from watchdog.timing.instant import MS
+from watchdog.timing.instant import MS, Instant
 
 
 class GuardianHost(Host, Protocol):
@@ -36,6 +39,11 @@ class GuardianHost(Host, Protocol):
     has_server: bool
     stored_server: str
     stored_services: bool
+    watchdog: SimulatedWatchdog | None
+    reset_by: Due | None
+
+    def watchdog_used(self) -> None:
+        """The watchdog may have been fed or disarmed."""
 
     def running_server(self) -> str:
         """The database server, started again if it has ended."""
@@ -104,6 +112,13 @@ class GuardianProcess:
         self._named = ""
         self._on_changed: Callable[[str], None] | None = None
         self.gate = GateThread(self)
+        if policy.watchdog_ns:
+            self._hardware = HardwareWatchdog(machine.watchdog, policy, self._now)
+            has_leftovers = machine.kernel.has_vip or ledger.dirty or ledger.has_services
+            self._watchdog_used(self._hardware.self_test(has_leftovers=has_leftovers))
+
+    def _now(self) -> Instant:
+        return self.machine.clock.read(self.context.heap.now)
 
     def begin(self) -> None:
         """Start. Until it has cleaned up, only what the machine serves counts."""
@@ -340,12 +355,32 @@ class GuardianProcess:
             case act.Fence():
                 context.watch.tell(context.watch.went_off, machine)
                 machine.lose_power()
-            case act.PetWatchdog() | act.CloseWatchdog():
-                raise AssertionError(f"no policy here asks for {action}")
+            case act.PetWatchdog(hard):
+                self._pet_watchdog(hard)
+            case act.CloseWatchdog():
+                self._watchdog_used(self._hardware.close() or self._hardware.run_deferred_test())
             case act.RaiseAlarm(name, _):
                 context.alarms[name] += 1
             case _:
                 self._change(action)
+
+    def _pet_watchdog(self, hard: Due) -> None:
+        # A guardian that froze before it armed the device cannot meet the deadline any more.
+        is_in_time = hard.left_ns(self._now()) >= self._policy.watchdog_ns
+        is_bound = is_in_time or (self._hardware.is_armed and self.machine.reset_by)
+        self.machine.reset_by = hard if is_bound else None
+        self._watchdog_used(self._hardware.pet(hard))
+
+    def _watchdog_used(self, problem: str) -> None:
+        assert not problem, problem
+        self.machine.watchdog_used()
+        for due in self._hardware.dues:
+            poll = partial(self._poll_watchdog, due)
+            self.context.heap.after(due.left_ns(self._now()) + MS, self._when_running, poll)
+
+    def _poll_watchdog(self, due: Due) -> None:
+        if due in self._hardware.dues:
+            self._watchdog_used(self._hardware.poll())
 
     def _change(self, action: act.ChangeAction) -> None:
         """Apply a VIP change. The model's single VIP also stands for the added one."""

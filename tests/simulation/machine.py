@@ -4,11 +4,12 @@ It models what a service manager, kernel or operator does (start, restart, signa
 of the daemon's decisions. Faults act only through its methods.
 """
 
+from dataclasses import replace
 from random import Random
 from typing import Final
 
 from tests.simulation.clocks import ClockPair, wall_ms
-from tests.simulation.context import SimulationContext
+from tests.simulation.context import SimulationContext, Violation
 from tests.simulation.disk import Disk
 from tests.simulation.files import CLUSTER_ID, NAMES, ConfigFile, address_of, settings_for
 from tests.simulation.guardian_process import GuardianProcess
@@ -17,6 +18,7 @@ from tests.simulation.kernel import Kernel
 from tests.simulation.lifecheck import Lifecheck
 from tests.simulation.node_process import LoadedState, NodeProcess
 from tests.simulation.sentinel_process import SentinelProcess
+from tests.simulation.watchdog_core import SimulatedWatchdog
 from watchdog.core import effects as fx
 from watchdog.core import events
 from watchdog.core.events import Command
@@ -24,12 +26,13 @@ from watchdog.core.health.eligibility import USABLE
 from watchdog.core.members.membership import MemberChange, MemberEntries, MemberEntry
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.policy import Policy
+from watchdog.guardian.rules.policy import Due, Policy, renewal_ns
 from watchdog.system import slot_format
 from watchdog.timing.instant import MS, SECOND
 from watchdog.wire.record import pack_commands, unpack_commands, unpack_record
 
 PIDFD_NS: Final = MS
+WATCHDOG_NS: Final = 2 * SECOND
 REFUSED: Final = 2
 OPERATOR_RID: Final = 1
 
@@ -81,6 +84,11 @@ class Machine:
         """Another program keeps reloading thousands of other rules."""
         self.self_fence = "off"
         """How the guardian resets the machine if it cannot go off."""
+        self.watchdog_least_s = 0
+        """The shortest timeout of the hardware watchdog; 0 if there is none."""
+        self.watchdog: SimulatedWatchdog | None = None
+        self.reset_by: Due | None = None
+        """The deadline of the lease for which the watchdog was last fed."""
         self.sentinel: SentinelProcess | None = None
         self.hook_fails = 0
         self.hook_lengths: tuple[float, ...] = (0.3, 1.0, 1.5)
@@ -101,6 +109,8 @@ class Machine:
         if not self.power:
             self.power = True
             self._life += 1
+            if self.watchdog_least_s:
+                self.watchdog = SimulatedWatchdog(self._raw_ns, least_s=self.watchdog_least_s)
             self._start_guardian(self._life)
 
     def lose_power(self) -> None:
@@ -116,7 +126,7 @@ class Machine:
             self.context.network.vanished(self.node)
         if self.guardian is not None:
             self.guardian.alive = False
-        self.node = self.guardian = None
+        self.node = self.guardian = self.watchdog = self.reset_by = None
         self._end_sentinel()
         self.kernel.lose_power()
         self.stored_server, self.stored_services = "", False
@@ -146,6 +156,8 @@ class Machine:
             has_services=self.has_services,
             self_fence=self.self_fence,
         )
+        if self.watchdog and timing.hard_ns >= WATCHDOG_NS + 2 * renewal_ns(timing):
+            policy = replace(policy, watchdog_ns=WATCHDOG_NS, renewal_ns=renewal_ns(timing))
         self._end_sentinel()
         self.kernel.remove_vip()
         if not self.kill_leftover_server():
@@ -168,6 +180,7 @@ class Machine:
             return
         self.guardian.alive = False
         self.guardian = None
+        self._close_watchdog()
         self.kernel.exempt = self.kernel.has_vip or self.kernel.hook is not None
         if self.sentinel is not None:
             self.sentinel.guardian_died()
@@ -210,6 +223,7 @@ class Machine:
     def guardian_ended(self, code: int) -> None:
         """The guardian has exited. After a failure the service manager starts it again."""
         self.guardian = None
+        self._close_watchdog()
         if code == 0 or not self.kernel.has_vip:
             self._end_sentinel()
         elif self.sentinel is not None:
@@ -232,6 +246,37 @@ class Machine:
                 self.crash_guardian()
             elif self.power:
                 self._start_guardian(self._life)
+
+    # --- the hardware watchdog
+
+    def _raw_ns(self) -> int:
+        return self.clock.read(self.context.heap.now).raw_ns
+
+    def _close_watchdog(self) -> None:
+        if self.watchdog:
+            self.watchdog.owner_died()
+            self.watchdog_used()
+
+    def watchdog_used(self) -> None:
+        """Check the time of the reset, and schedule it."""
+        expires_ns = self.watchdog.expires_ns
+        if expires_ns is not None:
+            self._check_reset(expires_ns)
+            self._count_down(expires_ns)
+
+    def _check_reset(self, expires_ns: int) -> None:
+        if self.reset_by and expires_ns > self.reset_by.since.raw_ns + self.reset_by.after_ns:
+            raise Violation("reset by hard", f"the watchdog of {self.name} expires too late")
+
+    def _count_down(self, expires_ns: int) -> None:
+        if self.watchdog is None or self.watchdog.expires_ns != expires_ns:
+            return
+        left_ns = expires_ns - self._raw_ns()
+        if left_ns > 0:  # the clock's rate may change meanwhile
+            self.context.heap.after(max(MS, left_ns * 9 // 10), self._count_down, expires_ns)
+        else:
+            self.context.watch.tell(self.context.watch.went_off, self)
+            self.lose_power()
 
     # --- the node process
 

@@ -39,7 +39,7 @@ from watchdog.guardian import machine_reset
 from watchdog.guardian.history_process import HistoryProcess, RestartContext
 from watchdog.guardian.ledger import LedgerWriter
 from watchdog.guardian.log import GuardianLog
-from watchdog.guardian.loop import BackgroundJobs, EventLoop
+from watchdog.guardian.loop import BackgroundJobs, EventLoop, WakeupTimer
 from watchdog.guardian.network import tcp_reset
 from watchdog.guardian.network.arp import VipClaim
 from watchdog.guardian.network.gate import Gate
@@ -72,7 +72,7 @@ from watchdog.guardian.resources.workloads import (
 )
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
-from watchdog.guardian.rules.policy import needs_restart, policy_of
+from watchdog.guardian.rules.policy import Due, needs_restart, policy_of
 from watchdog.guardian.rules.supervisors import START_FAILED
 from watchdog.guardian.sentinel import ExitReleaseSender, Sentinel
 from watchdog.guardian.systemd_notify import SystemdNotifier
@@ -146,10 +146,11 @@ class Machine:
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
         self._gateways = GatewayProber(plan, loop, log, feed, self._held_epoch)
         self._resolver = AddressResolver(loop, plan.node.scheduling, self._send_answer)
-        self._hardware = machine_reset.HardwareWatchdog(
-            plan.node.watchdog_device,
-            plan.node.watchdog_timeout_ms // 1000,
-            softdog_s=policy_of(plan).softdog_s,
+        self.hardware = machine_reset.HardwareWatchdog(
+            machine_reset.DeviceFile(plan.node.watchdog_device), policy_of(plan)
+        )
+        self._hardware_timer = WakeupTimer(
+            loop, lambda: self.hardware.dues, lambda: self._on_watchdog_used(self.hardware.poll())
         )
         self._node: NodeProcess | None = None
         self._startup: StartupState | None = None
@@ -333,12 +334,11 @@ class Machine:
                 self._gate.close_lease()
             case act.UnwatchClaim():
                 self._sentinel.unwatch()
-            case act.PetWatchdog():
-                why = self._hardware.pet()
-                if why:
-                    self._feed(act.WatchdogFailed(why))
+            case act.PetWatchdog(hard):
+                self._pet_watchdog(hard)
             case act.CloseWatchdog():
-                self._warn_if("watchdog_not_closed", self._hardware.close())
+                self._warn_if("watchdog_not_closed", self.hardware.close())
+                self._on_watchdog_used(self.hardware.run_deferred_test())
             case act.Fence(how):
                 self._log.alarm(
                     "self_fence",
@@ -615,6 +615,18 @@ class Machine:
         self._prober.on_claim(detail, claim)
         self._gateways.on_claim(claim)
         self._feed(act.VipClaimed(detail))
+
+    def _pet_watchdog(self, hard: Due) -> None:
+        was_armed = self.hardware.is_armed
+        self._on_watchdog_used(self.hardware.pet(hard))
+        if self.hardware.feeding and not was_armed:
+            why = machine_reset.closing_warning(self.hardware.feeding, policy_of(self._plan))
+            self._warn_if("watchdog_not_kept_open", why)
+
+    def _on_watchdog_used(self, problem: str) -> None:
+        self._hardware_timer.arm()
+        if problem:
+            self._feed(act.WatchdogFailed(problem))
 
     def _warn_if(self, event: WarningEvent, why: str) -> None:
         if why:

@@ -3,7 +3,7 @@
 The hardware watchdog is a timer that resets the machine unless it is fed (`pet`) in time. Opening
 the device arms it, so the first `pet` opens it. Closing it after writing the magic `V` disarms it.
 A device without magic close is disarmed by any close, and one with `nowayout` by none.
-`rules/teardown.py` decides when to feed it (docs/internals/election.md, I5). See the kernel's
+`rules/teardown.py` decides when it is armed, and `rules/feeding.py` how it is fed. See the kernel's
 Documentation/watchdog/watchdog-api.
 
 Self-fencing resets the machine, if so configured, when it cannot release the VIPs in time. Nothing
@@ -19,7 +19,12 @@ import os
 import stat
 import struct
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
+
+from watchdog.guardian.rules.feeding import Feeding, Keepalive, feedings
+from watchdog.guardian.rules.policy import Due, Policy
+from watchdog.timing import clock
+from watchdog.timing.instant import SECOND, Instant
 
 GETSUPPORT: Final = 0x80285700
 SETTIMEOUT: Final = 0xC0045706
@@ -39,78 +44,211 @@ control: Callable[[int, int, bytes], bytes] = fcntl.ioctl
 """The ioctl function. Tests replace it, because they have no device."""
 
 
+class Device(Protocol):
+    """The kernel's interface to a watchdog. All methods except `attribute` raise OSError."""
+
+    path: str
+
+    def open(self) -> int: ...
+    def write(self, fd: int, data: bytes) -> None: ...
+    def ioctl(self, fd: int, request: int, argument: bytes) -> bytes: ...
+    def close(self, fd: int) -> None: ...
+    def attribute(self, name: str) -> str: ...
+
+
+class DeviceFile:
+    """The `Device` at `path`."""
+
+    def __init__(self, path: str, classes: str = CLASSES) -> None:
+        self.path = path
+        self._classes = classes
+
+    def open(self) -> int:
+        return os.open(self.path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOCTTY)
+
+    def write(self, fd: int, data: bytes) -> None:
+        os.write(fd, data)
+
+    def ioctl(self, fd: int, request: int, argument: bytes) -> bytes:
+        return control(fd, request, argument)
+
+    def close(self, fd: int) -> None:
+        os.close(fd)
+
+    def attribute(self, name: str) -> str:
+        return _attribute(self.path, name, self._classes)
+
+
 class HardwareWatchdog:
-    """A watchdog device. Every method returns an error message, or "" on success."""
+    """Arms, feeds and disarms a device. Every method returns an error message, or "" on success."""
 
     def __init__(
-        self, path: str, timeout_s: int, classes: str = CLASSES, softdog_s: int | None = None
+        self, device: Device, policy: Policy, now: Callable[[], Instant] = clock.now
     ) -> None:
-        """`softdog_s` replaces `timeout_s` if the driver turns out to be `softdog`."""
-        self._softdog_s = softdog_s or timeout_s
-        self._path = path
-        self._timeout_s = timeout_s
-        self._classes = classes
+        self._device = device
+        self._policy = policy
+        self._now = now
         self._fd = -1
+        self._is_test_deferred = False
+        self._hard: Due | None = None
+        self.feeding: Feeding | None = None
+        """None unless this process has armed the device. An armed device may be closed."""
+        self.dues: list[Due] = []
+        """When `poll` must be called."""
 
     @property
     def is_armed(self) -> bool:
-        return self._fd >= 0
+        return self.feeding is not None
 
-    def pet(self) -> str:
-        """Restart the watchdog's timeout. The first call arms the device."""
-        problem = "" if self.is_armed else self._arm()
-        if problem:
+    def self_test(self, *, has_leftovers: bool) -> str:
+        """Arm and disarm the device, but only if sysfs reports that it can be disarmed.
+
+        A dead guardian may have left it armed. Even opening and closing it would postpone that
+        reset, so with `has_leftovers` the test waits for `run_deferred_test`.
+        """
+        if self._device.attribute("nowayout") != "0":
+            return ""
+        self._is_test_deferred = has_leftovers and self._device.attribute("state") != "inactive"
+        if self._is_test_deferred:
+            return ""
+        problem = self._arm() or self._write_keepalive()
+        left = self.close()
+        return problem or left
+
+    def run_deferred_test(self) -> str:
+        """Call this when VIPs and resources are confirmed released."""
+        return self.self_test(has_leftovers=False) if self._is_test_deferred else ""
+
+    def pet(self, hard: Due) -> str:
+        """Postpone the reset, at most until `hard`. The first call arms the device, even late."""
+        self._hard, self.dues = hard, []
+        # The clock is read here, because an earlier action of the same step may have blocked.
+        if self.feeding and self.feeding.keepalive(hard, self._now()) is Keepalive.TOO_LATE:
+            return ""
+        problem = (self._reopen() if self.feeding else self._arm()) or self._write_keepalive()
+        if not self.feeding:
             return problem
-        try:
-            os.write(self._fd, b"\0")
-        except OSError as error:
-            return (
-                f"{self._path} refuses the keepalive: {error.strerror}; it will reset this machine"
-            )
+        fed = self._now()
+        if self.feeding.keepalive(hard, fed) is not Keepalive.KEEP_OPEN:
+            self._close_file()
+        if due := self.feeding.next_due(hard, fed):
+            self.dues = [due]
+        return problem
+
+    def poll(self) -> str:
+        """Feed the device if a renewal is overdue, and the configured timeout has time left."""
+        if self._hard and any(due.is_past(self._now()) for due in self.dues):
+            return self.pet(self._hard)
         return ""
 
     def close(self) -> str:
+        """Disarm the device."""
         if not self.is_armed:
             return ""
-        fd, self._fd = self._fd, -1
-        problem = _disarm(fd)
-        if problem:
-            return f"{self._path} cannot be disarmed: {problem}; it will reset this machine"
-        if _attribute(self._path, "nowayout", self._classes) == "1":
-            return f"{self._path} has nowayout: it stays armed, and will reset this machine"
+        self.feeding, self.dues = None, []
+        path = self._device.path
+        if problem := self._open() or self._disarm():
+            return f"{path} cannot be disarmed: {problem}; it will reset this machine"
+        if self._device.attribute("nowayout") == "1":
+            return f"{path} has nowayout: it stays armed, and will reset this machine"
         return ""
 
     def _arm(self) -> str:
         """Open the device and set its timeout. Disarm it again if the timeout cannot be set."""
-        try:
-            fd = os.open(self._path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOCTTY)
-        except OSError as error:
-            return f"{self._path} cannot be opened: {_why_not_opened(error)}"
-        problem = _set_up(fd, self._timeout_s, self._softdog_s)
-        if problem:
-            left = _disarm(fd)
-            return f"{self._path} {problem}" + (
-                f"; and it cannot be disarmed: {left}" if left else ""
-            )
-        self._fd = fd
+        path = self._device.path
+        if problem := self._open():
+            return f"{path} cannot be opened: {problem}"
+        if problem := self._set_up():
+            left = self._disarm()
+            return f"{path} {problem}" + (f"; and it cannot be disarmed: {left}" if left else "")
         return ""
+
+    def _reopen(self) -> str:
+        """Open the armed device if it is closed. Another program may have changed its timeout."""
+        assert self.feeding, "reopening a device that is not armed"
+        if self._fd >= 0:
+            return ""
+        if problem := self._open():
+            return f"{self._device.path} cannot be opened: {problem}"
+        with contextlib.suppress(OSError):  # reported below
+            if self._timeout_s() == self.feeding.timeout_s:
+                return ""
+        problem = self._set_up()
+        return problem and f"{self._device.path} {problem}"
+
+    def _set_up(self) -> str:
+        """Give the open device the best timeout that its driver accepts."""
+        try:
+            info = self._device.ioctl(self._fd, GETSUPPORT, bytes(_INFO.size))
+            options, _, identity = _INFO.unpack(info)
+            if not options & CAN_MAGIC_CLOSE:
+                return (
+                    "has no magic close: were the guardian killed, the device would be disarmed "
+                    "with it and reset nothing; use another device"
+                )
+            choices = feedings(self._policy, is_softdog=identity.startswith(SOFTDOG))
+            for choice in choices:
+                if options & CAN_SET_TIMEOUT:
+                    with contextlib.suppress(OSError):  # a mismatch is reported below
+                        self._device.ioctl(self._fd, SETTIMEOUT, _SECONDS.pack(choice.timeout_s))
+                if self._timeout_s() == choice.timeout_s:
+                    self.feeding = choice
+                    return ""
+            return _wrong_timeout(choices[-1].timeout_s, self._timeout_s())
+        except OSError as error:
+            return f"does not answer as a watchdog does: {error.strerror}"
+
+    def _timeout_s(self) -> int:
+        (found_s,) = _SECONDS.unpack(self._device.ioctl(self._fd, GETTIMEOUT, bytes(_SECONDS.size)))
+        return int(found_s)
+
+    def _write_keepalive(self) -> str:
+        try:
+            self._device.write(self._fd, b"\0")
+        except OSError as error:
+            path = self._device.path
+            return f"{path} refuses the keepalive: {error.strerror}; it will reset this machine"
+        return ""
+
+    def _disarm(self) -> str:
+        try:
+            self._device.write(self._fd, MAGIC)
+        except OSError as error:
+            return error.strerror or str(error)
+        finally:
+            self._close_file()
+        return ""
+
+    def _open(self) -> str:
+        try:
+            if self._fd < 0:
+                self._fd = self._device.open()
+        except OSError as error:
+            return _why_not_opened(error)
+        return ""
+
+    def _close_file(self) -> None:
+        fd, self._fd = self._fd, -1
+        if fd >= 0:
+            self._device.close(fd)
+
+
+def closing_warning(feeding: Feeding, policy: Policy) -> str:
+    """Return advice if the device is closed after every keepalive, or ""."""
+    if feeding.stays_open:
+        return ""
+    least_s = max(feeding.timeout_s, -(-policy.soft_ns // SECOND))
+    return (
+        f"the device's timeout of {feeding.timeout_s} s does not fit twice into `hard`, so it is "
+        f'closed after each keepalive, and Linux logs "watchdog did not stop!" each time; to avoid '
+        f'that, raise cluster.watchdog_timeout on all nodes, for example to "{2 * least_s}s"'
+    )
 
 
 def watchdog_problem(path: str, timeout_s: int, classes: str = CLASSES) -> str:
-    """Test the watchdog device, and return why it cannot be used, or "".
-
-    The device is opened briefly, but only if sysfs reports that it can be disarmed. Otherwise only
-    the first pet shows whether it works.
-    """
+    """Return why the watchdog device cannot be used, or "". The device is not opened."""
     problem = _file_problem(path) or _sysfs_problem(path, timeout_s, classes)
-    if problem:
-        return f"{path} {problem}"
-    if _attribute(path, "nowayout", classes) != "0":
-        return ""
-    device = HardwareWatchdog(path, timeout_s, classes)
-    problem = device.pet()
-    left = device.close()
-    return problem or left
+    return problem and f"{path} {problem}"
 
 
 def has_own_clock(path: str, classes: str = CLASSES) -> bool:
@@ -173,41 +311,11 @@ def _read(path: str) -> str:
         return file.read().strip()
 
 
-def _set_up(fd: int, timeout_s: int, softdog_s: int) -> str:
-    """Set and verify the timeout of an open device. Return an error message, or ""."""
-    try:
-        options, _, identity = _INFO.unpack(control(fd, GETSUPPORT, bytes(_INFO.size)))
-        timeout_s = softdog_s if identity.startswith(SOFTDOG) else timeout_s
-        if not options & CAN_MAGIC_CLOSE:
-            return (
-                "has no magic close: were the guardian killed, the device would be disarmed with "
-                "it and reset nothing; use another device"
-            )
-        if options & CAN_SET_TIMEOUT:
-            with contextlib.suppress(OSError):  # a mismatch is reported below
-                control(fd, SETTIMEOUT, _SECONDS.pack(timeout_s))
-        (found_s,) = _SECONDS.unpack(control(fd, GETTIMEOUT, bytes(_SECONDS.size)))
-    except OSError as error:
-        return f"does not answer as a watchdog does: {error.strerror}"
-    return "" if found_s == timeout_s else _wrong_timeout(timeout_s, found_s)
-
-
 def _wrong_timeout(wanted_s: int, found_s: int) -> str:
     return (
         f"cannot do a timeout of {wanted_s} s, it has {found_s} s; write cluster.watchdog_timeout "
         f'= "{found_s}s" on all nodes (`hard` follows), or use another device'
     )
-
-
-def _disarm(fd: int) -> str:
-    """Disarm the watchdog by writing `V`, and always close `fd`. Return an error message or ""."""
-    try:
-        os.write(fd, MAGIC)
-    except OSError as error:
-        return error.strerror or str(error)
-    finally:
-        os.close(fd)
-    return ""
 
 
 def _why_not_opened(error: OSError) -> str:

@@ -210,7 +210,7 @@ def _run(
     _check_backstops(plan)
     guardian = Guardian(plan, log)
     inherited = processes.own_mark()
-    _clean_up(plan, guardian.machine, log)
+    are_vips_gone = _clean_up(plan, guardian.machine, log)
     if guardian.machine.needs_subreaper:
         libc.become_subreaper()
     node_lock, killed = directories.take_node_lock(plan.node.data_dir, plan.node.run_dir, inherited)
@@ -220,6 +220,7 @@ def _run(
     record, warning = file.load()
     if warning:
         log.warning("ledger", why=warning)
+    _test_watchdog(plan, guardian, record, are_vips_gone=are_vips_gone)
     try:
         history.start()
     except OSError as error:
@@ -297,8 +298,8 @@ def _make_gate(plan: Plan, tag: str, log: GuardianLog) -> gate.Gate | None:
     return created
 
 
-def _clean_up(plan: Plan, machine: Machine, log: GuardianLog) -> None:
-    """Remove what a dead guardian has left, and its gate last.
+def _clean_up(plan: Plan, machine: Machine, log: GuardianLog) -> bool:
+    """Remove what a dead guardian has left, and its gate last. Return True if its VIPs are gone.
 
     Only that gate keeps clients from a surviving primary, and a new one would replace it. So the
     guardian does not start until the primary is known to have stopped.
@@ -321,6 +322,7 @@ def _clean_up(plan: Plan, machine: Machine, log: GuardianLog) -> None:
     may_have_gate = plan.has_gated_traffic or had_vips
     if are_vips_gone and may_have_gate and (why := gate.clear(directories.tag_of(data_dir))):
         log.warning("leftover_gate", why=why)
+    return are_vips_gone
 
 
 def _remove_former_vips(plan: Plan) -> bool:
@@ -358,16 +360,26 @@ def _check_backstops(plan: Plan) -> None:
     """Raise GuardianStartError if self-fencing, cgroups or the watchdog are needed but unusable."""
     policy = policy_of(plan)
     why = machine_reset.self_fence_problem(policy.self_fence)
-    is_in_use = False
     if policy.has_services:
         why = why or service_groups.provide()
-        name = service_groups.PREFIX + directories.group_tag_of(plan.node.data_dir)
-        is_in_use = bool(service_groups.ServiceGroups(name).owed())
-    # The self-test would disarm a watchdog that must still reset this machine.
-    if policy.watchdog_ns and not is_in_use:
+    if policy.watchdog_ns:
         seconds = policy.watchdog_ns // SECOND
         why = why or machine_reset.watchdog_problem(plan.node.watchdog_device, seconds)
     if why:
+        raise GuardianStartError(why)
+
+
+def _test_watchdog(
+    plan: Plan, guardian: Guardian, record: act.LedgerRecord, *, are_vips_gone: bool
+) -> None:
+    """Raise GuardianStartError if the watchdog fails its test. Call this after `_clean_up`."""
+    if not plan.node.watchdog_device:
+        return
+    has_leftovers = not are_vips_gone or record.dirty or record.has_services
+    if policy_of(plan).has_services:
+        groups = service_groups.ServiceGroups(service_groups.PREFIX + guardian.tag)
+        has_leftovers |= bool(groups.owed())
+    if why := guardian.machine.hardware.self_test(has_leftovers=has_leftovers):
         raise GuardianStartError(why)
 
 

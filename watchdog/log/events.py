@@ -153,6 +153,9 @@ _DaemonWarning = Literal[
     "self_fence_failed",
     # the hardware watchdog could not be disarmed, and will reset this machine
     "watchdog_not_closed",
+    # the hardware watchdog is closed after each keepalive, which fills the kernel's log; raise
+    # `watchdog_timeout`
+    "watchdog_not_kept_open",
 ]
 
 _NetworkWarning = Literal[

@@ -17,19 +17,24 @@ from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
 
 DRIVER = "QUORUMDOG_TEST_DRIVER"
 """Simulate a driver with magic close for the device in the plan."""
+NEW_TIMEOUT = 128
+"""The driver passes a timeout to the device as one byte: this plus the seconds."""
+ARMED = "QUORUMDOG_TEST_ARMED"
+"""Let sysfs report that the device is armed, and can be disarmed."""
 TRIGGER = "QUORUMDOG_TEST_TRIGGER"
 """The file that is used instead of the kernel's trigger."""
 STUCK = "QUORUMDOG_TEST_STUCK"
 """While this file exists, no VIP can be removed."""
 
 
-def driver(_fd: int, request: int, argument: bytes) -> bytes:
+def driver(fd: int, request: int, argument: bytes) -> bytes:
     """Answer as the driver of a watchdog with all features."""
     if request == machine_reset.GETSUPPORT:
         options = machine_reset.CAN_SET_TIMEOUT | machine_reset.CAN_MAGIC_CLOSE
         return options.to_bytes(4, sys.byteorder) + bytes(36)
     if request == machine_reset.SETTIMEOUT:
         timeout[:] = argument
+        os.write(fd, bytes([NEW_TIMEOUT + int.from_bytes(argument, sys.byteorder)]))
     return bytes(timeout)
 
 
@@ -40,6 +45,9 @@ def replace() -> None:
     """Install the fakes that the environment variables select."""
     if DRIVER in os.environ:
         machine_reset.control = driver
+    if ARMED in os.environ:
+        sysfs = {"nowayout": "0", "state": "active"}
+        machine_reset._attribute = lambda _path, name, _classes: sysfs.get(name, "")
     machine_reset.trigger_path = os.environ.get(TRIGGER, "/nowhere/sysrq-trigger")
     if stuck := os.environ.get(STUCK):
         honest = vip.VipSet.remove

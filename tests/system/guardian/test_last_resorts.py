@@ -7,6 +7,7 @@ real hardware would reset the guardian's machine.
 import os
 import select
 import signal
+import sys
 import threading
 import time
 import tty
@@ -17,11 +18,14 @@ from typing import Any
 import pytest
 
 from harness.deadlines import expect_in_time
+from tests.simulation.watchdog_core import FD, SimulatedWatchdog
 from tests.system.guardian import launcher
-from tests.system.guardian.bench import HARD_MS, Bench, Node, wait_for
+from tests.system.guardian.bench import HARD_MS, START_S, Bench, Node, wait_for
+from tests.system.guardian.test_hooks import hook
 from watchdog.child.packets import Deescalate, Off
+from watchdog.guardian.machine_reset import SETTIMEOUT
 from watchdog.timing.clock import now
-from watchdog.timing.instant import Instant, elapsed_hi
+from watchdog.timing.instant import MS, Instant, elapsed_hi
 
 TIMEOUT_S = 1
 LATE_S = 0.25
@@ -29,13 +33,14 @@ LATE_S = 0.25
 
 
 class Hardware:
-    """The timer: armed by the first byte, restarted by each, stopped by `V` and a close."""
+    """Passes what happens to a terminal on to the model of a watchdog."""
 
     def __init__(self) -> None:
         self._far, near = os.openpty()
         tty.setraw(near)
         self.path = os.ttyname(near)
         os.close(near)
+        self.model = SimulatedWatchdog(time.monotonic_ns)
         self.armed_at = 0.0
         self.disarmed = 0
         self.fired: Instant | None = None
@@ -44,24 +49,31 @@ class Hardware:
         self._thread.start()
 
     def _run(self) -> None:
-        last, deadline = b"", 0.0
         while not self._is_over:
-            if deadline and time.monotonic() > deadline and not self.fired:
+            if self.model.expired_ns and not self.fired:
                 self.fired = now()
             if not select.select([self._far], [], [], 0.005)[0]:
                 continue
             try:
                 received = os.read(self._far, 100)
             except OSError:  # the other side is closed
-                if last == b"V":
-                    deadline, self.armed_at = 0.0, 0.0
+                self.model.owner_died()
+                if self.armed_at and self.model.expires_ns is None:
+                    self.armed_at = 0.0
                     self.disarmed += 1
-                last = b""
                 time.sleep(0.005)
                 continue
-            last = received[-1:]
-            deadline = time.monotonic() + TIMEOUT_S
+            self._take(received)
             self.armed_at = self.armed_at or time.monotonic()
+
+    def _take(self, received: bytes) -> None:
+        if not self.model.is_open:
+            self.model.open()
+        for byte in received:
+            if (seconds := byte - launcher.NEW_TIMEOUT) > 0:
+                self.model.ioctl(FD, SETTIMEOUT, seconds.to_bytes(4, sys.byteorder))
+            else:
+                self.model.write(FD, bytes([byte]))
 
     def close(self) -> None:
         """Remove the device."""
@@ -81,10 +93,14 @@ def hardware(monkeypatch: pytest.MonkeyPatch) -> Iterator[Hardware]:
         made.close()
 
 
-def watched(bench: Bench, hardware: Hardware, **more: Any) -> Node:
+def hard_ms(timeout_s: int) -> int:
+    return HARD_MS + 1000 * (timeout_s - TIMEOUT_S)
+
+
+def watched(bench: Bench, hardware: Hardware, timeout_s: int = TIMEOUT_S, **more: Any) -> Node:
     """A guardian with the watchdog, and its node."""
-    watchdog = {"device": hardware.path, "timeout_ms": TIMEOUT_S * 1000}
-    bench.start(watchdog=watchdog, **more)
+    watchdog = {"device": hardware.path, "timeout_ms": timeout_s * 1000}
+    bench.start(watchdog=watchdog, timing_ms={"hard": hard_ms(timeout_s)}, **more)
     node = bench.node()
     node.greet()
     return node
@@ -135,6 +151,25 @@ def test_a_killed_guardian_does_not_disarm_the_hardware_watchdog(
     assert not hardware.disarmed
 
 
+@pytest.mark.parametrize("timeout_s", [1, 2])
+def test_killing_a_frozen_daemon_does_not_postpone_the_reset_beyond_hard(
+    bench: Bench, hardware: Hardware, timeout_s: int
+) -> None:
+    """Linux feeds a device that the death of a process closes."""
+    s = watched(bench, hardware, timeout_s).escalate(epoch=1)
+    assert bench.process
+    pids = bench.sentinel_pid, bench.process.pid
+    assert all(pids)
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    time.sleep(0.8)
+    for pid in pids:
+        os.kill(pid, signal.SIGKILL)
+    wait_for("reset", lambda: hardware.fired, timeout_s + LATE_S)
+    expect_in_time(elapsed_hi(hardware.fired, s) < hard_ms(timeout_s) * MS)
+    assert bool(bench.logged("event=watchdog_not_kept_open")) == (timeout_s == 1)
+
+
 def test_an_invalid_watchdog_device_is_refused_at_startup(bench: Bench, tmp_path: Path) -> None:
     """Not only at the first failover."""
     bench.start(watchdog={"device": str(tmp_path / "none"), "timeout_ms": 2000})
@@ -166,6 +201,46 @@ def test_a_node_that_cannot_de_escalate_is_reset_by_its_hardware(
     expect_in_time(elapsed_hi(hardware.fired, s) < (HARD_MS + LATE_S * 1000) * 1_000_000)
     assert not hardware.disarmed
     assert not any(isinstance(packet, Off) for packet in node.other)
+
+
+def test_a_teardown_that_outlasts_the_timeout_of_the_device_causes_no_reset(
+    bench: Bench, hardware: Hardware, stuck: Path
+) -> None:
+    """Of the configured 3 s, the device gets 1 s."""
+    node = watched(bench, hardware, 3)
+    node.escalate(epoch=1)
+    stuck.touch()
+    time.sleep(2)
+    stuck.unlink()
+    wait_for("disarmed", lambda: hardware.disarmed)
+    expect_in_time(not hardware.fired)
+
+
+def test_a_restarted_guardian_leaves_the_watchdog_alone_until_it_has_cleaned_up(
+    bench: Bench, hardware: Hardware, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What the pending de-escalation hook has to stop is still running."""
+    busy = bench.folder / "busy"
+    down = hook(bench, "down", f": > {busy}; while [ -e {busy} ]; do sleep 0.05; done")
+    plan = {
+        "watchdog": {"device": hardware.path, "timeout_ms": 60_000},
+        "timing_ms": {"hard": hard_ms(60), "beacon": 200, "deesc": 10_000},
+        "hooks": {"de_escalation": down},
+    }
+    bench.start(**plan)
+    node = bench.node()
+    node.greet()
+    node.escalate(epoch=1)
+    assert bench.process
+    bench.process.kill()
+    bench.process.wait()
+    wait_for("closed", lambda: hardware.model.complaints)
+    monkeypatch.setenv(launcher.ARMED, "1")
+    bench.start(**plan)
+    wait_for("the hook", busy.exists, START_S)
+    assert (hardware.model.complaints, hardware.model.is_open, hardware.disarmed) == (1, False, 0)
+    busy.unlink()
+    wait_for("disarmed", lambda: hardware.disarmed == 1)
 
 
 def test_a_node_that_cannot_de_escalate_resets_itself(

@@ -23,7 +23,7 @@ from watchdog.child.packets import (
     ToGuardian,
     ToNode,
 )
-from watchdog.guardian.rules.policy import Policy
+from watchdog.guardian.rules.policy import Due, Policy
 from watchdog.log.events import AlarmEvent, InfoEvent
 from watchdog.timing.instant import Instant
 
@@ -421,7 +421,9 @@ class UnwatchClaim(NamedTuple):
 
 
 class PetWatchdog(NamedTuple):
-    """Restart the hardware watchdog's timeout. The first such action arms the device."""
+    """Postpone the hardware watchdog's reset, at most until `hard`. The first one arms it."""
+
+    hard: Due
 
 
 class CloseWatchdog(NamedTuple):

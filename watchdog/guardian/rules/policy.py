@@ -86,9 +86,11 @@ class Policy:
     this is 0, no tickets are added in advance."""
     has_sentinel: bool = False
     watchdog_ns: int = 0
-    """Timeout of the hardware watchdog; 0 if there is none."""
+    """The configured timeout of the hardware watchdog; 0 if there is none. See `feeding`."""
     watchdog_slew_ns: int = 0
     """How much later than `watchdog_ns` the reset may come, because `softdog`'s clock is slewed."""
+    renewal_ns: int = 0
+    """The time that the watchdog's timeout must leave for a renewal to reach the guardian."""
     self_fence: str = "off"
     """How the machine is reset if it cannot release its resources: `watchdog`, `sysrq` or `off`."""
     stop_timeout_ns: int = STOP_NS
@@ -108,10 +110,13 @@ class Policy:
         return has_hook or self.has_escalated_restarts or self.had_hooks
 
 
+def renewal_ns(timing: Timing) -> int:
+    return min(timing.beacon_ns, max(200 * MS, 2 * timing.rtt_max_ns))
+
+
 def watchdog_slew_ns(timeout_ns: int, timing: Timing) -> int:
     """Return the margin for a clock that is 1/12 slow, as far as it leaves time for a renewal."""
-    renewal_ns = min(timing.beacon_ns, max(200 * MS, 2 * timing.rtt_max_ns))
-    return max(0, min(-(-timeout_ns // 11), timing.hard_ns - timeout_ns - renewal_ns))
+    return max(0, min(-(-timeout_ns // 11), timing.hard_ns - timeout_ns - renewal_ns(timing)))
 
 
 def policy_of(plan: Plan) -> Policy:
@@ -138,6 +143,7 @@ def policy_of(plan: Plan) -> Policy:
         lead_ns=timing.beacon_ns - timing.repeat_ns,
         watchdog_ns=watchdog_ns,
         watchdog_slew_ns=watchdog_slew_ns(watchdog_ns, timing),
+        renewal_ns=renewal_ns(timing),
         self_fence=node.self_fence,
         is_hook_first=hooks.is_first,
         stop_timeout_ns=STOP_NS + node.handover_limit_ms * MS,

@@ -239,7 +239,7 @@ class Backstops:
         if self._policy.has_sentinel:
             actions.append(act.WatchClaim(claim.s, claim.hard_ns))
         if self._policy.watchdog_ns and not self._is_past_petting(claim, now):
-            actions.append(act.PetWatchdog())
+            actions.append(act.PetWatchdog(Due(claim.s, claim.hard_ns)))
         return actions
 
     def _is_past_petting(self, claim: Claim, now: Instant) -> bool:

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.watchdog_device import device
+from tests.kernels.watchdog_contract import policy_for
 from watchdog.guardian import machine_reset as hw
 from watchdog.guardian.machine_reset import (
     HardwareWatchdog,
@@ -19,12 +20,28 @@ from watchdog.guardian.machine_reset import (
     self_fence_problem,
     watchdog_problem,
 )
+from watchdog.guardian.rules.policy import Due
+from watchdog.timing.instant import Instant
+
+NOW = Instant(0, 0)
+POLICY = policy_for(2, hard=4400)
+"""The timeout fits twice, so it is not shortened."""
+HARD = Due(NOW, POLICY.hard_ns)
+
+
+def watchdog_at(path: str, classes: str = hw.CLASSES) -> HardwareWatchdog:
+    return HardwareWatchdog(hw.DeviceFile(path, classes), POLICY, lambda: NOW)
+
+
+def start_problem(path: str, classes: str) -> str:
+    dog = watchdog_at(path, classes)
+    return watchdog_problem(path, 2, classes) or dog.self_test(has_leftovers=False)
 
 
 def test_nothing_is_opened_before_the_first_pet() -> None:
     """Opening arms the device, and a node without the lease must not be reset."""
     with device() as made:
-        dog = HardwareWatchdog(made.path, 2)
+        dog = watchdog_at(made.path)
         assert not dog.is_armed
         assert dog.close() == ""
         assert not made.is_open()
@@ -34,42 +51,42 @@ def test_nothing_is_opened_before_the_first_pet() -> None:
 def test_the_first_pet_arms_the_device_with_the_configured_timeout() -> None:
     """The driver's default of a minute would outlast the lease."""
     with device() as made:
-        dog = HardwareWatchdog(made.path, 2)
-        assert dog.pet() == ""
+        dog = watchdog_at(made.path)
+        assert dog.pet(HARD) == ""
         assert dog.is_armed
         assert made.timeout_s == 2
-        assert dog.pet() == ""
+        assert dog.pet(HARD) == ""
         assert made.written() == b"\0\0"
         dog.close()
 
 
 def test_the_device_is_disarmed_by_magic_close_and_can_be_armed_again() -> None:
     with device() as made:
-        dog = HardwareWatchdog(made.path, 2)
-        dog.pet()
+        dog = watchdog_at(made.path)
+        dog.pet(HARD)
         assert dog.close() == ""
         assert not dog.is_armed
         assert not made.is_open()
         assert made.written() == b"\0V"
-        assert dog.pet() == ""
+        assert dog.pet(HARD) == ""
         assert dog.close() == ""
         assert made.written() == b"\0V"
 
 
-@pytest.mark.parametrize(("identity", "timeout_s"), [(b"Software Watchdog", 9), (b"IPMI", 10)])
+@pytest.mark.parametrize(("identity", "timeout_s"), [(b"Software Watchdog", 4), (b"IPMI", 5)])
 def test_only_softdog_gets_a_shorter_timeout_against_clock_slew(identity, timeout_s) -> None:
     with device() as made:
         made.identity = identity
-        dog = HardwareWatchdog(made.path, 10, softdog_s=9)
-        assert (dog.pet(), made.timeout_s) == ("", timeout_s)
+        dog = HardwareWatchdog(hw.DeviceFile(made.path), policy_for(10), lambda: NOW)
+        assert (dog.pet(HARD), made.timeout_s) == ("", timeout_s)
         dog.close()
 
 
 def test_no_child_inherits_the_device() -> None:
     """If a hook held it open, closing it would not disarm it."""
     with device() as made:
-        dog = HardwareWatchdog(made.path, 2)
-        dog.pet()
+        dog = watchdog_at(made.path)
+        dog.pet(HARD)
         flags = fcntl.fcntl(dog._fd, fcntl.F_GETFD)
         assert flags & fcntl.FD_CLOEXEC
         assert fcntl.fcntl(dog._fd, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY
@@ -90,8 +107,8 @@ def test_an_unsuitable_device_is_refused_and_disarmed(
 ) -> None:
     """A reset after `hard` would be too late, and one without need would be harmful."""
     with device(least_s, most_s, options) as made:
-        dog = HardwareWatchdog(made.path, 2)
-        fault = dog.pet()
+        dog = watchdog_at(made.path)
+        fault = dog.pet(HARD)
         assert fault.startswith(f"{made.path} ")
         assert sentence in fault
         assert not dog.is_armed
@@ -102,8 +119,8 @@ def test_an_unsuitable_device_is_refused_and_disarmed(
 def test_a_device_with_a_fixed_timeout_is_used_if_it_fits() -> None:
     """Not every driver can change it."""
     with device(most_s=2, options=0x8100) as made:
-        dog = HardwareWatchdog(made.path, 2)
-        assert dog.pet() == ""
+        dog = watchdog_at(made.path)
+        assert dog.pet(HARD) == ""
         dog.close()
 
 
@@ -111,17 +128,16 @@ def test_a_device_that_is_no_watchdog_is_refused() -> None:
     """This uses the real ioctl on a terminal."""
     with device() as made:
         hw.control = fcntl.ioctl
-        assert (
-            "does not answer as a watchdog does: Inappropriate ioctl"
-            in HardwareWatchdog(made.path, 2).pet()
-        )
+        assert "does not answer as a watchdog does: Inappropriate ioctl" in watchdog_at(
+            made.path
+        ).pet(HARD)
 
 
 def test_a_missing_device_is_an_error_and_is_retried(tmp_path: Path) -> None:
     """Its driver may be loaded later. A pet never raises."""
-    dog = HardwareWatchdog(str(tmp_path / "watchdog"), 2)
-    assert "cannot be opened: No such file" in dog.pet()
-    assert "cannot be opened: No such file" in dog.pet()
+    dog = watchdog_at(str(tmp_path / "watchdog"))
+    assert "cannot be opened: No such file" in dog.pet(HARD)
+    assert "cannot be opened: No such file" in dog.pet(HARD)
     assert not dog.is_armed
 
 
@@ -134,10 +150,10 @@ def test_the_error_for_a_device_in_use_names_programs_that_may_use_it() -> None:
 def test_the_error_of_a_failed_pet_warns_of_the_reset() -> None:
     """The device is armed, so it will reset the machine."""
     with device() as made:
-        dog = HardwareWatchdog(made.path, 2)
-        dog.pet()
+        dog = watchdog_at(made.path)
+        dog.pet(HARD)
         os.close(dog._fd)
-        assert "refuses the keepalive: Bad file descriptor; it will reset" in dog.pet()
+        assert "refuses the keepalive: Bad file descriptor; it will reset" in dog.pet(HARD)
         assert dog.is_armed
         dog._fd = os.open("/dev/full", os.O_WRONLY)
         assert "cannot be disarmed: No space left" in dog.close()
@@ -154,8 +170,8 @@ def test_only_known_hardware_needs_no_margin_for_clock_slew(identity, tmp_path: 
 def test_a_device_that_stays_armed_after_its_close_is_reported(tmp_path: Path) -> None:
     """Its driver may have been loaded again with nowayout."""
     with device() as made:
-        dog = HardwareWatchdog(made.path, 2, made.class_folder(tmp_path, nowayout="1"))
-        dog.pet()
+        dog = watchdog_at(made.path, made.class_folder(tmp_path, nowayout="1"))
+        dog.pet(HARD)
         assert "has nowayout: it stays armed" in dog.close()
 
 
@@ -172,7 +188,7 @@ def test_an_unsuitable_device_is_refused_without_opening_it(
 ) -> None:
     """At the start, not only at the first failover."""
     with device() as made:
-        fault = watchdog_problem(made.path, 2, made.class_folder(tmp_path, **attributes))
+        fault = start_problem(made.path, made.class_folder(tmp_path, **attributes))
         assert sentence in fault
         assert made.written() == b""
 
@@ -181,11 +197,11 @@ def test_a_start_tries_a_device_that_can_be_disarmed_again(tmp_path: Path) -> No
     """Only opening it shows whether another program has it."""
     with device() as made:
         sysfs = made.class_folder(tmp_path, nowayout="0", min_timeout="1", max_timeout="0")
-        assert watchdog_problem(made.path, 2, sysfs) == ""
+        assert start_problem(made.path, sysfs) == ""
         assert made.written() == b"\0V"
         assert not made.is_open()
         made.options = 0x8080
-        assert "has no magic close" in watchdog_problem(made.path, 2, sysfs)
+        assert "has no magic close" in start_problem(made.path, sysfs)
         assert made.written() == b"V"
 
 
@@ -194,8 +210,8 @@ def test_a_start_does_not_open_a_device_that_may_stay_armed(
 ) -> None:
     """With nowayout the test itself would reset the machine."""
     with device() as made:
-        assert watchdog_problem(made.path, 2, str(tmp_path)) == ""
-        assert watchdog_problem(made.path, 2, str(tmp_path / "none")) == ""
+        assert start_problem(made.path, str(tmp_path)) == ""
+        assert start_problem(made.path, str(tmp_path / "none")) == ""
         assert made.written() == b""
 
 

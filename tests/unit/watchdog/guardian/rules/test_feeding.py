@@ -1,0 +1,130 @@
+"""The feeding of the hardware watchdog, against the simulated device and a simulated clock."""
+
+import sys
+from itertools import product
+
+import pytest
+
+from tests.kernels.watchdog_contract import CASES, expect_reset_by, keep_running, lead, policy_for
+from tests.simulation.watchdog_core import SimulatedWatchdog
+from watchdog.guardian import machine_reset as hw
+from watchdog.guardian.rules.policy import Due
+from watchdog.timing.instant import MS, Instant
+
+WAN = {"beacon": 1000, "soft": 5000, "rtt_max": 300, "ticket": 2500}
+
+
+class SimulatedRig:
+    """With `is_slewed`, the device's clock is 1/12 slow."""
+
+    def __init__(self, *, is_slewed: bool = False, **driver) -> None:
+        self._ns = 0
+        self._speed = 11 if is_slewed else 12
+        self.device = SimulatedWatchdog(lambda: self._ns * self._speed // 12, **driver)
+        self.kill_owner = self.device.owner_died
+
+    def now(self) -> Instant:
+        return Instant(self._ns, self._ns)
+
+    def wait(self, ms: int) -> None:
+        self._ns += ms * MS
+
+    def expired_ns(self) -> int | None:
+        found = self.device.expired_ns
+        return found and found * 12 // self._speed
+
+    def complaints(self) -> int:
+        return self.device.complaints
+
+
+@pytest.mark.parametrize("identity", [hw.SOFTDOG, b"i6300ESB timer"])
+@pytest.mark.parametrize("case", CASES)
+def test_the_simulated_device_keeps_the_contract_of_the_real_ones(case, identity) -> None:
+    case(SimulatedRig(identity=identity))
+
+
+@pytest.mark.parametrize("driver", ["flexible", "fixed", "slewed softdog"])
+@pytest.mark.parametrize(
+    ("timeout_s", "timers"),
+    [(1, {}), (2, {}), (3, {}), (5, {}), (60, {}), (10, WAN), (3, {"hard": 6400})],
+)
+def test_the_reset_precedes_hard_whenever_the_guardian_freezes_thaws_and_dies(
+    timeout_s, timers, driver
+) -> None:
+    policy = policy_for(timeout_s, **timers)
+    kind = {
+        "flexible": {},
+        "fixed": {"least_s": timeout_s},
+        "slewed softdog": {"identity": hw.SOFTDOG, "is_slewed": True},
+    }[driver]
+    durations = [timeout_s * ms for ms in (0, 190, 320, 490, 740, 990)]
+    for runs_ms, stalls_ms, dies_ms in product(durations, repeat=3):
+        rig = SimulatedRig(**kind)
+        dog, hard = lead(rig, policy)
+        keep_running(rig, dog, runs_ms)
+        rig.wait(stalls_ms)
+        assert dog.pet(hard) == ""  # decided before the stall
+        rig.wait(dies_ms)
+        rig.kill_owner()
+        expect_reset_by(rig, hard)
+
+
+@pytest.mark.parametrize("timers", [{}, {"soft": 1500}])
+@pytest.mark.parametrize("timeout_s", [2, 3, 4, 5, 10])
+def test_a_stall_that_the_lease_survives_causes_no_reset(timeout_s, timers) -> None:
+    rig, policy = SimulatedRig(), policy_for(timeout_s, **timers)
+    lead(rig, policy)
+    rig.wait(policy.soft_ns // MS - 1)
+    assert rig.expired_ns() is None
+
+
+@pytest.mark.parametrize("timeout_s", [1, 2, 3, 5, 10, 60])
+def test_a_running_guardian_is_reset_at_the_configured_timeout(timeout_s) -> None:
+    rig = SimulatedRig()
+    dog, hard = lead(rig, policy_for(timeout_s))
+    keep_running(rig, dog, 2000 * timeout_s)
+    assert rig.expired_ns() == hard.since.boot_ns + 1000 * timeout_s * MS
+
+
+def test_a_renewal_after_a_gap_keeps_the_device_open_again() -> None:
+    rig, policy = SimulatedRig(), policy_for(2)
+    dog, _ = lead(rig, policy)
+    keep_running(rig, dog, 800)
+    assert not rig.device.is_open
+    assert dog.pet(Due(rig.now(), policy.hard_ns)) == ""
+    assert rig.device.is_open
+
+
+@pytest.mark.parametrize(("timeout_s", "complaints"), [(3, 2), (6, 0)])
+def test_the_advised_timeout_ends_the_kernel_messages(timeout_s, complaints) -> None:
+    rig, policy = SimulatedRig(least_s=3), policy_for(timeout_s)
+    dog, _ = lead(rig, policy)
+    assert rig.complaints() == complaints
+    assert hw.closing_warning(dog.feeding, policy)[-4:] == ('"6s"' if complaints else "")
+
+
+def test_another_user_of_the_closed_device_is_reported_and_its_timeout_is_replaced() -> None:
+    rig = SimulatedRig()
+    dog, hard = lead(rig, policy_for(1))
+    fd = rig.device.open()
+    assert "another program has opened it" in dog.pet(hard)
+    rig.device.ioctl(fd, hw.SETTIMEOUT, (60).to_bytes(4, sys.byteorder))
+    rig.device.close(fd)
+    assert dog.pet(hard) == ""
+    expect_reset_by(rig, hard)
+
+
+def test_a_device_that_another_program_has_fails_the_test_also_if_that_is_deferred() -> None:
+    rig = SimulatedRig()
+    rig.device.open()
+    dog = hw.HardwareWatchdog(rig.device, policy_for(2), rig.now)
+    assert "another program" in dog.self_test(has_leftovers=False)
+    assert dog.self_test(has_leftovers=True) == ""
+    assert "another program" in dog.run_deferred_test()
+    assert dog.run_deferred_test() == ""
+
+
+def test_leftovers_do_not_defer_the_test_of_a_disarmed_device() -> None:
+    rig = SimulatedRig(least_s=5)
+    dog = hw.HardwareWatchdog(rig.device, policy_for(2), rig.now)
+    assert "cannot do a timeout of 2 s" in dog.self_test(has_leftovers=True)
