@@ -19,6 +19,8 @@ from tests.system.network.gated import VIP, VIP6, FrameRecorder
 
 RESULT: Final = "RESULT"
 STEP: Final = "STEP"
+WATCHDOGS: Final = "watchdogs"
+"""The argument that selects the watchdogs instead of the node."""
 CLIENT: Final = "client"
 FAMILIES: Final = {"IPv4": (VIP, "garp", "10.77.0.1"), "IPv6": (VIP6, "una", "fd77::1")}
 """The VIP of each, the kind of frame that announces it, and the node's own address."""
@@ -158,12 +160,18 @@ def try_gate() -> None:
         tell(GATED.format(family), works=is_blocked and not detail, detail=detail)
 
 
-def main() -> None:
-    step(f"Linux {platform.release()} runs")
+def try_watchdogs() -> None:
+    step(f"Linux {platform.release()} runs; the watchdogs are tested")
     for driver in watchdogs.DRIVERS:
         failures = watchdogs.failures(driver)
         tell(RESET.format(driver), works=not failures, detail="; ".join(failures))
-    step("the node starts")
+
+
+def main() -> None:
+    if sys.argv[1:] == [WATCHDOGS]:
+        try_watchdogs()
+        return
+    step(f"Linux {platform.release()} runs; the node starts")
     make_network()
     recorder = FrameRecorder(CLIENT, "eth1")
     node = start_node()

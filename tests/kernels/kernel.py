@@ -17,6 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from tests.kernels.guest import WATCHDOGS
 from tests.kernels.watchdogs import GUEST
 from tests.support import REPOSITORY
 
@@ -45,7 +46,7 @@ DOWNLOAD_S: Final = 600.0
 COMMAND: Final = """\
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 /run/busybox ip link set lo up
-cd {folder} && {python} -m tests.kernels.guest
+cd {folder} && {python} -m tests.kernels.guest {part}
 /run/busybox poweroff -f
 """
 
@@ -93,16 +94,23 @@ def boot(package: Path) -> Generator[str, None, None]:
             _run("dpkg", "-x", str(file), name)
         if (folder / "usr/lib/modules").exists():  # since Debian 13
             (folder / "lib").symlink_to("usr/lib")
-        script = COMMAND.format(
-            folder=shlex.quote(str(REPOSITORY)), python=shlex.quote(sys.executable)
-        )
-        yield from emulate(PC, folder, Path("/"), script)
+        for part in (WATCHDOGS, "node"):
+            script = COMMAND.format(
+                folder=shlex.quote(str(REPOSITORY)), python=shlex.quote(sys.executable), part=part
+            )
+            yield from emulate(PC, folder, Path("/"), script, skips_idle=part == WATCHDOGS)
+            shutil.rmtree(folder / "first")
 
 
-def emulate(qemu: Sequence[str], folder: Path, root: Path, script: str) -> Generator[str]:
+def emulate(
+    qemu: Sequence[str], folder: Path, root: Path, script: str, *, skips_idle: bool = False
+) -> Generator[str]:
     """Run `script` as process 1 on a copy of `root`, and yield the lines of the console.
 
     `folder` contains the unpacked packages of a kernel and of busybox.
+
+    An idle guest's clock follows the host's, so its timers are late on a busy host. With
+    `skips_idle` it jumps to the next timer instead. That is exact, but lets it race during I/O.
     """
     modules = folder / "lib/modules"
     (release,) = modules.iterdir()
@@ -110,7 +118,8 @@ def emulate(qemu: Sequence[str], folder: Path, root: Path, script: str) -> Gener
     (image,) = (folder / "boot").glob("vmlinuz-*")
     command = [
         "setpriv", "--pdeathsig", "KILL", *qemu,
-        "-accel", "tcg", "-icount", "shift=0", "-rtc", "clock=vm", "-smp", "1",
+        "-accel", "tcg", "-rtc", "clock=vm", "-smp", "1",
+        "-icount", "shift=0,sleep=off" if skips_idle else "shift=0",
         "-m", str(MEMORY_MIB), "-no-reboot", "-display", "none", "-nic", "none",
         "-monitor", "none", "-serial", "stdio",
         "-kernel", str(image), "-initrd", str(_first_files(folder / "first", release, script)),
