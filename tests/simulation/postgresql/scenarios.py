@@ -1082,6 +1082,23 @@ def a_promotion_waits_until_the_checkpointer_has_read_the_list(world, alpha, bet
 
 
 @scenario(standby_count=0)
+def a_switchover_after_a_keeper_restart_stops_no_primary_before_the_proof(world, alpha, beta, _):
+    world.make_synchronous()
+    world.advance(5 * SECOND)
+    beta.occupy_checkpointer(14 * SECOND)
+    beta.machine.keeper.stop()
+    beta.machine.keeper.start()
+    world.advance(5 * SECOND)
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    for _ in range(12):
+        world.advance(SECOND)
+        if not alpha.accepts_writes:
+            raise Violation(EXPECTATION, "the primary was stopped")
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, FAILOVER_NS)
+
+
+@scenario(standby_count=0)
 def a_busy_checkpointer_delays_no_promotion_under_a_proven_list(world, alpha, beta, gamma):
     world.make_synchronous()
     world.advance(5 * SECOND)

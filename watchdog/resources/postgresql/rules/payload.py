@@ -204,6 +204,8 @@ class KeeperPayload(NamedTuple):
     fallback: FallbackReport | None = None
     blocks_old_standby: bool = False
     """Versions up to 0.4.0 read ABSENT_STANDBY instead of the list in `policy`."""
+    awaits_list_proof: bool = False
+    """During a switchover: a promotion of the sender's standby would wait for a checkpoint."""
 
     @property
     def is_keeper_down(self) -> bool:
@@ -257,6 +259,7 @@ def write(payload: KeeperPayload) -> str:
         "disk": payload.disk,
         "confirmed": payload.is_confirmed,
         "lacks_standbys": payload.lacks_standbys,
+        "awaits_proof": payload.awaits_list_proof,
         "pair": payload.pair,
         "fallback": payload.fallback,
         "restored": payload.is_restored,
@@ -352,6 +355,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         blocks_old_standby="real_policy" in extension,
         is_confirmed=extension.get("confirmed") is True,
         lacks_standbys=extension.get("lacks_standbys") is True,
+        awaits_list_proof=extension.get("awaits_proof") is True,
         pair=pair_report_of(extension.get("pair")),
         fallback=_fallback(extension.get("fallback")),
         is_restored=extension.get("restored") is True,

@@ -1,7 +1,8 @@
 """The rules of a planned switchover, during which the coordinator keeps the VIPs and the lease.
 
 1. `Comparing`: the keeper publishes the primary's WAL position, and every standby replies with its
-   replay position. This detects a lagging standby before anything is stopped.
+   replay position. This detects a lagging standby before anything is stopped. A standby whose
+   promotion would wait for a checkpoint replies with 0, which holds back a primary of any version.
 2. `ShuttingDown`: the keeper shuts the primary down cleanly.
 3. `AwaitingSuccessor`: it publishes the end of the WAL. Once a standby has flushed that position,
    it has all commits, and the node may resign for it.
@@ -22,7 +23,7 @@ from watchdog.resources.postgresql.rules.actions import (
     ShutDown,
 )
 from watchdog.resources.postgresql.rules.choice import Drawback, rank_of
-from watchdog.resources.postgresql.rules.machine import disks, events
+from watchdog.resources.postgresql.rules.machine import disks, events, list_effect
 from watchdog.resources.postgresql.rules.machine.phases import (
     AwaitingSuccessor,
     Chosen,
@@ -129,7 +130,7 @@ def _required_position(view: KeeperView, phase: HandingOver) -> int:
 def _successors(view: KeeperView, phase: HandingOver) -> list[str]:
     """Return the acceptable successors that have the required WAL, best first.
 
-    A standby that is reported dead does not get ahead of the others by answering first.
+    A standby that is reported dead, or awaits a checkpoint, does not get ahead by answering first.
     """
     positions = {
         name: payload.wal_position.position
@@ -143,6 +144,8 @@ def _successors(view: KeeperView, phase: HandingOver) -> list[str]:
     live = [name for name in positions if name not in view.cluster.called_dead]
     is_overdue = view.cluster.must and view.has_lasted(phase.handover.since_ms, FOLLOW_MS)
     names = live if live and not is_overdue else list(positions)
+    if not view.has_lasted(phase.handover.since_ms, FOLLOW_MS):
+        names = [name for name in names if not view.payloads[name].awaits_list_proof] or names
     complete = [name for name in names if positions[name] >= _required_position(view, phase)]
     return sorted(complete, key=lambda name: rank_of(view.payloads[name].profile))
 
@@ -157,6 +160,8 @@ def _blocker(view: KeeperView, phase: HandingOver, name: str) -> Blocker | None:
     ranks = (rank_of(payload.profile) for payload in _peers(view).values())
     if Drawback.DELAYED in drawbacks and any(rank < Drawback.DELAYED.value for rank in ranks):
         return Blocker(f"{name} is a delayed standby: set its recovery_min_apply_delay to 0 first")
+    if view.payloads[name].awaits_list_proof and not isinstance(phase, AwaitingSuccessor):
+        return Blocker(f"{name} must finish a checkpoint before a promotion: try again after that")
     return None
 
 
@@ -243,6 +248,8 @@ def published_position(state: KeeperState) -> WalPosition | None:
         return None
     if not view.is_standby or view.is_fork:
         return None
+    if list_effect.is_awaited_by_standby(view) and not payload.wal_position.is_final:
+        return WalPosition(server.timeline, 0)
     # Before the shutdown the replay position counts, so that a slow standby is refused in time.
     # Afterwards it is enough to have received the WAL.
     backlog = 0 if payload.wal_position.is_final else server.backlog

@@ -53,6 +53,12 @@ def begins_in_fallback(view: KeeperView) -> bool:
     return view.config.may_fall_back and len(view.other_servers) <= 1
 
 
+def is_awaited_by_standby(view: KeeperView) -> bool:
+    """Return True if a checkpoint is under way for which a promotion would have to wait."""
+    is_tested = view.is_standby and view.list_effect.is_in_doubt and not view.server.names_override
+    return is_tested and not begins_in_fallback(view)
+
+
 def _polled(server: ServerState, view: KeeperView, running: Action | None) -> ListPhase:
     phase = view.list_effect.phase
     if server.role is ServerRole.ABSENT:

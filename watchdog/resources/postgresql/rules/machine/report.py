@@ -11,6 +11,7 @@ from watchdog.resources.postgresql.rules.machine import (
     eligibility,
     fallback,
     handover,
+    list_effect,
     pair_primary,
     pair_proof,
     primary_position,
@@ -116,6 +117,7 @@ def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
     return common._replace(
         answered=answered,
         wal_position=position,
+        awaits_list_proof=position is not None and list_effect.is_awaited_by_standby(view),
         profile=selection.profile(state),
         disk=state.disks.published(view, record),
         pair=_pair_report(state, record),

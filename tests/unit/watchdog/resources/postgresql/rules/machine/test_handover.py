@@ -31,7 +31,7 @@ from watchdog.resources.postgresql.rules.actions import (
     ShutDown,
 )
 from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawback
-from watchdog.resources.postgresql.rules.machine import handover
+from watchdog.resources.postgresql.rules.machine import handover, report
 from watchdog.resources.postgresql.rules.machine.events import (
     ActionDone,
     ActionFailed,
@@ -47,8 +47,9 @@ from watchdog.resources.postgresql.rules.machine.phases import (
     ShuttingDown,
 )
 from watchdog.resources.postgresql.rules.machine.state import RunningAction
-from watchdog.resources.postgresql.rules.payload import WalPosition
+from watchdog.resources.postgresql.rules.payload import WalPosition, read
 from watchdog.resources.postgresql.rules.server import HUNG_MS, STALLED_MS, ServerRole
+from watchdog.resources.postgresql.rules.synchronous import ListEffect, ListPhase
 
 REFUSING = SILENT._replace(role=ServerRole.REFUSING)
 LATE = NOW + handover.FOLLOW_MS
@@ -305,3 +306,46 @@ def test_the_election_neither_waits_for_nor_hands_over_to_an_unfit_server(state)
 def test_a_standby_that_is_reported_dead_is_the_last_resort(changes, successor):
     state = down(b=at(), c=at(POSITION - 1), called_dead=("b",))
     assert result(vary(state, **changes)).successor == successor
+
+
+UNPROVEN = at() | {"awaits_list_proof": True}
+
+
+@cases(
+    ("changes", "position", "awaits"),
+    unproven=({}, 0, True),
+    proven=({"list_effect": ListEffect(ListPhase.EFFECTIVE)}, POSITION, False),
+    begins_in_fallback=({"members": ("a", "b"), "may_fall_back": True}, POSITION, False),
+    no_checkpoint_is_coming=({"names_override": "a"}, POSITION, False),
+    primary_is_down_already=({"a": {"wal_position": FINAL}}, POSITION, True),
+    no_switchover=({"a": {"wal_position": None}}, None, False),
+)
+def test_a_standby_withholds_its_position_until_its_list_is_proven(changes, position, awaits):
+    state = vary(standby(a=at(), list_effect=ListEffect(ListPhase.PENDING)), **changes)
+    sent = read(report.report_of(state).payload, "b")
+    assert (sent.wal_position and sent.wal_position.position) == position
+    assert sent.awaits_list_proof == awaits
+
+
+def test_a_primary_does_not_report_its_own_checkpoint():
+    state = comparing(list_effect=ListEffect(ListPhase.PENDING))
+    assert not read(report.report_of(state).payload, "a").awaits_list_proof
+
+
+@cases("successor", named="b", unnamed="")
+def test_the_primary_serves_on_while_the_target_awaits_its_checkpoint(successor):
+    state = comparing(successor=successor, b=UNPROVEN)
+    assert (handover.due_action(state), result(state)) == (None, PENDING)
+    assert "b must finish a checkpoint" in result(vary(state, now_ms=LATE)).failure
+    assert handover.due_action(vary(state, now_ms=LATE, must=True)) == STOP
+
+
+@cases(
+    ("changes", "successor"),
+    waits_for_the_other_standby=({}, ""),
+    other_standby_has_caught_up=({"c": at()}, "c"),
+    no_other_standby=({"c": None}, "b"),
+    other_standby_is_late=({"now_ms": LATE}, "b"),
+)
+def test_a_standby_that_awaits_its_checkpoint_is_the_last_resort(changes, successor):
+    assert result(vary(down(b=UNPROVEN, c=at(POSITION - 1)), **changes)).successor == successor
