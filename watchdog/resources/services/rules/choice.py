@@ -134,7 +134,9 @@ class PromotionChoice(NamedTuple):
             if source.row.state == "promoted" and not one.follows(source):
                 if one.row.state != "running":
                     return Blocker(Cause.NOT_RUNNING, name, node)
-                return Blocker(Cause.SYNCING, name, node, note=one.sample.why if one.sample else "")
+                note = one.sample.why if one.sample else ""
+                note = note or drbd.why_behind(self.service.plan, one.row.score)
+                return Blocker(Cause.SYNCING, name, node, note=note)
         elif better := self.better_than(node) or self._ahead_of(node):
             is_incomparable = self.has_match and not self.admitted
             cause = Cause.POSSIBLY_OLDER_DATA if is_incomparable else Cause.OLDER_DATA

@@ -27,6 +27,16 @@ def may_be_behind(plan: ServicePlan, score: int | None) -> bool:
     return score != top or top in lower
 
 
+def why_behind(plan: ServicePlan, score: int | None) -> str:
+    """Explain `may_be_behind`, or return "". A StandAlone secondary never catches up by itself."""
+    if not may_be_behind(plan, score):
+        return ""
+    if key := hiding_parameter(plan):
+        return f"`{key}` hides whether DRBD is up to date"
+    found = f"promotion score {'unset' if score is None else score} instead of {_scores(plan)[-1]}"
+    return f"{found}: DRBD may be disconnected, see `drbdadm status`"
+
+
 def hiding_parameter(plan: ServicePlan) -> str:
     """Return a parameter with which no secondary can prove that it is current, or ""."""
     key = "remove_master_score_if_peer_primary"

@@ -5,7 +5,8 @@ from typing import Any, Final
 
 from watchdog.child.resource_api import ClusterView, HandoverProgress, ResourceReport
 from watchdog.conditions.alarms import AlarmName
-from watchdog.resources.services.rules import durability, recorder
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.services.rules import drbd, durability, recorder
 from watchdog.resources.services.rules.payload import (
     OMITTED,
     WHY_SIZE_MAX,
@@ -241,7 +242,7 @@ def status_of(
                 "record": _record_status(planner, name),
                 **local.get(name, {}),
                 "nodes": {
-                    node: _row_status(one, payloads[node].ranks.get(name), wall_ms)
+                    node: _row_status(service.plan, one, payloads[node].ranks.get(name), wall_ms)
                     | _lag_status(one, payloads[node].replication.get(name))
                     for node, one in rows.items()
                 },
@@ -284,13 +285,16 @@ def _lag_status(row: ServiceRow, sample: ReplicationSample | None) -> dict[str, 
     return {"lag": lag, "lag_s": lag_s, "lag_why": "" if is_expected else sample.why}
 
 
-def _row_status(row: ServiceRow, rank: DataRank | None, wall_ms: int) -> dict[str, object]:
+def _row_status(
+    plan: ServicePlan, row: ServiceRow, rank: DataRank | None, wall_ms: int
+) -> dict[str, object]:
+    is_syncing = bool(rank and rank.is_syncing and row.state == "running")
     left_s = max(1, (row.barred_until_ms - wall_ms) // 1000) if row.barred_until_ms else None
     return {
         "state": InstanceState(row.state),
         "fail_count": row.fail_count,
         "starts": row.starts,
-        "why": row.why,
+        "why": row.why or (drbd.why_behind(plan, row.score) if is_syncing else ""),
         "barred_s": left_s,
-        "syncing": bool(rank and rank.is_syncing and row.state == "running"),
+        "syncing": is_syncing,
     }

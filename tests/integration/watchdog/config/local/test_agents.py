@@ -7,7 +7,7 @@ import pytest
 from tests.integration.watchdog.resources.agents.test_agent import script
 from tests.unit.watchdog.config.samples import GOOD, loaded
 from tests.unit.watchdog.resources.agents.test_metadata import XML
-from watchdog.config.local.agents import service_problems, service_warnings
+from watchdog.config.local.agents import lag_notices, service_problems, service_warnings
 from watchdog.config.plan import resolve, table_digests
 from watchdog.plan.model import parse_plan
 
@@ -125,3 +125,21 @@ def test_two_services_with_the_same_unit_are_a_warning(second, count, tmp_path) 
     warnings = service_warnings(loaded(tmp_path, text).config, "alpha")
     expected = "[service.app] and [service.copy] both manage shop.service"
     assert [one.what for one in warnings] == [expected] * count
+
+
+@pytest.mark.parametrize(
+    ("line", "option", "said"),
+    [
+        ("", "agent", "can lose writes"),
+        ('params.adjust_master_score = "1 2 4 4"', "params", "`adjust_master_score`"),
+        ("params.remove_master_score_if_peer_primary = true", "params", "if_peer_primary`"),
+    ],
+)
+def test_check_states_the_limits_of_drbd_except_on_a_witness(line, option, said, tmp_path):
+    script(tmp_path, f"echo '{XML}'")
+    agent = (tmp_path / "agent").rename(tmp_path / "drbd")
+    config = loaded(tmp_path, f'{GOOD}[service.app]\nagent = "ocf:{agent}"\n{line}\n').config
+    (notice,) = lag_notices(config, "alpha")
+    assert notice.path == ("service", "app", option)
+    assert said in f"{notice.what} {notice.why}"
+    assert not list(lag_notices(config, "gamma"))

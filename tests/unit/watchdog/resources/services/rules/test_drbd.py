@@ -6,7 +6,7 @@ from tests.unit.watchdog.resources.services.rules.cluster import running, servic
 from tests.unit.watchdog.resources.services.rules.test_promotion import switch_over
 from tests.unit.watchdog.resources.services.rules.test_record import WitnessedCluster
 from tests.unit.watchdog.resources.services.rules.test_two_nodes import lose_a, pair, take_over
-from watchdog.resources.services.rules import drbd
+from watchdog.resources.services.rules import drbd, summary
 from watchdog.resources.services.rules.events import Signal
 from watchdog.resources.services.rules.recorder import GRACE_MS
 
@@ -116,3 +116,19 @@ def test_the_scores_are_read_as_the_agent_reads_them(scores, current):
 @pytest.mark.parametrize(("value", "hides"), [("true", True), ("unexpected", False)])
 def test_a_parameter_that_removes_the_score_of_a_healthy_secondary_is_found(value, hides):
     assert bool(drbd.hiding_parameter(plan(remove_master_score_if_peer_primary=value))) == hides
+
+
+@pytest.mark.parametrize(("score", "shown"), [(DISCONNECTED, "1000"), (None, "unset")])
+def test_the_operator_learns_the_score_and_where_to_look(cluster, score, shown):
+    monitor(cluster, a=DISCONNECTED, b=score)
+    cluster.run(GRACE_MS)
+    why = f"promotion score {shown} instead of 10000"
+    why += ": DRBD may be disconnected, see `drbdadm status`"
+    assert why in cluster.nodes["b"].promotion.choices["db"].objection("b").text
+    (db,) = summary.status_of(cluster.nodes["a"], cluster.payloads["a"], 0, {})["list"]
+    assert [db["nodes"][node]["why"] for node in "ab"] == ["", why]
+
+
+def test_the_link_is_not_blamed_for_a_top_score_or_for_a_parameter():
+    assert drbd.why_behind(plan(), CONNECTED) == ""
+    assert "adjust_master_score" in drbd.why_behind(plan(adjust_master_score="1 2 4 4"), 4)
