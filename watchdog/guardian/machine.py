@@ -243,6 +243,8 @@ class Machine:
 
         If a VIP or workload is still active, the sentinel and the gate are kept to deal with it.
         """
+        # The loop sends no more pings, and the waits below can outlast WatchdogSec=.
+        self._prepared.supervisor.stopping(2 * policy_of(self._plan).stop_timeout_ns)
         self.reloads.stop()
         self._helpers.close()
         self._admin.close()

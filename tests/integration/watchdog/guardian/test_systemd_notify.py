@@ -4,10 +4,12 @@ import os
 import socket
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.support import readable
+from watchdog.guardian import machine
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.systemd_notify import SystemdNotifier, from_environment
 from watchdog.timing.instant import SECOND
@@ -113,3 +115,15 @@ def test_a_manager_that_wants_no_pings_gets_the_status_only(
     """WatchdogSec= may be switched off in a drop-in."""
     SystemdNotifier(environment(tmp_path)).arm(EventLoop(), lambda: "off")
     assert manager.recv(100) == b"STATUS=off"
+
+
+def test_every_exit_ends_systemds_watchdog_before_its_first_wait(manager, tmp_path, monkeypatch):
+    def wait():
+        raise InterruptedError
+
+    monkeypatch.setattr(machine, "policy_of", lambda _: SimpleNamespace(stop_timeout_ns=SECOND))
+    prepared = SimpleNamespace(supervisor=SystemdNotifier(environment(tmp_path)))
+    exiting = SimpleNamespace(_prepared=prepared, _plan=None, reloads=SimpleNamespace(stop=wait))
+    with pytest.raises(InterruptedError):
+        machine.Machine.close(exiting)
+    assert manager.recv(100) == b"STOPPING=1\nEXTEND_TIMEOUT_USEC=7000000"
