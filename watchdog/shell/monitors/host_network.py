@@ -44,6 +44,7 @@ Network = IPv4Network | IPv6Network
 MAIN: Final = 254
 ENTRIES_MAX: Final = 1000
 """The most routes or rules that are read. A full BGP table would take too long."""
+_DUMPS_MAX: Final = 5
 GET_ROUTE: Final = 26
 GET_RULE: Final = 34
 _HEADER: Final = struct.Struct("=xBBxBBxBI")
@@ -97,6 +98,14 @@ class Rule(NamedTuple):
 
 def dump_table(kind: int, family: int) -> tuple[bytes, ...]:
     """Return the kernel's routes or rules, unparsed. Raises OSError, and may block."""
+    for _ in range(_DUMPS_MAX):
+        if (found := _dump_once(kind, family)) is not None:
+            return found
+    raise OSError(errno.EAGAIN, "the table has changed during every dump")
+
+
+def _dump_once(kind: int, family: int) -> tuple[bytes, ...] | None:
+    """Return None if the table has changed during the dump."""
     found: list[bytes] = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.setsockopt(_SOL_NETLINK, _STRICT_CHECK, 1)  # omits the cached routes to clients
@@ -105,7 +114,7 @@ def dump_table(kind: int, family: int) -> tuple[bytes, ...]:
         while len(found) <= ENTRIES_MAX:
             for message in netlink.messages(kernel.recv(netlink.RECEIVE_SIZE, socket.MSG_DONTWAIT)):
                 if message.flags & netlink.NLM_F_DUMP_INTR:
-                    raise OSError(errno.EAGAIN, "the table has changed during the dump")
+                    return None
                 if netlink.ends_dump(message):
                     return tuple(found)
                 if message.body[0] == family:

@@ -39,8 +39,16 @@ def replies(monkeypatch):
 @pytest.mark.parametrize("failure", FAILURES)
 @pytest.mark.parametrize("table", ["routes", "rules"])
 def test_the_routing_is_unknown(replies, table, failure):
-    replies += [FAILURES[failure], end()] if table == "routes" else [end(), FAILURES[failure]]
+    failed = [FAILURES[failure]] * (host_network._DUMPS_MAX if failure == "interrupted" else 1)
+    replies += [*failed, end()] if table == "routes" else [end(), *failed]
     assert host_network._dump(4) is None
+
+
+def test_an_interrupted_table_is_read_again_from_its_start(replies):
+    stale, current = (bytes([socket.AF_INET, prefix, 0, 0]) for prefix in (8, 24))
+    for body, last in ((stale, INTERRUPTED), (current, end())):
+        replies.append(netlink.request(host_network.GET_ROUTE, 0, 1, body) + last)
+    assert host_network.dump_table(host_network.GET_ROUTE, socket.AF_INET) == (current,)
 
 
 @pytest.mark.parametrize(
