@@ -149,9 +149,7 @@ class Machine:
         self.hardware = machine_reset.HardwareWatchdog(
             machine_reset.DeviceFile(plan.node.watchdog_device), policy_of(plan)
         )
-        self._hardware_timer = WakeupTimer(
-            loop, lambda: self.hardware.dues, lambda: self._on_watchdog_used(self.hardware.poll())
-        )
+        self._hardware_timer = WakeupTimer(loop, lambda: self.hardware.dues, self._poll_watchdog)
         self._node: NodeProcess | None = None
         self._startup: StartupState | None = None
         self._deadline: Deadline | None = None
@@ -624,6 +622,12 @@ class Machine:
         if self.hardware.feeding and not was_armed:
             why = machine_reset.closing_warning(self.hardware.feeding, policy_of(self._plan))
             self._warn_if("watchdog_not_kept_open", why)
+
+    def _poll_watchdog(self) -> None:
+        if self.hardware.is_disarming:
+            self._warn_if("watchdog_not_closed", self.hardware.poll())
+        else:
+            self._on_watchdog_used(self.hardware.poll())
 
     def _on_watchdog_used(self, problem: str) -> None:
         self._hardware_timer.arm()

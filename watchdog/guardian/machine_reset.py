@@ -24,7 +24,7 @@ from typing import Final, Protocol
 from watchdog.guardian.rules.feeding import Feeding, Keepalive, feedings
 from watchdog.guardian.rules.policy import Due, Policy
 from watchdog.timing import clock
-from watchdog.timing.instant import SECOND, Instant
+from watchdog.timing.instant import MS, SECOND, Instant
 
 GETSUPPORT: Final = 0x80285700
 SETTIMEOUT: Final = 0xC0045706
@@ -34,6 +34,8 @@ CAN_MAGIC_CLOSE: Final = 0x0100
 MAGIC: Final = b"V"
 SOFTDOG: Final = b"Software Watchdog"
 CLASSES: Final = "/sys/class/watchdog"
+REOPEN_NS: Final = 20 * MS
+"""The pause between attempts to open an armed device, which another program may have open."""
 _INFO: Final = struct.Struct("=II32s")
 _SECONDS: Final = struct.Struct("=i")
 _LEGACY: Final = (10, 130)
@@ -91,6 +93,8 @@ class HardwareWatchdog:
         self._fd = -1
         self._is_test_deferred = False
         self._hard: Due | None = None
+        """None unless the device guards a lease."""
+        self._fed = now()
         self.feeding: Feeding | None = None
         """None unless this process has armed the device. An armed device may be closed."""
         self.dues: list[Due] = []
@@ -99,6 +103,11 @@ class HardwareWatchdog:
     @property
     def is_armed(self) -> bool:
         return self.feeding is not None
+
+    @property
+    def is_disarming(self) -> bool:
+        """True while `poll` retries a `close`."""
+        return self._hard is None and bool(self.dues)
 
     def self_test(self, *, has_leftovers: bool) -> str:
         """Arm and disarm the device, but only if sysfs reports that it can be disarmed.
@@ -121,37 +130,86 @@ class HardwareWatchdog:
 
     def pet(self, hard: Due) -> str:
         """Postpone the reset, at most until `hard`. The first call arms the device, even late."""
-        self._hard, self.dues = hard, []
-        # The clock is read here, because an earlier action of the same step may have blocked.
-        if self.feeding and self.feeding.keepalive(hard, self._now()) is Keepalive.TOO_LATE:
-            return ""
-        problem = (self._reopen() if self.feeding else self._arm()) or self._write_keepalive()
-        if not self.feeding:
+        if self._hard:
+            self._hard = hard
+            return self._feed(hard)
+        if problem := self._arm():
             return problem
-        fed = self._now()
-        if self.feeding.keepalive(hard, fed) is not Keepalive.KEEP_OPEN:
-            self._close_file()
-        if due := self.feeding.next_due(hard, fed):
-            self.dues = [due]
+        self._hard = hard
+        problem = self._write_keepalive()
+        self._end_keepalive(hard)
         return problem
 
     def poll(self) -> str:
-        """Feed the device if a renewal is overdue, and the configured timeout has time left."""
-        if self._hard and any(due.is_past(self._now()) for due in self.dues):
-            return self.pet(self._hard)
-        return ""
+        """Feed the device if a renewal is overdue, or retry what could not open it."""
+        if not any(due.is_past(self._now()) for due in self.dues):
+            return ""
+        if not self._hard:
+            return self.close()
+        if self._fd >= 0:
+            # If the last write was missed, the close is still saved for as long as possible.
+            self._schedule(self._hard)
+        return self._feed(self._hard) if any(due.is_past(self._now()) for due in self.dues) else ""
 
     def close(self) -> str:
-        """Disarm the device."""
+        """Disarm the device. If it cannot be opened, `poll` retries while there is time."""
         if not self.is_armed:
             return ""
-        self.feeding, self.dues = None, []
+        self._hard, self.dues = None, []
         path = self._device.path
-        if problem := self._open() or self._disarm():
+        problem = self._open()
+        if problem and self._retry_later():
+            return ""
+        if problem := problem or self._disarm():
             return f"{path} cannot be disarmed: {problem}; it will reset this machine"
         if self._device.attribute("nowayout") == "1":
             return f"{path} has nowayout: it stays armed, and will reset this machine"
         return ""
+
+    def finish_disarming(self, sleep: Callable[[float], None]) -> str:
+        """Wait for the retries of `close`, which end within the device's timeout."""
+        problem = ""
+        while self.is_disarming:
+            sleep(REOPEN_NS / SECOND)
+            problem = self.close()
+        return problem
+
+    def _feed(self, hard: Due) -> str:
+        assert self.feeding, "feeding a device that is not armed"
+        self.dues = []
+        # The clock is read here, because an earlier action of the same step may have blocked.
+        how = self.feeding.keepalive(hard, self._fed, self._now())
+        if how is Keepalive.TOO_LATE:
+            return ""
+        problem = self._reopen()
+        if self._fd < 0:
+            return "" if self._retry_later() else problem
+        if how is not Keepalive.ONLY_CLOSE:
+            problem = problem or self._write_keepalive()
+        self._end_keepalive(hard)
+        return problem
+
+    def _end_keepalive(self, hard: Due) -> None:
+        assert self.feeding, "feeding a device that is not armed"
+        self._fed = self._now()
+        if not self.feeding.fits_twice(hard, self._fed):
+            self._close_file()
+            self._fed = self._now()
+        self._schedule(hard)
+
+    def _schedule(self, hard: Due) -> None:
+        assert self.feeding, "feeding a device that is not armed"
+        due = self.feeding.next_due(hard, self._fed, self._now())
+        self.dues = [due] if due else []
+
+    def _retry_later(self) -> bool:
+        """Schedule another attempt to open the device. Return False if it is about to expire."""
+        assert self.feeding, "reopening a device that is not armed"
+        now = self._now()
+        if self.feeding.last_chance(self._fed).is_past(now):
+            return False
+        self.dues = [Due(now, REOPEN_NS)]
+        return True
 
     def _arm(self) -> str:
         """Open the device and set its timeout. Disarm it again if the timeout cannot be set."""
@@ -217,6 +275,7 @@ class HardwareWatchdog:
             return error.strerror or str(error)
         finally:
             self._close_file()
+        self.feeding, self.dues = None, []
         return ""
 
     def _open(self) -> str:
@@ -238,10 +297,12 @@ def closing_warning(feeding: Feeding, policy: Policy) -> str:
     if feeding.stays_open:
         return ""
     least_s = max(feeding.timeout_s, -(-policy.soft_ns // SECOND))
+    advised_s = -(-2 * least_s * feeding.longest_ns // (feeding.timeout_s * SECOND))
     return (
         f"the device's timeout of {feeding.timeout_s} s does not fit twice into `hard`, so it is "
-        f'closed after each keepalive, and Linux logs "watchdog did not stop!" each time; to avoid '
-        f'that, raise cluster.watchdog_timeout on all nodes, for example to "{2 * least_s}s"'
+        f'closed after each keepalive: Linux logs "watchdog did not stop!" each time, and a freeze '
+        f"at that moment can delay the reset beyond the takeover; raise cluster.watchdog_timeout "
+        f'on all nodes, for example to "{advised_s}s"'
     )
 
 

@@ -1,26 +1,29 @@
-"""When to feed the hardware watchdog, so that it expires by `hard` however the guardian exits.
+"""When to feed the hardware watchdog, whose reset is due by `hard`.
 
 Linux feeds an armed watchdog once more when its file is closed, also by the death of the process
-(`watchdog_release` in drivers/watchdog/watchdog_dev.c). A frozen guardian may be killed just before
-the device expires. So a keepalive postpones the reset by up to two timeouts if the file stays open,
-and by one if it is closed at once. Either is allowed only if that much time is left until `hard`
-(docs/internals/election.md, "The hardware watchdog").
+(`watchdog_release` in drivers/watchdog/watchdog_dev.c). That may happen just before the device
+expires. So the device gets a timeout that fits twice, and is written to only while two timeouts are
+left. To give teardown the configured timeout, the close is then used as the last keepalive.
 
-Linux logs each such close. To keep the file open while the lease is renewed, the device gets a
-timeout that fits twice. That would leave teardown too little time, so a guardian that is still
-running keeps feeding it until the reset falls on the configured timeout. This module does no I/O.
+A device whose timeout does not fit twice is closed after each write. A freeze within such a
+keepalive can delay the reset beyond `hard`; with other devices that takes two freezes
+(docs/internals/election.md, "The hardware watchdog"). This module does no I/O.
 """
 
 from enum import Enum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from watchdog.guardian.rules.policy import Due, Policy
-from watchdog.timing.instant import SECOND, Instant
+from watchdog.timing.instant import MS, SECOND, Instant
+
+EARLY_NS: Final = 100 * MS
+"""How long before its last possible moment a keepalive is due, because timers are late."""
 
 
 class Keepalive(Enum):
     KEEP_OPEN = "feed the device, and keep it open"
     THEN_CLOSE = "feed the device, and close it without disarming it"
+    ONLY_CLOSE = "close the device without a write, which feeds it once"
     TOO_LATE = "do not touch the device"
 
 
@@ -35,16 +38,32 @@ class Feeding(NamedTuple):
     stays_open: bool
     """Whether the device stays open while the lease is renewed in time."""
 
-    def keepalive(self, hard: Due, now: Instant) -> Keepalive:
-        left_ns = hard.left_ns(now)
-        if left_ns >= 2 * self.longest_ns:
-            return Keepalive.KEEP_OPEN
-        return Keepalive.THEN_CLOSE if left_ns >= self.longest_ns else Keepalive.TOO_LATE
+    def fits_twice(self, hard: Due, since: Instant) -> bool:
+        return hard.left_ns(since) >= 2 * self.longest_ns
 
-    def next_due(self, hard: Due, fed: Instant) -> Due | None:
+    def keepalive(self, hard: Due, fed: Instant, now: Instant) -> Keepalive:
+        """Return how to feed a device that was last fed at `fed`."""
+        if self.fits_twice(hard, now):
+            return Keepalive.KEEP_OPEN
+        if hard.left_ns(now) < self.longest_ns:
+            return Keepalive.TOO_LATE
+        if not self.stays_open:
+            return Keepalive.THEN_CLOSE
+        return Keepalive.ONLY_CLOSE if self.fits_twice(hard, fed) else Keepalive.TOO_LATE
+
+    def last_chance(self, fed: Instant) -> Due:
+        """Return the moment shortly before the device expires."""
+        return Due(fed, self.timeout_s * SECOND - EARLY_NS)
+
+    def next_due(self, hard: Due, fed: Instant, now: Instant) -> Due | None:
         """Return when to feed the device again if the lease is not renewed; None for never."""
-        left_ns = Due(hard.since, self.bridged_ns).left_ns(fed)
-        return Due(fed, min(left_ns, self.timeout_s * SECOND // 2)) if left_ns > 0 else None
+        bridged_ns = Due(hard.since, self.bridged_ns).left_ns(fed)
+        if bridged_ns <= 0 or not self.fits_twice(hard, fed):
+            return None
+        last_write_ns = hard.left_ns(fed) - 2 * self.longest_ns - EARLY_NS
+        if last_write_ns > 0 and self.fits_twice(hard, now):
+            return Due(fed, min(bridged_ns, last_write_ns, self.timeout_s * SECOND // 2))
+        return Due(fed, min(bridged_ns, self.last_chance(fed).after_ns))
 
 
 def feedings(policy: Policy, *, is_softdog: bool) -> list[Feeding]:

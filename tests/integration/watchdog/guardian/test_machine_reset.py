@@ -157,7 +157,7 @@ def test_the_error_of_a_failed_pet_warns_of_the_reset() -> None:
         assert dog.is_armed
         dog._fd = os.open("/dev/full", os.O_WRONLY)
         assert "cannot be disarmed: No space left" in dog.close()
-        assert not dog.is_armed
+        assert dog.is_armed
 
 
 @pytest.mark.parametrize("identity", ["iTCO_wdt", "Software Watchdog", ""])

@@ -1,7 +1,7 @@
 """The feeding of the hardware watchdog, against the simulated device and a simulated clock."""
 
 import sys
-from itertools import product
+from itertools import count, product
 
 import pytest
 
@@ -89,7 +89,7 @@ def test_a_running_guardian_is_reset_at_the_configured_timeout(timeout_s) -> Non
 def test_a_renewal_after_a_gap_keeps_the_device_open_again() -> None:
     rig, policy = SimulatedRig(), policy_for(2)
     dog, _ = lead(rig, policy)
-    keep_running(rig, dog, 800)
+    keep_running(rig, dog, 1100)
     assert not rig.device.is_open
     assert dog.pet(Due(rig.now(), policy.hard_ns)) == ""
     assert rig.device.is_open
@@ -103,14 +103,14 @@ def test_the_advised_timeout_ends_the_kernel_messages(timeout_s, complaints) -> 
     assert hw.closing_warning(dog.feeding, policy)[-4:] == ('"6s"' if complaints else "")
 
 
-def test_another_user_of_the_closed_device_is_reported_and_its_timeout_is_replaced() -> None:
+def test_another_user_of_the_closed_device_is_waited_for_and_its_timeout_is_replaced() -> None:
     rig = SimulatedRig()
     dog, hard = lead(rig, policy_for(1))
     fd = rig.device.open()
-    assert "another program has opened it" in dog.pet(hard)
+    assert dog.pet(hard) == ""
     rig.device.ioctl(fd, hw.SETTIMEOUT, (60).to_bytes(4, sys.byteorder))
     rig.device.close(fd)
-    assert dog.pet(hard) == ""
+    keep_running(rig, dog, 50)
     expect_reset_by(rig, hard)
 
 
@@ -128,3 +128,106 @@ def test_leftovers_do_not_defer_the_test_of_a_disarmed_device() -> None:
     rig = SimulatedRig(least_s=5)
     dog = hw.HardwareWatchdog(rig.device, policy_for(2), rig.now)
     assert "cannot do a timeout of 2 s" in dog.self_test(has_leftovers=True)
+
+
+def freeze_before_calls(rig: SimulatedRig, freezes_ms: dict[int, int]) -> None:
+    """Delay the system calls that have these numbers, counted from now."""
+    numbers = count()
+
+    def delayed(call):
+        def run(*arguments):
+            rig.wait(freezes_ms.get(next(numbers), 0))
+            return call(*arguments)
+
+        return run
+
+    for name in ("open", "write", "ioctl", "close"):
+        setattr(rig.device, name, delayed(getattr(rig.device, name)))
+
+
+def expect_reset_despite(freezes_ms, policy, late_ms, *, is_softdog) -> None:
+    """The last renewal arrives `late_ms` late."""
+    rig = SimulatedRig(identity=hw.SOFTDOG if is_softdog else b"", is_slewed=is_softdog)
+    dog, _ = lead(rig, policy)
+    rig.wait(200)
+    hard = Due(rig.now(), policy.hard_ns)
+    keep_running(rig, dog, late_ms)
+    freeze_before_calls(rig, freezes_ms)
+    assert dog.pet(hard) == ""
+    keep_running(rig, dog, policy.watchdog_ns // MS)
+    rig.kill_owner()
+    expect_reset_by(rig, hard)
+
+
+@pytest.mark.parametrize("is_softdog", [False, True])
+@pytest.mark.parametrize("timeout_s", [2, 3, 4, 5])
+def test_one_freeze_before_any_system_call_leaves_the_reset_in_time(timeout_s, is_softdog) -> None:
+    policy = policy_for(timeout_s)
+    for call, ms, late_ms in product(range(12), (250, 450, 750, 950, 1950), (0, 300, 500)):
+        expect_reset_despite({call: ms}, policy, late_ms, is_softdog=is_softdog)
+
+
+def test_a_hard_with_room_for_three_timeouts_covers_repeated_freezes() -> None:
+    policy = policy_for(2, hard=7500)
+    for first_ms, second_ms, late_ms in product((0, 2150), (0, 2150), (0, 890)):
+        expect_reset_despite({0: first_ms, 1: second_ms}, policy, late_ms, is_softdog=True)
+
+
+def test_a_guardian_that_misses_the_last_write_keeps_most_of_the_time_for_teardown() -> None:
+    rig = SimulatedRig()
+    dog, hard = lead(rig, policy_for(2))
+    rig.wait(450)
+    keep_running(rig, dog, 2000)
+    assert rig.expired_ns() == hard.since.boot_ns + 1900 * MS
+
+
+@pytest.mark.parametrize(("timeout_s", "soft_ms"), [(1, 900), (2, 1500), (4, 1500), (8, 5000)])
+def test_the_advised_timeout_allows_for_the_slew_of_softdog(timeout_s, soft_ms) -> None:
+    def warning(seconds: int) -> str:
+        policy = policy_for(seconds, soft=soft_ms)
+        dog, _ = lead(SimulatedRig(identity=hw.SOFTDOG), policy)
+        return hw.closing_warning(dog.feeding, policy)
+
+    assert warning(int(warning(timeout_s).split('"')[-2].removesuffix("s"))) == ""
+
+
+def taken_by_another_program() -> tuple[SimulatedRig, hw.HardwareWatchdog, int]:
+    rig = SimulatedRig()
+    dog, _ = lead(rig, policy_for(1))
+    return rig, dog, rig.device.open()
+
+
+def test_a_device_that_stays_busy_is_reported_before_it_expires() -> None:
+    rig, dog, _ = taken_by_another_program()
+    rig.wait(900)
+    assert "another program has opened it" in dog.pet(Due(rig.now(), 1400 * MS))
+
+
+@pytest.mark.parametrize("is_exiting", [False, True])
+def test_a_busy_device_is_disarmed_once_it_is_free(is_exiting) -> None:
+    rig, dog, fd = taken_by_another_program()
+    assert (dog.close(), dog.is_armed) == ("", True)
+    rig.device.close(fd)
+    if is_exiting:
+        assert dog.finish_disarming(lambda _: rig.wait(20)) == ""
+    else:
+        keep_running(rig, dog, 50)
+    assert (dog.is_armed, rig.device.attribute("state")) == (False, "inactive")
+
+
+def test_disarming_gives_up_with_a_warning_before_the_reset() -> None:
+    rig, dog, _ = taken_by_another_program()
+    dog.close()
+    assert "cannot be disarmed" in dog.finish_disarming(lambda _: rig.wait(20))
+    assert rig.expired_ns() is None
+
+
+def test_a_new_lease_needs_the_device_at_once_and_ends_the_attempts_to_disarm_it() -> None:
+    rig, dog, fd = taken_by_another_program()
+    dog.close()
+    hard = Due(rig.now(), 1400 * MS)
+    assert "another program" in dog.pet(hard)
+    rig.device.close(fd)
+    assert dog.pet(hard) == ""
+    keep_running(rig, dog, 100)
+    expect_reset_by(rig, hard)
