@@ -21,7 +21,7 @@ from tests.suites.changed import git
 from tests.suites.runner import ANY_FAILURE, Policy, Runner, results_directory, stored_results
 from tests.suites.suite import FAIL_FAST, Mode, Suite, Verdict
 
-CI_LIMIT_S: Final = 85 * 60
+CI_MINUTES: Final = 85
 SUITE_LIMIT_S: Final = 170 * 60
 """Both are below the limits of the workflows, so that a run can still report where it was."""
 NARROWING: Final = ("SEED", "SEEDS", "INPUTS", "MUTANTS", "FILES", "NEWCOMERS")
@@ -36,9 +36,11 @@ def revision() -> str:
     return f"{commit}-{zlib.crc32(changes.encode()):08x}" if changes else commit
 
 
-def run_afresh(name: str, suites: Sequence[Suite], *, keeps_going: bool) -> int:
+def run_afresh(
+    name: str, suites: Sequence[Suite], *, keeps_going: bool, minutes: float = math.inf
+) -> int:
     stops_at = {Verdict.UNSAFE} if keeps_going else ANY_FAILURE
-    policy = Policy(stops_at, run_limit_s=CI_LIMIT_S if name == "ci" else math.inf)
+    policy = Policy(stops_at, run_limit_s=minutes * 60)
     os.environ[FAIL_FAST] = "" if keeps_going else "1"
     began_s = time.monotonic()
     with results_directory(name) as directory:
@@ -64,6 +66,7 @@ def main() -> int:
     parser.add_argument("suites", nargs="*", default=[], help="names, or patterns like 'sim-*'")
     parser.add_argument("--list", action="store_true", help="print the names as JSON")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
+    parser.add_argument("--minutes", type=int, default=CI_MINUTES, help="the time limit of `ci`")
     options = parser.parse_intermixed_args()
     jobs = {suite.name: suite for suite in JOBS[options.plan]}
     if options.list:
@@ -81,7 +84,8 @@ def main() -> int:
     if narrowed and options.plan != "long":
         parser.error(f"unset {', '.join(narrowed)}: a partial suite would count as passed")
     if options.plan != "extended":
-        return run_afresh(options.plan, suites, keeps_going=options.keep_going)
+        minutes = options.minutes if options.plan == "ci" else math.inf
+        return run_afresh(options.plan, suites, keeps_going=options.keep_going, minutes=minutes)
     try:
         source = revision()
     except (OSError, subprocess.CalledProcessError):
