@@ -79,6 +79,7 @@ from watchdog.guardian.systemd_notify import SystemdNotifier
 from watchdog.log.events import WarningEvent
 from watchdog.plan.model import Plan, VipPlan
 from watchdog.system import libc
+from watchdog.timing import clock
 
 
 class StartupState(NamedTuple):
@@ -243,6 +244,7 @@ class Machine:
         """
         # The loop sends no more pings, and the waits below can outlast WatchdogSec=.
         self._prepared.supervisor.stopping(2 * policy_of(self._plan).stop_timeout_ns)
+        self._warn_if("watchdog_not_closed", self.hardware.finish_disarming(clock.pause))
         self.reloads.stop()
         self._helpers.close()
         self._admin.close()

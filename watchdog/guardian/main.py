@@ -86,8 +86,6 @@ class Guardian:
         while not self.machine.exit:
             self._loop.turn(deadline.next_deadline, self._pump)
             self._log.flush()
-        if why := self.machine.hardware.finish_disarming(clock.pause):
-            self._log.warning("watchdog_not_closed", why=why)
         self.machine.close()
         is_restart = deadline.is_restarting or self.machine.exit.code != 0
         self.machine.scripts.close(prepared.supervisor, is_restart=is_restart)
