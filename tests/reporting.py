@@ -15,6 +15,7 @@ from typing import Final
 
 import pytest
 
+from harness.safety import is_broken
 from tests.suites import durations, summaries
 from tests.suites.summaries import Kind
 
@@ -60,6 +61,8 @@ class Reporter:
         report = yield
         if report.failed and call.excinfo:
             report.summary = describe(call.excinfo, item.path)
+            if is_broken(call.excinfo.value):
+                report.kind = Kind.UNSAFE.value
         return report
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:

@@ -127,7 +127,7 @@ def faults(result: dict[str, Any]) -> list[str]:
         if row["changes_of_a_vip"]:
             found.append(f"{name}: {row['changes_of_a_vip']} changes of a VIP")
         if row["holders_most"] > 1:
-            found.append(f"{name}: {row['holders_most']} holders")
+            found.append(f"SAFETY VIOLATION: {name}: {row['holders_most']} holders")
     return found
 
 

@@ -14,12 +14,13 @@ import sys
 import time
 import zlib
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 from tests.suites import plans, report
 from tests.suites.changed import git
 from tests.suites.runner import ANY_FAILURE, Policy, Runner, results_directory, stored_results
-from tests.suites.suite import FAIL_FAST, Mode, Suite, Verdict
+from tests.suites.suite import FAIL_FAST, VIOLATION, Mode, Result, Suite, Verdict, output_of
 
 CI_MINUTES: Final = 85
 SUITE_LIMIT_S: Final = 170 * 60
@@ -27,13 +28,15 @@ SUITE_LIMIT_S: Final = 170 * 60
 NARROWING: Final = ("SEED", "SEEDS", "INPUTS", "MUTANTS", "FILES", "NEWCOMERS")
 PLANS: Final = {"ci": plans.CI, "long": plans.LONG, "extended": plans.EXTENDED}
 JOBS: Final = PLANS | {"ci": plans.CI_JOBS}
-"""The suites that can be selected by name."""
+"""The suites that the workflows run as separate jobs."""
 
 
 def revision() -> str:
-    """Identify the source: its commit, and any uncommitted changes to tracked files."""
-    commit, changes = git("rev-parse", "--short=10", "HEAD").strip(), git("diff", "HEAD")
-    return f"{commit}-{zlib.crc32(changes.encode()):08x}" if changes else commit
+    """Identify the source: its commit, any changes to tracked files, and new Python files."""
+    commit = git("rev-parse", "--short=10", "HEAD").strip()
+    new = git("ls-files", "--others", "--exclude-standard", "*.py").splitlines()
+    changes = git("diff", "HEAD").encode() + b"".join(Path(file).read_bytes() for file in new)
+    return f"{commit}-{zlib.crc32(changes):08x}" if changes else commit
 
 
 def run_afresh(
@@ -54,10 +57,16 @@ def resume(name: str, suites: Sequence[Suite], *, repeats: bool) -> int:
     final = {Verdict.UNSAFE} if repeats else {Verdict.PASSED, *ANY_FAILURE}
     policy = Policy((), prints_logs=False, suite_limit_s=SUITE_LIMIT_S)
     with results_directory(name, keeps_results=True) as directory:
-        done = {x for x, result in stored_results(directory).items() if result.verdict in final}
-        due = [suite for suite in suites if suite.name not in done]
+        unsafe = {  # a runner that was killed has stored no result
+            suite.name: Result(Verdict.UNSAFE, 0, "in an interrupted run")
+            for suite in suites
+            if VIOLATION.search(output_of(suite, directory))
+        }
+        known = {x: one for x, one in stored_results(directory).items() if one.verdict in final}
+        known = unsafe | known
+        due = [suite for suite in suites if suite.name not in known]
         print(f"{len(due)} of {len(suites)} suites are left to run. Their logs go to {directory}")
-        return report.conclude(suites, Runner(directory, policy).run(due), directory)
+        return report.conclude(suites, Runner(directory, policy).run(due) | known, directory)
 
 
 def main() -> int:
@@ -72,6 +81,9 @@ def main() -> int:
     if options.list:
         print(json.dumps(list(jobs)))
         return 0
+    if options.minutes < 1:
+        parser.error("--minutes must be at least 1")
+    jobs = {suite.name: suite for suite in PLANS[options.plan]} | jobs
     named: dict[str, Suite] = {}
     for pattern in options.suites:
         if not (names := fnmatch.filter(jobs, pattern)):

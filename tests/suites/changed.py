@@ -18,7 +18,7 @@ WHOLE_FILE: Final = "pytestmark"
 
 def git(*words: str) -> str:
     """Raises CalledProcessError."""
-    command = ["git", "-c", f"safe.directory={Path.cwd()}", *words]
+    command = ["git", "-c", f"safe.directory={Path.cwd()}", "-c", "core.quotePath=off", *words]
     return subprocess.check_output(command, text=True, errors="replace", stderr=subprocess.PIPE)
 
 

@@ -18,7 +18,7 @@ CI: Final = (
     Suite("setup", "make setup"),
     Suite("test", "make test", pytest_runs=6),
     # A background suite starts together with the suite above it.
-    Suite("sim", "make sim HOURS=12 ARGS='--minutes 30'", Mode.BACKGROUND),
+    Suite("sim", "make sim HOURS=12", Mode.BACKGROUND),
     Suite("planted", "make planted", Mode.BACKGROUND, pytest_runs=2),
     *(Suite(name, f"make newcomers NEWCOMERS={name} {OMIT}") for name in ("user", "container")),
     # The README's commands above must pass without what these install.

@@ -81,6 +81,7 @@ class Runner:
             while (waiting or self._running) and not self._is_stopping:
                 while suite := next_suite(waiting, [one.suite for one in self._running]):
                     waiting.remove(suite)
+                    self._store(suite, Result(Verdict.STOPPED, 0))  # in case this process dies
                     print(f"==> {suite.name}: {suite.command}"[:200], flush=True)
                     self._running.append(SuiteProcess(suite, self._directory))
                 time.sleep(POLL_S)
@@ -111,12 +112,15 @@ class Runner:
         if self._policy.prints_logs:
             print(process.new_lines(), end="", flush=True)
 
-    def _finish(self, process: SuiteProcess, result: Result) -> None:
-        self._running.remove(process)
-        self._results[process.suite.name] = result
-        self._is_stopping |= result.verdict in self._policy.stops_at
+    def _store(self, suite: Suite, result: Result) -> None:
+        self._results[suite.name] = result
         new = self._directory / f"{RESULTS}.new"
         new.write_text(json.dumps(self._results), encoding="utf-8")
         new.replace(self._directory / RESULTS)
+
+    def _finish(self, process: SuiteProcess, result: Result) -> None:
+        self._running.remove(process)
+        self._is_stopping |= result.verdict in self._policy.stops_at
+        self._store(process.suite, result)
         self._print_log(process)
         print(f"<== {process.suite.name}: {result.verdict}, {result.seconds:.0f} s", flush=True)

@@ -19,13 +19,14 @@ IDLY: Final = ("sh", "-c", 'echo 19 2>&- >/proc/self/autogroup; exec chrt --idle
 """With autogrouping, the session needs a low priority too (see sched(7))."""
 FAIL_FAST: Final = "FAIL_FAST"
 """If this variable is set, the system tests stop at the first failure that cannot be retried."""
-NOT_INHERITED: Final = ("MAKEFLAGS", "MAKELEVEL", "MFLAGS", "ARGS", "MARKER")
+NOT_INHERITED: Final = ("MAKEFLAGS", "MAKELEVEL", "MFLAGS", "ARGS", "MARKER", "PYTEST_ADDOPTS")
 PYTEST_TOTAL: Final = re.compile(r"^\d+ (?:passed|failed).*", re.MULTILINE)
 _LEFT_OUT: Final = re.compile(r"(^|[ ,])[1-9]\d* skipped|^Left out: .* To include", re.MULTILINE)
-_UNSAFE: Final = re.compile(
-    r"^(SAFETY VIOLATION:|UNSAFE:|seed \d+ .*: VIOLATION of |make.* Error 86$)", re.MULTILINE
+VIOLATION: Final = re.compile(
+    r"^((failed: )?SAFETY VIOLATION:|UNSAFE:|[\w.]*SafetyViolation:|seed \d+ .*: VIOLATION of )",
+    re.MULTILINE,
 )
-"""make hides the exit status of a safety violation (harness/safety.py), but prints it."""
+"""How the suites report a safety violation. make hides their exit status."""
 
 
 class Mode(enum.Enum):
@@ -65,7 +66,9 @@ class Result(NamedTuple):
 
 def judge(suite: Suite, status: int, output: str) -> tuple[Verdict, str]:
     if status:
-        return Verdict.UNSAFE if _UNSAFE.search(output) else Verdict.FAILED, f"exit status {status}"
+        return Verdict.UNSAFE if VIOLATION.search(
+            output
+        ) else Verdict.FAILED, f"exit status {status}"
     if suite.pytest_runs and _LEFT_OUT.search(output):
         return Verdict.FAILED, "it left tests out; the line `Left out` has the remedy"
     if (count := len(PYTEST_TOTAL.findall(output))) < suite.pytest_runs:
@@ -78,7 +81,8 @@ def log_of(suite: Suite, directory: Path) -> Path:
 
 
 def output_of(suite: Suite, directory: Path) -> str:
-    return log_of(suite, directory).read_text(encoding="utf-8", errors="replace")
+    log = log_of(suite, directory)
+    return log.read_text(encoding="utf-8", errors="replace") if log.exists() else ""
 
 
 class SuiteProcess:
@@ -97,7 +101,7 @@ class SuiteProcess:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env=environment | {durations.VARIABLE: str(self._durations)},
+                env=environment | {durations.VARIABLE: str(self._durations), "PY_COLORS": "0"},
                 start_new_session=True,
             )
 
@@ -132,6 +136,6 @@ class SuiteProcess:
                 time.sleep(0.05)
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
-        if _UNSAFE.search(output_of(self.suite, self._directory)):
+        if VIOLATION.search(output_of(self.suite, self._directory)):
             return Result(Verdict.UNSAFE, self.seconds, "it was also interrupted")
         return Result(verdict, self.seconds, reason)

@@ -77,6 +77,8 @@ def test_a_resumed_run_repeats_only_the_interrupted_suite_and_remembers_failures
 def test_a_safety_violation_is_not_repeated_even_on_request():
     suites = [shell("a", "echo SAFETY VIOLATION: two holders; false")]
     assert [resume("run", suites, repeats=True) for _ in range(2)] == [1, 1]
+    Path("build/run/results.json").unlink()  # as if the runner had been killed
+    assert resume("run", suites, repeats=False) == 1
     assert started() == ["a"]
 
 
@@ -141,7 +143,9 @@ def test_results_do_not_carry_over_to_an_edited_source():
     commit()
     before = revision()
     write_test("assert False")
-    assert revision() != before
+    edited = revision()
+    Path("test_new.py").write_text("assert False")
+    assert len({before, edited, revision()}) == 3
 
 
 @pytest.mark.slow

@@ -51,6 +51,8 @@ def main(options: argparse.Namespace) -> int:
                 for result in running:
                     results.append(result)
                     print(_report(len(_faults(results)), result), flush=True)
+                    if exit_code([result]) == UNSAFE:
+                        print(f"SAFETY VIOLATION: {result.name}", flush=True)
         finally:
             print(summary(results, time.monotonic() - began))
             if options.json is not None:

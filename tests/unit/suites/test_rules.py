@@ -2,7 +2,6 @@
 
 import pytest
 
-from harness.safety import UNSAFE
 from tests.suites.runner import next_suite
 from tests.suites.suite import Mode, Suite, Verdict, judge
 from tests.suites.summaries import RETRY, Kind, explain, render
@@ -37,7 +36,7 @@ def test_only_the_background_runs_beside_a_suite_with_timeouts(running, waiting,
         (0, "3 passed in 1s\n1 passed, 1 skipped in 2s\n", Verdict.FAILED),
         (0, "3 passed\n1 passed\nLeft out: mypy. To include everything\n", Verdict.FAILED),
         (2, "SAFETY VIOLATION: two holders\n", Verdict.UNSAFE),
-        (2, f"make: *** [Makefile:9: nemesis] Error {UNSAFE}\n", Verdict.UNSAFE),
+        (2, "harness.safety.SafetyViolation: two holders\n", Verdict.UNSAFE),
         (2, "seed 7 (pair fence): VIOLATION of 'never two on'\n", Verdict.UNSAFE),
     ],
 )
