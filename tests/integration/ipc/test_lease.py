@@ -1,6 +1,7 @@
 """A program leads only while the last push that it can read is valid."""
 
 import asyncio
+import logging
 import os
 import pickle
 import pwd
@@ -10,6 +11,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, nullcontext
+from logging.handlers import BufferingHandler
 from pathlib import Path
 from subprocess import PIPE, Popen
 
@@ -266,7 +268,9 @@ def test_a_path_that_cannot_be_right_is_an_error(tmp_path, monkeypatch, name):
         Lease(Path(name)).epoch()
 
 
-def test_a_daemon_that_is_not_running_is_logged_once_and_awaited(tmp_path, monkeypatch, caplog):
+def test_a_daemon_that_is_not_running_is_logged_once_and_awaited(tmp_path, monkeypatch):
+    logged = BufferingHandler(100)
+    monkeypatch.setattr(logging.getLogger("ipc.lease"), "handlers", [logged])
     monkeypatch.chdir(tmp_path)
     path = Path("run", SOCKET)
     with closing(Lease(path, timeout_s=60)) as lease:
@@ -274,7 +278,7 @@ def test_a_daemon_that_is_not_running_is_logged_once_and_awaited(tmp_path, monke
         path.parent.mkdir()
         assert not lease
         assert lease.error
-        assert len(caplog.records) == 1
+        assert len(logged.buffer) == 1
         with Served(path, Leader(DISARMED)):
             assert (lease.epoch(), lease.error) == (None, None)
 

@@ -118,12 +118,13 @@ def test_a_manager_that_wants_no_pings_gets_the_status_only(
 
 
 def test_every_exit_ends_systemds_watchdog_before_its_first_wait(manager, tmp_path, monkeypatch):
-    def wait():
+    def wait(_sleep):
         raise InterruptedError
 
     monkeypatch.setattr(machine, "policy_of", lambda _: SimpleNamespace(stop_timeout_ns=SECOND))
     prepared = SimpleNamespace(supervisor=SystemdNotifier(environment(tmp_path)))
-    exiting = SimpleNamespace(_prepared=prepared, _plan=None, reloads=SimpleNamespace(stop=wait))
+    hardware = SimpleNamespace(finish_disarming=wait)
+    exiting = SimpleNamespace(_prepared=prepared, _plan=None, _warn_if=None, hardware=hardware)
     with pytest.raises(InterruptedError):
         machine.Machine.close(exiting)
     assert manager.recv(100) == b"STOPPING=1\nEXTEND_TIMEOUT_USEC=7000000"
