@@ -110,7 +110,7 @@ CHECK_PARTS := mypy shellcheck conventions unit-1 unit-2
 UNIT_1 := $(addprefix tests/unit/watchdog/,core resources/postgresql/rules resources/services/rules)
 # The seed of the test order is in the command line, so a failed part can be repeated.
 # Nothing uses the global generator of `random`, so it is not reseeded for each test.
-PYTEST = $(PY) -m pytest -q -p no:logging --randomly-seed=$(strip $(shell od -An -N2 -tu2 /dev/urandom)) \
+PYTEST = $(PY) -m pytest -q --randomly-seed=$(strip $(shell od -An -N2 -tu2 /dev/urandom)) \
 	--randomly-dont-reset-seed -m "not slow" --left-out=$(LEFT_OUT) $(HUNG) $(ARGS)
 # Runs a command, and then in a user namespace those of its tests that can run only there.
 WHERE_PERMITTED := $(PY) -m tests.needs run $(LEFT_OUT)
