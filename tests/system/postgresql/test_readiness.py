@@ -268,9 +268,21 @@ def test_a_rule_that_was_not_reloaded_and_its_missing_map_are_warnings(pair) -> 
     with pair.configured("b", ""):
         pair.expect()
         file.write_text(f"{before}local all app peer map=absent\n")
-        os.utime(file, (0, file.stat().st_mtime + 1))  # the server sees only whole seconds
         pair.expect_warnings("b ident_invalid", "b reload_pending")
         file.write_text(before)
+
+
+def test_an_edit_in_the_second_of_a_reload_does_not_count_as_loaded(pair) -> None:
+    file = pair.servers.data("b") / "pg_hba.conf"
+    before = file.read_text()
+    with pair.configured("b", ""):
+        pair.expect()
+        loaded_s = float(pair.servers.ask("b", "select extract(epoch from pg_conf_load_time())"))
+        file.write_text(f"{before}local all app reject\n")
+        os.utime(file, (0, loaded_s + 0.001))
+        pair.expect_warnings("b reload_pending")
+        file.write_text(before)
+        pair.expect_warnings()
 
 
 @pytest.mark.postgresql_min(15)

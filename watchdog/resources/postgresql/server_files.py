@@ -66,8 +66,9 @@ SELECT line_number, CASE WHEN error NOT LIKE '%cannot match%' THEN error END,
 FROM pg_hba_file_rules
 """
 HBA_LOADED: Final = """
-SELECT pg_conf_load_time(),
-       (pg_stat_file(current_setting('hba_file'))).modification <= pg_conf_load_time()
+SELECT path, extract(epoch FROM pg_conf_load_time()),
+       extract(epoch FROM (pg_stat_file(path)).modification)
+FROM current_setting('hba_file') path
 """
 MAPPINGS: Final = "SELECT line_number, error, map_name FROM pg_ident_file_mappings"
 MAPPINGS_SINCE: Final = 15
@@ -156,8 +157,9 @@ class AccessFiles:
         if error or not rules:
             return [latent.HBA_INVALID.report(error=error or "it has no rules")]
         found, digest = [], hash(tuple(row[3] for row in rules))
-        loaded_at, is_loaded = await session.ask(HBA_LOADED)
-        if is_loaded == "t":
+        ((path, loaded_at, modified_at),) = await session.rows(HBA_LOADED)
+        is_known = self._loaded == (loaded_at, digest)
+        if is_known or await _predates(session, path, modified_at, loaded_at):
             self._loaded = loaded_at, digest
         elif self._loaded[0] == loaded_at and self._loaded[1] != digest == self._last:
             found.append(latent.RELOAD_PENDING.report())
@@ -171,6 +173,19 @@ class AccessFiles:
         return found
 
 
+async def _predates(session: PgSession, path: str, modified_at: str, at: str) -> bool:
+    """Compare two Unix times. `pg_stat_file` has rounded that of the file down to a second."""
+    age_s = float(at) - float(modified_at)
+    if 0 <= age_s < 1:
+        return await _does_not_match(session, path, f"-newermt @{float(at)}")
+    return age_s > 0
+
+
+async def _does_not_match(session: PgSession, path: str, expression: str) -> bool:
+    found = f"PATH=$PATH:/usr/bin:/bin find -L {shlex.quote(path)} {expression} 2>/dev/null"
+    return await _succeeds(session, f'test -z "$({found})"')
+
+
 async def contents(session: PgSession, path: str) -> bytes:
     (encoded,) = await session.ask(f"SELECT encode(pg_read_binary_file({literal(path)}), 'hex')")
     return bytes.fromhex(encoded or "")
@@ -178,9 +193,7 @@ async def contents(session: PgSession, path: str) -> bytes:
 
 async def is_private(session: PgSession, key: str) -> bool:
     """Return False if others have access to a key. Only a key of root may be group-readable."""
-    exposed = "-perm /037 -o -perm /040 ! -user 0"
-    found = f"PATH=$PATH:/usr/bin:/bin find -L {shlex.quote(key)} {exposed} 2>/dev/null"
-    return await _succeeds(session, f'test -z "$({found})"')
+    return await _does_not_match(session, key, "-perm /037 -o -perm /040 ! -user 0")
 
 
 async def can_write(session: PgSession, directory: str) -> bool:
