@@ -4,7 +4,7 @@ The servers ask for no password. Each has the name of its node, as `cluster_name
 `synchronous_standby_names`.
 """
 
-import subprocess
+import socket
 import time
 from pathlib import Path
 from typing import Final
@@ -12,9 +12,11 @@ from typing import Final
 from harness.deadlines import expect_in_time
 from harness.fleet import PATIENCE_S, Fleet
 from harness.hosts import Hosts
-from harness.postgresql import AS_OWNER, Instance, make_directory, postgresql, psql, run_as_owner
+from harness.postgresql import AS_OWNER, Instance, make_directory, postgresql, run_as_owner
 from harness.safety import expect_rows, expect_safe
+from harness.sql_client import run_sql
 from watchdog.cli.demo.lab import SUBNET, VIP
+from watchdog.cli.demo.observer import inside
 
 PROBE_S: Final = 5.0
 SETTINGS: Final = """
@@ -136,19 +138,19 @@ class Databases:
 
     def ask(self, address: str, question: str) -> str:
         """Ask from the client's machine. Returns the answer, or "" if there is none."""
-        return self._psql(address, question, PATIENCE_S) or ""
+        return self._run_sql(address, question, PATIENCE_S) or ""
 
     def try_query(self, address: str, sql: str) -> str | None:
         """Return the result, or None if the server does not give one soon."""
         try:
-            return self._psql(address, sql, PROBE_S)
-        except subprocess.TimeoutExpired:
+            return self._run_sql(address, sql, PROBE_S)
+        except TimeoutError:
             return None
 
     def query(self, address: str, sql: str) -> str:
         """Repeat a query until it succeeds, so that a failure is never taken for an empty table."""
         deadline = time.monotonic() + PATIENCE_S
-        while (result := self._psql(address, sql, PATIENCE_S)) is None:
+        while (result := self._run_sql(address, sql, PATIENCE_S)) is None:
             expect_in_time(time.monotonic() < deadline, f"no result from {address} for: {sql}")
             time.sleep(0.1)
         return result
@@ -170,12 +172,7 @@ class Databases:
         if self.is_lossless and (found := self.try_query(VIP, "select n from rows")) is not None:
             expect_rows(acknowledged, map(int, found.split()))
 
-    def _psql(self, address: str, question: str, timeout_s: float) -> str | None:
-        asked = subprocess.run(
-            self._hosts.as_client(*psql(f"host={address} connect_timeout=1", question)),
-            capture_output=True,
-            text=True,
-            timeout=timeout_s,
-            check=False,
-        )
-        return asked.stdout.strip() if asked.returncode == 0 else None
+    def _run_sql(self, address: str, question: str, timeout_s: float) -> str | None:
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        with inside(self._hosts.lab.network, lambda: socket.socket(family)) as connection:
+            return run_sql(connection, address, question, timeout_s)

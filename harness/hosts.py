@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from harness import leftovers
+from harness import fork_server, leftovers
 from harness.deadlines import PacedInterrupt
 from harness.lab import FaultLab
 from harness.release import use_release
@@ -62,7 +62,8 @@ class Hosts:
         for key in ("cluster", "tables"):
             options[key] = options.get(key, "").replace("{shared}", str(self.folder))
         layout = ClusterLayout({name: self.address(name) for name in self.names}, **options)
-        daemons = DemoCluster(self.folder, layout, self.lab, self.interrupt)
+        kind = fork_server.ForkingCluster if os.environ.get(fork_server.VARIABLE) else DemoCluster
+        daemons = kind(self.folder, layout, self.lab, self.interrupt)
         if release:
             use_release(daemons, release)
         return daemons

@@ -13,6 +13,11 @@ _HEAD: Final = struct.Struct("!ci")
 _LENGTH: Final = struct.Struct("!i")
 _COLUMNS: Final = struct.Struct("!h")
 _VERSION: Final = 3 << 16
+HEAD_SIZE: Final = _HEAD.size
+AUTHENTICATION: Final = b"R"
+"""Its body is zero if the login has succeeded."""
+ERROR: Final = b"E"
+READY: Final = b"Z"
 ROW: Final = b"D"
 COMPLETE: Final = b"C"
 GOODBYE: Final = _HEAD.pack(b"X", _LENGTH.size)
@@ -53,13 +58,13 @@ def is_complete(data: bytes) -> bool:
 def last_column(data: bytes) -> str | None:
     """The last column of the first row, or None while there is no row."""
     row = next((body for kind, body in packets(data) if kind == ROW), None)
-    if row is None:
-        return None
-    (columns,) = _COLUMNS.unpack_from(row)
-    at, value = _COLUMNS.size, b""
-    for _ in range(columns):
-        (length,) = _LENGTH.unpack_from(row, at)
-        at += _LENGTH.size
-        value = row[at : at + max(length, 0)]
-        at += max(length, 0)
-    return value.decode(errors="replace")
+    return None if row is None else ["", *columns(row)][-1]
+
+
+def columns(row: bytes) -> Iterator[str]:
+    """The values in the body of a DataRow. NULL is empty."""
+    at = _COLUMNS.size
+    for _ in range(*_COLUMNS.unpack_from(row)):
+        start = at + _LENGTH.size
+        at = start + max(*_LENGTH.unpack_from(row, at), 0)
+        yield row[start:at].decode(errors="replace")

@@ -17,6 +17,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from harness import compile_cache
 from harness.processes import REPOSITORY
 from watchdog.cli.demo.scenario import DemoCluster
 
@@ -93,12 +94,17 @@ def _compiled(commit: str) -> Path:
     return directory
 
 
+def _dependencies() -> str:
+    """The lines of a .pth file that gives an environment the libraries of this one."""
+    return f"{sysconfig.get_path('purelib')}\n{compile_cache.start_lines()}"
+
+
 def use_release(daemons: DemoCluster, commit: str) -> None:
     """Install `commit` in a virtual environment, and run all daemons and commands from there."""
     environment = daemons.folder / "venv"
     venv.create(environment, symlinks=True)
     (libraries,) = environment.glob("lib/*/site-packages")
-    (libraries / "dependencies.pth").write_text(sysconfig.get_path("purelib"), encoding="utf-8")
+    (libraries / "dependencies.pth").write_text(_dependencies(), encoding="utf-8")
     install(commit, libraries)
     command, python = daemons.command, str(environment / "bin/python")
 
@@ -120,7 +126,7 @@ class ReleasedNodes:
             venv.create(environment, symlinks=True)
             (environment / "source").symlink_to(self.source)
             (libraries,) = environment.glob("lib/*/site-packages")
-            paths = f"{environment / 'source'}\n{sysconfig.get_path('purelib')}\n"
+            paths = f"{environment / 'source'}\n{_dependencies()}"
             (libraries / "quorumdog.pth").write_text(paths, encoding="utf-8")
         command = cluster.command
         cluster.command = lambda name, *arguments: [  # type: ignore[method-assign]

@@ -16,10 +16,11 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import IO, Final
 
+from harness import compile_cache, fork_server
 from harness.deadlines import SHORT_STALL_MS
 from harness.processes import REPOSITORY
 from harness.release import compile_packages
@@ -120,13 +121,17 @@ def main() -> int:
     parser.add_argument(
         "--shard", type=int, nargs=2, default=(1, 1), metavar="N", help="`2 3`: the second third"
     )
+    parser.add_argument("--fast-start", action="store_true", help="compile cache and fork server")
     own, options = parser.parse_known_args()
     if own.lanes < 1:
         parser.error("--lanes must be at least 1")
     if not 1 <= own.shard[0] <= own.shard[1]:
         parser.error("--shard takes a number from 1 to COUNT, and then COUNT")
     compile_packages(REPOSITORY)
-    with tempfile.TemporaryDirectory() as claims:
+    if own.fast_start:
+        os.environ[fork_server.VARIABLE] = "1"
+    cache = compile_cache.installed() if own.fast_start else nullcontext()
+    with cache, tempfile.TemporaryDirectory() as claims:
         shared = [*(own.only or (str(FOLDER), str(NEMESIS))), f"--claims={claims}"]
         shared += ["--shard", *map(str, own.shard)]
         shared += ["--fail-fast"] if os.environ.get(FAIL_FAST) else []

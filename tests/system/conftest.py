@@ -14,6 +14,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from harness import fork_server
 from tests.integration.namespaces import private_network
 from tests.support import REPOSITORY
 from tests.system.failures import FailureClassifier
@@ -45,6 +46,13 @@ def pytest_configure(config: pytest.Config) -> None:
     if claims := config.getoption("--claims", None):
         queue = FileQueue(claims, config.getoption("--lane"), config.getoption("--shard"))
         config.pluginmanager.register(queue)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _fork_server() -> None:
+    """Start it before any test changes what it would inherit."""
+    if os.environ.get(fork_server.VARIABLE):
+        fork_server.start()
 
 
 @pytest.fixture(scope="module", autouse=True)
