@@ -39,11 +39,13 @@ parts = $(if $(filter-out $(OMIT),$1),$(MAKE) --no-print-directory --jobs --outp
 help: ## list these commands
 	@sed -n 's/^\([a-z]*\):.*## /\1|/p' $(MAKEFILE_LIST) | awk -F'|' '{printf "make %-10s %s\n", $$1, $$2}'
 
+# Only the daemon's libraries are compiled in advance: its unprivileged processes cannot store bytecode.
 $(STAMP): requirements.lock requirements-dev.lock pyproject.toml packaging/prerequisites.sh
 	@sh packaging/prerequisites.sh $(PYTHON) venv
 	@echo "Setting up $(VENV) from the lock files"
 	@test -x $(PY) || $(PYTHON) -m venv $(VENV)
-	@$(PY) -m pip install -q --disable-pip-version-check --require-hashes \
+	@$(PY) -m pip install -q --disable-pip-version-check --require-hashes -r requirements.lock
+	@$(PY) -m pip install -q --disable-pip-version-check --require-hashes --no-compile \
 		-r requirements.lock -r requirements-dev.lock
 	@$(PY) -m pip install -q --disable-pip-version-check --no-deps --no-build-isolation \
 		--config-settings editable_mode=compat -e .
@@ -150,9 +152,14 @@ part-simulation::
 part-promises::
 	$(WHERE_PERMITTED) $(PY) -m tests.system --lanes $(JOBS) -m promise --left-out=$(LEFT_OUT)
 
-slow: $(STAMP) ## the tests that take more than a second of CPU time, or need real agents
+slow: slow-rules slow-others ## the tests that take more than a second of CPU time, or need real agents
+
+slow-rules:: $(STAMP)
+	$(PY) -m pytest -q -m slow -n $(JOBS) --dist worksteal $(UNIT_1) $(HUNG) $(ARGS)
+
+slow-others:: $(STAMP)
 	@sh packaging/prerequisites.sh $(PYTHON) agents
-	$(PY) -m pytest -q -m slow $(FAST) $(HUNG) $(ARGS)
+	$(PY) -m pytest -q -m slow $(FAST) $(addprefix --ignore=,$(UNIT_1)) $(HUNG) $(ARGS)
 
 fix: $(STAMP) ## format, apply safe fixes, regenerate the state diagrams and reference tables
 	$(VENV)/bin/ruff format .
@@ -200,7 +207,7 @@ golden: $(STAMP) ## rewrite the scenarios' output: review the diff, explain it i
 
 system: $(VENV)/.providers ## real processes in network namespaces (as root; MARKER=postgresql selects some)
 	@sh packaging/prerequisites.sh $(PYTHON) network system bgp
-	$(PY) -m tests.system -m "$(MARKER)" $(ARGS)
+	$(PY) -m tests.system --fast-start -m "$(MARKER)" $(ARGS)
 
 boot: $(VENV)/.providers ## the unit under a real systemd, in namespaces (as root)
 	@sh packaging/prerequisites.sh $(PYTHON) network system agents services deb packages
@@ -219,7 +226,7 @@ databases: $(STAMP) ## the PostgreSQL tests on VERSIONS="13 15 17 18" (as root; 
 	@set -e; for version in $(VERSIONS); do \
 		echo "PostgreSQL $$version"; export POSTGRESQL=$(CACHE)/postgresql-$$version; \
 		sh tests/system/install_postgresql.sh $$POSTGRESQL $$version; \
-		$(PY) -m tests.system -m "$(or $(MARKER),postgresql)" $(ARGS); \
+		$(PY) -m tests.system --fast-start -m "$(or $(MARKER),postgresql)" $(ARGS); \
 	done
 
 # What `long` and `databases` would install between their tests. .ci/run makes these in parallel.

@@ -19,8 +19,8 @@ INDIRECT = {"all", "long", "extended", "check", "demo", "install", "uninstall", 
 
 def test_every_make_target_with_tests_is_in_a_plan():
     planned = {suite.command.split()[1] for suite in (*plans.CI, *plans.EXTENDED)}
-    targets = set(re.findall(r"^((?:fetch-)?[a-z]+):", MAKEFILE, re.MULTILINE))
-    assert planned == targets - TOOLS - INDIRECT - {"fetch-system"}
+    targets = set(re.findall(r"^((?:fetch-|slow-)?[a-z]+):", MAKEFILE, re.MULTILINE))
+    assert planned == targets - TOOLS - INDIRECT - {"fetch-system", "slow"}
 
 
 @pytest.mark.parametrize("plan", [plans.CI, plans.CI_JOBS, plans.LONG, plans.EXTENDED])

@@ -10,6 +10,8 @@ SYSTEM_SHARDS: Final = 3
 OMIT: Final = "OMIT='mypy unit-1 scenarios simulation'"
 """These parts cannot depend on privileges."""
 SYSTEM: Final = "make system MARKER='not promise'"
+SIM: Final = "make sim ARGS='--minutes 30'"
+"""After that time, a busy machine stops at 40 % of the hours, and reports how many it has run."""
 
 # The diagram renderer has no other Linux build.
 DOCS: Final = [Suite("docs", "make docs", Mode.TOGETHER)] * (platform.machine() == "x86_64")
@@ -18,15 +20,16 @@ CI: Final = (
     Suite("setup", "make setup"),
     Suite("test", "make test", pytest_runs=6),
     # A background suite starts together with the suite above it.
-    Suite("sim", "make sim HOURS=12", Mode.BACKGROUND),
     Suite("planted", "make planted", Mode.BACKGROUND, pytest_runs=2),
+    Suite("sim", f"{SIM} HOURS=12", Mode.BACKGROUND),
     *(Suite(name, f"make newcomers NEWCOMERS={name} {OMIT}") for name in ("user", "container")),
     # The README's commands above must pass without what these install.
     Suite("fetch-packages", "make fetch-packages", Mode.TOGETHER),
     Suite("fetch-libraries", f"make fetch-libraries VERSIONS={POSTGRESQL[-1]}", Mode.TOGETHER),
     *DOCS,
+    Suite("slow-rules", "make slow-rules", Mode.TOGETHER, pytest_runs=1),
     Suite("fuzz", "make fuzz INPUTS=20000"),
-    Suite("slow", "make slow", pytest_runs=1),
+    Suite("slow-others", "make slow-others", pytest_runs=1),
     Suite(
         "databases",
         f"make databases VERSIONS={POSTGRESQL[-1]} MARKER=postgresql_short",
@@ -46,7 +49,7 @@ CI_JOBS: Final = (
 
 LONG: Final = (
     Suite("planted", "make planted", Mode.BACKGROUND),
-    Suite("sim", "make sim ARGS='--minutes 30'", Mode.BACKGROUND),
+    Suite("sim", SIM, Mode.BACKGROUND),
     Suite("slow", "make slow"),
     Suite("fuzz", "make fuzz"),
     Suite("system", SYSTEM),
