@@ -1,7 +1,7 @@
 """Tells a mistake in a client's path or permissions from a daemon that is not running yet.
 
 A program may start before the daemon, and must outlive its restarts. So only evidence counts as a
-mistake. A missing directory is none: it does not exist until the daemon's first start after boot.
+mistake. A missing directory is not evidence: the daemon creates it at its first start after boot.
 """
 
 import errno

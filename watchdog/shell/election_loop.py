@@ -24,6 +24,7 @@ from watchdog.core import effects
 from watchdog.core.effects import Effect
 from watchdog.core.events import Event, GuardianLost, Stalled, Ticked
 from watchdog.core.members.membership import Membership
+from watchdog.core.messages import Release
 from watchdog.core.status import StatusSummary
 from watchdog.history.recording import RecordedStart, Recorder
 from watchdog.log.writer import LogWriter
@@ -297,7 +298,7 @@ class ElectionLoop:
         self._executor: EffectExecutor | None = None
         self._recorder: Recorder | None = None
         self._after_step: Callable[[Event, tuple[Effect, ...]], None] = lambda *_: None
-        self._after_idle_step: Callable[[], None] = lambda: None
+        self._update_leases: Callable[[], None] = lambda: None
         self._exit: asyncio.Future[int] | None = None
         self._timer = -1
         self._armed_ns = 0
@@ -314,10 +315,10 @@ class ElectionLoop:
         executor: EffectExecutor,
         recorder: Recorder | None,
         after_step: Callable[[Event, tuple[Effect, ...]], None],
-        after_idle_step: Callable[[], None] = lambda: None,
+        update_leases: Callable[[], None] = lambda: None,
     ) -> None:
         self._executor, self._recorder, self._after_step = executor, recorder, after_step
-        self._after_idle_step = after_idle_step
+        self._update_leases = update_leases
 
     async def run(self) -> int:
         """Handle events and timers in callbacks of the event loop; return the exit code.
@@ -392,8 +393,10 @@ class ElectionLoop:
             self._recorder.add(now, event, outcome)
         assert self._executor is not None
         for effect in outcome:
+            if isinstance(effect, effects.Send) and isinstance(effect.message, Release):
+                self._update_leases()  # a peer may lead next, even if this process freezes now
             self._executor.perform(effect)
         if self.node.was_idle:
-            self._after_idle_step()
+            self._update_leases()
         else:
             self._after_step(event, outcome)

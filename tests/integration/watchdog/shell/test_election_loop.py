@@ -2,14 +2,18 @@
 
 import asyncio
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from tests.support import at
+from tests.unit.watchdog.core.rig import Rig
 from tests.unit.watchdog.shell.samples import plan
-from watchdog.core.effects import Effect, Exit
+from watchdog.child.packets import Escalate, HookEnded, Off
+from watchdog.core.effects import Effect, Exit, Send
 from watchdog.core.events import Command, CommandReceived, Event, Ticked
+from watchdog.core.messages import Release
 from watchdog.history.recording import RecordedStart
 from watchdog.shell.election_loop import BURST, SLEEP_MAX_NS, ElectionLoop
 from watchdog.shell.inbox import Inbox
@@ -56,6 +60,29 @@ def test_a_timer_that_is_always_due_does_not_block_other_events() -> None:
     assert election.turn() is not None
     assert steps[:2] == [Ticked(), stop]
     assert performer.effects
+
+
+def test_lease_clients_learn_of_the_end_before_a_peer_gets_the_release(monkeypatch) -> None:
+    """If the guardian has removed the VIPs unasked, one step does both. A freeze can split it."""
+    rig, order = Rig(), []
+    (escalation,) = (one for one in rig.advance(3000) if isinstance(one, Escalate))
+    rig.step(HookEnded(escalation.n, ok=True, detail=""))
+    assert rig.node.summary().armed_epoch
+    monkeypatch.setattr(clock, "now", lambda: rig.now)
+    monkeypatch.setattr(clock, "boot_ns", lambda: rig.now.boot_ns)
+
+    def perform(effect):
+        if isinstance(effect, Send) and isinstance(effect.message, Release):
+            order.append("released")
+
+    def push(*_):
+        order.append("armed" if election.summary().armed_epoch else "disarmed")
+
+    election = ElectionLoop(SimpleNamespace(node=lambda: rig.node), Inbox(), FakeTicks())
+    election.begin(SimpleNamespace(perform=perform, exit_code=None), None, push, push)
+    election.inbox.put_local(Off(escalation.n, "the VIP cannot be restored"))
+    election.turn()
+    assert order[:2] == ["disarmed", "released"]
 
 
 class FakeNode:
