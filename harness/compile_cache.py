@@ -1,8 +1,8 @@
 """Compiles once what Python would compile in every process, because no .pyc file holds it.
 
 The system tests start thousands of processes, and this takes a quarter of each start. The processes
-run the same code with and without the cache. `make test`, the benchmarks and the tests of installed
-packages do not use it.
+run the same code with and without the cache, but their first garbage collection is later. While the
+cache is installed, it also applies to other runs in the same virtual environment.
 """
 
 import _sre  # type: ignore[import-not-found]
@@ -73,6 +73,9 @@ def record(modules: Iterable[str]) -> Entries:
 @contextmanager
 def installed(site: Path = SITE, modules: Iterable[str] = PROGRAMS) -> Iterator[None]:
     """Let each `python -I` of this environment use the cache, while this process lives."""
+    for file in site.glob(f"{PREFIX}*"):  # a killed run leaves its files
+        if not Path("/proc", file.stem.removeprefix(PREFIX)).exists():
+            file.unlink(missing_ok=True)
     name = f"{PREFIX}{os.getpid()}"
     entries, hook, start = (site / f"{name}.{suffix}" for suffix in ("bin", "pyc", "pth"))
     try:

@@ -4,6 +4,7 @@ The servers ask for no password. Each has the name of its node, as `cluster_name
 `synchronous_standby_names`.
 """
 
+import signal
 import socket
 import time
 from pathlib import Path
@@ -59,7 +60,8 @@ class Databases:
         def argv(name: str) -> list[str]:
             return [*AS_OWNER, postgresql("postgres"), "-D", str(self.data(name))]
 
-        self.fleet = Fleet(hosts, argv, self.name_at)
+        # During a smart shutdown, the daemons would begin a failover that no test looks at.
+        self.fleet = Fleet(hosts, argv, self.name_at, signal.SIGQUIT)
 
     def data(self, name: str) -> Path:
         """The data directory of a node."""

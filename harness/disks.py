@@ -9,7 +9,8 @@ import fcntl
 import os
 import struct
 import subprocess
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +21,17 @@ PIECE: Final = 1 << 16
 _MODE: Final = 0o700
 EXT4_IOC_SHUTDOWN: Final = 0x8004587D
 EXT4_GOING_FLAGS_NOLOGFLUSH: Final = 2
+
+
+@contextmanager
+def mounted(path: Path, size: str) -> Iterator[None]:
+    """Mount a tmpfs. A disk needs several seconds to flush and to delete a data directory."""
+    path.mkdir(exist_ok=True)
+    run(["mount", "-t", "tmpfs", "-o", f"size={size},mode=755", "none", str(path)])
+    try:
+        yield
+    finally:
+        run(["umount", "-l", str(path)])
 
 
 class Disk:

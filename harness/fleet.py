@@ -19,7 +19,10 @@ Mend = Callable[[], None]
 class Fleet:
     """Runs a program on each node. `ask(address)` returns the node that answers there, or ""."""
 
-    def __init__(self, hosts: Hosts, argv: Argv, ask: Ask) -> None:
+    def __init__(
+        self, hosts: Hosts, argv: Argv, ask: Ask, end_signal: int = signal.SIGTERM
+    ) -> None:
+        self._end_signal = end_signal
         self._hosts = hosts
         self._argv = argv
         self.ask = ask
@@ -84,7 +87,7 @@ class Fleet:
     def end(self) -> None:
         """Kill everything that is left."""
         for name in list(self._running):
-            self.stop(name)
+            self.stop(name, self._end_signal)
 
     # --- faults: each returns the function that undoes it
 

@@ -59,6 +59,7 @@ def inheritance() -> object:
         [(own / name).read_bytes() for name in ("limits", "cgroup")],
         (own / "ns/mnt").readlink(),
         os.nice(0),
+        threading.get_ident(),  # another thread may have its own seccomp filter (slow_disk.py)
         os.environ | {"PYTEST_CURRENT_TEST": ""},
     )
 
@@ -83,8 +84,9 @@ def _enter(host: Host) -> None:
     if host.mounts_sys:  # as ip-netns(8) does, so that /sys shows the namespace's interfaces
         call("unshare", CLONE_NEWNS)
         call("mount", b"", b"/", None, MS_RSLAVE, None)
-        call("umount2", b"/sys", MNT_DETACH)
-        call("mount", host.namespace.name.encode(), b"/sys", b"sysfs", 0, None)
+        is_locked = libc.umount2(b"/sys", MNT_DETACH) != 0  # in a user namespace
+        flags = os.statvfs("/sys").f_flag & os.ST_RDONLY if is_locked else 0
+        call("mount", host.namespace.name.encode(), b"/sys", b"sysfs", flags, None)
 
 
 def _run(host: Host, arguments: Sequence[str], log: Path) -> None:

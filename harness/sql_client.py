@@ -6,6 +6,7 @@ The tests poll servers thousands of times, and starting `psql` costs more than t
 import socket
 import time
 from contextlib import suppress
+from ipaddress import ip_address
 from typing import Final
 
 from harness import pgwire
@@ -25,7 +26,7 @@ def run_sql(connection: socket.socket, address: str, sql: str, timeout_s: float)
     host, _, port = address.partition(" port=")
     try:
         connection.settimeout(CONNECT_S)
-        connection.connect((host, int(port or PORT)))
+        connection.connect((str(ip_address(host)), int(port or PORT)))
         _exchange(connection, pgwire.start_up(USER, USER), began_s + CONNECT_S)
     except OSError:
         return None

@@ -20,6 +20,7 @@ from harness import pgwire
 from harness.postgresql import PORT, USER
 from harness.processes import HelperProcess
 from tests.nemesis.rows import Outcome, RowOrigin, Write
+from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.observer import inside, now_ns
 
 CONNECT_S: Final = 0.3
@@ -62,6 +63,10 @@ class Refused(Exception):  # noqa: N818 - no error of this program
     """The server was reachable but rejected the row."""
 
 
+class ReadOnly(Refused):
+    """The server is read-only, and its session is ready for the next row."""
+
+
 class Client:
     """One connection at a time, and one row at a time."""
 
@@ -81,6 +86,10 @@ class Client:
             line.settimeout(ANSWER_S)
             line.sendall(pgwire.question(INSERT.format(number=number)))
             outcome, place = result(_until_ready(line))
+        except ReadOnly:
+            outcome = Outcome.REFUSED
+            if self._target.host != VIP:  # this session can write as soon as its server is promoted
+                return Write(number, sent_ns, now_ns(), outcome, None)
         except Refused:
             outcome = Outcome.REFUSED
         except (OSError, ValueError):
@@ -144,11 +153,20 @@ def _until_ready(line: socket.socket) -> list[tuple[bytes, bytes]]:
         for kind, body in packets:
             # PgBouncer reports a lost server connection as 08P01; the row may be committed.
             if kind == b"E" and b"SERROR\0" in body and b"C08P01\0" not in body:
-                raise Refused(body.decode(errors="replace"))
+                is_usable = b"C25006\0" in body and _becomes_ready(line, data)
+                raise (ReadOnly if is_usable else Refused)(body.decode(errors="replace"))
         if packets and packets[-1][0] == b"Z":
             return packets
         if not more:
             raise ConnectionResetError("closed")
+
+
+def _becomes_ready(line: socket.socket, data: bytes) -> bool:
+    """PostgreSQL sends an error at once, and ReadyForQuery after the rollback."""
+    with suppress(OSError):
+        while pgwire.READY not in dict(pgwire.packets(data)) and (more := line.recv(65536)):
+            data += more
+    return pgwire.READY in dict(pgwire.packets(data))
 
 
 def result(packets: Sequence[tuple[bytes, bytes]]) -> tuple[Outcome, RowOrigin | None]:

@@ -11,7 +11,7 @@ OMIT: Final = "OMIT='mypy unit-1 scenarios simulation'"
 """These parts cannot depend on privileges."""
 SYSTEM: Final = "make system MARKER='not promise'"
 SIM: Final = "make sim ARGS='--minutes 30'"
-"""After that time, a busy machine stops at 40 % of the hours, and reports how many it has run."""
+"""It stops after that time, once at least 40 % of the hours are simulated."""
 
 # The diagram renderer has no other Linux build.
 DOCS: Final = [Suite("docs", "make docs", Mode.TOGETHER)] * (platform.machine() == "x86_64")

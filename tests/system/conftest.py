@@ -15,6 +15,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from harness import fork_server
+from harness.disks import mounted
 from tests.integration.namespaces import private_network
 from tests.support import REPOSITORY
 from tests.system.failures import FailureClassifier
@@ -124,7 +125,7 @@ def _is_new_enough(python: str) -> bool:
 def make_servers():
     """Make PostgreSQL servers on loopback, with extra settings and options of initdb."""
     made = []
-    with TemporaryDirectory(prefix="quorumdog-test-") as folder:
+    with TemporaryDirectory(prefix="quorumdog-test-") as folder, mounted(Path(folder), "16g"):
 
         def make(more="", *options):
             made.append(Servers(Path(folder), more, options))

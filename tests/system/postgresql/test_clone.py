@@ -10,6 +10,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from harness.disks import mounted
 from harness.postgresql import Instance, make_directory, postgresql
 from tests.system.postgresql.servers import PATIENCE_S, Servers, wait
 from tests.system.postgresql.test_admin import ROWS, diverged
@@ -101,18 +102,6 @@ def replication_role(servers):
     hba.write_text(f"host all,replication repl 127.0.0.0/8 md5\n{hba.read_text()}")
     servers.ask("a", "select pg_reload_conf()")
     return {"login": "user=repl", "password": "se:cret"}
-
-
-@contextmanager
-def mounted(path, size):
-    path.mkdir(exist_ok=True)
-    subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", f"size={size},mode=755", "none", path], check=True
-    )
-    try:
-        yield
-    finally:
-        subprocess.run(["umount", "-l", path], check=True)
 
 
 @pytest.fixture
