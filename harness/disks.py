@@ -25,7 +25,7 @@ EXT4_GOING_FLAGS_NOLOGFLUSH: Final = 2
 
 @contextmanager
 def mounted(path: Path, size: str) -> Iterator[None]:
-    """Mount a tmpfs. A disk needs several seconds to flush and to delete a data directory."""
+    """Mount a tmpfs. A disk needs several seconds to flush and to delete thousands of files."""
     path.mkdir(exist_ok=True)
     run(["mount", "-t", "tmpfs", "-o", f"size={size},mode=755", "none", str(path)])
     try:

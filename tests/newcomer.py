@@ -19,6 +19,7 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from harness.disks import mounted
 from tests.suites import durations
 from tests.support import REPOSITORY
 
@@ -140,7 +141,11 @@ def main() -> None:
     if len(sys.argv) < 2 or sys.argv[1] not in NEWCOMERS:
         sys.exit(f"usage: python -m tests.newcomer {'|'.join(NEWCOMERS)} [VARIABLE=VALUE...]")
     newcomer = NEWCOMERS[sys.argv[1]]
-    with tempfile.TemporaryDirectory(prefix="quorumdog-newcomer-") as home:
+    with (
+        tempfile.TemporaryDirectory(prefix="quorumdog-newcomer-") as home,
+        mounted(Path(home), "4g"),
+    ):
+        Path(home).chmod(0o700)
         clone = Path(home, "my projects", "quorumdog")
         git = ["git", "-c", "safe.directory=*", "clone", "--quiet", "--no-hardlinks"]
         subprocess.run([*git, REPOSITORY, clone], check=True, umask=0o077)

@@ -21,7 +21,6 @@ CI: Final = (
     Suite("test", "make test", pytest_runs=6),
     # A background suite starts together with the suite above it.
     Suite("planted", "make planted", Mode.BACKGROUND, pytest_runs=2),
-    Suite("sim", f"{SIM} HOURS=12", Mode.BACKGROUND),
     *(Suite(name, f"make newcomers NEWCOMERS={name} {OMIT}") for name in ("user", "container")),
     # The README's commands above must pass without what these install.
     Suite("fetch-packages", "make fetch-packages", Mode.TOGETHER),
@@ -30,6 +29,7 @@ CI: Final = (
     Suite("slow-rules", "make slow-rules", Mode.TOGETHER, pytest_runs=1),
     Suite("fuzz", "make fuzz INPUTS=20000"),
     Suite("slow-others", "make slow-others", pytest_runs=1),
+    Suite("sim", f"{SIM} HOURS=12", Mode.BACKGROUND),
     Suite(
         "databases",
         f"make databases VERSIONS={POSTGRESQL[-1]} MARKER=postgresql_short",

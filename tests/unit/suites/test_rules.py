@@ -18,8 +18,9 @@ SUITES = {mode.name[0]: Suite(mode.name, "", mode) for mode in Mode}
         ("T", "AT", None),
         ("T", "TA", "T"),
         ("A", "BA", "B"),
-        ("B", "BA", "A"),
-        ("B", "B", None),
+        ("B", "AB", "A"),
+        ("B", "BA", "B"),
+        ("B", "", None),
     ],
 )
 def test_only_the_background_runs_beside_a_suite_with_timeouts(running, waiting, starts):
