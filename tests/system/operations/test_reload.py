@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from harness import fork_server
 from harness.cluster import SystemCluster, run_cluster
 from ipc import client
 from tests.system.interfaces import health
@@ -76,8 +77,9 @@ def undisturbed(cluster: SystemCluster) -> Iterator[Scenario]:
         assert not any("crashed" in run.log(name) for name in cluster.names)
 
 
-def test_sighup_during_the_start_causes_a_reload_afterwards() -> None:
+def test_sighup_during_the_start_causes_a_reload_afterwards(monkeypatch) -> None:
     """Configuration management may start the daemon, change its file, and reload it at once."""
+    monkeypatch.delenv(fork_server.VARIABLE, raising=False)  # signal it during its imports
     with run_cluster(1, start=False) as cluster:
         (name,) = cluster.names
         pid, wait = cluster.start(name).pid, cluster.cluster.interrupt.wait
