@@ -33,6 +33,7 @@ class Outbox:
         self._frames: deque[bytes] = deque()
         self._size = 0
         self._is_immediate = is_immediate
+        self._is_open = False
         self._has_work = asyncio.Event()
         self._is_flushed = asyncio.Event()
         self.dropped = ""
@@ -45,16 +46,18 @@ class Outbox:
 
     def push(self, kind: str, body: dict[str, object]) -> None:
         """Queue a frame for the client. A client that reads too slowly is disconnected."""
-        # Otherwise a reply is under way, and the client knows that it has more to read.
-        at_once = self._is_immediate and self._is_flushed.is_set()
-        self._put(Reply(kind, body), first=False, at_once=at_once)
+        self._put(Reply(kind, body), first=False)
+        self._flush()
 
     def open(self, reply: Reply) -> None:
         """Queue the reply to the subscription request ahead of any queued notifications."""
         self._put(reply, first=True)
+        self._is_open = True
+        self._flush()
 
     async def answer(self, reply: Reply) -> None:
         self._put(reply, first=False)
+        self._has_work.set()
         await self._is_flushed.wait()
 
     async def run(self, push_s: float) -> None:
@@ -84,7 +87,18 @@ class Outbox:
         with suppress(OSError):  # the connection may already be closed
             self._connection.shutdown(socket.SHUT_RDWR)
 
-    def _send(self, data: bytes) -> None:
+    def _flush(self) -> None:
+        """Write the queue now for an immediate client; otherwise wake `run`."""
+        if self.dropped or not (self._is_immediate and self._is_open):
+            self._has_work.set()
+            return
+        data = b"".join(self._frames)
+        if len(data) < self._size:  # `run` is in the middle of a reply
+            self.drop("slow_reader")
+            return
+        self._frames.clear()
+        self._size = 0
+        self._is_flushed.set()
         try:
             self._connection.sendall(data)
         except BlockingIOError:
@@ -92,7 +106,7 @@ class Outbox:
         except OSError as error:
             self.drop(type(error).__name__)
 
-    def _put(self, reply: Reply, *, first: bool, at_once: bool = False) -> None:
+    def _put(self, reply: Reply, *, first: bool) -> None:
         if self.dropped:
             return
         try:
@@ -100,13 +114,9 @@ class Outbox:
         except FramingError:
             self.drop("push_too_long")
             return
-        if at_once:
-            self._send(data)
-            return
         if self._size and self._size + len(data) > BYTES_MAX:
             self.drop("slow_reader")
             return
         self._size += len(data)
         (self._frames.appendleft if first else self._frames.append)(data)
-        self._has_work.set()
         self._is_flushed.clear()
