@@ -60,7 +60,7 @@ class Databases:
         def argv(name: str) -> list[str]:
             return [*AS_OWNER, postgresql("postgres"), "-D", str(self.data(name))]
 
-        # During a smart shutdown, the daemons would begin a failover that no test looks at.
+        # During a smart shutdown, the daemons would begin a failover that no test checks.
         self.fleet = Fleet(hosts, argv, self.name_at, signal.SIGQUIT)
 
     def data(self, name: str) -> Path:

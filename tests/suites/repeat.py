@@ -38,7 +38,7 @@ def rounds(tests: Sequence[str], times: int) -> Iterator[Suite]:
     others = [test for test in tests if not test.startswith(changed.SYSTEM)]
     for kind, module, arguments in (
         ("integration", "pytest -q -o faulthandler_exit_on_timeout=true", others),
-        ("system", "tests.system --no-retry", system),
+        ("system", "tests.system --fast-start --no-retry", system),
     ):
         command = shlex.join([python, "-m", *module.split(), *arguments])
         for number in range(1, times + 1) if arguments else ():

@@ -176,7 +176,7 @@ class AccessFiles:
 async def _predates(session: PgSession, path: str, modified_at: str, at: str) -> bool:
     """Compare two Unix times. `pg_stat_file` has rounded that of the file down to a second.
 
-    `find` sees it to a kernel tick. If `find` fails, assume the usual order: edit, then reload.
+    `find` is precise to a kernel tick. If it fails, assume the usual order: edit, then reload.
     """
     age_s = float(at) - float(modified_at)
     if 0 <= age_s < 1:
