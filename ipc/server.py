@@ -229,11 +229,13 @@ class Server:
         try:
             await self._serve_requests(session, client, outbox)
         finally:
-            self._handler.gone(outbox)
             if outbox.dropped:
                 self.counts.turned_away[outbox.dropped] += 1
             sender.cancel()
-            await asyncio.wait([sender])
+            try:
+                await asyncio.wait([sender])
+            finally:  # a lease client needs its pushes until the connection is closed
+                self._handler.gone(outbox)
 
     async def _serve_requests(self, session: _Session, client: Client, outbox: Outbox) -> None:
         last: tuple[Frame, Request | Reply] | None = None
