@@ -31,7 +31,7 @@ jobs:
     name: ${{ matrix.suite }}, Python ${{ matrix.python }}
     needs: plan
     runs-on: ubuntu-24.04
-    timeout-minutes: 100
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
