@@ -10,8 +10,6 @@ SYSTEM_SHARDS: Final = 3
 OMIT: Final = "OMIT='mypy unit-1 scenarios simulation'"
 """These parts cannot depend on privileges."""
 SYSTEM: Final = "make system MARKER='not promise'"
-SIM: Final = "make sim ARGS='--minutes 30'"
-"""It stops after that time, once at least 40 % of the hours are simulated."""
 
 # The diagram renderer has no other Linux build.
 DOCS: Final = [Suite("docs", "make docs", Mode.TOGETHER)] * (platform.machine() == "x86_64")
@@ -20,6 +18,7 @@ CI: Final = (
     Suite("setup", "make setup"),
     Suite("test", "make test", pytest_runs=6),
     # A background suite starts together with the suite above it.
+    Suite("sim", "make sim HOURS=12", Mode.BACKGROUND),
     Suite("planted", "make planted", Mode.BACKGROUND, pytest_runs=2),
     *(Suite(name, f"make newcomers NEWCOMERS={name} {OMIT}") for name in ("user", "container")),
     # The README's commands above must pass without what these install.
@@ -29,7 +28,6 @@ CI: Final = (
     Suite("slow-rules", "make slow-rules", Mode.TOGETHER, pytest_runs=1),
     Suite("fuzz", "make fuzz INPUTS=20000"),
     Suite("slow-others", "make slow-others", pytest_runs=1),
-    Suite("sim", f"{SIM} HOURS=12", Mode.BACKGROUND),
     Suite(
         "databases",
         f"make databases VERSIONS={POSTGRESQL[-1]} MARKER=postgresql_short",
@@ -49,7 +47,7 @@ CI_JOBS: Final = (
 
 LONG: Final = (
     Suite("planted", "make planted", Mode.BACKGROUND),
-    Suite("sim", SIM, Mode.BACKGROUND),
+    Suite("sim", "make sim ARGS='--minutes 30'", Mode.BACKGROUND),
     Suite("slow", "make slow"),
     Suite("fuzz", "make fuzz"),
     Suite("system", SYSTEM),

@@ -18,11 +18,6 @@ POLL_S: Final = 0.2
 RESULTS: Final = "results.json"
 SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 ANY_FAILURE: Final = frozenset(one for one in Verdict if one.is_failure)
-RIVALS: Final = {
-    Mode.ALONE: {Mode.ALONE, Mode.TOGETHER},
-    Mode.TOGETHER: {Mode.ALONE},
-    Mode.BACKGROUND: set(),
-}
 
 
 class Policy(NamedTuple):
@@ -33,9 +28,15 @@ class Policy(NamedTuple):
 
 
 def next_suite(waiting: Sequence[Suite], running: Collection[Suite]) -> Suite | None:
-    """Return the first waiting suite, if it may start now."""
+    """Return a suite that may start now. Those of the background run one at a time."""
     modes = {suite.mode for suite in running}
-    return waiting[0] if waiting and not modes & RIVALS[waiting[0].mode] else None
+    for suite in waiting:
+        if suite.mode is not Mode.BACKGROUND:
+            rivals = {Mode.ALONE} if suite.mode is Mode.TOGETHER else {Mode.ALONE, Mode.TOGETHER}
+            return None if modes & rivals else suite
+        if Mode.BACKGROUND not in modes:
+            return suite
+    return None
 
 
 @contextmanager

@@ -18,9 +18,8 @@ SUITES = {mode.name[0]: Suite(mode.name, "", mode) for mode in Mode}
         ("T", "AT", None),
         ("T", "TA", "T"),
         ("A", "BA", "B"),
-        ("B", "AB", "A"),
-        ("B", "BA", "B"),
-        ("B", "", None),
+        ("B", "BA", "A"),
+        ("B", "B", None),
     ],
 )
 def test_only_the_background_runs_beside_a_suite_with_timeouts(running, waiting, starts):
