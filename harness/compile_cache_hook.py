@@ -15,7 +15,7 @@ from collections.abc import Callable
 Entries = dict[tuple[str | bytes, str | int], bytes]
 """Marshalled results, by the text and its mode or flags."""
 IMPORTED_OBJECTS = 150_000
-"""More than any program of the daemon creates with its imports."""
+"""The allocation threshold of the first garbage collection."""
 
 
 def postpone_first_collection() -> None:
