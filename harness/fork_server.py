@@ -1,8 +1,8 @@
-"""Starts `quorumdog run` in a fork of a process that has already imported the command.
+"""Starts `quorumdog` commands in forks of a process that has already imported them.
 
-The command validates the configuration and then executes the guardian, so no process of the daemon
-keeps any memory of the fork server. This saves the command's imports, a third of a node's start.
-A node with its own variables, limits, command prefix or release is started in the ordinary way.
+Imports take most of a command's time. `quorumdog run` executes the guardian, so no process of the
+daemon keeps any memory of the fork server. A command with its own variables, limits, prefix or
+release is started in the ordinary way.
 """
 
 import ctypes
@@ -11,6 +11,7 @@ import os
 import select
 import subprocess
 import sys
+import tempfile
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -18,7 +19,7 @@ from functools import cache
 from multiprocessing import forkserver
 from pathlib import Path
 from signal import SIGKILL
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from watchdog import cli
 from watchdog.cli.demo.lab import NETNS_FOLDER
@@ -26,7 +27,7 @@ from watchdog.cli.demo.scenario import DemoCluster, RunningNode
 
 VARIABLE: Final = "FORK_SERVER"
 """If this variable is set, the clusters of the harness use the fork server."""
-PRELOADED: Final = (__name__, "watchdog.cli.group", "watchdog.cli.daemon.run")
+PRELOADED: Final = (__name__, "harness.fork_preload")
 CLONE_NEWNS: Final = 0x20000
 CLONE_NEWNET: Final = 0x40000000
 MS_RSLAVE: Final = 0x84000
@@ -89,26 +90,34 @@ def _enter(host: Host) -> None:
         call("mount", host.namespace.name.encode(), b"/sys", b"sysfs", flags, None)
 
 
-def _run(host: Host, arguments: Sequence[str], log: Path) -> None:
+def _run(host: Host, arguments: Sequence[str], logs: tuple[Path, Path], path: str) -> None:
     os.setsid()
-    with Path(os.devnull).open("r+b", buffering=0) as empty, log.open("ab") as output:
-        for number, file in enumerate((empty, output, output)):
+    for number, name in enumerate((Path(os.devnull), *logs)):
+        with name.open("ab" if number else "r+b", buffering=0) as file:
             os.dup2(file.fileno(), number)
     for entry in Path("/proc/self/fd").iterdir():
         with suppress(OSError):  # the descriptor of this listing is closed already
             os.set_inheritable(int(entry.name), int(entry.name) <= 2)
     _enter(host)
+    os.environ["PATH"] = path
     sys.argv = ["quorumdog", *arguments]
+    sys.orig_argv = [sys.executable, "-I", "-m", "watchdog", *arguments]
     cli.main()
 
 
 class ForkedCommand:
     """A `quorumdog` command, with the methods of `subprocess.Popen` that RunningNode calls."""
 
-    def __init__(self, host: Host, arguments: Sequence[str], log: Path) -> None:
+    def __init__(
+        self, host: Host, arguments: Sequence[str], logs: tuple[Path, Path], path: str
+    ) -> None:
+        """`logs` receive stdout and stderr, and `path` is the value of PATH."""
         context = multiprocessing.get_context("forkserver")
-        log.touch()
-        self._process = context.Process(target=_run, args=(host, arguments, log), daemon=True)
+        for log in logs:
+            log.touch()
+        self._process = context.Process(
+            target=_run, args=(host, arguments, logs, path), daemon=True
+        )
         with _polling:
             self._process.start()
         assert self._process.pid is not None
@@ -145,5 +154,30 @@ class ForkingCluster(DemoCluster):
         if env or host is None or inheritance() != start():
             return super().start(name, *options, env=env)
         arguments = "run", "--config", str(self.config(name)), "--node", name, *options
-        self.running[name] = ForkedNode(ForkedCommand(host, arguments, self.log(name)))
+        logs = self.log(name), self.log(name)
+        self.running[name] = ForkedNode(ForkedCommand(host, arguments, logs, os.environ["PATH"]))
         return self.running[name]
+
+
+def run(
+    command: Sequence[str], *, timeout: float, path: str = ""
+) -> subprocess.CompletedProcess[str]:
+    """Run any command without input, and capture its output. `path` replaces PATH."""
+    path = path or os.environ["PATH"]
+    end = command.index("watchdog") + 1 if "watchdog" in command else 0
+    host = host_of(command[:end])
+    if host is None or not os.environ.get(VARIABLE) or inheritance() != start():
+        options: dict[str, Any] = {"timeout": timeout, "env": os.environ | {"PATH": path}}
+        return subprocess.run(
+            command, input="", capture_output=True, text=True, check=False, **options
+        )
+    with tempfile.TemporaryDirectory() as directory:
+        logs = Path(directory, "stdout"), Path(directory, "stderr")
+        process = ForkedCommand(host, [*map(os.fspath, command[end:])], logs, path)
+        try:
+            status = process.wait(timeout)
+        finally:
+            if process.poll() is None:
+                process.kill()
+                process.wait()
+        return subprocess.CompletedProcess(command, status, *(x.read_text("utf-8") for x in logs))

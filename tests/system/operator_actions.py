@@ -3,6 +3,7 @@
 import subprocess
 from dataclasses import replace
 
+from harness import fork_server
 from harness.cluster import SystemCluster
 from ipc.client import RefusedError, UnreachableError, call
 from tests.system.observers import timing
@@ -20,13 +21,7 @@ def quorumdog(cluster: SystemCluster, name: str, *words: str) -> subprocess.Comp
     """Run a command on the machine of a node, with its configuration."""
     verb, *more = words
     config = ["--config", str(cluster.cluster.config(name))]
-    return subprocess.run(
-        cluster.cluster.command(name, verb, *config, *more),
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=VERB_S,
-    )
+    return fork_server.run(cluster.cluster.command(name, verb, *config, *more), timeout=VERB_S)
 
 
 def is_alone(body) -> bool:

@@ -4,7 +4,6 @@ import base64
 import json
 import secrets
 import shutil
-import subprocess
 from collections.abc import Iterator
 from functools import partial
 from itertools import pairwise
@@ -12,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from harness import fork_server
 from harness.cluster import SystemCluster, run_cluster
 from tests.system.observers import MS, Scenario, scenario
 from tests.system.operator_actions import VERB_S, is_back, quorumdog, restart
@@ -43,7 +43,7 @@ def key(cluster: SystemCluster, name: str, *words: str, code: int = 0) -> str:
     argv = cluster.cluster.command(
         name, "key", *words, "--config", str(cluster.cluster.config(name))
     )
-    done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=VERB_S)
+    done = fork_server.run(argv, timeout=VERB_S)
     print(f"{name}# key", *words, f"\n{done.stdout}{done.stderr}")
     assert done.returncode == code
     return done.stderr if code else done.stdout

@@ -4,13 +4,13 @@ The files get exactly the lines that the command has printed. `pytest -s` shows 
 """
 
 import re
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import pytest
 
+from harness import fork_server
 from harness.cluster import SystemCluster, run_cluster
 from harness.databases import Databases
 from tests.system.operator_actions import configure, members_only, restart
@@ -38,7 +38,7 @@ class GrowingCluster:
         config = "--config", str(self.cluster.cluster.config(machine))
         argv = self.cluster.cluster.command(machine, *words.split(), *config)
         began_s = time.monotonic()
-        done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=120)
+        done = fork_server.run(argv, timeout=120)
         if words.startswith("node"):
             print(f"\n{words}: {time.monotonic() - began_s:.2f} s")
         assert done.returncode == code, done.stdout + done.stderr

@@ -12,6 +12,7 @@ import pytest
 from harness import compile_cache, fork_server
 from harness.cluster import run_cluster
 from harness.fork_server import ForkedNode
+from harness.hosts import create_hosts
 from harness.sql_client import run_sql
 
 COUNTS_COMPILATIONS = """
@@ -84,6 +85,27 @@ def test_a_forked_daemon_inherits_the_same_as_an_executed_one(monkeypatch, cgrou
         assert _inherited(cluster.guardian_pid("alpha")) == inherited
         cluster.kill("beta", "guardian")
         assert cluster.cluster.running["beta"].wait(30) == -signal.SIGKILL
+
+
+def test_a_forked_command_has_the_output_and_exit_status_of_an_executed_one(monkeypatch):
+    with create_hosts() as hosts:
+        nodes = hosts.install()
+        config = f"--config={nodes.config('alpha')}"
+
+        def results():
+            words = ("--version",), ("pause", "--forever", config), ("run", config, "--node=x")
+            return [vars(fork_server.run(nodes.command("alpha", *x), timeout=60)) for x in words]
+
+        with monkeypatch.context() as patch:
+            patch.delenv(fork_server.VARIABLE, raising=False)
+            executed = results()
+        assert [one["returncode"] for one in executed] == [0, 3, 2]
+        with monkeypatch.context() as patch:
+            patch.setenv(fork_server.VARIABLE, "1")
+            patch.delattr(subprocess, "run")
+            assert results() == executed
+            with pytest.raises(subprocess.TimeoutExpired):
+                fork_server.run(nodes.command("alpha", "wait", "--healthy", config), timeout=0.5)
 
 
 def test_the_sql_client_returns_what_psql_prints_and_never_a_partial_result(make_servers):

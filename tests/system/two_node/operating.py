@@ -1,9 +1,9 @@
 """Commands and waits for tests that operate a pair as its administrator would."""
 
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from harness import fork_server
 from harness.cluster import SystemCluster
 from harness.pair import has_deciding_vote
 from watchdog.cli.demo.lab import VIP
@@ -17,7 +17,7 @@ def run(cluster: SystemCluster, name: str, words: str, code: int = 0) -> str:
     """Return the unwrapped output of a command, which must exit with `code`."""
     config = "--config", str(cluster.cluster.config(name))
     argv = cluster.cluster.command(name, *words.split(), *config)
-    done = subprocess.run(argv, input="", capture_output=True, text=True, check=False, timeout=120)
+    done = fork_server.run(argv, timeout=120)
     assert done.returncode == code, done.stdout + done.stderr
     return (done.stdout + done.stderr).replace("\n    ", " ")
 
