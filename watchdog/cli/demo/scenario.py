@@ -544,13 +544,15 @@ def end(cluster: DemoCluster, journal: Journal) -> None:
 
 PORTS: Final = range(10_000, 20_000)
 """Below the ephemeral ports, which an outgoing connection could take before a node listens."""
-_STAMP: Final = """
-import json, os, sys, time
+# The hook must end within `de_escalation_timeout` on a busy machine, and `import json` is slow.
+_STAMP: Final = r"""
+import posix, sys, time
 seen = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
-line = {"t": seen, "kind": "stamp", "node": os.environ["QUORUMDOG_NODE"],
-        "event": os.environ["QUORUMDOG_EVENT"], "epoch": os.environ["QUORUMDOG_EPOCH"]}
+values = [posix.environ[b"QUORUMDOG_" + name] for name in (b"NODE", b"EVENT", b"EPOCH")]
+line = b'{"t": %d, "kind": "stamp", "node": "%b", "event": "%b", "epoch": "%b"}\n'
 with open(sys.argv[1], "ab", buffering=0) as file:
-    file.write((json.dumps(line) + "\\n").encode())
+    file.write(line % (seen, *values))
+posix._exit(0)
 """
 _TABLE: Final = """
 table inet quorumdog {
