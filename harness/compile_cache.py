@@ -27,9 +27,11 @@ from harness.compile_cache_hook import Entries
 PREFIX: Final = "compile_cache_"
 PROGRAMS: Final = (
     "lifecheck.__main__",
+    "watchdog.cli.daemon.reload_reader",
     "watchdog.cli.daemon.run",
     "watchdog.cli.postgresql.group",
     "watchdog.guardian.main",
+    "watchdog.guardian.programs.provider_supervisor",
     "watchdog.resources.postgresql.__main__",
     "watchdog.resources.postgresql.admin.__main__",
     "watchdog.resources.services.__main__",
