@@ -5,6 +5,7 @@ for the same address are both found.
 """
 
 import struct
+from functools import lru_cache
 from ipaddress import IPv6Address, ip_address
 from typing import Final
 
@@ -51,6 +52,7 @@ def datagram(
     return to + mac + IP4.to_bytes(2, "big") + header + udp + data
 
 
+@lru_cache  # a node repeats the same frame in every round
 def answered(frame: bytes) -> tuple[bytes, str] | None:
     """(MAC, address) of the machine that answers; None if the frame is no answer."""
     kind = int.from_bytes(frame[12:14], "big")

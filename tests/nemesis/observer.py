@@ -78,6 +78,14 @@ class Prober:
         self.rounds: list[tuple[int, int]] = []
         self.answers: list[tuple[int, int, str, str]] = []
         self._fixed = [self._question(vip) for vip in spec.vips]
+        source = spec.judge_addresses[0], ASK_PORT
+        target = next(vip for vip in spec.vips if ":" not in vip), PORT
+        self._headers = [
+            frames.datagram(mac, self._mac, source, target, _NUMBER.pack(0))[: -_NUMBER.size]
+            for mac in self._by_mac
+        ]
+        """No checksum covers the payload, so they are the same in every round."""
+        self._unread = {one: _poller(one) for one in (self.arp, self.neighbours)}
 
     def _question(self, vip: str) -> bytes:
         four, six = self._spec.judge_addresses
@@ -95,21 +103,19 @@ class Prober:
         self._number += 1
         self.rounds.append((self._number, now_ns()))
         data = _NUMBER.pack(self._number)
-        source = self._spec.judge_addresses[0], ASK_PORT
-        target = next(vip for vip in self._spec.vips if ":" not in vip), PORT
-        questions = [frames.datagram(m, self._mac, source, target, data) for m in self._by_mac]
-        for frame in (*self._fixed, *questions):
+        for frame in self._fixed + [header + data for header in self._headers]:
             with suppress(OSError):  # the queue is full; an unanswered question does not prove much
                 self.arp.send(frame)
 
     def hear_frames(self, of: socket.socket) -> None:
         """Read which machines answered. An answer counts for the newest round."""
         found = []
-        with suppress(BlockingIOError):
-            for _ in range(BURST_MAX):
-                said = frames.answered(of.recv(2048))
-                if said is not None and said[0] in self._by_mac and said[1] in self._spec.vips:
-                    found.append((self._number, self._by_mac[said[0]], said[1]))
+        for _ in range(BURST_MAX):
+            if not self._unread[of].poll(0):
+                break
+            said = frames.answered(of.recv(2048))
+            if said is not None and said[0] in self._by_mac and said[1] in self._spec.vips:
+                found.append((self._number, self._by_mac[said[0]], said[1]))
         self._note(found)
 
     def hear_datagrams(self) -> None:
@@ -130,6 +136,13 @@ class Prober:
             self.answers += [(number, t, node, vip) for number, node, vip in found]
 
 
+def _poller(source: socket.socket) -> "select.poll":
+    """Polling costs less than a read that fails. It also reports errors, such as an overflow."""
+    poller = select.poll()
+    poller.register(source, select.POLLIN)
+    return poller
+
+
 def _packets(protocol: int) -> socket.socket:
     made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(protocol))
     made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
@@ -147,6 +160,7 @@ class Observer:
         self._names = {nsid: name for nsid, name, _, _ in spec.nodes}
         four = next(vip for vip in spec.vips if ":" not in vip)
         self._kernel: socket.socket = inside(spec.network, observer.listen)
+        self._unread = _poller(self._kernel)
         self._client = inside(spec.client, lambda: VipClient(four))
         self._asker = inside(spec.judge, lambda: Prober(spec, self._changes))
         self._services = [self._service(four, name, space) for _, name, space, _ in spec.nodes]
@@ -199,6 +213,8 @@ class Observer:
         asker.rounds, asker.answers, self._asked, self._served = [], [], [], []
 
     def _changes(self) -> None:
+        if not self._unread.poll(0):
+            return
         seen = now_ns()
         self._journal.write_all(
             self._change(seen, change) for change in observer.receive(self._kernel)

@@ -49,6 +49,11 @@ FOLLOWERS: Final = (
     "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'"
     " AND replay_lsn >= '{position}'"
 )
+AWAIT: Final = (
+    "DO $$ BEGIN FOR i IN 1..20 LOOP EXIT WHEN ({query}) = {wanted};"
+    " PERFORM pg_sleep(0.1), pg_stat_clear_snapshot(); END LOOP; END $$; {query}"
+)
+"""Polls within one session for up to 2 s. Starting a session costs more than all these polls."""
 
 
 class DatabaseWorkload:
@@ -136,11 +141,11 @@ class DatabaseWorkload:
         """Wait until all other servers have what the primary has now."""
         self._wait("a primary", lambda: self.primary() != "", seconds)
         position = self.databases.query(VIP, "SELECT pg_current_wal_lsn()")
-        question = FOLLOWERS.format(position=position)
         others = str(len(self.databases.names) - 1)
+        question = AWAIT.format(query=FOLLOWERS.format(position=position), wanted=others)
         self._wait(
             f"{others} standbys that follow {self.primary()}",
-            lambda: self.databases.ask(VIP, question) == others,
+            lambda: self.databases.try_query(VIP, question) == others,
             seconds,
         )
 
@@ -202,10 +207,11 @@ class DatabaseWorkload:
         result = self.databases.try_query(self.databases.address(name), SELECT)
         if result is None:
             return None
-        found = {}
+        found: dict[int, rows.RowOrigin] = {}
         for line in result.splitlines():
-            number, timeline, system, folder = line.split("|")
-            found[int(number)] = self._writer.place(folder, int(timeline), int(system))
+            numbers, timeline, system, folder = line.split("|")
+            place = self._writer.place(folder, int(timeline), int(system))
+            found |= dict.fromkeys(map(int, numbers.split()), place)
         return found
 
     def logs(self) -> Iterator[str]:

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from harness import monitors
 from harness.cluster import VIPS, SystemCluster, open_cluster
+from harness.deadlines import until
 from harness.disks import SIZE, Disk
 from harness.hosts import NAMES, create_hosts
 from harness.pair import has_deciding_vote
@@ -222,7 +223,7 @@ class NemesisTestbed:
             return not self.pooler or self.pooler.is_serving(leader)
 
         try:
-            self.wait("all nodes healthy", is_well, seconds)
+            until("all nodes healthy", is_well, seconds, lambda s: self.pause(max(s, POLL_S)))
         except TooLateError as error:
             raise TooLateError(f"{error} ({self.complaints()})") from None
         return found[-1]

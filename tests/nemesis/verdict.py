@@ -195,12 +195,15 @@ def wordless(record: Record, window: Span) -> Iterator[tuple[str, str, int, int]
     """Yield (node, VIP, sent, received) for replies from a node whose kernel lacked the VIP."""
     held = presences(record, Span(Edge(0), window.end))
     for (node, vip), rounds in record.heard.items():
-        spans = held.get((node, vip), [])
+        spans = [(s.begin.t, s.end.t + WORD_LATE_NS) for s in held.get((node, vip), [])]
         for asked, number in record.questions:
             t = rounds.get(number)
             if t is None or not window.begin.t <= asked < window.end.t:
                 continue
-            if not any(s.begin.t <= t and s.end.t >= asked - WORD_LATE_NS for s in spans):
+            for begin, end in spans:  # `any` is several times slower, and this runs for each reply
+                if begin <= t and asked <= end:
+                    break
+            else:
                 yield node, vip, asked, t
 
 

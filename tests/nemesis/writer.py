@@ -45,7 +45,10 @@ PROBE: Final = (
     " FROM pg_control_system() WHERE NOT pg_is_in_recovery()"
 )
 """Finds a primary whose commits would hang, because it has no synchronous standby."""
-SELECT: Final = "SELECT number, timeline, system, folder FROM rows"
+SELECT: Final = (
+    "SELECT string_agg(number::text, ' '), timeline, system, folder FROM rows GROUP BY 2, 3, 4"
+)
+"""All rows, as one line for each origin."""
 
 
 class Target(NamedTuple):
@@ -73,6 +76,7 @@ class Client:
     def __init__(self, target: Target) -> None:
         self._target = target
         self._line: socket.socket | None = None
+        self._prepared: set[str] = set()
 
     def write(self, number: int) -> Write | None:
         """Send one row. None if there was no connection to send it over."""
@@ -84,7 +88,7 @@ class Client:
         outcome, place = Outcome.UNKNOWN, None
         try:
             line.settimeout(ANSWER_S)
-            line.sendall(pgwire.question(INSERT.format(number=number)))
+            line.sendall(self._query("INSERT_ROW", INSERT, number))
             outcome, place = result(_until_ready(line))
         except ReadOnly:
             outcome = Outcome.REFUSED
@@ -104,7 +108,7 @@ class Client:
             line = self._line or self._connect()
             sent_ns = now_ns()
             line.settimeout(ANSWER_S)
-            line.sendall(pgwire.question(PROBE))
+            line.sendall(self._query("PROBE", PROBE))
             packets = _until_ready(line)
         except (OSError, ValueError, Refused):
             self.close()
@@ -121,6 +125,16 @@ class Client:
             return False
         return True
 
+    def _query(self, name: str, sql: str, number: int = 0) -> bytes:
+        """Let the server plan a statement once per session. A rollback does not undo PREPARE."""
+        if self._target.port != PORT:  # PgBouncer may give each transaction another session
+            return pgwire.question(sql.format(number=number))
+        text = f"EXECUTE {name}({number})"
+        if name not in self._prepared:
+            text = f"PREPARE {name}(bigint) AS {sql.format(number='$1')}; {text}"
+            self._prepared.add(name)
+        return pgwire.question(text)
+
     def _connect(self) -> socket.socket:
         line = inside(self._target.namespace, lambda: socket.socket(socket.AF_INET))
         try:
@@ -132,7 +146,7 @@ class Client:
         except BaseException:
             line.close()
             raise
-        self._line = line
+        self._line, self._prepared = line, set()
         return line
 
     def close(self) -> None:
