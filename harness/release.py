@@ -7,6 +7,8 @@ upgrade: running processes keep the old code, and new ones load the new.
 
 import atexit
 import compileall
+import fcntl
+import os
 import shutil
 import subprocess
 import sys
@@ -27,6 +29,8 @@ V0_3_0: Final = "e8f70936"
 V0_4_0: Final = "dc052164"
 V0_5_0: Final = "42fbe264"
 PACKAGES: Final = ("watchdog", "ipc", "lifecheck")
+SHARED: Final = "COMPILED_RELEASES"
+"""This variable may name a directory in which the processes of one run share compiled releases."""
 
 
 class Release(NamedTuple):
@@ -80,17 +84,23 @@ def compile_packages(directory: Path) -> None:
 
 
 def install(commit: str, directory: Path) -> None:
-    """Unpack a release with its bytecode. Compiling takes seconds, so a process does it once."""
-    shutil.copytree(_compiled(commit), directory, dirs_exist_ok=True)
+    """Unpack a release with its bytecode. Compiling takes seconds, so a run does it once."""
+    compiled = Path(os.environ.get(SHARED) or _own_directory(), commit.encode().hex())
+    with compiled.with_suffix(".lock").open("wb") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not compiled.exists():
+            partial = compiled.with_suffix(".partial")
+            export(commit, partial)
+            compile_packages(partial)
+            partial.chmod(0o755)
+            partial.rename(compiled)
+    shutil.copytree(compiled, directory, dirs_exist_ok=True)
 
 
 @cache
-def _compiled(commit: str) -> Path:
-    directory = Path(tempfile.mkdtemp(prefix="quorumdog-release-"))
+def _own_directory() -> str:
+    directory = tempfile.mkdtemp(prefix="quorumdog-release-")
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
-    directory.chmod(0o755)
-    export(commit, directory)
-    compile_packages(directory)
     return directory
 
 

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from harness import fork_server
+from harness import fork_server, release
 from harness.disks import mounted
 from tests.integration.namespaces import private_network
 from tests.support import REPOSITORY
@@ -47,6 +47,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if claims := config.getoption("--claims", None):
         queue = FileQueue(claims, config.getoption("--lane"), config.getoption("--shard"))
         config.pluginmanager.register(queue)
+        os.environ[release.SHARED] = str(claims)  # all lanes share it, and the run deletes it
 
 
 @pytest.fixture(scope="session", autouse=True)
