@@ -10,6 +10,7 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+from harness import fork_server
 from harness.cluster import run_cluster
 from harness.pair import add_cable, run_pair, wait_settled
 from harness.processes import put_script
@@ -173,8 +174,7 @@ class Observation:
 
 
 def _run(cluster, node, *words):
-    command = cluster.cluster.command(node, *words)
-    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+    return fork_server.run(cluster.cluster.command(node, *words), timeout=TIMEOUT_S)
 
 
 def checks():
