@@ -121,7 +121,9 @@ class PromotionChoice(NamedTuple):
     def is_sole_holder(self) -> bool:
         """True if the record proves that no other node has the current data."""
         record = self.record
-        is_alone = record.primary == self.me and not (record.replicas or record.is_inferred)
+        is_alone = record.primary == self.me and not (
+            record.replicas or record.is_inferred or record.is_shortened
+        )
         return is_alone and self.certainty is Certainty.CERTAIN and self.me in self.admitted
 
     def objection(self, node: str) -> Blocker | None:

@@ -27,6 +27,7 @@ WHY_SIZE_MAX: Final = 160
 ROW_ITEMS_MIN: Final = 7
 """The fewest items that a peer's `ServiceRow` may have; version 0.2.0 sends this many."""
 RANK_ITEMS_MIN: Final = 8
+RECORD_ITEMS_MIN: Final = 8
 SAMPLE_ITEMS_MIN: Final = 10
 GENERATION_MAX: Final = 2**96
 OMITTED: Final = "*"
@@ -118,6 +119,9 @@ class ServiceRecord(NamedTuple):
     """The serial number of a recent stamp of the primary."""
     is_claim: bool = False
     """The primary is about to be promoted."""
+    is_alone: bool = False
+    """There is no complete replica. An empty `replicas` does not prove that, because version 0.5.0
+    shortens a record by emptying it. That version drops this field, so its copy sorts lower."""
 
     @property
     def key(self) -> tuple[int, int, str]:
@@ -129,7 +133,8 @@ class ServiceRecord(NamedTuple):
 
     @property
     def is_shortened(self) -> bool:
-        return OMITTED in self.replicas
+        """True if the names of replicas may be missing."""
+        return OMITTED in self.replicas or not (self.replicas or self.is_alone or self.is_inferred)
 
     def shortened(self) -> "ServiceRecord":
         return self._replace(replicas=(OMITTED,)) if self.replicas else self
@@ -265,7 +270,11 @@ class ServicesPayload(NamedTuple):
     def text(self) -> str:
         """This state as JSON in printable ASCII."""
         ranks = {name: rank if rank.side else rank[:-1] for name, rank in self.ranks.items()}
-        return _encode(self._asdict() | {"ranks": ranks})
+        records = {
+            name: copy if copy.record.is_alone else (copy.record[:-1], *copy[1:])
+            for name, copy in self.records.items()
+        }
+        return _encode(self._asdict() | {"ranks": ranks, "records": records})
 
 
 class RunnerPeer(NamedTuple):
@@ -432,7 +441,7 @@ def _rank(row: list[Any]) -> DataRank:
 def _copy(row: list[Any], *flags: object) -> RecordCopy:
     known = row[: len(ServiceRecord._fields)]
     items = [_names(item) if isinstance(item, list) else item for item in known]
-    record = ServiceRecord(*_typed(ServiceRecord(), items))
+    record = ServiceRecord(*_padded(ServiceRecord(), items, RECORD_ITEMS_MIN))
     if not all(0 <= item <= GENERATION_MAX for item in record if isinstance(item, int)):
         raise ValueError(row)
     return RecordCopy(record, *_padded(RecordCopy()[1:], [*flags], 0))

@@ -13,7 +13,12 @@ from watchdog.resources.services.rules import record as records
 from watchdog.resources.services.rules import released
 from watchdog.resources.services.rules.contact import PrimaryContact
 from watchdog.resources.services.rules.evidence import LAG_MAX_MS
-from watchdog.resources.services.rules.payload import ElectionState, RecordCopy, ServiceRecord
+from watchdog.resources.services.rules.payload import (
+    OMITTED,
+    ElectionState,
+    RecordCopy,
+    ServiceRecord,
+)
 from watchdog.resources.services.rules.rank import Instance, next_promotion
 
 GRACE_MS: Final = 2_000
@@ -196,6 +201,7 @@ def claim(state: Recorder, complete: Mapping[str, Instance], election: ElectionS
         replicas=tuple(sorted(complete.keys() - {election.me})),
         exempt=tuple(sorted({*last.exempt} | records.exempt_witnesses(last, election))),
         is_claim=True,
+        is_alone=len(complete) == 1,
     )
     return state._replace(wanted=record, phase=Claiming(election.epoch))
 
@@ -212,7 +218,8 @@ def serve(
     is_ours = last.primary == election.me
     stamp = last.stamp if is_ours else 0
     if not isinstance(phase, Serving):
-        listed = dict.fromkeys(last.replicas if is_ours else (), Listing(last.oldest, now))
+        names = last.replicas or ((OMITTED,) if last.is_shortened else ())
+        listed = dict.fromkeys(names if is_ours else (), Listing(last.oldest, now))
         phase = Serving(listed, own.rank.stamp, now, now)
     if now - phase.stamped_ms >= STAMP_PERIOD_MS:
         stamp, phase = phase.next_stamp, replace(phase, next_stamp=own.rank.stamp, stamped_ms=now)
@@ -231,6 +238,7 @@ def serve(
         replicas=tuple(sorted(replicas)),
         exempt=_exempt(state.name, last, election, silent),
         stamp=stamp,
+        is_alone=not replicas,
     )
     if record != last or last.is_inferred:
         record = record._replace(serial=last.serial + 1)

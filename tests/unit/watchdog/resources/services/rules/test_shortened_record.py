@@ -1,5 +1,7 @@
 """A record without the names of its replicas does not claim that there are none."""
 
+import json
+
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.test_record import WitnessedCluster
@@ -20,6 +22,19 @@ class CrampedCluster(WitnessedCluster):
             self.payloads[name] = read(sent.shortened(0).text)
 
 
+class MixedCluster(WitnessedCluster):
+    released = ""
+    """The nodes that send and store records as version 0.5.0 does when it is short of space."""
+
+    def step(self, name):
+        super().step(name)
+        if name in self.released and (sent := self.payloads[name]):
+            found = json.loads(sent.text)
+            for record, *_ in found["records"].values():
+                record[4:] = [[], *record[5:8]]
+            self.payloads[name] = read(json.dumps(found))
+
+
 @pytest.fixture
 def cluster():
     cluster = CrampedCluster("redis")
@@ -37,6 +52,40 @@ def test_a_restarted_primary_waits_for_a_replica_that_may_have_later_writes(clus
 
 def test_a_primary_that_really_had_no_replica_restarts_at_once(cluster):
     cluster.write_without_b()
+    cluster.reboot("a")
+    assert "a promote db" in cluster.run_elections()
+
+
+def test_a_primary_also_waits_if_version_0_5_0_has_shortened_the_record():
+    cluster = MixedCluster("redis")
+    cluster.released = "abc"
+    cluster.run(LOGGED_AFTER_MS)
+    cluster.away = {"b"}
+    cluster.reboot("a")
+    assert "a promote db" not in cluster.run_elections()
+    assert not cluster.nodes["a"].promotion.choices["db"].is_sole_holder
+    assert "a promote db" in cluster.run_elections(ABSENT_MS)
+
+
+def test_a_restarted_runner_does_not_take_such_a_record_for_proof_that_it_is_alone():
+    cluster = MixedCluster("redis")
+    cluster.released = "abc"
+    cluster.run(LOGGED_AFTER_MS)
+    cluster.away = {"b"}
+    cluster.restart("a")
+    cluster.settle()
+    assert cluster.nodes["a"].promotion.recorders["db"].stored.may_list("b")
+    cluster.run(GRACE_MS)
+    assert not cluster.nodes["a"].promotion.recorders["db"].stored.may_list("b")
+
+
+def test_a_witness_of_version_0_5_0_does_not_delay_a_primary_that_had_no_replica():
+    cluster = MixedCluster("redis")
+    cluster.released = "c"
+    cluster.write_without_b()
+    serial = cluster.record.serial
+    cluster.settle()
+    assert cluster.record.serial == serial
     cluster.reboot("a")
     assert "a promote db" in cluster.run_elections()
 

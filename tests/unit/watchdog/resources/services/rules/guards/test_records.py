@@ -49,6 +49,7 @@ NONE, INFERRED = ServiceRecord(), ServiceRecord(G, 0, G, "b")
 CLAIM = ServiceRecord(LATER - 1, 2, G, "b", ("a",), is_claim=True)
 OURS = ServiceRecord(G, 1, G, "a", ("b",))
 NEXT = OURS._replace(serial=2)
+ALONE = NEXT._replace(replicas=(), is_alone=True)
 SERVING = Serving({"b": Listing(G, NOW)}, 4, NOW, NOW)
 COVERED = PrimaryContact().covered(NOW)
 COVER_MS = LAG_MAX_MS + GRACE_MS
@@ -294,7 +295,7 @@ def served(state, after_ms=0, view=None, silent=()):
 def test_a_replica_leaves_the_record_after_a_grace_period_and_only_with_a_quorum():
     early, late = (served(kept(phase=SERVING), ms) for ms in (GRACE_MS - 1, GRACE_MS))
     assert (early.wanted, early.phase.is_overdue) == (OURS, False)
-    assert (late.wanted, late.phase.is_overdue) == (NEXT._replace(replicas=()), True)
+    assert (late.wanted, late.phase.is_overdue) == (ALONE, True)
     assert served(kept(phase=SERVING), GRACE_MS, election()).wanted == OURS
 
 
@@ -313,7 +314,7 @@ def test_a_replica_needs_the_current_generation_to_enter_the_record_but_not_to_s
 def test_a_primary_continues_only_its_own_record_and_overwrites_no_newer_one():
     older = OURS._replace(oldest=G - 1, stamp=3)
     assert served(kept(older)).wanted == older
-    assert served(kept(RECORD._replace(stamp=3))).wanted == NEXT._replace(replicas=())
+    assert served(kept(RECORD._replace(stamp=3))).wanted == ALONE
     assert served(kept(OURS._replace(serial=0))).wanted == OURS
     assert served(kept(CLAIM)).wanted == CLAIM
 
