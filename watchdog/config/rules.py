@@ -1,6 +1,6 @@
 """Validates options against each other: membership, addresses, quorum and timing.
 
-An error keeps the daemon from starting. A warning means that the cluster is safe but will not do
+An error keeps the daemon from starting. A warning means that the cluster runs but may not do
 what the user expects. docs/internals/election.md explains the reasons (timers, small clusters).
 
 The last rules find second addresses that would not give a redundant link, or would hide a fault.
@@ -43,8 +43,13 @@ from watchdog.config.schema import (
     VipConfig,
     plain_values,
 )
-from watchdog.config.service_rules import fence_errors, postgresql_conflicts, service_errors
-from watchdog.config.timing import in_ms, violations
+from watchdog.config.service_rules import (
+    fence_errors,
+    is_on_shared_storage,
+    postgresql_conflicts,
+    service_errors,
+)
+from watchdog.config.timing import in_ms, latest_reset_ms, violations
 from watchdog.plan.model import NodePlan
 from watchdog.quorum import Weights
 
@@ -96,7 +101,7 @@ def errors(partial: PartialConfig) -> Iterator[OptionProblem]:
 
 
 def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
-    """Find safe but probably unintended settings in a configuration without errors."""
+    """Find probably unintended settings in a configuration without errors."""
     assert partial.cluster is not None
     assert partial.hooks is not None
     yield from _quorum(partial.cluster, partial.nodes)
@@ -120,6 +125,7 @@ def warnings(partial: PartialConfig) -> Iterator[OptionProblem]:
             "`hooks.de_escalation_timeout` has no effect without `hooks.de_escalation`",
         )
     yield from _unused_watchdog(partial.cluster)
+    yield from _late_watchdog(partial)
     yield from _wide_networks(partial.vip)
     yield from _address_families(partial.cluster, partial.nodes)
     has_gateway = two_node.active_mode(partial.cluster, partial.nodes) == "gateway"
@@ -214,6 +220,25 @@ def _unused_watchdog(cluster: ClusterConfig) -> Iterator[OptionProblem]:
             "`cluster.watchdog_timeout` has no effect without `watchdog_device`",
             "",
             "remove it",
+        )
+
+
+def _late_watchdog(partial: PartialConfig) -> Iterator[OptionProblem]:
+    """This is not an error, because released versions start with such a configuration."""
+    cluster = partial.cluster
+    assert cluster is not None
+    assert partial.hooks is not None
+    assert partial.timing is not None
+    shared = [name for name, service in partial.service.items() if is_on_shared_storage(service)]
+    if not (shared and cluster.watchdog_device) or cluster.fence is not None:
+        return
+    ms = in_ms(timing_of(cluster, partial.hooks, partial.timing))
+    if ms["hard"] < (needed_ms := latest_reset_ms(ms["soft"], cluster.watchdog_timeout)):
+        yield OptionProblem(
+            ("cluster", "watchdog_device"),
+            f"the hardware watchdog may be too late for the shared storage of {', '.join(shared)}",
+            "a node that freezes while it feeds the device can be reset after the takeover",
+            f'set hard = "{needed_ms}ms" in [timing] on all nodes, or `fence` in [cluster]',
         )
 
 

@@ -153,6 +153,15 @@ def _derive(ms: dict[str, int], row: TimingProfile, scheduling: str, *, gate: bo
     ms.setdefault("reserve", min(row.reserve, ms["promise"] // 2))
 
 
+def latest_reset_ms(soft_ms: int, watchdog_ms: int) -> int:
+    """Return a `hard` that the hardware watchdog meets however often the guardian freezes.
+
+    A renewal is accepted until `soft`. Its write, the close of the device and the reset then follow
+    within one timeout each, which clock slew stretches by less than 10 %.
+    """
+    return soft_ms + 3 * watchdog_ms * 11 // 10
+
+
 def promise_least(hard_ms: int) -> int:
     """Return the shortest safe time, in ms, for which a voter must refuse other candidates.
 

@@ -3,9 +3,11 @@
 import pytest
 
 from tests.unit.watchdog.config.samples import GOOD, errors, loaded
+from tests.unit.watchdog.config.test_rules import warnings
 from watchdog.config.service_rules import start_order
 
 DISK = '[service.data]\nagent = "ocf:heartbeat:Filesystem"\n'
+WATCHDOG = 'watchdog_device = "/dev/watchdog"\ntiming = "watchdog"\n'
 DATABASE = GOOD + '[postgresql]\ndata = "/var/lib/postgresql/15/main"\n[service.a]\n'
 
 
@@ -65,6 +67,19 @@ def test_a_contradiction_is_one_error(text, said, tmp_path) -> None:
 )
 def test_a_disk_is_accepted_with_fencing_or_if_it_is_not_shared(text, tmp_path) -> None:
     assert not errors(tmp_path, text)
+
+
+@pytest.mark.parametrize(("timeout_s", "hard_ms"), [(1, 4200), (2, 7500), (60, 198_900)])
+def test_a_watchdog_that_can_be_late_for_a_disk_is_a_warning(timeout_s, hard_ms, tmp_path) -> None:
+    text = in_cluster(f'{WATCHDOG}watchdog_timeout = "{timeout_s}s"') + DISK
+    for timing in ("", f'[timing]\nhard = "{hard_ms - 1}ms"'):
+        assert f'hard = "{hard_ms}ms"' in warnings(tmp_path, text + timing)
+    assert not warnings(tmp_path, f'{text}[timing]\nhard = "{hard_ms}ms"')
+
+
+def test_a_late_watchdog_does_not_endanger_a_fenced_or_local_disk(tmp_path) -> None:
+    assert not warnings(tmp_path, in_cluster(f'{WATCHDOG}fence = ["/f"]') + DISK)
+    assert not warnings(tmp_path, in_cluster(WATCHDOG) + DISK + "shared_storage = false")
 
 
 def test_services_start_in_the_order_of_the_file_unless_it_says_otherwise(tmp_path) -> None:

@@ -7,6 +7,7 @@ import pytest
 
 from tests.kernels.watchdog_contract import CASES, expect_reset_by, keep_running, lead, policy_for
 from tests.simulation.watchdog_core import SimulatedWatchdog
+from watchdog.config.timing import latest_reset_ms
 from watchdog.guardian import machine_reset as hw
 from watchdog.guardian.rules.policy import Due
 from watchdog.timing.instant import MS, Instant
@@ -171,6 +172,20 @@ def test_a_hard_with_room_for_three_timeouts_covers_repeated_freezes() -> None:
     policy = policy_for(2, hard=7500)
     for first_ms, second_ms, late_ms in product((0, 2150), (0, 2150), (0, 890)):
         expect_reset_despite({0: first_ms, 1: second_ms}, policy, late_ms, is_softdog=True)
+
+
+@pytest.mark.parametrize("timeout_s", [1, 2, 3, 10])
+def test_the_advised_hard_covers_the_latest_renewal_write_and_close(timeout_s) -> None:
+    policy = policy_for(timeout_s, hard=latest_reset_ms(900, 1000 * timeout_s))
+    rig = SimulatedRig(identity=hw.SOFTDOG, is_slewed=True)
+    dog, hard = lead(rig, policy)
+    rig.wait(policy.soft_ns // MS - 1)
+    assert dog.pet(hard) == ""
+    freeze_before_calls(rig, dict.fromkeys(range(9), dog.feeding.longest_ns // MS - 1))
+    assert dog.pet(hard) == ""
+    rig.kill_owner()
+    assert rig.expired_ns() is None
+    expect_reset_by(rig, hard)
 
 
 def test_a_guardian_that_misses_the_last_write_keeps_most_of_the_time_for_teardown() -> None:
