@@ -119,11 +119,11 @@ class PromotionChoice(NamedTuple):
 
     @property
     def is_sole_holder(self) -> bool:
-        """True if the record proves that no other node has the current data."""
+        """True if the record names no other node with the current data, and none is expected."""
         record = self.record
-        is_alone = record.primary == self.me and not (
-            record.replicas or record.is_inferred or record.is_shortened
-        )
+        if record.is_shortened and self._expected:
+            return False
+        is_alone = record.primary == self.me and not (record.replicas or record.is_inferred)
         return is_alone and self.certainty is Certainty.CERTAIN and self.me in self.admitted
 
     def objection(self, node: str) -> Blocker | None:

@@ -15,6 +15,7 @@ from collections.abc import Collection, Mapping
 from enum import Enum, auto
 
 from watchdog.resources.services.rules.payload import (
+    OMITTED,
     DataRank,
     ElectionState,
     RecordCopy,
@@ -114,12 +115,12 @@ def admitted(
 
     Beside a matching instance, another one is admitted if it measurably has all of that one's data.
     So is a live one with the `saved` generation, because the matching one may have restarted from
-    an older snapshot. A claim has listed those, unless it is shortened.
+    an older snapshot. A claim has listed those, unless it omits their names.
     """
     matching = {node: x for node, x in instances.items() if matches(record, node, x.rank)}
     found = {node for node in matching if node not in emptied}
     found |= _with_all_of(found, instances)
-    if matching and (record.is_shortened or not record.is_claim):
+    if matching and (OMITTED in record.replicas or not record.is_claim):
         least = max(saved, record.oldest) if record.is_claim else saved
         found |= {n for n, x in instances.items() if x.rank.is_live and x.rank.generation >= least}
     return found

@@ -292,7 +292,8 @@ def test_a_record_is_relayed_only_if_no_absent_node_can_have_a_newer_one():
 def test_only_a_certain_record_without_replicas_spares_the_comparison_of_gtids():
     alone = ServiceRecord(G, 1, G, "a", is_alone=True)
     assert choice(live(), record=alone).is_sole_holder
-    for change in ({"primary": "b"}, {"replicas": ("b",)}, {"serial": 0}, {"is_alone": False}):
+    assert choice(live(), record=alone._replace(is_alone=False)).is_sole_holder
+    for change in ({"primary": "b"}, {"replicas": ("b",)}, {"serial": 0}):
         assert not choice(live(), record=alone._replace(**change)).is_sole_holder
     for change in ({"certainty": Certainty.UNRECORDED}, {"admitted": ""}):
         assert not choice(live(), record=alone, **change).is_sole_holder

@@ -125,6 +125,8 @@ def test_an_unlisted_instance_is_admitted_only_beside_a_matching_one():
     assert admits(live(G - 1))
     assert not admits(live(G - 2))
     assert not admits(live(G - 1), last=CLAIM)
+    assert admits(live(G), last=CLAIM.shortened())
+    assert not admits(live(G), last=CLAIM._replace(replicas=()))  # as version 0.5.0 writes it
     assert not admits(live(G - 1), last=RECORD._replace(generation=G + 1))
     assert admits(restarted(G - 1, at(9)), at(9))
     for sample in (at(10), at(0), at(9, is_final=False)):
