@@ -217,11 +217,12 @@ def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> R
 
     Two standbys that are promoted at the same position write identical timeline histories. Neither
     PostgreSQL nor `pg_rewind` notices that they have diverged, so following would corrupt the data.
-    A server that may have been promoted therefore needs proof that its timeline is the primary's.
+    A server that may have been promoted therefore needs proof that the last common timeline is the
+    primary's. That holds even if it has left that timeline, as by a second promotion.
     """
     shared = last_shared(wal.lineage, source.lineage)
     is_same = _is_same_wal(wal, source, shared)
-    needs_proof = was_promoted and shared.timeline == wal.timeline > 1
+    needs_proof = was_promoted and shared.timeline > 1
     if is_same is False or (is_same is None and needs_proof):
         return _same_number(shared.timeline, shared.begin)
     return None
