@@ -122,6 +122,10 @@ class SimulatedSession:
                 return (server.standby_names,)
             case controller.TEST_COMMIT:
                 server.commit_for_keeper()
+                return "on", text_of(server.flush_position[1])
+            case controller.CONFIRMED:
+                ends = (one.confirmed for one in server.wal_senders().values())
+                return (text_of(max(ends, default=0)),)
             case "CHECKPOINT":
                 server.checkpoint()
             case controller.TERMINATE_CONFLICTS:
@@ -403,6 +407,11 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (linked_data, "problem", lambda *_, **__: None),
     (wal_files, "written_end", _written_end),
     (config_files, "standby_names", lambda _: local_machine().database.standby_names),
+    (
+        config_files,
+        "lowers_synchronous_commit",
+        lambda _: not local_machine().database.awaits_standbys,
+    ),
     (markers, "origin_of", _origin_of),
     (monitor, "Path", SimulatedPath),
     (controller, "Path", SimulatedPath),

@@ -1033,6 +1033,58 @@ def isolated_primary_is_killed_if_its_checkpointer_ignores_a_new_list(world, alp
     world.advance(FAILOVER_NS)  # a fence may be under way
 
 
+def _clear_list_unseen(world: PostgresWorld, server: PostgresServer, duration_ns: int) -> None:
+    """The checkpointer reads an empty list, and is then too busy to read the restored one."""
+    world.advance(3 * SECOND)
+    server.reload()
+    server.instance.has_list = world.checker.is_synchronous = False
+    server.occupy_checkpointer(duration_ns)
+
+
+@scenario("fence", lag_max=1 << 20)
+def primary_without_its_standby_is_killed_if_its_list_was_cleared_unseen(world, alpha, beta):
+    """This limits the loss. A standby that is only cut off cannot learn of it, and reports none."""
+    _clear_list_unseen(world, alpha, HOUR_NS)
+    beta.machine.lose_power()
+    world.wait_until(EXPECTATION, lambda: not alpha.accepts_writes, 8 * SECOND)
+
+
+@scenario("fence", lag_max=1 << 20)
+def primary_survives_a_reload_that_its_checkpointer_has_not_read(world, alpha, beta):
+    world.advance(3 * SECOND)
+    instance = alpha.instance
+    alpha.occupy_checkpointer(HOUR_NS)
+    alpha.reload()
+    beta.machine.lose_power()
+    world.advance(12 * SECOND)
+    if alpha.instance is not instance or not instance.test_commit:
+        raise Violation(EXPECTATION, "the primary was killed, or its list was not tested")
+
+
+@scenario("2w")
+def commits_under_a_list_that_was_cleared_unseen_are_reported_as_lost(world, alpha, beta):
+    _clear_list_unseen(world, alpha, 500 * MS)
+    beta.is_cut_off = True
+    world.advance(3 * SECOND)
+    alpha.machine.lose_power()
+    beta.is_cut_off = False
+    world.wait_until(EXPECTATION, lambda: beta.machine.is_serving, FAILOVER_NS)
+
+
+@scenario("2w")
+def primary_crashes_right_after_synchronous_commit_was_lowered(world, alpha, beta):
+    alpha.has_clients = False
+    world.advance(3 * SECOND)
+    alpha.machine.keeper.loop.is_frozen = beta.is_cut_off = alpha.has_clients = True
+    alpha.machine.database = replace(world.database, synchronous_commit="local")
+    world.checker.is_synchronous = False
+    world.advance(600 * MS)
+    alpha.kill()
+    alpha.machine.keeper.thaw()
+    beta.is_cut_off = False
+    world.expect_commits(FAILOVER_NS)
+
+
 @scenario("fence", standby_count=0, lag_max=1 << 20)
 def primary_survives_a_hold_that_takes_effect_late(world, alpha, beta):
     instance = alpha.instance

@@ -60,7 +60,7 @@ def test_a_list_is_proven_only_once_commits_obey_it(make_servers):
     async def story(group):
         with stopped_checkpointer(servers, "a"):
             await controller.execute(OverrideStandbys("b"), lambda: True)
-            await controller.test_list(COMMIT)
+            assert await controller.test_list(COMMIT)
             assert (await controller.poll()).lacks_list_proof
             test = await blocked_in(
                 group, servers, "a", "CheckpointStart", controller.test_list(CHECKPOINT)
@@ -84,6 +84,9 @@ def test_a_promotion_waits_until_its_first_commit_obeys_the_new_list(make_server
     controller = controller_of(servers, "b")
 
     async def story(group):
+        primary = controller_of(servers, "a")
+        await primary.execute(OverrideStandbys("b", is_awaited=True), lambda: True)
+        assert not await primary.test_list(COMMIT), "the standby has confirmed it"
         with stopped_checkpointer(servers, "b"):
             promotion = controller.execute(Promote(1, names="a"), lambda: True)
             task = await blocked_in(group, servers, "b", "CheckpointStart", promotion)

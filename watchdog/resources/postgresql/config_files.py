@@ -55,3 +55,9 @@ def standby_names(data: Path) -> str | None:
     names, _ = settings.split_override(names, values.get(settings.SAVED_STANDBY_NAMES, ""))
     synchronous.read(names)
     return names
+
+
+def lowers_synchronous_commit(data: Path) -> bool:
+    """Return True if a reload is known to let commits return before a standby has flushed them."""
+    level = (_deciding(data, "synchronous_commit") or {}).get("synchronous_commit", "on")
+    return level.lower() in ("remote_write", "local", "off", "false", "no", "0")

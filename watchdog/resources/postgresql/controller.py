@@ -27,7 +27,12 @@ from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import actions, synchronous
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult
 from watchdog.resources.postgresql.rules.control_data import SHUT_DOWN, ControlData
-from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, ServerState
+from watchdog.resources.postgresql.rules.server import (
+    ReplayState,
+    ServerRole,
+    ServerState,
+    position_of,
+)
 from watchdog.resources.postgresql.session import (
     PgRefusedError,
     PgSession,
@@ -314,6 +319,7 @@ TEST_COMMIT: Final = """
 SELECT set_config('synchronous_commit', 'on', true), pg_logical_emit_message(true, 'quorumdog', '')
 """
 """SQL: a commit that changes no data. Only one that has written WAL waits for a standby."""
+CONFIRMED: Final = "SELECT max(flush_lsn) FROM pg_stat_replication WHERE sync_priority > 0"
 SQL_ACTION_SYNCS: Final = 25
 PROMOTE_SYNCS: Final = 80
 """On a slow disk, the time limits are raised to allow for this many syncs. PostgreSQL needs five
@@ -411,10 +417,18 @@ class ServerController:
                 return await self._by_sql(action, SQL_ACTION_S, SQL_ACTION_SYNCS)
         return None
 
-    async def test_list(self, test: actions.ListTest) -> None:
-        """Commit, or wait for a checkpoint. Both can block until the caller cancels them."""
+    async def test_list(self, test: actions.ListTest) -> bool:
+        """Commit, or wait for a checkpoint. Both can block until the caller cancels them.
+
+        Return True if the commit has ignored the list.
+        """
         async with self._replication.sessions.borrow(await self._running(), self._user) as session:
-            await session.ask(TEST_COMMIT if test.by_commit else "CHECKPOINT")
+            if not test.by_commit:
+                await session.ask("CHECKPOINT")
+                return False
+            _, written = await session.ask(TEST_COMMIT)
+            (confirmed,) = await session.ask(CONFIRMED)
+            return position_of(confirmed or "0/0") < position_of(written or "")
 
     async def _restart(self, action: actions.Restart, is_wanted: Callable[[], bool]) -> None:
         server, drain_s = await self._running(), action.drain_ms / 1000

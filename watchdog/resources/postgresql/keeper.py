@@ -136,8 +136,8 @@ class Controller(Protocol):
     async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:
         """Run `action`. Raises OSError, PgRefusedError, PgProtocolError or ValueError."""
 
-    async def test_list(self, test: actions.ListTest) -> None:
-        """Commit, or wait for a checkpoint. Raises like `execute`."""
+    async def test_list(self, test: actions.ListTest) -> bool:
+        """Commit or checkpoint; True if the commit has ignored the list. Raises like `execute`."""
 
     async def has_lease(self, epoch: int) -> bool:
         """Return True if the guardian will kill the confirmed primary when `epoch` ends."""
@@ -565,8 +565,10 @@ class Keeper:
         pause_s = RETRY_S
         while True:
             with contextlib.suppress(*PG_ERRORS):
-                await controller.test_list(test)
-                if not test.by_commit:  # a commit that returns proves nothing
+                if await controller.test_list(test):
+                    self._step(events.ListIgnored())
+                    self._request_poll()
+                if not test.by_commit:  # a commit that returns proves no effect
                     break
             await asyncio.sleep(pause_s)
             pause_s = RETRY_S if test.by_commit else min(2 * pause_s, RETRY_MAX_S)

@@ -182,8 +182,8 @@ class ServerMonitor:
 
     async def with_files(self, server: ServerState) -> ServerState:
         """Add what the files show of a server that has not answered."""
-        server, names = await asyncio.gather(self._with_wal(server), self._names_in_files())
-        return server._replace(names_in_files=names)
+        server, (names, is_lowered) = await asyncio.gather(self._with_wal(server), self._settings())
+        return server._replace(names_in_files=names, is_commit_lowered_in_files=is_lowered)
 
     async def _with_wal(self, server: ServerState) -> ServerState:
         loop, directory = asyncio.get_running_loop(), self._data / "pg_wal"
@@ -196,11 +196,14 @@ class ServerMonitor:
             return server._replace(is_wal_lost=is_lost and server.role is ServerRole.STARTING)
         return server._replace(written=end)
 
-    async def _names_in_files(self) -> str | None:
+    async def _settings(self) -> tuple[str | None, bool]:
+        def read(data: Path) -> tuple[str | None, bool]:
+            return config_files.standby_names(data), config_files.lowers_synchronous_commit(data)
+
         with contextlib.suppress(OSError, ValueError):
             async with asyncio.timeout(FILES_TIMEOUT_S):
-                return await in_thread(config_files.standby_names, self._data)
-        return None
+                return await in_thread(read, self._data)
+        return None, False
 
     async def _with_origin(self, server: ServerState) -> ServerState:
         if server.setup is SetupState.UNPREPARED or server.unreadable is not None:

@@ -181,6 +181,8 @@ class ServerState(NamedTuple):
     """This process has lifted the start lock for a restart during a pause."""
     lacks_list_proof: bool = False
     """`synchronous_standby_names` is set, but this poll does not show that commits obey it."""
+    is_commit_lowered_in_files: bool = False
+    """The server did not answer, and its files set `synchronous_commit` below `on`."""
 
     @property
     def extent(self) -> WalExtent:

@@ -7,7 +7,7 @@ not matter who made the change, or whether the keeper has restarted since. A lis
 an empty one counts as changed only once it is in effect (`list_effect`).
 
 A primary that has stopped answering may have reloaded its files since the last poll. So the policy
-also covers the list in those files, and the report of a crash already carries it.
+also covers the settings in those files, and the report of a crash already carries them.
 """
 
 from typing import NamedTuple
@@ -34,6 +34,8 @@ def with_files(view: KeeperView, server: ServerState) -> KeeperView:
     record, names = view.stored.record, server.names_in_files
     if record is None or record.node != view.node or server.is_known:
         return view._replace(unpolled_lists=frozenset())
+    if server.is_commit_lowered_in_files and view.policy.is_synchronous:
+        view = view._replace(unpolled_lists=view.unpolled_lists | {""})  # it acts like no list
     if names is None or names == view.policy.names:
         return view
     return view._replace(unpolled_lists=view.unpolled_lists | {names})

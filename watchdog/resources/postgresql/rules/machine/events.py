@@ -82,6 +82,10 @@ class Checkpointed(NamedTuple):
     change_no: int
 
 
+class ListIgnored(NamedTuple):
+    """The commit of a `ListTest` has returned, although no listed standby has flushed it."""
+
+
 class Consent(Enum):
     """What an operator has permitted with `--accept-loss`."""
 
@@ -105,5 +109,6 @@ Event = (
     | ActionFailed
     | AnswersOverdue
     | Checkpointed
+    | ListIgnored
     | Consent
 )

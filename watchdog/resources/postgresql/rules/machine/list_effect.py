@@ -10,6 +10,11 @@ syncs files. So a list that may have been empty counts only with one of these pr
 
 A change between two lists needs no proof. The flag stays set, and a WAL sender handles a reload
 before it sends more WAL.
+
+A proof can be wrong: the list may be cleared and restored between two polls, and releases before
+May 2025 ignore it until the checkpointer has started. The published WAL position still limits the
+loss then. Where it cannot reach the standby of a pair, a commit tests the list again. Only one that
+does not wait revokes the proof, so an ordinary reload has no effect.
 """
 
 from watchdog.resources.postgresql.rules.actions import Action, OverrideStandbys, Promote
@@ -18,6 +23,7 @@ from watchdog.resources.postgresql.rules.machine.events import (
     ActionFailed,
     Checkpointed,
     Event,
+    ListIgnored,
     Polled,
 )
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
@@ -42,6 +48,8 @@ def after(event: Event, view: KeeperView, running: Action | None) -> ListEffect:
         case Checkpointed(effect.change_no) | ActionDone(OverrideStandbys(is_awaited=True)):
             if effect.phase is ListPhase.PENDING:
                 return effect._replace(phase=ListPhase.APPLIED)
+        case ListIgnored() if effect.is_effective:
+            return ListEffect(ListPhase.PENDING, effect.change_no + 1)
         case ActionDone(OverrideStandbys()) | ActionFailed(OverrideStandbys()):
             if not view.poll.is_known:  # the action may have cleared the list
                 return effect._replace(phase=ListPhase.NONE)

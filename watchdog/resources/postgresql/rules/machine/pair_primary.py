@@ -146,8 +146,7 @@ class PairPrimary(NamedTuple):
 
     def enforcing(self, view: KeeperView, now_ms: int, sync_ms: int, *, may_commit: bool) -> Self:
         """Watch whether commits are held back. That needs a working postmaster and checkpointer."""
-        applies = may_commit and view.has_claimed and view.cluster.two_node
-        if not (applies and self._is_unheld(view)):
+        if view.list_effect.is_effective or not (may_commit and self.needs_hold(view)):
             return self._replace(unheld_ms=None, must_stop=False)
         since_ms = self.unheld_ms or now_ms
         # A lag that is merely unknown may be a stalled disk, which the probe has yet to notice.
@@ -291,9 +290,9 @@ class PairPrimary(NamedTuple):
         is_limited = view.config.lag_max is not None
         return is_limited and not is_close and not self.standby.is_heard(view, SILENT_MS)
 
-    def _is_unheld(self, view: KeeperView) -> bool:
-        """Return True if a promise needs commits to wait, and nothing proves that they do."""
-        if view.list_effect.is_effective or self._is_expired(view):
+    def needs_hold(self, view: KeeperView) -> bool:
+        """Return True if a promise needs commits to wait for the standby."""
+        if not (view.has_claimed and view.cluster.two_node) or self._is_expired(view):
             return False
         # If only the standby's keeper is silent, commits may wait too briefly to be seen.
         peer = _peer_name(view).lower()

@@ -36,7 +36,12 @@ def next_action(state: KeeperState) -> Action | None:
 def due_list_test(state: KeeperState) -> actions.ListTest | None:
     """A standby is tested too, so that its promotion need not wait for that."""
     view, pair, effect = state.view, state.pair, state.view.list_effect
-    if effect.phase is not ListPhase.PENDING or state.is_operator_in_control:
+    if state.is_operator_in_control:
+        return None
+    has_old_proof = effect.is_effective and view.is_primary and not view.server.names_override
+    if has_old_proof and pair.needs_hold(view):
+        return actions.ListTest(effect.change_no, by_commit=True)
+    if effect.phase is not ListPhase.PENDING:
         return None
     if pair.unheld_ms is not None:
         return actions.ListTest(effect.change_no, by_commit=True)

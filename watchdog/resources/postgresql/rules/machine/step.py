@@ -86,6 +86,7 @@ def _with_event(state: KeeperState, event: events.Event) -> KeeperState:
             | events.Consent()
             | events.UnlockWanted()
             | events.Checkpointed()
+            | events.ListIgnored()
         ):
             return state
         case _:

@@ -21,6 +21,7 @@ from watchdog.resources.postgresql.rules.synchronous import (
 OLD, NEW = CommitPolicy("b"), CommitPolicy("c")
 BOTH = NEW._replace(earlier=managed(1, "b"))
 LATER = POSITION + 9
+LOWERED = CRASHED._replace(is_commit_lowered_in_files=True)
 
 
 def poll(names="c", position=POSITION, **flushed):
@@ -54,6 +55,8 @@ def stored_after(state, polls):
     two_changes=(BOTH, [poll("d")], CommitPolicy("d", earlier=managed(1, "bc"))),
     was_asynchronous=(CommitPolicy(), [poll()] * 2, NEW._replace(waits=False)),
     has_become_synchronous=(CommitPolicy(), [poll("*"), poll("*", c=POSITION)], CommitPolicy("*")),
+    commit_was_lowered=(NEW, [poll(), LOWERED], NEW._replace(waits=False)),
+    lowered_without_a_list=(CommitPolicy(), [poll(""), LOWERED], CommitPolicy()),
     list_was_cleared=(BOTH, [poll("")], CommitPolicy()),
 )
 def test_the_old_list_counts_until_the_new_standbys_have_its_commits(stored, polls, expected):

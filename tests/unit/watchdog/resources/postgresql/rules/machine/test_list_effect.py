@@ -54,6 +54,9 @@ def after(state, *story):
     checkpoint_under_an_empty_list=([SHOWN, PRIMARY, CHECKPOINTED, SHOWN], False),
     cleared_in_between=([OBEYED, OBEYED._replace(names_override=""), SHOWN], False),
     perhaps_cleared=([OBEYED, SILENT, FAILED, SHOWN], False),
+    ignored=([OBEYED, events.ListIgnored(), SHOWN], False),
+    proven_again=([OBEYED, events.ListIgnored(), CHECKPOINTED, SHOWN], True),
+    ignored_before_the_proof=([SHOWN, events.ListIgnored(), CHECKPOINTED, SHOWN], True),
     not_cleared=([OBEYED, FAILED, SHOWN], True),
     hold=([PRIMARY._replace(names_override="b")], True),
     started_with_it=([CRASHED._replace(names_in_files="b"), SHOWN], True),
@@ -158,3 +161,15 @@ CHECKPOINT = ListTest(1, by_commit=False)
 def test_only_a_hold_is_tested_with_a_commit_and_frequent_polls(state, test):
     assert schedule.due_list_test(state) == test
     assert schedule.is_poll_urgent(state) == bool(test and test.by_commit)
+
+
+@cases(
+    ("changes", "is_due"),
+    standby_is_silent_and_behind=({}, True),
+    promise_has_expired=({"pair": {"expires_ms": NOW}}, False),
+    hold_was_just_proven=({"names_override": '"b"'}, False),
+    no_primary=({"server": {"role": ServerRole.ABSENT}}, False),
+)
+def test_a_proven_list_is_tested_again_when_only_it_limits_the_loss(changes, is_due):
+    test = schedule.due_list_test(vary(AHEAD, list_effect=EFFECTIVE, **changes))
+    assert test == (ListTest(0, by_commit=True) if is_due else None)
