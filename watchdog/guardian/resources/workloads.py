@@ -348,9 +348,7 @@ class AdminLauncher:
 
     def _start(self, work: str, node: str) -> str:
         try:
-            pid = children.spawn(
-                self._argv(work, node), {}, children.ENVIRONMENT | _variables(work)
-            )
+            pid = children.spawn(self._argv(work, node), {}, children.ENVIRONMENT | _variables())
         except OSError as error:
             return error.strerror or str(error)
         scheduling.apply_to_hook(pid, self._plan.node.scheduling)
@@ -373,7 +371,7 @@ class AdminLauncher:
         if is_under_systemd():
             unit = f"--unit=quorumdog-server-work-{self._tag}"
             options = DURING_SHUTDOWN if work == "adopt" else ()
-            variables = (f"--setenv={name}={value}" for name, value in _variables(work).items())
+            variables = (f"--setenv={name}={value}" for name, value in _variables().items())
             return [*SYSTEMD_RUN, *options, *variables, unit, "--", *argv]
         return in_group(self._group, processes.KEPT_OOM_SCORE, argv)
 
@@ -385,9 +383,9 @@ class AdminLauncher:
             answer(RequestEnded(0, ok=code == 0, detail="" if code == 0 else f"exit code {code}"))
 
 
-def _variables(work: str) -> dict[str, str]:
+def _variables() -> dict[str, str]:
     """These are not options, because the program would refuse those after a downgrade."""
-    return {"GUARDIAN_PID": str(os.getpid())} if work == "adopt" else {}
+    return {"GUARDIAN_PID": str(os.getpid())}
 
 
 def is_under_systemd() -> bool:

@@ -57,6 +57,8 @@ class AdminJob:
         if options.work == "guard":
             adoption.guard(Path(options.data), state, options.node)
             return
+        if options.work in ("start", "rejoin", "declare"):
+            maintenance.require_daemon()
         with adoption.opened(Path(options.data), state) as instance:
             if options.work != "adopt":
                 maintenance.require_unused(instance.data, maintenance.MODIFYING)
@@ -111,6 +113,9 @@ class AdminJob:
             lifecycle.mark_standby(instance.data)  # this lifts the lock on starts
             (instance.data / markers.STANDBY_SIGNAL).unlink()
             self._start_as_primary(instance)
+            if maintenance.has_daemon_exited():  # nothing would kill it before a failover
+                lifecycle.stop(instance.data)
+                raise AdminError("the daemon has exited during the start, so it was stopped")
 
     def _relaunch(self, instance: Installation) -> None:
         """Start a primary that has stopped during a pause, as its operator could.

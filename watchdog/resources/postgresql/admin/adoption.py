@@ -107,7 +107,7 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     found = postmaster.find(instance.data)
     if found is None:
         if not markers.is_being_restored(instance.data) and _claim(instance, state, node):
-            if not _has_daemon_exited():
+            if not maintenance.has_daemon_exited():
                 lifecycle.mark_standby(instance.data)
             _guard_boot(instance, state)
         if state.changes.unit and lifecycle.SYSTEMD.exists():
@@ -123,12 +123,6 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     if lifecycle.SYSTEMD.exists():
         _take_unit(state, found.pid)
     _guard_boot(instance, state)
-
-
-def _has_daemon_exited() -> bool:
-    """A guardian of version 0.5.0 or older does not pass its pid."""
-    pid = os.environ.get("GUARDIAN_PID")
-    return pid is not None and not postmaster.is_alive(int(pid))
 
 
 def guard(data: Path, state: AdoptionFile, node: str) -> None:

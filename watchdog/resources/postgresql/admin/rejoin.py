@@ -8,6 +8,10 @@ same database cluster, and to have all its tablespaces.
 
 If a job is interrupted, the next job finds enough on disk to finish or undo the interrupted step.
 At no moment can the server be started as a primary, or on half-written data.
+
+A job can outlive its daemon, after which an operator may restore or promote the server. It then
+begins no rewind or copy. One that is under way is finished, so that a restart of the daemon does
+not waste it, but a copy replaces only data that has not changed meanwhile.
 """
 
 import json
@@ -26,6 +30,7 @@ from watchdog.resources.postgresql.admin import (
     kept_files,
     lifecycle,
     local_wal,
+    maintenance,
     source,
     trigger_file,
 )
@@ -41,7 +46,7 @@ from watchdog.resources.postgresql.rules.archive import (
     ARCHIVE_SLOW_S,
     SUSPENDED_RESTORE,
 )
-from watchdog.resources.postgresql.rules.control_data import IN_PRODUCTION, SHUT_DOWN
+from watchdog.resources.postgresql.rules.control_data import CONTROL_FILE, IN_PRODUCTION, SHUT_DOWN
 from watchdog.resources.postgresql.rules.timelines import history_name, last_shared, replayed_up_to
 
 NEW: Final = ".quorumdog-new"
@@ -96,6 +101,13 @@ def remove_leftovers(data: Path) -> None:
         durable.remove(beside(data, suffix))
 
 
+def _raw_control(data: Path) -> bytes | None:
+    """Return `pg_control` unparsed, because an interrupted rewind may have damaged it."""
+    with suppress(FileNotFoundError):
+        return (data / CONTROL_FILE).read_bytes()
+    return None
+
+
 class DataRebuild:
     """One attempt to rewind or re-clone the data. `allowed` is the value of the `rejoin` option."""
 
@@ -124,17 +136,24 @@ class DataRebuild:
         if obstacle:
             self._require_clone(obstacle)
         self._on_progress(RejoinStep.STOP.report("the server is being stopped"))
+        maintenance.require_daemon()
         lifecycle.stop(instance.data)
+        # A restarted keeper knows nothing of this job, and may have promoted the server until now.
+        self._source.require_unreplaced()
         if cause.diverged_at is not None:
             self._on_progress(RejoinStep.SAVE_WAL.report("the diverged WAL is being saved"))
             local_wal.save_diverged_wal(instance, LocalWal(instance), cause.diverged_at)
         obstacle = obstacle or self._try_rewind(cause.diverged_at or 0)
         if not obstacle:
             return
+        control = _raw_control(instance.data)
+        maintenance.require_daemon()
         backup = self._require_clone(obstacle)
         self._on_progress(RejoinStep.COPY.report("pg_basebackup copies the data"))
         try:
             with backup.staged(self._report_copy):
+                if _raw_control(instance.data) != control:
+                    raise AdminError("the data was used or replaced during the copy, so it is kept")
                 backup.commit({}, {})
         except AdminError as error:
             raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
@@ -205,6 +224,7 @@ class DataRebuild:
             args += ["--restore-target-wal", f"--config-file={instance.config}"]
         elif wal.restore_command and instance.config.parent == instance.data:
             args += ["--restore-target-wal"]
+        maintenance.require_daemon()
         clone.remove_stage(instance.data)
         clone.save_node_files(instance)
         if wal.control.state != SHUT_DOWN:
@@ -219,6 +239,7 @@ class DataRebuild:
         if not completeness.require_complete_source(instance, source):
             raise AdminError("cannot inspect the primary's tablespaces")
         volumes.require_complete(instance.data)
+        maintenance.require_daemon()
         kept_files.before_rewind(instance, source, clone.unknown_directories(instance), fork)
         volumes.forget_tablespaces(instance.data)  # pg_rewind might delete a stamp first
         self._state.update(half_done=HALF_DONE)
@@ -368,6 +389,7 @@ class StandbyStarter:
             with suppress(AdminError):  # a failover may need this server's WAL
                 source = self._source()
         if source is None:
+            maintenance.require_daemon()
             self.launch(wal.timeline)
             return
         cause = local_wal.divergence(wal, source)
@@ -436,6 +458,7 @@ class StandbyStarter:
         if not self._state.changes.half_done:
             fork = cause.diverged_at if cause else None
             local_wal.archive_before_start(instance, source, fork, self._on_progress)
+        maintenance.require_daemon()
         if cause is not None:
             lifecycle.set_archive_suspended(instance.data, is_suspended=False)
             local_wal.require_matching_archive(LocalWal(instance), source)

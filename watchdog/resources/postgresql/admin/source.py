@@ -150,6 +150,14 @@ class SourceServer:
         self.history = self.history_of(self.timeline) if self.timeline > 1 else ""
         self.lineage = timelines.parse_lineage(self.timeline, self.history)
 
+    def require_unreplaced(self) -> None:
+        """Raise AdminError unless the server is still a primary on the same timeline."""
+        answer = self.replication("SHOW transaction_read_only", "IDENTIFY_SYSTEM")
+        if not answer.startswith(f"off\n{self.system}|{self.timeline}|"):
+            raise NotPrimaryError(
+                f"the source is no longer the primary of timeline {self.timeline}"
+            )
+
     def history_of(self, timeline: int) -> str:
         """Return the contents of a history file. Raises AdminError."""
         answer = self.replication(f"TIMELINE_HISTORY {timeline}")

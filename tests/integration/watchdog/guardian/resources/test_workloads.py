@@ -176,12 +176,13 @@ def test_the_exit_awaits_the_last_job_which_knows_the_guardian(is_running, tmp_p
     assert (tmp_path / "jobs").read_text() == f"adopt {os.getpid()}\n"
 
 
-def test_the_unit_of_the_last_job_gets_the_pid_of_the_guardian(tmp_path, monkeypatch):
+@pytest.mark.parametrize("job", workloads.ADMIN_COMMANDS)
+def test_the_unit_of_a_job_gets_the_pid_of_the_guardian(job, tmp_path, monkeypatch):
     """A transient unit inherits no environment from systemd-run."""
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
     monkeypatch.setattr(workloads, "SYSTEMD", str(tmp_path))
     server = SimpleNamespace(takes_over=True, data="/nonexistent", rejoin="copy")
     node = SimpleNamespace(name="a", postgresql=server, peers=(), data_dir="", run_dir="")
     launcher = workloads.AdminLauncher(SimpleNamespace(node=node), Reaper(), None, "test")
-    argv = launcher._argv("adopt", "")
+    argv = launcher._argv(job, "")
     assert f"--setenv=GUARDIAN_PID={os.getpid()}" in argv[: argv.index("--")]

@@ -1,0 +1,52 @@
+"""A job that outlives its daemon or its keeper discards no newer data, and leaves no primary."""
+
+from tests.system.postgresql.test_admin import ROWS, diverged
+from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
+
+AFTER = """
+import os, subprocess
+from watchdog.resources.postgresql.admin import clone, installation, lifecycle, local_wal
+guardian = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
+os.environ["GUARDIAN_PID"] = str(guardian.pid)
+def interrupted(*args, original={0}):
+    result = original(*args)
+    {1}
+    return result
+{0} = interrupted
+"""
+"""Runs a statement in the job when a function has returned."""
+EXIT = "guardian.communicate()"
+AT_ONCE = AFTER.format("installation.AdoptionFile.open", EXIT)
+
+
+def test_no_server_is_left_running_for_a_daemon_that_has_exited(make_servers):
+    servers = make_servers()
+    servers.stop("a")
+    for job in ("start", "declare"):
+        assert "has exited" in servers.work(job, "a", prelude=AT_ONCE)
+        assert not (servers.data("a") / STANDBY_SIGNAL).exists()
+    during_the_start = AFTER.format("lifecycle._wait_for_postmaster", EXIT)
+    assert "has exited" in servers.work("declare", "a", prelude=during_the_start)
+    assert postmaster.find(servers.data("a")) is None
+    assert (servers.data("a") / STANDBY_SIGNAL).exists()
+
+
+def test_a_rebuild_discards_nothing_once_its_comparison_is_outdated(make_servers):
+    servers = make_servers()
+    diverged(servers)
+
+    def rejoin(function, statement):
+        return servers.work("rejoin", "a", "b", prelude=AFTER.format(function, statement))
+
+    assert "has exited" in rejoin("local_wal.require_matching_archive", EXIT)
+    data = servers.data("a")
+    used = f"os.unlink('{data / STANDBY_SIGNAL}'); "
+    used += f"args[0]._instance.run('postgres', '--single', '-D', '{data}', 'postgres')"
+    assert "during the copy" in rejoin("clone.BaseBackup._fetch", used)
+    other = servers.data("b")
+    demoted = f"open('{other / STANDBY_SIGNAL}', 'w').close(); "
+    demoted += f"args[0]._instance.run('pg_ctl', 'restart', '-D', '{other}', '-l', '{other}.log')"
+    assert "no longer the primary" in rejoin("local_wal.require_matching_archive", demoted)
+    servers.start("a")
+    servers.wait("a", ROWS, "1 2")
