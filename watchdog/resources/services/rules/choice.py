@@ -121,7 +121,8 @@ class PromotionChoice(NamedTuple):
     def is_sole_holder(self) -> bool:
         """True if the record names no other node with the current data, and none is expected."""
         record = self.record
-        if record.is_shortened and self._expected:
+        is_starting = any(x.row.state in ("unknown", "starting") for x in self.instances.values())
+        if record.is_shortened and (self._expected or (is_starting and self.age_ms < ABSENT_MS)):
             return False
         is_alone = record.primary == self.me and not (record.replicas or record.is_inferred)
         return is_alone and self.certainty is Certainty.CERTAIN and self.me in self.admitted

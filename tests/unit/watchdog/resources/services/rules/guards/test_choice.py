@@ -289,6 +289,15 @@ def test_a_record_is_relayed_only_if_no_absent_node_can_have_a_newer_one():
     assert choice(live(newest=0), absent={"b": 0}, unseen="b").knows_newest_record
 
 
+@pytest.mark.parametrize("state", ["unknown", "starting"])
+def test_a_record_that_may_be_shortened_waits_for_the_gtid_of_a_starting_server(state):
+    record = ServiceRecord(G, 1, G, "a")
+    found = choice(restarted(), restarted(state=state), record=record, age_ms=ABSENT_MS - 1)
+    assert not found.is_sole_holder
+    assert found._replace(age_ms=ABSENT_MS).is_sole_holder
+    assert found._replace(record=record._replace(is_alone=True)).is_sole_holder
+
+
 def test_only_a_certain_record_without_replicas_spares_the_comparison_of_gtids():
     alone = ServiceRecord(G, 1, G, "a", is_alone=True)
     assert choice(live(), record=alone).is_sole_holder
