@@ -6,7 +6,7 @@ from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
 
 AFTER = """
 import os, subprocess
-from watchdog.resources.postgresql.admin import clone, installation, lifecycle, local_wal
+from watchdog.resources.postgresql.admin import clone, installation, lifecycle, local_wal, source
 guardian = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
 os.environ["GUARDIAN_PID"] = str(guardian.pid)
 def interrupted(*args, original={0}):
@@ -41,12 +41,15 @@ def test_a_rebuild_discards_nothing_once_its_comparison_is_outdated(make_servers
 
     assert "has exited" in rejoin("local_wal.require_matching_archive", EXIT)
     data = servers.data("a")
+    restored = data / "recovery.signal"
+    assert "has exited" in rejoin("lifecycle.stop", f"{EXIT}; open('{restored}', 'w').close()")
+    assert restored.exists()
     used = f"os.unlink('{data / STANDBY_SIGNAL}'); "
     used += f"args[0]._instance.run('postgres', '--single', '-D', '{data}', 'postgres')"
     assert "during the copy" in rejoin("clone.BaseBackup._fetch", used)
     other = servers.data("b")
     demoted = f"open('{other / STANDBY_SIGNAL}', 'w').close(); "
     demoted += f"args[0]._instance.run('pg_ctl', 'restart', '-D', '{other}', '-l', '{other}.log')"
-    assert "no longer the primary" in rejoin("local_wal.require_matching_archive", demoted)
+    assert "no longer the primary" in rejoin("source.SourceServer.require_unreplaced", demoted)
     servers.start("a")
     servers.wait("a", ROWS, "1 2")

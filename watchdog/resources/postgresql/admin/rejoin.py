@@ -136,6 +136,7 @@ class DataRebuild:
         if obstacle:
             self._require_clone(obstacle)
         self._on_progress(RejoinStep.STOP.report("the server is being stopped"))
+        self._source.require_unreplaced()
         maintenance.require_daemon()
         lifecycle.stop(instance.data)
         # A restarted keeper knows nothing of this job, and may have promoted the server until now.
@@ -334,6 +335,7 @@ class StandbyStarter:
             raise
         self._on_progress(RejoinStep.STOP.report("the server is being stopped"))
         lifecycle.stop(instance.data)
+        maintenance.require_daemon()
         self._forget_recovery_target()
         if why := self._damage():
             self._replace_damaged(why)
@@ -450,6 +452,7 @@ class StandbyStarter:
 
     def _stop_standby(self) -> None:
         self._require_standby()
+        maintenance.require_daemon()
         self._on_progress(RejoinStep.STOP.report("the server is being restarted"))
         lifecycle.stop(self._instance.data)
 

@@ -11,10 +11,9 @@ syncs files. So a list that may have been empty counts only with one of these pr
 A change between two lists needs no proof. The flag stays set, and a WAL sender handles a reload
 before it sends more WAL.
 
-A proof can be wrong: the list may be cleared and restored between two polls, and releases before
-May 2025 ignore it until the checkpointer has started. The published WAL position still limits the
-loss then. Where it cannot reach the standby of a pair, a commit tests the list again. Only one that
-does not wait revokes the proof, so an ordinary reload has no effect.
+A proof is outdated if the list is cleared and restored between two polls. The published WAL
+position still limits the loss then. Where it cannot reach the standby of a pair, a commit tests the
+list again. Only one that does not wait revokes the proof, so an ordinary reload has no effect.
 """
 
 from watchdog.resources.postgresql.rules.actions import Action, OverrideStandbys, Promote
