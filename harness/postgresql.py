@@ -33,6 +33,11 @@ def postgresql(program: str) -> str:
     return binary(program, str(folders[-1]))
 
 
+def search_path() -> str:
+    """A value for PATH with which commands find the version under test."""
+    return f"{Path(postgresql('postgres')).parent}:{os.environ['PATH']}"
+
+
 def psql(conninfo: str, sql: str) -> list[str]:
     """The command that runs `sql` as the superuser, and prints bare rows."""
     login = f"user={USER} dbname={USER} {conninfo}"

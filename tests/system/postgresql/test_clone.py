@@ -10,8 +10,9 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from harness import fork_server
 from harness.disks import mounted
-from harness.postgresql import Instance, make_directory, postgresql
+from harness.postgresql import Instance, make_directory, search_path
 from tests.system.postgresql.servers import PATIENCE_S, Servers, wait
 from tests.system.postgresql.test_admin import ROWS, diverged
 from tests.system.postgresql.test_rejoin import CRASH, put
@@ -40,21 +41,26 @@ STREAMING = "select application_name from pg_stat_replication where state = 'str
 SLOW = "--yes", "--max-rate=32k"
 
 
-@contextmanager
-def cloning(servers, *words, name="b", prelude="", login="", password="", command="clone"):
+def configured_arguments(servers, *words, name="b", login="", command="clone"):
+    """Write the configuration of a node, and return the arguments for `quorumdog`."""
     folder = servers.folder
     (folder / "authkey").touch(0o600)
     (folder / "authkey").write_text(bytes(range(32)).hex())
     config = folder / f"{name}.conf"
     config.write_text(CONFIGURATION.format(folder=folder, name=name))
-    code = f"{prelude}\nimport runpy; runpy.run_module('watchdog', run_name='__main__')"
-    argv = [sys.executable, "-I", "-c", code, "postgresql", command, f"--config={config}"]
+    argv = ["postgresql", command, f"--config={config}"]
     argv += [f"--node={name}", f"--login=port={servers.port} {login}", *words]
     if not (servers.data(name) / "postgresql.conf").exists():  # both servers share this machine
         argv += ["-c", f"unix_socket_directories={folder / name}"]
-    path = f"{postgresql('postgres').removesuffix('/postgres')}:{os.environ['PATH']}"
+    return argv
+
+
+@contextmanager
+def cloning(servers, *words, prelude="", password="", **options):
+    code = f"{prelude}\nimport runpy; runpy.run_module('watchdog', run_name='__main__')"
+    argv = [sys.executable, "-I", "-c", code, *configured_arguments(servers, *words, **options)]
     streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    environment = {"PATH": path, "PGPASSWORD": password}
+    environment = {"PATH": search_path(), "PGPASSWORD": password}
     with subprocess.Popen(argv, env=environment, text=True, **streams) as process:
         try:
             yield process
@@ -62,9 +68,16 @@ def cloning(servers, *words, name="b", prelude="", login="", password="", comman
             process.terminate()
 
 
-def clone(servers, *words, code=0, answer="", **options):
-    with cloning(servers, *words, **options) as process:
-        output, _ = process.communicate(answer, 2 * PATIENCE_S)
+def clone(servers, *words, code=0, answer="", prelude="", password="", **options):
+    if answer or prelude or password:
+        with cloning(servers, *words, prelude=prelude, password=password, **options) as process:
+            output, _ = process.communicate(answer, 2 * PATIENCE_S)
+    else:
+        # The fork server is outside of this file's network namespace.
+        argv = ["nsenter", f"--net=/proc/{os.getpid()}/ns/net", "--", sys.executable, "-I"]
+        argv += ["-m", "watchdog", *configured_arguments(servers, *words, **options)]
+        process = fork_server.run(argv, timeout=2 * PATIENCE_S, path=search_path())
+        output = process.stdout + process.stderr
     print(output)
     assert process.returncode == code, output
     return output

@@ -1,6 +1,5 @@
 """`quorumdog postgresql prepare` on real servers, and what the daemons maintain afterwards."""
 
-import os
 import shutil
 import subprocess
 import sys
@@ -8,8 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from harness import fork_server
 from harness.cluster import SystemCluster, run_cluster
-from harness.postgresql import Instance, make_directory, postgresql, psql, run_as_owner
+from harness.postgresql import Instance, make_directory, psql, run_as_owner, search_path
 from tests.system.operator_actions import configure, members_only
 from tests.system.versions import major_version
 from watchdog.cli.demo.lab import LabError
@@ -61,12 +61,7 @@ class Site:
     def run(self, words: str, name: str = "alpha", code: int = 0) -> str:
         daemons = self.cluster.cluster
         argv = daemons.command(name, *words.split(), "--config", str(daemons.config(name)))
-        env = os.environ | {
-            "PATH": f"{postgresql('psql').removesuffix('/psql')}:{os.environ['PATH']}"
-        }
-        done = subprocess.run(
-            argv, input="", capture_output=True, text=True, check=False, timeout=120, env=env
-        )
+        done = fork_server.run(argv, timeout=120, path=search_path())
         output = done.stdout + done.stderr
         print(f"{name}$ {words}\n{output}")
         assert done.returncode == code

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from harness import fork_server
 from harness.postgresql import postgresql
 from harness.safety import expect_safe
 from tests.system.postgresql.test_cluster import lose, site, wait_for_insert
@@ -44,7 +45,7 @@ def wait_for_standbys(cluster, databases, primary):
 def command(cluster, name, *words):
     """Run a quorumdog command on a node."""
     argv = cluster.cluster.command(name, *words, "--config", str(cluster.cluster.config(name)))
-    return subprocess.run(argv, capture_output=True, text=True, check=False, timeout=90)
+    return fork_server.run(argv, timeout=90)
 
 
 def cut_off_receiver(databases, name):

@@ -1,7 +1,6 @@
 """`quorumdog postgresql restart` with real servers."""
 
-import subprocess
-
+from harness import fork_server
 from tests.system.postgresql.test_cluster import site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
 
@@ -17,7 +16,7 @@ def test_a_witness_applies_raised_and_lowered_limits_but_no_invalid_setting() ->
         def restart(lines, code=0):
             for name in servers:
                 databases.instance(name).configure(lines)
-            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            done = fork_server.run(command, timeout=300)
             assert done.returncode == code, done.stdout + done.stderr
             wait_for_insert(cluster, databases, len(databases.acknowledged))
             return done.stdout + done.stderr
