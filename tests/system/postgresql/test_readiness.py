@@ -9,7 +9,7 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC, datetime, timedelta
-from functools import partial
+from functools import lru_cache, partial
 from ipaddress import ip_address
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -123,7 +123,17 @@ def servers() -> Iterator[Servers]:
 
 
 @pytest.fixture
-def pair(servers: Servers, tmp_path: Path) -> Iterator[SurveyedPair]:
+def control_data_cache_per_server(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As in two keepers. With a shared cache, each poll would run `pg_controldata` twice."""
+    cached = lru_cache(**files._cached.cache_parameters())
+    caches = {servers.data(name): cached(files._cached.__wrapped__) for name in "ab"}
+    monkeypatch.setattr(files, "_cached", lambda data, content: caches[data](data, content))
+
+
+@pytest.fixture
+def pair(
+    servers: Servers, tmp_path: Path, control_data_cache_per_server: None
+) -> Iterator[SurveyedPair]:
     """A surveyed pair. Afterwards, checks that every problem has cleared."""
     with asyncio.Runner() as runner, (tmp_path / "log").open("w") as file:
         log = LogWriter("a", "keeper", fd=file.fileno())
