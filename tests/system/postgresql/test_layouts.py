@@ -13,6 +13,9 @@ from tests.system.postgresql.test_clone import STREAMING, clone
 from tests.system.postgresql.test_rejoin import put
 from tests.system.versions import major_version
 from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql.admin import installation
+from watchdog.resources.postgresql.admin.clone import node_file_names
+from watchdog.resources.postgresql.admin.commands import owner_of
 from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.resources.postgresql.rules.server import ServerRole
 from watchdog.resources.postgresql.tasks.replication_stats import ServerSampler
@@ -63,6 +66,16 @@ def test_a_rejoin_deletes_no_unrelated_files(servers, volume):
     assert servers.work("rejoin", "a", "b") == ""
     servers.wait("a", test_volumes.COUNT, "1000")
     assert all(file.exists() for file in unrelated)
+
+
+def test_a_directory_belongs_to_the_node_if_a_setting_names_it(servers):
+    data = servers.data("a")
+    instance = installation.find(data, owner_of(data), installation.LastStart([], {}))
+    before = node_file_names(instance)
+    for name in ("journal", "extension"):
+        make_directory(data / name)
+    Instance(data).configure("log_directory = 'journal/new'\nssl_key_file = 'global/key'\n")
+    assert node_file_names(instance) - before == {"journal"}
 
 
 def test_a_wal_directory_elsewhere_in_the_data_directory_survives_a_rejoin(servers):

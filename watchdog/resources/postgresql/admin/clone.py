@@ -52,14 +52,12 @@ PATH_SETTINGS: Final = ("log_directory", "hba_file", "ssl_cert_file", "ssl_key_f
 
 def node_file_names(instance: Installation) -> set[str]:
     """Return the node-specific entries of the data directory: configuration, keys, links, logs."""
-    configured = set()
-    if instance.config.exists() and (instance.data / "base").exists():
-        configured = {_entry_of(instance, setting) for setting in PATH_SETTINGS}
-    return {
-        entry.name
-        for entry in files.entries(instance.data)
-        if is_node_file(entry) or (entry.name in configured and not _matches(entry, SERVER_ENTRIES))
-    }
+    entries = [one for one in files.entries(instance.data) if not _matches(one, SERVER_ENTRIES)]
+    names = {entry.name for entry in entries if is_node_file(entry)}
+    undecided = {entry.name for entry in entries} - names
+    if undecided and instance.config.exists() and (instance.data / "base").exists():
+        names |= undecided & {_entry_of(instance, setting) for setting in PATH_SETTINGS}
+    return names
 
 
 def is_node_file(entry: Path) -> bool:

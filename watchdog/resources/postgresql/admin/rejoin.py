@@ -359,7 +359,7 @@ class StandbyStarter:
     def _source(self) -> SourceServer:
         instance = self._instance
         system = files.control_of(instance.data).system
-        return SourceServer(instance, source.connection_settings(instance), self._primary, system)
+        return SourceServer(instance, source.login_settings(instance), self._primary, system)
 
     def _is_standby(self) -> bool:
         return (self._instance.data / markers.STANDBY_SIGNAL).exists()

@@ -20,22 +20,22 @@ from watchdog.resources.postgresql.remote_login import MAY_REWIND, RemoteLogin
 from watchdog.resources.postgresql.rules import conninfo, timelines
 from watchdog.resources.postgresql.rules.server import position_of, text_of
 
-REQUIRED: Final = (
-    "primary_conninfo",
-    "primary_slot_name",
-    "port",
-    "cluster_name",
-    "synchronous_standby_names",
-)
-OPTIONAL: Final = (conninfo.TOPOLOGY_SETTING, "sync_replication_slots")
-
 
 def connection_settings(instance: Installation) -> dict[str, str]:
     """Return the server's replication settings. Raises AdminError."""
-    values = {name: instance.setting(name) for name in REQUIRED}
-    for name in OPTIONAL:
-        with suppress(AdminError):
-            values[name] = instance.setting(name)
+    values = login_settings(instance)
+    for name in ("cluster_name", "synchronous_standby_names"):
+        values[name] = instance.setting(name)
+    with suppress(AdminError):  # unknown before version 17
+        values["sync_replication_slots"] = instance.setting("sync_replication_slots")
+    return values
+
+
+def login_settings(instance: Installation) -> dict[str, str]:
+    """Return only the settings that `login_to` needs. Raises AdminError."""
+    values = {name: instance.setting(name) for name in ("primary_conninfo", "port")}
+    with suppress(AdminError):  # unknown until it is first set
+        values[conninfo.TOPOLOGY_SETTING] = instance.setting(conninfo.TOPOLOGY_SETTING)
     options = conninfo.read(values["primary_conninfo"])
     if options.get("passfile", "").endswith(f"/{conninfo.PASSFILE}"):
         # The setting may have been copied from a server with another data directory.
