@@ -163,7 +163,7 @@ def _other_exception(right: Function) -> Function:
 def _foreign_believed(right: Function) -> Function:
     def choose(raw: bytes, cluster_id: bytes, node: str) -> Any:
         found = right(raw, cluster_id, node)
-        return replace(found, detail="") if found.fault is slot_format.SlotDamage.DAMAGED else found
+        return found._replace(detail="") if found.fault is slot_format.SlotDamage.DAMAGED else found
 
     return choose
 

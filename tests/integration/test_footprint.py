@@ -9,7 +9,11 @@ UNWANTED = {
     "watchdog.guardian.main": ("_hashlib", "_ssl", "asyncio", "pathlib", "argparse"),
     "lifecheck.__main__": ("argparse",),
     "watchdog.shell.__main__": ("argparse", "shutil"),
-    "watchdog.resources.postgresql.admin.__main__": ("asyncio", "watchdog.guardian.rules"),
+    "watchdog.resources.postgresql.admin.__main__": (
+        "asyncio",
+        "inspect",
+        "watchdog.guardian.rules",
+    ),
     "watchdog.cli.setup.preflight": ("cryptography", "watchdog.core.messages"),
 }
 

@@ -9,9 +9,8 @@ record fits in one 512-byte sector, which disks write atomically. `slot_file` do
 
 import struct
 from collections.abc import Iterator
-from dataclasses import dataclass
 from enum import Enum
-from typing import Final
+from typing import Final, NamedTuple
 
 from watchdog.system.digest import sha256
 
@@ -41,8 +40,7 @@ class SlotDamage(Enum):
     """The file is valid, but was written by another node or for another cluster."""
 
 
-@dataclass(frozen=True, slots=True)
-class SlotContents:
+class SlotContents(NamedTuple):
     """The result of reading a crash-safe file that holds two copies (slots) of a record.
 
     If `fault` is None, `payload` is the newest record. If `fault` is DAMAGED, a newer record may
@@ -57,14 +55,13 @@ class SlotContents:
     detail: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class _Slot:
+class _Slot(NamedTuple):
     """One of the file's two copies of the record.
 
     `fault` is None if the copy is intact and was written by this node.
     """
 
-    index: int
+    number: int
     fault: SlotDamage | None
     seq: int = 0
     payload: bytes = b""
@@ -104,7 +101,7 @@ def choose(raw: bytes, cluster_id: bytes | None, node: str) -> SlotContents:
     if not valid:
         return SlotContents(None, 0, 0, fault, detail)
     newest = max(valid, key=lambda slot: (slot.seq, slot.payload))
-    return SlotContents(newest.payload, newest.seq, 1 - newest.index, fault, detail)
+    return SlotContents(newest.payload, newest.seq, 1 - newest.number, fault, detail)
 
 
 def _damage(raw: bytes, read: list[_Slot]) -> Iterator[str]:
@@ -117,7 +114,7 @@ def _damage(raw: bytes, read: list[_Slot]) -> Iterator[str]:
         yield "two different records have the same number"
     for slot, other in ((first, second), (second, first)):
         if slot.fault is SlotDamage.BLANK and other.seq > 1:
-            yield f"slot {slot.index} is blank but should hold a record"
+            yield f"slot {slot.number} is blank but should hold a record"
 
 
 def _read(index: int, raw: bytes, cluster_id: bytes | None, node: str) -> _Slot:

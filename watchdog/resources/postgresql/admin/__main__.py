@@ -7,6 +7,7 @@ the configuration. Progress and errors go to a report file. The exit code is 0 o
 """
 
 import argparse
+import gc
 import os
 import sys
 import time
@@ -175,4 +176,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # or the exit would spend a tenth of a short job on collecting the modules
     sys.exit(main())
