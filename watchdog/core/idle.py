@@ -128,7 +128,7 @@ class IdlePeriod:
             or eligibility.is_stopping
             or eligibility.is_vetoed
             or eligibility.handicap
-            or any(peer.hello and peer.hello.stopping for peer in parts.roster.peers.values())
+            or parts.roster.stopping_peers()
         )
 
     def _may_fail_back(self, now: Instant) -> bool:

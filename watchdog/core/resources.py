@@ -105,8 +105,9 @@ class ResourceManagers:
 
     def is_blocked(self, manager: str, epoch: int) -> bool:
         """Return True while `manager` must wait for the other resource manager's takeover step."""
-        others = (report for name, report in self._reports.items() if name != manager)
-        return epoch > 0 and any(report.completed != epoch for report in others)
+        return epoch > 0 and any(
+            report.completed != epoch for name, report in self._reports.items() if name != manager
+        )
 
     def promotion_deadline_ns(self, leadership: Leadership | None) -> int | None:
         """Return the BOOTTIME at which to step down if PostgreSQL is still not promoted, or None.

@@ -150,20 +150,29 @@ def cluster_view(
     epoch = parts.active.epoch if parts.active else 0
     plan = parts.preparation.plan_for(manager)
     is_runner = manager == RUNNER or (settings.has_services and not settings.has_two_managers)
-    peers = roster.peers if is_runner else {}
     commands = parts.maintenance.services if is_runner else ()
     vote, facts = parts.deciding_vote, roster.own_facts
     pair_peer = vote.mode and (roster.pair_peer or "")
     off_peer = roster.pair_peer if epoch and vote.is_peer_declared_off else None
+    others, fit, witnesses, stores = [], [], [], []
+    for name, peer in roster.peers.items():
+        hello = peer.hello
+        if hello is not None and roster.is_reachable(name, now):
+            others.append(PeerView(name, peer.member.weight, payload_of(hello, manager)))
+        if not is_runner:
+            continue
+        if roster.is_candidate(name, now):
+            fit.append(name)
+        if peer.member.witness:
+            witnesses.append(name)
+        if hello is not None and hello.commands is not None:
+            stores.append((name, not commands or has_entries(hello.commands, commands)))
+    addresses = len(rows_of(facts))
     return ClusterView(
         epoch=epoch,
         coordinator=parts.coordinator(),
         need=_need_for_records(parts, now),
-        others=tuple(
-            PeerView(name, peer.member.weight, payload_of(peer.hello, manager))
-            for name, peer in roster.peers.items()
-            if peer.hello is not None and roster.is_reachable(name, now)
-        ),
+        others=tuple(others),
         weight=roster.me.weight,
         preparation=0 if plan is None else plan.no,
         successor=(plan and plan.successor) or "",
@@ -174,16 +183,12 @@ def cluster_view(
         off=not settings.has_two_managers
         or (parts.guardian.is_connected and parts.guardian.is_off),
         released=parts.resources.released,
-        fit=tuple(name for name in peers if roster.is_candidate(name, now)),
+        fit=tuple(fit),
         called_dead=tuple(roster.called_dead),
-        witnesses=tuple(name for name, peer in peers.items() if peer.member.witness),
+        witnesses=tuple(witnesses),
         commands=commands,
-        stores=tuple(
-            (name, not commands or has_entries(peer.hello.commands, commands))
-            for name, peer in peers.items()
-            if peer.hello is not None and peer.hello.commands is not None
-        ),
-        stopping=tuple(n for n, peer in roster.peers.items() if peer.hello and peer.hello.stopping),
+        stores=tuple(stores),
+        stopping=tuple(roster.stopping_peers()),
         inherited=vote.inherited if vote.mode else parts.inherited,
         sync_ms=parts.store.slow_write_ns // MS,
         paused=parts.maintenance.is_paused,
@@ -201,7 +206,7 @@ def cluster_view(
         incarnation=parts.ctx.inc[:8].hex(),
         peer_exited=bool(pair_peer) and roster.lost_reason(pair_peer, now) is LostReason.GONE,
         isolated=bool(pair_peer and why_isolated(parts)),
-        provider_fails=count_obtainable(parts.ctx.me, facts) < len(rows_of(facts)),
+        provider_fails=addresses > 0 and count_obtainable(parts.ctx.me, facts) < addresses,
     )
 
 

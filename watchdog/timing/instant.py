@@ -9,7 +9,7 @@ Two classes count within a window of elapsed time. `RestartBudget` limits restar
 adds up a process's recent scheduling delays, only so that the log can explain a lost lease.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, Generic, NamedTuple, TypeVar
 
 MS: Final = 1_000_000
@@ -55,8 +55,18 @@ def has_jumped(now: Instant, last: Instant) -> bool:
     A suspend is assumed if CLOCK_BOOTTIME has gained more than 100 ms plus 12 % of the elapsed
     CLOCK_MONOTONIC_RAW time. Slewing gains at most 8 to 10 %.
     """
-    gained = (now.boot_ns - last.boot_ns) - (now.raw_ns - last.raw_ns)
-    return gained > JUMP_FLOOR_NS + (now.raw_ns - last.raw_ns) * JUMP_PER_CENT // 100
+    raw_ns = now.raw_ns - last.raw_ns
+    gained = now.boot_ns - last.boot_ns - raw_ns
+    return gained > JUMP_FLOOR_NS + raw_ns * JUMP_PER_CENT // 100
+
+
+def earliest_after(now: Instant, deadlines_ns: Iterable[int | None]) -> int | None:
+    """Return the earliest of the CLOCK_BOOTTIME deadlines that are later than `now`, if any."""
+    boot_ns, first_ns = now.boot_ns, None
+    for end_ns in deadlines_ns:
+        if end_ns is not None and end_ns > boot_ns and (first_ns is None or end_ns < first_ns):
+            first_ns = end_ns
+    return first_ns
 
 
 LAG_WINDOW_NS: Final = 2 * SECOND

@@ -19,7 +19,7 @@ docs/internals/protocol.md, "Frame".
 
 from collections.abc import Callable
 from dataclasses import MISSING, dataclass, fields
-from typing import Final, NamedTuple, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn
 
 import msgpack
 
@@ -131,6 +131,10 @@ RENAMED_KEYS: Final = {
 }
 """Maps each attribute that was renamed after a release to the old name, which is still sent."""
 _ATTRIBUTES: Final = {key: attribute for attribute, key in RENAMED_KEYS.items()}
+_FieldWriter = tuple[
+    str, str, bool, object, Callable[[Any], object] | None, Callable[[object], object]
+]
+"""What encoding needs of a field: attribute, key, is_added, default, write and read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +147,7 @@ class MessageLayout:
     fields: tuple[tuple[str, FieldKind, object], ...]
     readers: tuple[tuple[str, Callable[[object], object], object], ...]
     added: frozenset[str]
+    writers: tuple[_FieldWriter, ...]
 
 
 def _layout(number: int, cls: type[Message], **kinds: FieldKind) -> MessageLayout:
@@ -154,7 +159,11 @@ def _layout(number: int, cls: type[Message], **kinds: FieldKind) -> MessageLayou
     readers = tuple((key, kind.read, default) for key, kind, default in rows)
     later = frozenset(key for key, kind in kinds.items() if kind.is_added)
     assert REQUIRED not in [defaults[key] for key in later], "an added field has a default"
-    return MessageLayout(number, cls, cls.__name__, rows, readers, later)
+    writers = tuple(
+        (_ATTRIBUTES.get(key, key), key, kind.is_added, default, kind.write, kind.read)
+        for key, kind, default in rows
+    )
+    return MessageLayout(number, cls, cls.__name__, rows, readers, later, writers)
 
 
 LAYOUTS: Final = (
@@ -403,13 +412,13 @@ def pack(message: Message) -> Packed:
 
 def _packed(message: Message, layout: MessageLayout) -> Packed:
     body = {}
-    for key, kind, default in layout.fields:
-        value = getattr(message, _ATTRIBUTES.get(key, key))
-        if key in layout.added and value == default:
+    for attribute, key, is_added, default, write, read in layout.writers:
+        value = getattr(message, attribute)
+        if is_added and value == default:
             continue
         try:
-            value = kind.write(value) if kind.write else value
-            kind.read(value)
+            value = write(value) if write else value
+            read(value)
         except ValueError as error:
             raise ValueError(_field_error(layout, key, error, value)) from None
         body[key] = value

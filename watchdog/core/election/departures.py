@@ -119,7 +119,7 @@ class PeerDepartures:
         `is_leaving` means that this node is already stopping its workloads, or is about to.
         """
         roster = self._ctx.roster
-        stopping = {n: p.hello for n, p in roster.peers.items() if p.hello and p.hello.stopping}
+        stopping = roster.stopping_peers()
         if leadership is None or not stopping:
             self.may_exit, self.needed, self._leave_ns = (), (), None
             self._dismissed.clear()

@@ -175,16 +175,19 @@ class HelloSender:
         }
         return Snapshot(
             fields,
-            payloads=parts.resources.payloads,
-            work=parts.maintenance.announced,
-            membership=None if parts.store.old_members else parts.roster.membership,
-            unreachable=() if findings is None else parts.roster.unreachable(now),
-            may_exit=parts.departures.may_exit,
+            parts.resources.payloads,
+            parts.maintenance.announced,
+            None if parts.store.old_members else parts.roster.membership,
+            () if findings is None else parts.roster.unreachable(now),
+            parts.departures.may_exit,
         )
 
-    def hello(self, now: Instant) -> Hello:
-        """Return the current peer status message; the same object until its contents change."""
-        snapshot, seq = self._snapshot(now), self._parts.ctx.store.durable_seq
+    def hello(self, now: Instant, snapshot: Snapshot | None = None) -> Hello:
+        """Return the current peer status message; the same object until its contents change.
+
+        A caller that has just taken a `snapshot` passes it, to save taking another.
+        """
+        snapshot, seq = snapshot or self._snapshot(now), self._parts.ctx.store.durable_seq
         unfit = self._parts.eligibility.ineligibility_reason(now) or NO_REASON
         inputs = snapshot, seq, unfit, self._parts.hook_digests
         if self._hello is None or self._hello[0] != inputs:
@@ -240,28 +243,28 @@ class HelloSender:
         snapshot = self._snapshot(now)
         if snapshot != self._sent:
             self._sent = snapshot
-            self._send_to_all(now)
+            self._send_to_all(now, snapshot)
         else:
-            self.repeat(now)
+            self.repeat(now, snapshot)
 
-    def repeat(self, now: Instant) -> None:
+    def repeat(self, now: Instant, snapshot: Snapshot | None = None) -> None:
         """Send the status message, which has not changed, to the peers for which it is due."""
         if now.boot_ns >= self._next_ns - 2 * self._grace_ns:
             self._count += 1
             self._next_ns = self._next_due_ns(now)
             if self._count % ALWAYS_EVERY == 0:
-                self._send_to_all(now)
+                self._send_to_all(now, snapshot)
             else:
-                self._send_where_due(now)
+                self._send_where_due(now, snapshot)
 
-    def _send_to_all(self, now: Instant) -> None:
+    def _send_to_all(self, now: Instant, snapshot: Snapshot | None) -> None:
         self._next_ns = self._next_due_ns(now)
-        hello = self.hello(now)
+        hello = self.hello(now, snapshot)
         for name, peer in self._parts.roster.peers.items():
             if peer.is_linked:
                 self._parts.ctx.send(name, hello, now)
 
-    def _send_where_due(self, now: Instant) -> None:
+    def _send_where_due(self, now: Instant, snapshot: Snapshot | None) -> None:
         hello = None
         # Allow a 25% margin: a heartbeat is sent only after the guardian has begun the renewal.
         since_ns = now.boot_ns - self._parts.ctx.timing.beacon_ns * 5 // 4
@@ -272,7 +275,7 @@ class HelloSender:
             if may_skip and theirs and roster.is_sparse(theirs, leader, roster.me.name, name):
                 continue
             if peer.is_linked and peer.sent_ns <= since_ns:
-                hello = hello or self.hello(now)
+                hello = hello or self.hello(now, snapshot)
                 self._parts.ctx.send(name, hello, now)
 
     def _next_due_ns(self, now: Instant) -> int:

@@ -356,9 +356,10 @@ class OperatorHandler:
         if self._due is not None:
             self._run_scheduled_switchover(*self._due, now)
         is_leaving = parts.maintenance.drain is not None and leadership is not None
-        self._wake_ns = max(self._try_ns, now.boot_ns + TRY_GAP_NS // 4)
         if self._due is None and not is_leaving:
             self._wake_ns = None
+        else:
+            self._wake_ns = max(self._try_ns, now.boot_ns + TRY_GAP_NS // 4)
 
     def _log_change(self, change: MaintenanceChange) -> None:
         before, after = change

@@ -29,7 +29,7 @@ from watchdog.core.messages import Hello
 from watchdog.status import legacy
 from watchdog.status.external import count_obtainable
 from watchdog.status.reasons import Reason, ReasonCode
-from watchdog.timing.instant import MS, SECOND, Instant
+from watchdog.timing.instant import MS, SECOND, Instant, earliest_after
 from watchdog.timing.intervals import Timing
 
 BACK_MIN_NS: Final = 500 * MS
@@ -131,6 +131,13 @@ PENALTY_MAX_NS: Final = 60 * SECOND
 PENALTY_RESET_NS: Final = 60 * SECOND
 
 
+# These reasons last long, and each step asks for them several times.
+_WITNESS: Final = Reason(ReasonCode.WITNESS, "witness")
+_STATE_LOST: Final = Reason(ReasonCode.STATE_LOST, "state lost")
+_SITTING_OUT: Final = Reason(ReasonCode.SITTING_OUT, "sitting out")
+_NO_QUORUM: Final = Reason(ReasonCode.NO_QUORUM, "hears no quorum")
+
+
 class Eligibility:
     """Combines health, maintenance and recent failures into this node's fitness to lead."""
 
@@ -198,13 +205,13 @@ class Eligibility:
         """
         ctx, elsewhere = self._ctx, self.elsewhere_prepared if is_prepared else self.elsewhere
         if ctx.roster.me.witness:
-            return Reason(ReasonCode.WITNESS, "witness")
+            return _WITNESS
         if ctx.roster.role is not MemberRole.MEMBER:
             return Reason(ReasonCode.NOT_A_VOTER, str(ctx.roster.role.value))
         if ctx.voter.is_amnesiac:
-            return Reason(ReasonCode.STATE_LOST, "state lost")
+            return _STATE_LOST
         if ctx.voter.is_sitting_out(now):
-            return Reason(ReasonCode.SITTING_OUT, "sitting out")
+            return _SITTING_OUT
         if self.maintenance.drain is not None:
             return Reason(ReasonCode.DRAINED, legacy.DRAINED + attribution(self.maintenance.drain))
         if not self.maintenance.is_paused:
@@ -239,7 +246,7 @@ class Eligibility:
             text = "its command to power off the other node may still take effect"
             return Reason(ReasonCode.FENCE_PENDING, text)
         if not ctx.roster.is_quorum_connected(now):
-            return Reason(ReasonCode.NO_QUORUM, "hears no quorum")
+            return _NO_QUORUM
         if not ctx.roster.is_covered(now):
             return Reason(ReasonCode.PROMISES_TOO_SHORT, "promises of the others are too short")
         return None
@@ -338,6 +345,6 @@ class Eligibility:
 
     def next_change_ns(self, now: Instant) -> int | None:
         """Return the BOOTTIME at which the next temporary restriction expires, if any."""
-        boot_ns, healthy_ns = now.boot_ns, self._healthy_since_ns + HEALTHY_FOR_NS
+        healthy_ns = self._healthy_since_ns + HEALTHY_FOR_NS
         ends = (healthy_ns, self._penalty_until_ns, self._standdown_until_ns, self._rival_until_ns)
-        return min([end for end in ends if end > boot_ns], default=None)
+        return earliest_after(now, ends)

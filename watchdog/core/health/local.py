@@ -28,7 +28,7 @@ from watchdog.core.events import (
 from watchdog.core.health.eligibility import BACK_NS
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
-from watchdog.timing.instant import SECOND, Instant
+from watchdog.timing.instant import SECOND, Instant, earliest_after
 
 VETO_SETTLES_NS: Final = 3 * SECOND
 """How long another node must be healthier before the coordinator hands over. Nodes that share a
@@ -312,4 +312,4 @@ class LocalHealth:
         ends += [self._veto_settled_ns()] if parts.leadership is not None else []
         if links.down:
             ends += [links.next_ns(), now.boot_ns + LINK_SETTLES_NS - links.lasted_ns(now)]
-        return min([end for end in ends if end is not None and end > now.boot_ns], default=None)
+        return earliest_after(now, ends)

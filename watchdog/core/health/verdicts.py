@@ -200,6 +200,8 @@ class PeerHealthPolicy:
             if peer.hello and peer.hello.verdicts:
                 subjects.update(peer.hello.verdicts)
         before, roster.called_dead = roster.called_dead, {}
+        if not subjects:
+            return
         for subject in sorted(subjects):
             callers = self._callers(subject, now)
             lost = [name for name in before.get(subject, ()) if name in roster.unreachable(now)]

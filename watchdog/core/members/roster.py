@@ -403,6 +403,15 @@ class Roster:
         names = [n for n, rank in ranks.items() if (rank[0], rank[2:]) > (order[0], order[2:])]
         return sorted(names, key=self.order_of, reverse=True)
 
+    def stopping_peers(self) -> dict[str, Hello]:
+        """Return the last status message of each peer whose daemon is stopping."""
+        stopping = {}
+        for name, peer in self.peers.items():
+            hello = peer.hello
+            if hello is not None and hello.stopping:
+                stopping[name] = hello
+        return stopping
+
     def best(self, now: Instant) -> str | None:
         """Return the highest-ranked peer that could lead now, if any."""
         names = [n for n in self.peers if self.is_candidate(n, now)]

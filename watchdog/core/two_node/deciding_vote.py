@@ -106,7 +106,7 @@ class DecidingVote:
             self._agreed_inc = hello.inc if is_agreed else None
         if self.was_away and peer is not None:
             heard_ns = ctx.roster.peers[peer].heard_ns or 0
-            self.was_away = self.has_just_returned(now._replace(boot_ns=heard_ns))
+            self.was_away = self.has_just_returned(Instant(heard_ns, now.raw_ns))
 
     # --- losing the vote (T2, T6)
 

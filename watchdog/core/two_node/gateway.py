@@ -58,7 +58,7 @@ from watchdog.core.two_node.deciding_vote import ABSENCE_MAX_NS, VoteSource
 from watchdog.status.legacy import VIP_ANSWERS
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.status.two_node import TakeoverWait
-from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi, elapsed_lo
+from watchdog.timing.instant import MS, SECOND, Instant, earliest_after, elapsed_hi, elapsed_lo
 
 ATTEMPTS: Final = 5
 """How often a silent gateway is asked before the lease expires."""
@@ -582,4 +582,4 @@ class GatewayMode:
             ends.append(self._readiness.next_ns())
             if self._support is not None and parts.active is not None:
                 ends.append(self._support.boot_ns + self._probes.interval_ns)
-        return min((end for end in ends if end is not None and end > now.boot_ns), default=None)
+        return earliest_after(now, ends)

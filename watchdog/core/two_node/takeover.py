@@ -33,7 +33,7 @@ from watchdog.core.two_node.deciding_vote import ABSENCE_MAX_NS, VoteSource
 from watchdog.status.legacy import VIP_ANSWERS
 from watchdog.status.reasons import ReasonCode
 from watchdog.status.two_node import TakeoverWait
-from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
+from watchdog.timing.instant import MS, SECOND, Instant, earliest_after, elapsed_hi
 
 GAP_NS: Final = 1 * SECOND
 """After a stall of this length, messages may be unread, so the wait for the peer restarts."""
@@ -148,7 +148,7 @@ class FenceTakeover:
         if self._silent_ns is not None:
             due_ns = self._due_ns(self._silent_ns)
             ends += [now.boot_ns + POLL_NS, due_ns - LONG_PROBE_NS, due_ns]
-        return min((end for end in ends if end > now.boot_ns), default=None)
+        return earliest_after(now, ends)
 
     # --- the test
 

@@ -15,6 +15,7 @@ from watchdog.timing.instant import (
     Instant,
     LagAccumulator,
     RestartBudget,
+    earliest_after,
     elapsed_hi,
     elapsed_lo,
     has_jumped,
@@ -109,3 +110,9 @@ def test_suspend_is_a_jump_and_slewing_is_not() -> None:
 def test_a_clock_that_falls_behind_is_not_a_jump() -> None:
     """If BOOTTIME is slower than RAW, it was slewed."""
     assert not has_jumped(at(1900, 2000), START)
+
+
+def test_the_earliest_deadline_is_one_that_lies_in_the_future():
+    now = Instant(10, 0)
+    assert earliest_after(now, [None, 9, 10, 13, 11, 12]) == 11
+    assert earliest_after(now, [None, 9, 10]) is None
