@@ -9,15 +9,17 @@ from tests.fuzz.plants import PLANTS, Plant
 
 SEED = 99
 """Another seed than that of the short run, so the planted bugs cannot depend on it."""
+KNOWN_FINDS = {"field": 6817, "last term": 156}
+"""The batch or sequence that found a rare bug last time. It is tried first, and then all others."""
 
 
-def hunt(name: str, seed: int) -> list[Fault]:
+def hunt(name: str, seed: int, known: int | None) -> list[Fault]:
     """Return the failures of the first batch that has any."""
     if name == stateful.NAME:
-        numbers = range(1, SEQUENCES)
+        numbers = sorted(range(1, SEQUENCES), key=lambda number: number != known)
         return stateful.run(seed, numbers, float("inf"), stop_at_fault=True).faults
     target = registry.make(name)
-    batches = range(int(INPUTS * target.share) // BATCH)
+    batches = sorted(range(int(INPUTS * target.share) // BATCH), key=lambda number: number != known)
     return Run(target, seed, stop_at_fault=True).batches(batches).faults
 
 
@@ -30,7 +32,7 @@ def test_a_planted_bug_is_found(plant: Plant) -> None:
         )  # imports its module before the patch, which it would otherwise keep
     registry.make.cache_clear()  # a target may keep references to the original functions
     with plant.planted():
-        found = hunt(plant.target, SEED)
+        found = hunt(plant.target, SEED, KNOWN_FINDS.get(plant.name))
     registry.make.cache_clear()
     assert {fault.kind for fault in found} == {plant.kind}, found
 

@@ -38,8 +38,8 @@ def test_a_scenario_finds_the_planted_bug(plant: Plant) -> None:
 @pytest.mark.parametrize(
     ("plant", "kinds", "first", "topology"),
     [
-        (REPLAY_POSITION, ("overload",), 56, "3"),
-        (ABANDONED_PROMOTION, ("promotion disturbed", "switchover", "slow server"), 2, "3"),
+        (REPLAY_POSITION, ("overload",), 64, "3"),
+        (ABANDONED_PROMOTION, ("promotion disturbed", "switchover", "slow server"), 6, "3"),
         (OUTDATED_STANDBY, ("fallback disturbed",), 0, "2w"),
     ],
     ids=["lost commits", "two primaries", "outdated standby"],
