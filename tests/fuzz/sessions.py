@@ -7,6 +7,7 @@ one incarnation.
 """
 
 from dataclasses import replace
+from functools import lru_cache
 from random import Random
 from typing import Final
 
@@ -105,6 +106,11 @@ class Known:
         return max(0, min(found, 2**64 - 1))
 
 
+@lru_cache(maxsize=len(NODES))
+def _true_hello(name: str, inc: bytes) -> Hello:
+    return hello(name, inc=inc, term=7)
+
+
 class Sessions:
     """Creates the messages of the peers."""
 
@@ -154,11 +160,12 @@ class Sessions:
         """Return a HELLO in which most fields are true."""
         rng = self.rng
         term = self.known.number(self.known.terms, rng)
-        said = replace(hello(peer.name), inc=peer.inc, term=term)
+        said = _true_hello(peer.name, peer.inc)
         if rng.random() < self.is_honest:
-            return replace(said, term=7)
+            return said
         return replace(
             said,
+            term=term,
             digest=DIGEST if rng.random() < 0.9 else OTHER_DIGEST,
             cluster_id=CLUSTER if rng.random() < 0.95 else bytes(32),
             eligible=rng.random() < 0.8,

@@ -41,7 +41,7 @@ class FenceDevice:
             self._guardian, self._rules = self._machine.guardian, PeerFencing()
         if not (process.node._fence_takeover.request.no or self._rules.answer[0]):
             return
-        view, before = process.node.cluster_view(), self._rules.pending
+        view, before = process.published_view(), self._rules.pending
         self._rules.observe(election_state_of(process.name, view), "")
         if (request := self._rules.pending) and request != before:
             self._start(request, self._world.machines[process._peers[view.pair_peer]])

@@ -194,6 +194,8 @@ class ControlConnection:
         self._node: Any = None
         self._pushed: ClusterView | None = None
         self._reports = 0
+        self._parsed: tuple[object, object] = (None, None)
+        """The last report as it was sent, and parsed. Most reports repeat it."""
         self.heard_at = 0.0
         self.last_report: Any = None
 
@@ -239,7 +241,9 @@ class ControlConnection:
             if not self._machine.keeper.sends_fallback:
                 text = body["own"]["note"].replace('"fallback":', '"unknown":')
                 body = body | {"own": body["own"] | {"note": text}}
-            self._heap.after(DELAY_NS, self._deliver, self._node, parse_verb(body))
+            if body != self._parsed[0]:
+                self._parsed = body, parse_verb(body)
+            self._heap.after(DELAY_NS, self._deliver, self._node, self._parsed[1])
         return True
 
     def close(self) -> None:
