@@ -30,6 +30,7 @@ SLEEP: Final = "/bin/sleep"
 SLEEP_S: Final = "300"
 PATIENCE_S: Final = 20.0
 _NUMBERS: Final = itertools.count()
+_PTRACE_SEIZE, _PTRACE_CONT, _PTRACE_DETACH = 0x4206, 7, 17
 
 ACCELERATED: Final = pytest.mark.parametrize(
     "names",
@@ -242,31 +243,45 @@ def prefix(*names: str, min_count: int = 1) -> ProcessRule:
 class Stopped:
     """Traces a process and holds it just before it exits."""
 
-    _SEIZE, _CONT, _DETACH = 0x4206, 7, 17
     _TRACE_EXIT: Final = 0x40
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
-        self._libc = ctypes.CDLL(None, use_errno=True)
 
     def __enter__(self) -> Self:
-        self._call(self._SEIZE, self._TRACE_EXIT)
+        _ptrace(_PTRACE_SEIZE, self._pid, self._TRACE_EXIT)
         return self
 
     def __exit__(self, *exc: object) -> None:
-        self._call(self._DETACH, 0)
+        _ptrace(_PTRACE_DETACH, self._pid, 0)
 
     def die(self, signum: int) -> None:
         """Send a deadly signal. Returns when the process is stopped at its end."""
         os.kill(self._pid, signum)
         os.waitpid(self._pid, 0)
-        self._call(self._CONT, signum)
+        _ptrace(_PTRACE_CONT, self._pid, signum)
         os.waitpid(self._pid, 0)
 
-    def _call(self, request: int, data: int) -> None:
-        numbers = ctypes.c_long(self._pid), ctypes.c_void_p(0), ctypes.c_void_p(data)
-        if self._libc.ptrace(ctypes.c_long(request), *numbers) < 0:
-            raise OSError(ctypes.get_errno(), "ptrace")
+
+@contextlib.contextmanager
+def unfinished_exit(pid: int) -> Iterator[None]:
+    """Let a process with two threads begin to exit, but keep its pidfd unreadable. Then kill it.
+
+    A traced thread stays a zombie until its tracer reaps it, and the pidfd waits for all threads.
+    """
+    (thread,) = set(procfs.tasks(pid)) - {pid}
+    _ptrace(_PTRACE_SEIZE, thread, 0)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGKILL)
+        os.waitpid(thread, 0)
+
+
+def _ptrace(request: int, task: int, data: int) -> None:
+    numbers = ctypes.c_long(task), ctypes.c_void_p(0), ctypes.c_void_p(data)
+    if ctypes.CDLL(None, use_errno=True).ptrace(ctypes.c_long(request), *numbers) < 0:
+        raise OSError(ctypes.get_errno(), "ptrace")
 
 
 @contextlib.contextmanager

@@ -18,19 +18,36 @@ from harness.process_lab import (
     sleeper,
     state,
     title,
+    unfinished_exit,
     until,
     watching,
 )
 from lifecheck.processes import accelerators
 from lifecheck.processes.accelerators import EXITING_POLL, NAMES
 from lifecheck.processes.matching import ProcessRule
+from lifecheck.processes.watch import SCAN_EVERY_S
 from watchdog.system import procfs
 
 BIG = """
+import _thread, time
+_thread.start_new_thread(time.sleep, (300,))
 held = bytearray(b"x") * (256 << 20)
 print("ready", flush=True)
 input()
 """
+
+
+async def exit_slowly(child, signum, watched) -> None:
+    """Hold the exit until a kernel event has reported it, which must happen before the next scan.
+
+    Freeing the memory is not slow enough. The test may get no CPU for that long, and the exits of
+    other processes pause the tracepoint for 5 ms, which can take 100 ms on the virtual clock.
+    """
+    with unfinished_exit(child.pid):
+        child.send_signal(signum)
+        async with asyncio.timeout(SCAN_EVERY_S / 2):
+            await watched.until(lambda: watched.history[-1][1].exiting == 1)
+    await watched.until_alive(0)
 
 
 @pytest.fixture
@@ -53,13 +70,12 @@ def test_a_slow_exit_is_reported_when_it_begins(signum: int, cores: Path) -> Non
 
     async def story() -> None:
         mark = title()
-        rule = ProcessRule(prefixes=(script_prefix(mark),))
+        rule = ProcessRule(prefixes=(script_prefix(mark),), every_ms=60_000)  # no poll sees it
         with script(BIG, mark) as child:
             assert read_line(child) == "ready"
             async with watching(rule, names=NAMES) as watched:
                 assert watched.watch.accelerators() == ["process_connector", "exit_tracepoint"]
-                child.send_signal(signum)
-                await watched.until_alive(0)
+                await exit_slowly(child, signum, watched)
                 seen = [seen for _, seen in watched.history]
                 assert [(s.alive, s.exiting) for s in seen] == [(1, 0), (1, 1), (0, 0)]
                 assert f"pid {child.pid} is exiting; no other process: " in seen[1].detail
@@ -125,8 +141,7 @@ def test_a_slow_exit_is_reported_early_after_the_process_has_grown(tmp_path: Pat
                 os.write(child.stdin.fileno(), b"\n")
                 assert read_line(child) == "ready"
                 await until(lambda: sources._follows_exits)
-                child.kill()
-                await watched.until_alive(0)
+                await exit_slowly(child, signal.SIGKILL, watched)
                 seen = [(one.alive, one.exiting) for _, one in watched.history]
                 assert seen == [(1, 0), (1, 1), (0, 0)]
 
