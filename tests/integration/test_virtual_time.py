@@ -1,6 +1,7 @@
 """The virtual clock of the integration tests."""
 
 import asyncio
+import os
 import subprocess
 import time
 
@@ -9,7 +10,9 @@ import pytest
 from ipc.client import call
 from ipc.framing import pack_reply
 from ipc.words import OK
+from watchdog.system import libc
 from watchdog.timing import clock
+from watchdog.timing.instant import MS
 
 
 def test_a_stall_takes_no_time_and_all_clocks_agree_on_a_sleep():
@@ -21,6 +24,21 @@ def test_a_stall_takes_no_time_and_all_clocks_agree_on_a_sleep():
         return [read() - start for read, start in zip(clocks, before, strict=True)]
 
     assert asyncio.run(elapsed()) == pytest.approx([1, 1, 1], abs=0.001)
+
+
+@pytest.mark.parametrize("stall_s", [0, 0.2])
+def test_a_timerfd_expires_at_the_virtual_time_that_was_set_last(stall_s):
+    async def elapsed_s(fd):
+        expired, began_s = asyncio.Event(), clock.boot_s()
+        asyncio.get_running_loop().add_reader(fd, expired.set)
+        clock.pause(stall_s)
+        for delay_ms in (50, 100):
+            libc.timerfd_settime(fd, clock.boot_ns() + delay_ms * MS)
+        await expired.wait()
+        return clock.boot_s() - began_s
+
+    with os.fdopen(libc.timerfd_create(), "rb", buffering=0) as timer:
+        assert asyncio.run(elapsed_s(timer.fileno())) == pytest.approx(0.1, abs=0.001)
 
 
 def test_the_clock_continues_after_the_loop_has_closed():

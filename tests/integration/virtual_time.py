@@ -12,9 +12,9 @@ the test has started:
 - One runs, or waits for a CPU or a disk: `SLOW`. The clock does not stop, because a program that
   spins must still reach its timeout.
 
-The loop, `time.monotonic` and `watchdog.timing.clock` agree. The wall clock stays real, as do the
-timers of the kernel and of other processes, and the timeouts of blocking calls in threads, except
-the wait for a reply in `ipc.client`.
+The loop, a timerfd that it sets, `time.monotonic` and `watchdog.timing.clock` agree. The wall clock
+stays real, as do the other timers of the kernel, those of other processes, and the timeouts of
+blocking calls in threads, except the wait for a reply in `ipc.client`.
 """
 
 import asyncio
@@ -25,6 +25,8 @@ import time
 from contextlib import suppress
 from types import SimpleNamespace
 
+from watchdog.system import libc
+from watchdog.system.libc import timerfd_settime
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
@@ -33,11 +35,15 @@ SLOW = 1 / 20
 POLL_S = 0.005
 TURN_NS = 10_000
 """The cost of a turn of the loop, so that timers also fire in a loop that never waits."""
+READ_SIZE = 2048
+MANY_CHILDREN = "many children"
+"""Stands for the hundreds of children whose pids fill `READ_SIZE`. They count as busy, because
+examining them before every wait would cost more than the test."""
 
 
 def read(path):
     with open(path, "rb", buffering=0) as file:  # noqa: PTH123 this runs before every wait
-        return file.read()
+        return file.read(READ_SIZE)
 
 
 def tasks_of(pid):
@@ -46,13 +52,16 @@ def tasks_of(pid):
         for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208
             yield (task := f"/proc/{pid}/task/{thread}")
             with suppress(OSError):
-                for child in read(f"{task}/children").split():
+                if len(children := read(f"{task}/children")) == READ_SIZE:
+                    yield MANY_CHILDREN
+                    continue
+                for child in children.split():
                     yield from tasks_of(int(child))
 
 
 def is_busy(task):
     try:
-        return read(f"{task}/stat").rpartition(b") ")[2][:1] in b"RD"
+        return task == MANY_CHILDREN or read(f"{task}/stat").rpartition(b") ")[2][:1] in b"RD"
     except OSError:
         return True  # it was running a moment ago
 
@@ -66,6 +75,8 @@ class VirtualClock:
         self._offset_ns = 0
         self._now_ns = None
         self._is_alone = True
+        self._loop = None
+        self._timers = {}
 
     def new_event_loop(self):
         """Only a loop of the main thread drives the clock."""
@@ -75,7 +86,9 @@ class VirtualClock:
         self._patch.setattr(time, "monotonic", lambda: self.now_ns() / SECOND)
         if clock.time is time:
             self._patch.setattr(clock, "time", self._time_module())
-        return asyncio.SelectorEventLoop(_Selector(self))
+            self._patch.setattr(libc, "timerfd_settime", self._set_timerfd)
+        self._loop = asyncio.SelectorEventLoop(_Selector(self))
+        return self._loop
 
     def now_ns(self):
         return self._now_ns or time.monotonic_ns() + self._offset_ns
@@ -94,6 +107,21 @@ class VirtualClock:
         if self._is_alone:
             return FAST
         return SLOW if any(map(is_busy, tasks)) else 1
+
+    def _set_timerfd(self, fd, at_ns):
+        """The kernel would take `at_ns` for real time: the timer would be late, or always due."""
+
+        def expire():
+            with suppress(OSError):  # it has been closed
+                timerfd_settime(fd, 1)
+
+        if timer := self._timers.pop(fd, None):
+            timer.cancel()
+        if at_ns and asyncio._get_running_loop() is self._loop:
+            timerfd_settime(fd, 0)
+            self._timers[fd] = self._loop.call_later((at_ns - clock.boot_ns()) / SECOND, expire)
+        else:
+            timerfd_settime(fd, at_ns)
 
     def _time_module(self):
         ahead_ns = {
