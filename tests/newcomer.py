@@ -11,6 +11,7 @@ import ctypes
 import errno
 import os
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -70,6 +71,15 @@ NEWCOMERS: Final = {
 }
 """`container` is root as in a default Docker container, on a kernel without IPv6. `capabilities` is
 a root with the same capabilities, who may create user namespaces."""
+
+CACHES: Final = (
+    "tests/**/__pycache__/*-pytest-*.pyc",
+    ".hypothesis/constants/[!.]*",
+    ".hypothesis/unicode_data/*/*.gz",
+)
+"""What pytest and Hypothesis derive from source files and Unicode tables. It depends on neither the
+user nor the path, and is used only if the source's hash or the Unicode version matches. The
+product's bytecode is not among it: a newcomer's processes must start without it."""
 
 CLONE_NEWUSER: Final = 0x10000000
 SCMP_ACT_ALLOW: Final = 0x7FFF0000
@@ -137,6 +147,14 @@ def make(newcomer: Newcomer, clone: Path, *arguments: str) -> None:
         sys.exit(f"it left out too much: {found[0]}")
 
 
+def copy_caches(clone: Path) -> None:
+    for file in (file for pattern in CACHES for file in REPOSITORY.glob(pattern)):
+        copy = clone / file.relative_to(REPOSITORY)
+        if file.suffix != ".pyc" or copy.parents[1].exists():  # its package may have been removed
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(file, copy)
+
+
 def main() -> None:
     if len(sys.argv) < 2 or sys.argv[1] not in NEWCOMERS:
         sys.exit(f"usage: python -m tests.newcomer {'|'.join(NEWCOMERS)} [VARIABLE=VALUE...]")
@@ -149,6 +167,7 @@ def main() -> None:
         clone = Path(home, "my projects", "quorumdog")
         git = ["git", "-c", "safe.directory=*", "clone", "--quiet", "--no-hardlinks"]
         subprocess.run([*git, REPOSITORY, clone], check=True, umask=0o077)
+        copy_caches(clone)
         subprocess.run(["chown", "-R", f"{newcomer.uid}:{newcomer.uid}", home], check=True)
         make(newcomer, clone, "demo")
         make(newcomer, clone, "test", *sys.argv[2:])
