@@ -13,10 +13,12 @@ import errno
 import json
 import queue
 import random
+import sys
 import threading
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, fields, is_dataclass
 from enum import Enum
+from functools import cache
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -66,7 +68,7 @@ _FIELDS_RECORDED_AS: Final = {
     ("Settings", "ready_wait_ns"): "consent_wait_ns",
 }
 """Maps each renamed field, as (class, field), to its name in the recording format."""
-_FIELD_NAMES: Final = {(kind, old): new for (kind, new), old in _FIELDS_RECORDED_AS.items()}
+_SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 
 
 class RecordingError(ValueError):
@@ -161,41 +163,58 @@ def recorded_name(kind: type) -> str:
 
 def encode(value: object) -> Any:  # noqa: ANN401 - any JSON value
     """Convert nested dataclasses, tuples, enums and scalars to JSON values."""
-    if is_dataclass(value) and not isinstance(value, type):
-        return _encode_fields(value, [field.name for field in fields(value)])
+    kind: type = type(value)
+    if (keys := _recorded_fields(kind)) is not None:
+        row = {_TYPE: recorded_name(kind)}
+        for name, key in keys.items():
+            item = getattr(value, name)
+            row[key] = item if type(item) in _SCALARS else encode(item)
+        return row
+    if isinstance(value, tuple):
+        return [encode(item) for item in value]
+    if isinstance(value, bytes):
+        return {_TYPE: "bytes", "value": value.hex()}
     if isinstance(value, AlarmName):
         return value.value  # as in released recordings
     if isinstance(value, Enum):
-        return {_TYPE: recorded_name(type(value)), "value": value.value}
-    if isinstance(value, bytes):
-        return {_TYPE: "bytes", "value": value.hex()}
-    if isinstance(value, tuple):
-        names = getattr(value, "_fields", None)
-        if names is None:
-            return [encode(item) for item in value]
-        return _encode_fields(value, names)
+        return {_TYPE: recorded_name(kind), "value": value.value}
     assert value is None or isinstance(value, str | int | float), f"cannot record {value!r}"
     return value
 
 
-def _encode_fields(value: object, names: Iterable[str]) -> dict[str, Any]:
-    kind = type(value)
-    keys = {_FIELDS_RECORDED_AS.get((kind.__name__, name), name): name for name in names}
-    return {_TYPE: recorded_name(kind)} | {k: encode(getattr(value, n)) for k, n in keys.items()}
+@cache
+def _recorded_fields(kind: type) -> dict[str, str] | None:
+    """Map the fields of a dataclass or named tuple to their recorded names; otherwise None."""
+    names = [x.name for x in fields(kind)] if is_dataclass(kind) else getattr(kind, "_fields", None)
+    if names is None:
+        return None
+    return {name: _FIELDS_RECORDED_AS.get((kind.__name__, name), name) for name in names}
+
+
+@cache
+def _renamed_fields(class_name: str) -> dict[str, str]:
+    """Map the recorded name of each renamed field of a class to its current name."""
+    return {old: new for (owner, new), old in _FIELDS_RECORDED_AS.items() if owner == class_name}
 
 
 def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
     """Rebuild a recorded value from its JSON form. Raise KeyError for an unknown type name."""
     if isinstance(value, list):
-        return tuple(decode(item) for item in value)
+        return tuple(map(decode, value))
     if not isinstance(value, dict):
         return value
     name = value[_TYPE]
     if name == "bytes":
         return bytes.fromhex(value["value"])
     kind = _TYPES[name]
-    names = {key: _FIELD_NAMES.get((kind.__name__, key), str(key)) for key in value if key != _TYPE}
-    return kind(**{field: decode(value[key]) for key, field in names.items()})
+    renamed = _renamed_fields(kind.__name__)
+    # A call matches interned keywords by identity, and compares others with each parameter.
+    arguments = {
+        sys.intern(renamed.get(key, key)): item if type(item) in _SCALARS else decode(item)
+        for key, item in value.items()
+        if key != _TYPE
+    }
+    return kind(**arguments)
 
 
 def _core_types() -> dict[str, Any]:
