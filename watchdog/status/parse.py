@@ -135,6 +135,8 @@ def _collection(kind: type, convert_item: Converter) -> Converter:
     def convert(value: Any, budget: Iterator[int]) -> object:  # noqa: ANN401 - any JSON value
         if not isinstance(value, kind) or not isinstance(value, list | dict):
             return None
+        if not value:  # as most collections of a reply are
+            return {} if kind is dict else []
         keys = value if isinstance(value, dict) else range(len(value))
         allowed = zip(keys, range(ROWS_MAX), budget, strict=False)
         items = ((key, convert_item(value[key], budget)) for key, _, _ in allowed)
