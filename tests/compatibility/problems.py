@@ -66,7 +66,11 @@ def listed_codes(vocabularies):
 def observed(name, known):
     """The fields of a situation, except `hides`. Problems whose code is not `known` are omitted."""
     scene = situations.scene_of(name)
-    body = scene.reply()
+    return fields_of(name, scene, scene.reply(), known)
+
+
+def fields_of(name, scene, body, known):
+    """Like `observed`, for a status reply that has already been built."""
 
     def is_known(code):
         return code in known or code.endswith(situations.UNKNOWN)

@@ -334,6 +334,8 @@ def explained(directory):
 
 def lost(old, new, path=""):
     """Describe each part of the JSON value `old` that `new` lacks. Sentences may be reworded."""
+    if old == new:
+        return
     if isinstance(old, dict) and isinstance(new, dict):
         for key, value in old.items():
             if key in new:
@@ -343,5 +345,5 @@ def lost(old, new, path=""):
     elif isinstance(old, list) and isinstance(new, list) and len(old) == len(new):
         for index, (value, other) in enumerate(zip(old, new, strict=True)):
             yield from lost(value, other, f"{path}[{index}]")
-    elif old != new and not (isinstance(old, str) and isinstance(new, str) and " " in old):
+    elif not (isinstance(old, str) and isinstance(new, str) and " " in old):
         yield f"{path} was {old!r} and is {new!r}"

@@ -1,8 +1,10 @@
 """Every problem code of a release still exists, with the same severity and the same effects."""
 
+from functools import cache
+
 import pytest
 
-from tests.compatibility import codes, problems, stored
+from tests.compatibility import codes, problems, situations, stored
 from tests.conventions.sources import none
 
 VERSIONS = [one for one in stored.VERSIONS if one not in {"0.2.0", "0.3.0"}]
@@ -33,6 +35,15 @@ CHANGED: dict[str, dict[str, str]] = {
 Each entry needs a line under "Changed behaviour" in CHANGELOG.md.
 """
 
+# Most situations occur in every release, and today's code needs to play each only once.
+is_hidden = cache(problems.is_hidden)
+
+
+@cache
+def scene_and_reply(name):
+    scene = situations.scene_of(name)
+    return scene, scene.reply()
+
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_every_released_code_is_still_produced(version):
@@ -50,9 +61,10 @@ def test_every_released_code_keeps_its_severity_and_effects(version, kind):
     known = problems.listed_codes(release.vocabularies)
 
     def changes(name, fields):
-        expected, current = fields | CHANGED.get(name, {}), problems.observed(name, known)
+        expected = fields | CHANGED.get(name, {})
+        current = problems.fields_of(name, *scene_and_reply(name), known)
         for code in expected.pop("hides", "").split():
-            if not problems.is_hidden(name, code):
+            if not is_hidden(name, code):
                 yield f"{name}: no longer hides {code}"
         for key in sorted(expected.keys() | current.keys()):
             if (was := expected.get(key, "")) != (now := current.get(key, "")):

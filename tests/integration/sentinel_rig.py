@@ -20,7 +20,6 @@ from typing import Any, Final, TypeVar
 
 from tests.integration.plans import changed, plan_for
 from watchdog.child.packets import ArmExitRelease
-from watchdog.cli.demo import host
 from watchdog.guardian import directories, sentinel
 from watchdog.guardian.network.addresses import Address, AddressSocket
 from watchdog.guardian.programs import processes
@@ -214,6 +213,8 @@ class SentinelRig:
 
     def close(self) -> None:
         """Stop the guardian and its processes."""
+        from watchdog.cli.demo import host  # it loads pydantic, which the guardian does not need
+
         for pid in (self.guardian.pid, self.pid):
             if is_alive(pid):
                 os.kill(pid, signal.SIGKILL)

@@ -44,8 +44,9 @@ class Rig:
 
     async def wait_done(self, *states):
         for _ in range(6000):
-            if self.done() != [*states]:
-                await asyncio.sleep(0.01)
+            if self.done() == [*states]:
+                break
+            await asyncio.sleep(0.01)
         assert self.done() == [*states], self.warnings
 
 

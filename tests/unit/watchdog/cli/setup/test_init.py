@@ -19,6 +19,13 @@ from watchdog.cli.group import VERBS
 from watchdog.cli.setup import init as init_module
 
 
+@pytest.fixture
+def tmp_path(tmp_path: Path) -> Path:
+    """`init` reads the configurations in sibling directories, so keep those of other tests away."""
+    (own := tmp_path / "own").mkdir(mode=0o700)
+    return own
+
+
 def test_help_lists_every_command_with_a_sentence() -> None:
     text = run("--help").output
     positions = [text.index(f"\n  {verb} ") for verb in VERBS]

@@ -10,7 +10,7 @@ class KeeperDriver:
         self.state = initial_state(config, stored)
         self.phases = [self.phase]
         """The phases in which the steps have ended, without repetitions."""
-        self._reported = None, None
+        self._results = {}
 
     def send(self, event):
         self.state = step(self.state, event)
@@ -51,16 +51,22 @@ class KeeperDriver:
             self.send(reply.consent)
         return is_possible, reply.text
 
+    def _derived(self, rule):
+        """Apply a pure `rule` once to each state. A cluster asks idle keepers in every round."""
+        state, result = self._results.get(rule, (None, None))
+        if state is not self.state:
+            result = rule(self.state)
+            self._results[rule] = self.state, result
+        return result
+
     def report(self):
-        if self._reported[0] is not self.state:
-            self._reported = self.state, report.report_of(self.state)
-        return self._reported[1]
+        return self._derived(report.report_of)
 
     def to_save(self):
-        return storage.record_to_save(self.state)
+        return self._derived(storage.record_to_save)
 
     def next_action(self):
-        return schedule.next_action(self.state)
+        return self._derived(schedule.next_action)
 
     @property
     def phase(self):
