@@ -210,7 +210,7 @@ def decode(value: Any) -> Any:  # noqa: ANN401 - the type is in the recording
     renamed = _renamed_fields(kind.__name__)
     # A call matches interned keywords by identity, and compares others with each parameter.
     arguments = {
-        sys.intern(renamed.get(key, key)): item if type(item) in _SCALARS else decode(item)
+        sys.intern(renamed.get(key) or key): item if type(item) in _SCALARS else decode(item)
         for key, item in value.items()
         if key != _TYPE
     }
