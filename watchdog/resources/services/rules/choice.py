@@ -121,7 +121,8 @@ class PromotionChoice(NamedTuple):
     def is_sole_holder(self) -> bool:
         """True if the record names no other node with the current data, and none is expected."""
         record = self.record
-        is_starting = any(x.row.state in ("unknown", "starting") for x in self.instances.values())
+        states = {one.row.state for one in self.instances.values()}
+        is_starting = not states.isdisjoint(("unknown", "stopped", "starting"))
         if record.is_shortened and (self._expected or (is_starting and self.age_ms < ABSENT_MS)):
             return False
         is_alone = record.primary == self.me and not (record.replicas or record.is_inferred)

@@ -289,7 +289,7 @@ def test_a_record_is_relayed_only_if_no_absent_node_can_have_a_newer_one():
     assert choice(live(newest=0), absent={"b": 0}, unseen="b").knows_newest_record
 
 
-@pytest.mark.parametrize("state", ["unknown", "starting"])
+@pytest.mark.parametrize("state", ["unknown", "stopped", "starting"])
 def test_a_record_that_may_be_shortened_waits_for_the_gtid_of_a_starting_server(state):
     record = ServiceRecord(G, 1, G, "a")
     found = choice(restarted(), restarted(state=state), record=record, age_ms=ABSENT_MS - 1)
