@@ -69,7 +69,7 @@ def cloning(servers, *words, prelude="", password="", **options):
 
 
 def clone(servers, *words, code=0, answer="", prelude="", password="", **options):
-    if answer or prelude or password:
+    if answer or prelude or password or "PGPASSWORD" in os.environ:
         with cloning(servers, *words, prelude=prelude, password=password, **options) as process:
             output, _ = process.communicate(answer, 2 * PATIENCE_S)
     else:

@@ -20,6 +20,13 @@ EXIT = "guardian.communicate()"
 AT_ONCE = AFTER.format("installation.AdoptionFile.open", EXIT)
 
 
+def demotion(servers):
+    """A statement that restarts `b` as a standby."""
+    data = servers.data("b")
+    restart = f"args[0]._instance.run('pg_ctl', 'restart', '-D', '{data}', '-l', '{data}.log')"
+    return f"open('{data / STANDBY_SIGNAL}', 'w').close(); {restart}"
+
+
 def test_no_server_is_left_running_for_a_daemon_that_has_exited(make_servers):
     servers = make_servers()
     servers.stop("a")
@@ -39,17 +46,33 @@ def test_a_rebuild_discards_nothing_once_its_comparison_is_outdated(make_servers
     def rejoin(function, statement):
         return servers.work("rejoin", "a", "b", prelude=AFTER.format(function, statement))
 
-    assert "has exited" in rejoin("local_wal.require_matching_archive", EXIT)
     data = servers.data("a")
+    assert "has exited" in rejoin("source.login_settings", EXIT)
+    assert not (data / STANDBY_SIGNAL).exists()
+    assert "has exited" in rejoin("local_wal.require_matching_archive", EXIT)
     restored = data / "recovery.signal"
     assert "has exited" in rejoin("lifecycle.stop", f"{EXIT}; open('{restored}', 'w').close()")
     assert restored.exists()
     used = f"os.unlink('{data / STANDBY_SIGNAL}'); "
     used += f"args[0]._instance.run('postgres', '--single', '-D', '{data}', 'postgres')"
     assert "during the copy" in rejoin("clone.BaseBackup._fetch", used)
-    other = servers.data("b")
-    demoted = f"open('{other / STANDBY_SIGNAL}', 'w').close(); "
-    demoted += f"args[0]._instance.run('pg_ctl', 'restart', '-D', '{other}', '-l', '{other}.log')"
-    assert "no longer the primary" in rejoin("source.SourceServer.require_unreplaced", demoted)
+    assert "no longer the primary" in rejoin(
+        "source.SourceServer.require_unreplaced", demotion(servers)
+    )
     servers.start("a")
     servers.wait("a", ROWS, "1 2")
+
+
+def test_a_cancelled_job_leaves_a_standby_running(make_servers):
+    servers = make_servers()
+    diverged(servers)
+    (servers.data("a") / STANDBY_SIGNAL).touch()
+    servers.start("a")
+    server = postmaster.find(servers.data("a"))
+
+    hung = AFTER.format("local_wal.LocalWal.has_responsive_archive", f"{EXIT}; result = False")
+    hung += "local_wal.divergence = lambda *_: None"
+    assert "has exited" in servers.work("start", "a", "b", prelude=hung)
+    demoted = AFTER.format("local_wal.require_matching_archive", demotion(servers))
+    assert "no longer the primary" in servers.work("start", "a", "b", prelude=demoted)
+    assert postmaster.find(servers.data("a")).pid == server.pid

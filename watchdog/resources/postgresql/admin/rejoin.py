@@ -331,8 +331,10 @@ class StandbyStarter:
             # An old primary must stop even if the new one is unreachable. A server of another
             # database cluster is not ours to stop.
             if not isinstance(error, ForeignClusterError) and not self._is_standby():
+                maintenance.require_daemon()
                 lifecycle.stop(instance.data)
             raise
+        maintenance.require_daemon()
         self._on_progress(RejoinStep.STOP.report("the server is being stopped"))
         lifecycle.stop(instance.data)
         maintenance.require_daemon()
