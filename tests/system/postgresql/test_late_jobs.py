@@ -39,6 +39,15 @@ def test_no_server_is_left_running_for_a_daemon_that_has_exited(make_servers):
     assert (servers.data("a") / STANDBY_SIGNAL).exists()
 
 
+def test_the_adoption_of_a_running_server_leaves_a_later_stop_to_the_keeper(make_servers):
+    servers = make_servers()
+    assert servers.work("adopt", "a") == ""
+    servers.stop("a", "immediate")
+    prelude = "import os; os.environ['SERVER_WAS_RUNNING'] = '1'"
+    assert servers.work("adopt", "a", prelude=prelude) == ""
+    assert not (servers.data("a") / STANDBY_SIGNAL).exists()
+
+
 def test_a_rebuild_discards_nothing_once_its_comparison_is_outdated(make_servers):
     servers = make_servers()
     diverged(servers)

@@ -1,9 +1,11 @@
 """Ensures that a stopped server starts as a standby, and that only quorumdog starts it."""
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from watchdog.child.packets import ADOPT_RUNNING
 from watchdog.log.writer import LogWriter
 from watchdog.resources.postgresql import files, markers, postmaster
 from watchdog.resources.postgresql.monitor import in_thread
@@ -64,9 +66,8 @@ class ServerAdopter:
                 )
                 is_due = present != adopted and not self._state.is_unprepared
                 if is_due and (pid or not (is_exempt or self._state.is_held)):
-                    await self._admin.run("adopt")
-                    adopted = present
-                    is_guarded = True
+                    if await self._adopt(is_running=pid != 0):
+                        adopted, is_guarded = present, True
                 elif is_due and self._state.restart_epoch and not is_guarded:
                     await self._admin.run("guard")
                     is_guarded = True
@@ -78,3 +79,15 @@ class ServerAdopter:
                     self._log.warning("server_not_tended", why=str(error))
                 self._failure = str(error)
             await asyncio.sleep(pause_s)
+
+    async def _adopt(self, *, is_running: bool) -> bool:
+        """Return False if the job has failed and the server is no longer running."""
+        if is_running:
+            with suppress(OSError):  # an older guardian knows only the other job
+                await self._admin.run(ADOPT_RUNNING)
+                return True
+            found = await in_thread(postmaster.find, self._data)
+            if found is None or found.is_stopping:
+                return False
+        await self._admin.run("adopt")
+        return True

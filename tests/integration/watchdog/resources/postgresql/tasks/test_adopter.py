@@ -49,14 +49,35 @@ async def run_for(work: ServerAdopter, admin: FakeAdminRequests, seconds: float)
         running.cancel()
 
 
-def test_a_running_server_is_adopted_once(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("refusals", "job"), [(0, "adopt-running"), (1, "adopt")], ids=["current", "older guardian"]
+)
+def test_a_running_server_is_adopted_once(tmp_path: Path, refusals, job) -> None:
     """Even if its settings cannot be read."""
 
     async def story(_: FakeServer) -> None:
         admin = FakeAdminRequests()
+        admin.failures = refusals
         work = ServerAdopter(str(tmp_path), Replication("a", {}), admin, FakeLog())
         await run_for(work, admin, 0.4)
-        assert admin.ordered == ["adopt"]
+        assert admin.ordered == [job]
+
+    play(tmp_path, story)
+
+
+def test_a_job_that_fails_as_the_server_stops_in_a_pause_is_not_repeated(tmp_path):
+    class Interrupted(FakeAdminRequests):
+        async def run(self, work, node=""):
+            if work == "adopt-running":
+                (tmp_path / "postmaster.pid").unlink()
+                raise OSError("no such process")
+            await super().run(work, node)
+
+    async def story(_):
+        admin, replication, log = Interrupted(), Replication("a", {}), FakeLog()
+        replication.state.restart_epoch = 3
+        await run_for(ServerAdopter(str(tmp_path), replication, admin, log), admin, 1)
+        assert (admin.ordered, log.lines) == (["guard"], [])
 
     play(tmp_path, story)
 
