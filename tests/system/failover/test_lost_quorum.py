@@ -2,7 +2,7 @@
 
 from harness.cluster import run_cluster
 from tests.system.observers import scenario
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import is_alone, quorumdog
 
 
 def test_one_survivor_continues_alone_and_later_all_three_vote_again() -> None:
@@ -11,7 +11,7 @@ def test_one_survivor_continues_alone_and_later_all_three_vote_again() -> None:
         survivor, *lost = cluster.names
         for name in lost:
             assert cluster.stop(name) == 0
-        run.wait("nobody leads", lambda: cluster.status(survivor)["coordinator"] is None)
+        run.wait("it is alone", lambda: is_alone(cluster.status(survivor)))
         words = ("form", "--yes", "--without")
         refused = quorumdog(cluster, survivor, *words, lost[0])
         assert refused.returncode == 1

@@ -3,7 +3,7 @@
 from harness.cluster import run_cluster
 from harness.deadlines import expect_in_time
 from harness.slow_disk import slow_disk
-from tests.system.operator_actions import quorumdog
+from tests.system.operator_actions import quorumdog, wait_switchover_ready
 
 SYNC_MS = 700
 
@@ -14,6 +14,7 @@ def test_slow_disks_delay_a_switchover_and_a_failover_but_prevent_neither() -> N
         disk.run(cluster.cluster.start_all)
         first = cluster.wait_healthy()
         target = [name for name in cluster.names if name != first][-1]
+        wait_switchover_ready(cluster, first, target)
         disk.delay_ms = SYNC_MS
 
         cluster.mark("switchover")
