@@ -11,7 +11,7 @@ At no moment can the server be started as a primary, or on half-written data.
 
 A job can outlive its daemon, after which an operator may restore or promote the server. It then
 begins no rewind or copy. One that is under way is finished, so that a restart of the daemon does
-not waste it, but a copy replaces only data that has not changed meanwhile.
+not waste it, but a copy replaces the data only if `pg_control` has not changed meanwhile.
 """
 
 import json
