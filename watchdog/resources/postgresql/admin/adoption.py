@@ -107,8 +107,8 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     found = postmaster.find(instance.data)
     if found is None:
         if not markers.is_being_restored(instance.data) and _claim(instance, state, node):
-            is_outdated = "SERVER_WAS_RUNNING" in os.environ  # see `packets.ADOPT_RUNNING`
-            if not (is_outdated or maintenance.has_daemon_exited()):
+            was_running = "SERVER_WAS_RUNNING" in os.environ  # see `packets.ADOPT_RUNNING`
+            if not (was_running or maintenance.has_daemon_exited()):
                 lifecycle.mark_standby(instance.data)
             _guard_boot(instance, state)
         if state.changes.unit and lifecycle.SYSTEMD.exists():
