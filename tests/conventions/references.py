@@ -149,10 +149,15 @@ def failover_times(kept):
             yield f"`{profile}`, {text}", *times(profile, **settings), ""
 
 
+def tolerated_stall_ms(profile):
+    """A stall may begin just before a beacon is due, and `slack` is left for the renewal."""
+    ms = in_ms(timing_for(profile, hook=False))
+    return ms["soft"] - ms["beacon"] - ms["slack"]
+
+
 def interruptions(_kept):
     timings = [timing_for(profile, hook=False) for profile in PROFILES]
-    # A stall may begin just before a beacon is due, and `slack` is left for the renewal.
-    stalls = (ms["soft"] - ms["beacon"] - ms["slack"] for ms in map(in_ms, timings))
+    stalls = map(tolerated_stall_ms, PROFILES)
     yield "interruption", *(f"`{profile}`" for profile in PROFILES)
     yield "its processes or its machine stall", *(f"{ms / 1000:g} s" for ms in stalls)
     yield (

@@ -76,10 +76,12 @@ class Guardian:
         self.machine = Machine(plan, self._loop, log, self._inputs.append, self.tag)
         self._meter = procfs.StealMeter(plan.timing.slack_ns // 2, clock.boot_ns())
         self._log = log
+        self._timing = plan.timing
 
     def run(self, deadline: Deadline, prepared: StartupState) -> act.ExitGuardian:
         self._deadline = deadline
         self.machine.begin(prepared, deadline)
+        prepared.supervisor.fit_watchdog(self._timing)
         prepared.supervisor.arm(self._loop, lambda: deadline.status_text)
         self._inputs.append(act.GuardianStarted())
         self._pump()

@@ -13,6 +13,7 @@ from typing import Final
 
 from watchdog.guardian.loop import EventLoop
 from watchdog.timing.instant import SECOND
+from watchdog.timing.intervals import Timing
 
 PERIOD_NS: Final = SECOND
 """Interval of status updates if systemd expects no watchdog pings."""
@@ -28,7 +29,8 @@ class SystemdNotifier:
     def __init__(self, environ: dict[str, str]) -> None:
         path = environ.get("NOTIFY_SOCKET", "")
         self._address = "\0" + path[1:] if path.startswith("@") else path
-        self._ping_ns = _ping_ns(environ) if path else 0
+        self._timeout_ns = _timeout_ns(environ) if path else 0
+        self._ping_ns = self._timeout_ns // 2
         self._shown = ""
 
     @property
@@ -43,6 +45,20 @@ class SystemdNotifier:
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, kind) as channel:
             channel.setblocking(False)
             channel.sendto(state.encode(), self._address)
+
+    def fit_watchdog(self, timing: Timing) -> None:
+        """Make systemd tolerate every stall that the lease is sure to survive.
+
+        The timeout grows no further than that, because systemd's kill is the last resort if the
+        sentinel is frozen too.
+        """
+        if not self.wants_pings:
+            return
+        if self._timeout_ns < timing.soft_ns:
+            self._timeout_ns = timing.soft_ns
+            self.send(f"WATCHDOG_USEC={self._timeout_ns // _NS_PER_US}")
+        stall_ns = timing.soft_ns - timing.beacon_ns
+        self._ping_ns = min(self._ping_ns, self._timeout_ns - stall_ns)
 
     def stopping(self, most_ns: int) -> None:
         """Report that the daemon is stopping, and extend TimeoutStopSec= to cover `most_ns`."""
@@ -62,12 +78,12 @@ class SystemdNotifier:
         loop.call_in(self._ping_ns or PERIOD_NS, lambda: self.arm(loop, status))
 
 
-def _ping_ns(environ: dict[str, str]) -> int:
-    """Return half of systemd's watchdog timeout, or 0 if it expects no pings from this process."""
+def _timeout_ns(environ: dict[str, str]) -> int:
+    """Return systemd's watchdog timeout, or 0 if it expects no pings from this process."""
     period, pid = environ.get("WATCHDOG_USEC", ""), environ.get("WATCHDOG_PID", "")
     if not period.isdecimal() or pid not in {"", str(os.getpid())}:
         return 0
-    return int(period) * _NS_PER_US // 2
+    return int(period) * _NS_PER_US
 
 
 def from_environment() -> SystemdNotifier:

@@ -57,12 +57,13 @@ def test_the_guardian_pings_systemd_while_its_loop_runs() -> None:
     """WatchdogSec=: systemd kills the service if the pings stop. Only the loop sends them."""
     with run_cluster(1, start=False) as cluster, manager() as (listening, path):
         node = cluster.start("alpha", NOTIFY_SOCKET=path, WATCHDOG_USEC="600000")
+        assert said(listening, "WATCHDOG_USEC=900000"), "the timeout is shorter than the lease"
         assert said(listening, "READY=1"), cluster.log("alpha")
         assert said(listening, "WATCHDOG=1"), cluster.log("alpha")
         before = time.monotonic()
         assert all(said(listening, "WATCHDOG=1") for _ in range(5))
         # A test that is held up finds several pings at once.
-        expect_in_time(time.monotonic() - before > 4 * 0.3 - 0.1, "more often than half the time")
+        expect_in_time(time.monotonic() - before > 4 * 0.2 - 0.1, "more often than the beacons")
         node.signal(signal.SIGSTOP)
         assert falls_silent(listening)
         node.signal(signal.SIGCONT)

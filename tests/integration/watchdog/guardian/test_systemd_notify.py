@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support import readable
+from watchdog.config.timing import timing_for
 from watchdog.guardian import machine
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.systemd_notify import SystemdNotifier, from_environment
@@ -94,6 +95,27 @@ def test_pings_are_sent_only_while_the_event_loop_runs(
             assert manager.recv(100) == b"WATCHDOG=1"
             return
     raise AssertionError("no ping in a hundred turns")
+
+
+@pytest.mark.parametrize(
+    ("profile", "unit_s", "sent", "period_s"),
+    [
+        ("default", 3, [b"WATCHDOG=1"], 1.5),
+        ("relaxed", 3, [b"WATCHDOG_USEC=4000000", b"WATCHDOG=1"], 0.5),
+        ("wan", 3, [b"WATCHDOG_USEC=5000000", b"WATCHDOG=1"], 1),
+        ("wan", 6, [b"WATCHDOG=1"], 2),
+        ("wan", 30, [b"WATCHDOG=1"], 15),
+        ("wan", 0, [], 1),
+    ],
+)
+def test_systemd_tolerates_the_stalls_that_the_lease_does(manager, profile, unit_s, sent, period_s):
+    variables = {"NOTIFY_SOCKET": manager.getsockname(), "WATCHDOG_USEC": str(unit_s * 10**6)}
+    notifier, delays = SystemdNotifier(variables), []
+    notifier.fit_watchdog(timing_for(profile, hook=False))
+    notifier.arm(SimpleNamespace(call_in=lambda delay_ns, _: delays.append(delay_ns)))
+    assert [manager.recv(100) for _ in sent] == sent
+    assert not readable(0, manager)
+    assert delays == [period_s * SECOND]
 
 
 def test_a_status_is_sent_when_it_has_changed(tmp_path: Path, manager: socket.socket) -> None:
