@@ -140,6 +140,7 @@ def failover_times(kept):
             normal: {"scheduling": "normal", "gate": True},
             f'{normal}, `gate = "none"`': {"scheduling": "normal"},
         },
+        **{name: {"`watchdog_device`": {"has_watchdog": True}} for name in ("relaxed", "wan")},
         "watchdog": {f"{s} s timeout": {"watchdog_ms": s * 1000} for s in (1, 10)},
     }
     yield "profile", "worst case", "with a de-escalation hook", "needs"

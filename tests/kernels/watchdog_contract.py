@@ -8,6 +8,7 @@ emulated CPU imports slowly.
 import errno
 import sys
 from collections.abc import Callable
+from itertools import count
 from typing import Final, Protocol
 
 from watchdog.config.timing import timing_for
@@ -31,6 +32,9 @@ class Rig(Protocol):
     def kill_owner(self) -> None:
         """SIGKILL the process that has the device open, if there is one."""
 
+    def run_owner(self, work: Callable[[], None]) -> bool:
+        """Run `work` in a process that then exits. Return whether it was killed before."""
+
     def expired_ns(self) -> int | None:
         """When the device first expired, by CLOCK_BOOTTIME."""
 
@@ -38,10 +42,14 @@ class Rig(Protocol):
         """How often the kernel has logged "watchdog did not stop!"."""
 
 
-def policy_for(timeout_s: int, **overrides_ms: int) -> Policy:
+def policy_for(timeout_s: int, profile: str = "watchdog", **overrides_ms: int) -> Policy:
     """The guardian's settings for `watchdog_timeout`."""
     timing = timing_for(
-        "watchdog", hook=False, watchdog_ms=1000 * timeout_s, overrides_ms=overrides_ms
+        profile,
+        hook=False,
+        has_watchdog=True,
+        watchdog_ms=1000 * timeout_s,
+        overrides_ms=overrides_ms,
     )
     return Policy(
         soft_ns=timing.soft_ns, hard_ns=timing.hard_ns, drop_ns=timing.drop_ns,
@@ -170,6 +178,46 @@ def expect_reset_by(rig: Rig, hard: Due) -> None:
     assert 0 < expired_ns - hard.since.boot_ns <= hard.after_ns, "the reset is outside the lease"
 
 
+def freeze_before_calls(
+    device: hw.Device, wait: Callable[[int], None], freezes_ms: dict[int, int]
+) -> None:
+    """Delay the file operations that have these numbers, counted from now."""
+    numbers = count()
+
+    def delayed(call):
+        def run(*arguments):
+            wait(freezes_ms.get(next(numbers), 0))
+            return call(*arguments)
+
+        return run
+
+    for name in ("open", "write", "ioctl", "close"):
+        setattr(device, name, delayed(getattr(device, name)))
+
+
+def _expect_kill_and_reset(rig: Rig, policy: Policy, freezes_ms: dict[int, int]) -> None:
+    start = rig.now()
+    hard = Due(Instant(*(ns + BEACON_MS * MS for ns in start)), policy.hard_ns)
+
+    def guardian() -> None:
+        dog = hw.HardwareWatchdog(rig.device, policy, rig.now)
+        assert dog.pet(Due(rig.now(), policy.hard_ns)) == ""
+        rig.wait(max(0, Due(hard.since, 0).left_ns(rig.now()) // MS))
+        freeze_before_calls(rig.device, rig.wait, freezes_ms)
+        dog.pet(hard)
+
+    assert rig.run_owner(guardian), "the guardian was not killed"
+    expect_reset_by(rig, hard)
+
+
+def two_freezes_within_a_keepalive_do_not_postpone_the_reset(rig: Rig) -> None:
+    _expect_kill_and_reset(rig, policy_for(2), {0: 650, 1: 900})
+
+
+def a_freeze_before_a_regular_close_does_not_postpone_the_reset(rig: Rig) -> None:
+    _expect_kill_and_reset(rig, policy_for(1), {3: 850})
+
+
 def a_renewed_lease_causes_no_reset_and_no_kernel_message(rig: Rig) -> None:
     dog, _ = lead(rig, policy_for(2), renewals=12)
     assert dog.close() == ""
@@ -236,6 +284,8 @@ CASES: Final = (
     a_guardian_that_freezes_and_is_killed_is_reset_by_hard,
     a_timeout_that_cannot_be_halved_also_resets_by_hard,
     a_guardian_that_is_killed_late_in_teardown_is_reset_by_hard,
+    two_freezes_within_a_keepalive_do_not_postpone_the_reset,
+    a_freeze_before_a_regular_close_does_not_postpone_the_reset,
     teardown_may_take_the_configured_timeout,
     guardians_that_restart_beside_leftovers_do_not_postpone_the_reset,
     a_restarted_guardian_that_has_cleaned_up_disarms_the_device,

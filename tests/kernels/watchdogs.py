@@ -6,8 +6,10 @@ Neither resets the machine: `softdog` is loaded with `soft_noboot`, and qemu tur
 
 import os
 import signal
+import socket
 import subprocess
 import time
+from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
@@ -49,6 +51,19 @@ class RealRig:
                 os.close(int(link.name))
                 os.kill(child, signal.SIGKILL)
                 os.waitpid(child, 0)
+
+    def run_owner(self, work: Callable[[], None]) -> bool:
+        child = os.fork()
+        if child == 0:
+            try:
+                # Like a guardian, it has packet sockets, which are slow to close.
+                with Path(os.devnull).open("rb"):  # leaves a free descriptor below them
+                    for _ in range(20):
+                        socket.socket(socket.AF_PACKET, socket.SOCK_RAW).detach()
+                work()
+            finally:
+                os._exit(0)
+        return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == -signal.SIGKILL
 
     def expired_ns(self) -> int | None:
         found = self._logged_ns(*EXPIRIES)

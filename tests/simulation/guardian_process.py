@@ -23,6 +23,7 @@ from watchdog.guardian.machine_reset import HardwareWatchdog
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import TEARING_DOWN, ClaimPhase
 from watchdog.guardian.rules.deadline import Deadline
+from watchdog.guardian.rules.feeding import is_activation
 from watchdog.guardian.rules.policy import Due, Policy
 from watchdog.system import slot_format
 from watchdog.timing.instant import MS, Instant
@@ -297,6 +298,8 @@ class GuardianProcess:
     # --- actions
 
     def _perform(self, action: act.Action, packet: packets.ToGuardian | None) -> None:
+        if self._policy.watchdog_ns and self._hardware.has_failed_to_arm and is_activation(action):
+            return
         machine, context = self.machine, self.context
         if context.log is not None:
             context.log(machine.name, "guardian ->", repr(action))
@@ -365,14 +368,15 @@ class GuardianProcess:
                 self._change(action)
 
     def _pet_watchdog(self, hard: Due) -> None:
-        # A guardian that froze before it armed the device cannot meet the deadline any more.
-        is_in_time = hard.left_ns(self._now()) >= self._policy.watchdog_ns
-        is_bound = is_in_time or (self._hardware.is_armed and self.machine.reset_by)
-        self.machine.reset_by = hard if is_bound else None
-        self._watchdog_used(self._hardware.pet(hard))
+        if problem := self._hardware.pet(hard):
+            assert "armed too late" in problem, problem
+            self.context.heap.after(0, self.post, act.WatchdogFailed(problem))
+        self.machine.reset_by = None if self._hardware.has_failed_to_arm else hard
+        self._watchdog_used("")
 
     def _watchdog_used(self, problem: str) -> None:
         assert not problem, problem
+        assert not self.machine.watchdog.kill_ns, "the kill timer outlives a keepalive"
         self.machine.watchdog_used()
         for due in self._hardware.dues:
             poll = partial(self._poll_watchdog, due)

@@ -19,6 +19,10 @@ def _error(code: int) -> OSError:
     return OSError(code, os.strerror(code))
 
 
+class OwnerKilledError(Exception):
+    """Unwinds the code of a simulated process that was killed in the middle of a call."""
+
+
 class SimulatedWatchdog:
     """A `machine_reset.Device` whose timer follows `clock_ns`."""
 
@@ -36,6 +40,8 @@ class SimulatedWatchdog:
         self.expires_ns: int | None = None
         """None while it is disarmed."""
         self._expired_ns: int | None = None
+        self.kill_ns = 0
+        """The owner's kill timer. Whoever lets time pass within a keepalive must enforce it."""
         self.complaints = 0
         """How often the kernel has logged "watchdog did not stop!"."""
 
@@ -75,6 +81,9 @@ class SimulatedWatchdog:
 
     def close(self, fd: int) -> None:
         self._require_open(fd)
+        self._release()
+
+    def _release(self) -> None:
         if self._may_stop:
             self._expired_ns, self.expires_ns = self.expired_ns, None
         else:
@@ -86,9 +95,13 @@ class SimulatedWatchdog:
         state = "inactive" if self.expires_ns is None else "active"
         return {"nowayout": "0", "state": state}[name]
 
+    def kill_owner_at(self, boot_ns: int) -> None:
+        self.kill_ns = boot_ns
+
     def owner_died(self) -> None:
+        self.kill_ns = 0
         if self.is_open:
-            self.close(FD)
+            self._release()
 
     def _require_open(self, fd: int) -> None:
         if fd != FD or not self.is_open:

@@ -41,8 +41,8 @@ CANNOT_ESCALATE: Final = Condition(
     Severity.PROBLEM,
     Impact.LEAD,
     blocks_switchover=True,
-    meaning="A standby's self-test shows that it could not run a hook, add a VIP or record a "
-    "takeover on disk. Other nodes are preferred.",
+    meaning="A standby's self-test shows that it could not run a hook, add a VIP, arm its hardware "
+    "watchdog or record a takeover on disk. Other nodes are preferred.",
     confirm="Run `quorumdog check` on that node.",
     cause="{node} cannot take over{detail:?}",
     remedy="fix that on {node}, and verify it with `quorumdog check`",

@@ -6,7 +6,7 @@ election round. docs/reference/configuration.md explains them.
 
 from watchdog.config.check_schema import CheckConfig, LogGrowthOptions, ProbeConfig, ProcessOptions
 from watchdog.config.checks import retry_ms
-from watchdog.config.derived import counts_gate, timing_of
+from watchdog.config.derived import counts_gate, timing_of, watchdog_ms
 from watchdog.config.schema import ClusterConfig, Config, plain_values
 from watchdog.config.timing import in_ms, outage_ms
 from watchdog.config.two_node import active_mode
@@ -40,7 +40,7 @@ def budget(config: Config) -> list[str]:
         )
     else:
         lines.append("de-escalation hook: none, so no time is reserved for one")
-    lines += [_gate(config.cluster, ms["ticket"]), _watchdog(config.cluster)]
+    lines += [_gate(config.cluster, ms["ticket"]), _watchdog(config.cluster, timing)]
     if config.cluster.fence is not None:
         lines.append(_fencing(config))
     lines += [_check(name, check) for name, check in config.check.items()]
@@ -116,7 +116,7 @@ def _gate(cluster: ClusterConfig, ticket_ms: int) -> str:
     return f"kernel gate: {use}; each lease renewal must reach it within {ticket_ms / 1000:.2f} s"
 
 
-def _watchdog(cluster: ClusterConfig) -> str:
+def _watchdog(cluster: ClusterConfig, timing: Timing) -> str:
     fence = {
         "off": "",
         "watchdog": "; it also resets a node that cannot release the VIPs",
@@ -124,7 +124,7 @@ def _watchdog(cluster: ClusterConfig) -> str:
     }[cluster.self_fence]
     if not cluster.watchdog_device:
         return f"hardware watchdog: none{fence}"
-    seconds = cluster.watchdog_timeout // 1000
+    seconds = watchdog_ms(cluster, timing) // 1000
     return (
         f"hardware watchdog: {cluster.watchdog_device} resets a coordinator that has stalled"
         f" for {seconds} s{fence}"

@@ -11,7 +11,7 @@ from typing import Final
 
 from watchdog.config import SOCKET_PREFIX
 from watchdog.config.schema import ClusterConfig, HooksConfig, NodeConfig, TimingConfig
-from watchdog.config.timing import timing_for
+from watchdog.config.timing import WATCHDOG_OPTIONAL, in_ms, least_watchdog_ms, timing_for
 from watchdog.timing.intervals import Timing
 
 SOCKET_PATH_MAX: Final = 107
@@ -51,9 +51,17 @@ def counts_gate(cluster: ClusterConfig) -> bool:
     return cluster.gate != "none"
 
 
-def watchdog_ms(cluster: ClusterConfig) -> int:
+def watchdog_ms(cluster: ClusterConfig, timing: Timing) -> int:
     """Return the timeout of the hardware watchdog in ms; 0 if there is none."""
-    return cluster.watchdog_timeout if cluster.watchdog_device else 0
+    if not cluster.watchdog_device:
+        return 0
+    return _given_watchdog_ms(cluster) or least_watchdog_ms(in_ms(timing))
+
+
+def _given_watchdog_ms(cluster: ClusterConfig) -> int | None:
+    """Return None if the timeout follows from the timing."""
+    is_set = "watchdog_timeout" in cluster.model_fields_set
+    return cluster.watchdog_timeout if is_set or cluster.timing not in WATCHDOG_OPTIONAL else None
 
 
 def timing_of(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -> Timing:
@@ -62,7 +70,8 @@ def timing_of(cluster: ClusterConfig, hooks: HooksConfig, table: TimingConfig) -
         hook=hooks.de_escalation is not None,
         scheduling=cluster.scheduling,
         gate=counts_gate(cluster),
-        watchdog_ms=cluster.watchdog_timeout,
+        has_watchdog=bool(cluster.watchdog_device),
+        watchdog_ms=_given_watchdog_ms(cluster),
         overrides_ms=overrides_ms(cluster, hooks, table),
     )
 

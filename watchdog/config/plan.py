@@ -16,7 +16,7 @@ from pydantic.fields import FieldInfo
 
 from watchdog.child import packets
 from watchdog.config.checks import expectation, http_part, lifecheck_part, shared_row
-from watchdog.config.derived import cluster_id, final_weights, socket_path, timing_of
+from watchdog.config.derived import cluster_id, final_weights, socket_path, timing_of, watchdog_ms
 from watchdog.config.load import LoadedConfig
 from watchdog.config.local.agents import fence_part, services_part, witnessed_part
 from watchdog.config.local.files import USER, key_file
@@ -47,6 +47,7 @@ def resolve(
     cluster, server = config.cluster, postgresql_plan(config, node)
     is_witness = config.is_witness(node)
     device = "" if is_witness else cluster.watchdog_device
+    timeout_ms = watchdog_ms(cluster, timing_of(cluster, config.hooks, config.timing))
     return {
         "schema": SCHEMA,
         "packets": packets.VERSION,
@@ -78,7 +79,7 @@ def resolve(
         "gate": cluster.gate,
         "reset_connections": cluster.reset_connections == "auto",
         # A witness never holds a VIP, so it never has to reset its machine.
-        "watchdog": {"device": device, "timeout_ms": cluster.watchdog_timeout},
+        "watchdog": {"device": device, "timeout_ms": timeout_ms or cluster.watchdog_timeout},
         "self_fence": "off" if is_witness else cluster.self_fence,
         "lifecheck": lifecheck_part(config, node),
         "http": http_part(config),

@@ -49,7 +49,13 @@ from watchdog.config.service_rules import (
     postgresql_conflicts,
     service_errors,
 )
-from watchdog.config.timing import in_ms, latest_reset_ms, violations
+from watchdog.config.timing import (
+    WATCHDOG_OPTIONAL,
+    in_ms,
+    kept_open_ms,
+    least_watchdog_ms,
+    violations,
+)
 from watchdog.plan.model import NodePlan
 from watchdog.quorum import Weights
 
@@ -232,12 +238,12 @@ def _late_watchdog(partial: PartialConfig) -> Iterator[OptionProblem]:
     shared = [name for name, service in partial.service.items() if is_on_shared_storage(service)]
     if not (shared and cluster.watchdog_device) or cluster.fence is not None:
         return
-    ms = in_ms(timing_of(cluster, partial.hooks, partial.timing))
-    if ms["hard"] < (needed_ms := latest_reset_ms(ms["soft"], cluster.watchdog_timeout)):
+    timing = timing_of(cluster, partial.hooks, partial.timing)
+    if timing.hard_ms < (needed_ms := kept_open_ms(in_ms(timing), watchdog_ms(cluster, timing))):
         yield OptionProblem(
             ("cluster", "watchdog_device"),
             f"the hardware watchdog may be too late for the shared storage of {', '.join(shared)}",
-            "a node that freezes while it feeds the device can be reset after the takeover",
+            "the device cannot stay open, so one stall of the kernel can postpone the reset",
             f'set hard = "{needed_ms}ms" in [timing] on all nodes, or `fence` in [cluster]',
         )
 
@@ -370,12 +376,12 @@ def _tie_breaker(cluster: ClusterConfig, nodes: dict[str, NodeConfig]) -> Iterat
 
 
 def _watchdog(cluster: ClusterConfig) -> Iterator[OptionProblem]:
-    if cluster.watchdog_device and cluster.timing != "watchdog":
+    if cluster.watchdog_device and cluster.timing not in ("watchdog", *WATCHDOG_OPTIONAL):
         yield OptionProblem(
             ("cluster", "watchdog_device"),
             f"timing `{cluster.timing}` leaves no time for a hardware watchdog",
             "another node would take over before this machine had been reset",
-            'write timing = "watchdog", or watchdog_device = ""',
+            'write timing = "watchdog", "relaxed" or "wan", or watchdog_device = ""',
         )
     if cluster.self_fence == "watchdog" and not cluster.watchdog_device:
         yield OptionProblem(
@@ -415,11 +421,19 @@ def _timing(
             'write how long it may take, for example "500ms"',
         )
     timing = timing_of(cluster, hooks, table)
+    least_ms = least_watchdog_ms(in_ms(timing))
+    if cluster.timing in WATCHDOG_OPTIONAL and 0 < watchdog_ms(cluster, timing) < least_ms:
+        yield OptionProblem(
+            ("cluster", "watchdog_timeout"),
+            f"`cluster.watchdog_timeout` is too short for timing `{cluster.timing}`",
+            "a tolerated stall or an orderly release could reset the machine",
+            f'remove it, or write at least "{least_ms // 1000}s"',
+        )
     for text in violations(
         timing,
         scheduling=cluster.scheduling,
         gate=counts_gate(cluster),
-        watchdog_ms=watchdog_ms(cluster),
+        watchdog_ms=watchdog_ms(cluster, timing),
     ):
         hint = (
             "`quorumdog check` accepts every unmodified profile: remove the override from [timing]"

@@ -95,6 +95,9 @@ PROFILES: Final[Mapping[str, TimingProfile]] = {
     "watchdog": replace(_DEFAULT, ticket=1400, watchdog=2000),
 }  # fmt: skip
 
+WATCHDOG_OPTIONAL: Final = ("relaxed", "wan")
+"""The profiles whose `hard` grows if there is a hardware watchdog."""
+
 DERIVED: Final = ("ticket", "hard", "promise", "reserve")
 FIELDS: Final = tuple(name.removesuffix("_ns") for name in Timing.__slots__ if name.endswith("_ns"))
 """The names of all timing values, each of which may be overridden."""
@@ -106,12 +109,13 @@ def timing_for(
     hook: bool,
     scheduling: str = "rt",
     gate: bool = False,
+    has_watchdog: bool = False,
     watchdog_ms: int | None = None,
     overrides_ms: Mapping[str, int] | None = None,
 ) -> Timing:
     """Return the election timing for `profile`. Raises ValueError for an unknown name.
 
-    `watchdog_ms` replaces the hardware watchdog timeout that the profile assumes.
+    `watchdog_ms` replaces the hardware watchdog timeout that the profile assumes or derives.
     """
     explicit = dict(overrides_ms or {})
     _refuse_unknown(profile, scheduling, explicit)
@@ -122,7 +126,11 @@ def timing_for(
     ms.update(explicit)
     if row.watchdog and watchdog_ms is not None:
         row = replace(row, watchdog=watchdog_ms)
-    _derive(ms, row, scheduling, gate=gate)
+    least_hard = 0
+    if has_watchdog and profile in WATCHDOG_OPTIONAL:
+        row = replace(row, watchdog=watchdog_ms or least_watchdog_ms(ms))
+        least_hard = kept_open_ms(ms, row.watchdog)
+    _derive(ms, row, scheduling, least_hard, gate=gate)
     ms.update(explicit)
     # Configured values are used even if they are unsafe; `violations` then reports them.
     return Timing(**{f"{name}_ns": value * MS for name, value in ms.items()})
@@ -137,7 +145,9 @@ def _refuse_unknown(profile: str, scheduling: str, explicit: Mapping[str, int]) 
         raise ValueError(f"unknown timing {', '.join(unknown)}; there are {', '.join(FIELDS)}")
 
 
-def _derive(ms: dict[str, int], row: TimingProfile, scheduling: str, *, gate: bool) -> None:
+def _derive(
+    ms: dict[str, int], row: TimingProfile, scheduling: str, least_hard: int, *, gate: bool
+) -> None:
     """Add to `ms` the timeouts that are computed from others, such as the VIP release deadline."""
     reset = ms["beacon"] + row.watchdog + WATCHDOG_MARGIN_MS if row.watchdog else 0
     ticket = row.ticket
@@ -148,18 +158,24 @@ def _derive(ms: dict[str, int], row: TimingProfile, scheduling: str, *, gate: bo
         ticket = max(ticket, _up(_ticket_least(ms["rtt_max"], scheduling), 10))
     ms.setdefault("ticket", ticket)
     held = max(ms["deesc"] + ms["drop"], ms["ticket"])
-    ms.setdefault("hard", max(ms["soft"] + held + ms["slack"], reset))
+    ms.setdefault("hard", max(ms["soft"] + held + ms["slack"], reset, least_hard))
     ms.setdefault("promise", _round_promise(promise_least(ms["hard"])))
     ms.setdefault("reserve", min(row.reserve, ms["promise"] // 2))
 
 
-def latest_reset_ms(soft_ms: int, watchdog_ms: int) -> int:
-    """Return a `hard` that the hardware watchdog meets however often the guardian freezes.
+def least_watchdog_ms(ms: Mapping[str, int]) -> int:
+    """Return the shortest watchdog timeout that outlasts teardown, and half of it the lease."""
+    teardown = ms["soft"] + ms["deesc"] + ms["drop"] + ms["slack"]
+    return max(2 * _up(ms["soft"], 1000), _up(teardown, 1000))
 
-    A renewal is accepted until `soft`. Its write, the close of the device and the reset then follow
-    within one timeout each, which clock slew stretches by less than 10 %.
+
+def kept_open_ms(ms: Mapping[str, int], watchdog_ms: int) -> int:
+    """Return a `hard` with which the guardian can keep the hardware watchdog open.
+
+    It has room for a renewal and two timeouts of the device, which clock slew stretches by 1/11.
     """
-    return soft_ms + 3 * watchdog_ms * 11 // 10
+    device_ms = min(watchdog_ms, _up(ms["soft"], 1000))
+    return ms["beacon"] + _up(2 * device_ms * 12 // 11 + 1, 10)
 
 
 def promise_least(hard_ms: int) -> int:

@@ -72,6 +72,7 @@ from watchdog.guardian.resources.workloads import (
 )
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
+from watchdog.guardian.rules.feeding import is_activation
 from watchdog.guardian.rules.policy import Due, needs_restart, policy_of
 from watchdog.guardian.rules.supervisors import START_FAILED
 from watchdog.guardian.sentinel import ExitReleaseSender, Sentinel
@@ -147,9 +148,10 @@ class Machine:
         self._prober = VipProber(lambda: self._plan, self._vips, loop, log, feed)
         self._gateways = GatewayProber(plan, loop, log, feed, self._held_epoch)
         self._resolver = AddressResolver(loop, plan.node.scheduling, self._send_answer)
-        self.hardware = machine_reset.HardwareWatchdog(
-            machine_reset.DeviceFile(plan.node.watchdog_device), policy_of(plan)
-        )
+        device = machine_reset.DeviceFile(plan.node.watchdog_device)
+        if device.path:
+            self._warn_if("watchdog_timer_unavailable", device.kill_timer.prepare())
+        self.hardware = machine_reset.HardwareWatchdog(device, policy_of(plan))
         self._hardware_timer = WakeupTimer(loop, lambda: self.hardware.dues, self._poll_watchdog)
         self._node: NodeProcess | None = None
         self._startup: StartupState | None = None
@@ -290,6 +292,8 @@ class Machine:
             self._send(Warned("port_not_gated", text))
 
     def perform(self, action: act.Action) -> None:
+        if self.hardware.has_failed_to_arm and is_activation(action):
+            return  # WatchdogFailed is queued, and ends this lease
         match action:
             # The frequent cases come first, because each one that is tried costs CPU time.
             case act.CheckMachine():
@@ -349,7 +353,7 @@ class Machine:
                 )
                 self._warn_if("self_fence_failed", machine_reset.self_fence(how))
             case act.CheckHooks(rid):
-                why = self._hooks.problem() or self._vips.problem()
+                why = self._hooks.problem() or self._vips.problem() or self._watchdog_problem()
                 route = "" if why else next(self._routes.problems(self._plan.held_vips), "")
                 self._feed(act.HooksChecked(rid, not why, why, str(route)))
             case act.RunNotify(packet, event):
@@ -617,6 +621,12 @@ class Machine:
         self._prober.on_claim(detail, claim)
         self._gateways.on_claim(claim)
         self._feed(act.VipClaimed(detail))
+
+    def _watchdog_problem(self) -> str:
+        node = self._plan.node
+        if not node.watchdog_device or self.hardware.is_armed:
+            return ""
+        return machine_reset.standby_problem(node.watchdog_device, node.watchdog_timeout_ms // 1000)
 
     def _pet_watchdog(self, hard: Due) -> None:
         was_armed = self.hardware.is_armed

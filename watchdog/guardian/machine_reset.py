@@ -21,6 +21,7 @@ import struct
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from watchdog.guardian.kill_timer import KillTimer, open_above_others
 from watchdog.guardian.rules.feeding import Feeding, Keepalive, feedings
 from watchdog.guardian.rules.policy import Due, Policy
 from watchdog.timing import clock
@@ -36,6 +37,10 @@ SOFTDOG: Final = b"Software Watchdog"
 CLASSES: Final = "/sys/class/watchdog"
 REOPEN_NS: Final = 20 * MS
 """The pause between attempts to open an armed device, which another program may have open."""
+_IN_USE: Final = (
+    "another program has opened it, and only one may; check RuntimeWatchdogSec= in "
+    "/etc/systemd/system.conf, watchdogd and sbd"
+)
 _INFO: Final = struct.Struct("=II32s")
 _SECONDS: Final = struct.Struct("=i")
 _LEGACY: Final = (10, 130)
@@ -47,7 +52,7 @@ control: Callable[[int, int, bytes], bytes] = fcntl.ioctl
 
 
 class Device(Protocol):
-    """The kernel's interface to a watchdog. All methods except `attribute` raise OSError."""
+    """The kernel's interface to a watchdog. The file operations raise OSError."""
 
     path: str
 
@@ -56,6 +61,8 @@ class Device(Protocol):
     def ioctl(self, fd: int, request: int, argument: bytes) -> bytes: ...
     def close(self, fd: int) -> None: ...
     def attribute(self, name: str) -> str: ...
+    def kill_owner_at(self, boot_ns: int) -> None:
+        """Have the calling process killed at this CLOCK_BOOTTIME; 0 cancels that."""
 
 
 class DeviceFile:
@@ -64,9 +71,10 @@ class DeviceFile:
     def __init__(self, path: str, classes: str = CLASSES) -> None:
         self.path = path
         self._classes = classes
+        self.kill_timer = KillTimer()
 
     def open(self) -> int:
-        return os.open(self.path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOCTTY)
+        return open_above_others(self.path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOCTTY)
 
     def write(self, fd: int, data: bytes) -> None:
         os.write(fd, data)
@@ -79,6 +87,9 @@ class DeviceFile:
 
     def attribute(self, name: str) -> str:
         return _attribute(self.path, name, self._classes)
+
+    def kill_owner_at(self, boot_ns: int) -> None:
+        self.kill_timer.set(boot_ns)
 
 
 class HardwareWatchdog:
@@ -99,6 +110,8 @@ class HardwareWatchdog:
         """None unless this process has armed the device. An armed device may be closed."""
         self.dues: list[Due] = []
         """When `poll` must be called."""
+        self.has_failed_to_arm = False
+        """True if the reset is not certain for the latest lease, so nothing may be activated."""
 
     @property
     def is_armed(self) -> bool:
@@ -129,15 +142,12 @@ class HardwareWatchdog:
         return self.self_test(has_leftovers=False) if self._is_test_deferred else ""
 
     def pet(self, hard: Due) -> str:
-        """Postpone the reset, at most until `hard`. The first call arms the device, even late."""
+        """Postpone the reset, at most until `hard`. The first call arms the device."""
         if self._hard:
             self._hard = hard
             return self._feed(hard)
-        if problem := self._arm():
-            return problem
-        self._hard = hard
-        problem = self._write_keepalive()
-        self._end_keepalive(hard)
+        problem = self._arm() or self._feed_first(hard)
+        self.has_failed_to_arm = bool(problem)
         return problem
 
     def poll(self) -> str:
@@ -174,13 +184,32 @@ class HardwareWatchdog:
             problem = self.close()
         return problem
 
+    def _feed_first(self, hard: Due) -> str:
+        """Nothing is active yet, so a check afterwards can replace the kill timer."""
+        assert self.feeding, "feeding a device that is not armed"
+        self._hard = hard
+        problem = self._write_keepalive()
+        self._end_keepalive(hard)
+        if hard.left_ns(self._fed) < self.feeding.longest_ns:
+            return problem or f"{self._device.path} was armed too late, because the daemon stalled"
+        return problem
+
     def _feed(self, hard: Due) -> str:
         assert self.feeding, "feeding a device that is not armed"
         self.dues = []
         # The clock is read here, because an earlier action of the same step may have blocked.
-        how = self.feeding.keepalive(hard, self._fed, self._now())
+        now = self._now()
+        how = self.feeding.keepalive(hard, self._fed, now)
         if how is Keepalive.TOO_LATE:
             return ""
+        if how is Keepalive.ONLY_CLOSE:  # safe however late it comes
+            return self._keep_alive(how, hard)
+        self._device.kill_owner_at(self.feeding.kill_ns(hard, now))
+        problem = self._keep_alive(how, hard)
+        self._device.kill_owner_at(0)  # not after an exception, which may leave the file open
+        return problem
+
+    def _keep_alive(self, how: Keepalive, hard: Due) -> str:
         problem = self._reopen()
         if self._fd < 0:
             return "" if self._retry_later() else problem
@@ -300,8 +329,8 @@ def closing_warning(feeding: Feeding, policy: Policy) -> str:
     advised_s = -(-2 * least_s * feeding.longest_ns // (feeding.timeout_s * SECOND))
     return (
         f"the device's timeout of {feeding.timeout_s} s does not fit twice into `hard`, so it is "
-        f'closed after each keepalive: Linux logs "watchdog did not stop!" each time, and a freeze '
-        f"at that moment can delay the reset beyond the takeover; raise cluster.watchdog_timeout "
+        f'closed after each keepalive: Linux logs "watchdog did not stop!" each time, and a short '
+        f"stall at that moment resets this machine; raise cluster.watchdog_timeout "
         f'on all nodes, for example to "{advised_s}s"'
     )
 
@@ -310,6 +339,13 @@ def watchdog_problem(path: str, timeout_s: int, classes: str = CLASSES) -> str:
     """Return why the watchdog device cannot be used, or "". The device is not opened."""
     problem = _file_problem(path) or _sysfs_problem(path, timeout_s, classes)
     return problem and f"{path} {problem}"
+
+
+def standby_problem(path: str, timeout_s: int, classes: str = CLASSES) -> str:
+    """Like `watchdog_problem`, for a running guardian that has not armed the device."""
+    if _attribute(path, "state", classes) == "active":
+        return f"{path} is in use: {_IN_USE}"
+    return watchdog_problem(path, timeout_s, classes)
 
 
 def has_own_clock(path: str, classes: str = CLASSES) -> bool:
@@ -381,10 +417,7 @@ def _wrong_timeout(wanted_s: int, found_s: int) -> str:
 
 def _why_not_opened(error: OSError) -> str:
     if error.errno == errno.EBUSY:
-        return (
-            "another program has opened it, and only one may; check RuntimeWatchdogSec= in "
-            "/etc/systemd/system.conf, watchdogd and sbd"
-        )
+        return _IN_USE
     return error.strerror or str(error)
 
 

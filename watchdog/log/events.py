@@ -156,6 +156,9 @@ _DaemonWarning = Literal[
     # the hardware watchdog is closed after each keepalive, which fills the kernel's log; raise
     # `watchdog_timeout`
     "watchdog_not_kept_open",
+    # the kernel cannot kill a guardian that freezes while it feeds the hardware watchdog, so the
+    # reset could follow the takeover; `why` has the remedy
+    "watchdog_timer_unavailable",
 ]
 
 _NetworkWarning = Literal[

@@ -3,12 +3,16 @@
 import contextlib
 import ctypes
 import os
+import struct
 from collections.abc import Iterator
 from typing import Final
 
 CLOCK_BOOTTIME: Final = 7
 TFD_FLAGS: Final = 0o2000000 | 0o4000
 TFD_TIMER_ABSTIME: Final = 1
+TIMER_ABSTIME: Final = 1
+SIGEV_SIGNAL: Final = 0
+SIGEVENT_SIZE: Final = 64
 MCL_CURRENT: Final = 1
 MCL_FUTURE: Final = 2
 MCL_ONFAULT: Final = 4
@@ -19,6 +23,9 @@ SYS_OPEN_TREE: Final = 428
 OPEN_TREE_CLONE: Final = 1
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
+_LIBRT: Final = (  # a separate library before glibc 2.34
+    _LIBC if hasattr(_LIBC, "timer_create") else ctypes.CDLL("librt.so.1", use_errno=True)
+)
 _TimerSpec: Final = ctypes.c_long * 4
 """struct itimerspec: interval (s, ns), value (s, ns). Assumes that time_t is a long."""
 
@@ -40,6 +47,21 @@ def timerfd_settime(fd: int, at_ns: int) -> None:
     spec = _TimerSpec(0, 0, at_ns // 1_000_000_000, at_ns % 1_000_000_000)
     result = _LIBC.timerfd_settime(fd, TFD_TIMER_ABSTIME, spec, None)
     _checked(result, "timerfd_settime")
+
+
+def timer_create(number: int) -> int:
+    """Create a timer on CLOCK_BOOTTIME that sends the signal `number` to this process."""
+    event = struct.pack("@Pii", 0, number, SIGEV_SIGNAL).ljust(SIGEVENT_SIZE, b"\0")
+    timer = ctypes.c_void_p()
+    _checked(_LIBRT.timer_create(CLOCK_BOOTTIME, event, ctypes.byref(timer)), "timer_create")
+    return timer.value or 0
+
+
+def timer_settime(timer: int, at_ns: int) -> None:
+    """Set the timer to the absolute time `at_ns`; 0 disarms it."""
+    spec = _TimerSpec(0, 0, *divmod(at_ns, 1_000_000_000))
+    result = _LIBRT.timer_settime(ctypes.c_void_p(timer), TIMER_ABSTIME, spec, None)
+    _checked(result, "timer_settime")
 
 
 def mlockall() -> None:

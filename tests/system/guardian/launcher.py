@@ -6,6 +6,7 @@ and the file that triggers a reset.
 
 import json
 import os
+import signal
 import socket
 import sys
 from pathlib import Path
@@ -21,6 +22,8 @@ NEW_TIMEOUT = 128
 """The driver passes a timeout to the device as one byte: this plus the seconds."""
 ARMED = "QUORUMDOG_TEST_ARMED"
 """Let sysfs report that the device is armed, and can be disarmed."""
+FREEZE = "QUORUMDOG_TEST_FREEZE"
+"""While this file exists, the guardian stops itself before it closes the device."""
 TRIGGER = "QUORUMDOG_TEST_TRIGGER"
 """The file that is used instead of the kernel's trigger."""
 STUCK = "QUORUMDOG_TEST_STUCK"
@@ -48,6 +51,14 @@ def replace() -> None:
     if ARMED in os.environ:
         sysfs = {"nowayout": "0", "state": "active"}
         machine_reset._attribute = lambda _path, name, _classes: sysfs.get(name, "")
+    if freeze := os.environ.get(FREEZE):
+
+        def close(_self: machine_reset.DeviceFile, fd: int) -> None:
+            if Path(freeze).exists():
+                os.kill(os.getpid(), signal.SIGSTOP)
+            os.close(fd)
+
+        machine_reset.DeviceFile.close = close  # type: ignore[method-assign]
     machine_reset.trigger_path = os.environ.get(TRIGGER, "/nowhere/sysrq-trigger")
     if stuck := os.environ.get(STUCK):
         honest = vip.VipSet.remove

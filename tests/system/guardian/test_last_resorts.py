@@ -22,7 +22,7 @@ from tests.simulation.watchdog_core import FD, SimulatedWatchdog
 from tests.system.guardian import launcher
 from tests.system.guardian.bench import HARD_MS, START_S, Bench, Node, wait_for
 from tests.system.guardian.test_hooks import hook
-from watchdog.child.packets import Deescalate, Off
+from watchdog.child.packets import CheckReady, Deescalate, Extend, Off, ReadyChecked
 from watchdog.guardian.machine_reset import SETTIMEOUT
 from watchdog.timing.clock import now
 from watchdog.timing.instant import MS, Instant, elapsed_hi
@@ -168,6 +168,41 @@ def test_killing_a_frozen_daemon_does_not_postpone_the_reset_beyond_hard(
     wait_for("reset", lambda: hardware.fired, timeout_s + LATE_S)
     expect_in_time(elapsed_hi(hardware.fired, s) < hard_ms(timeout_s) * MS)
     assert bool(bench.logged("event=watchdog_not_kept_open")) == (timeout_s == 1)
+
+
+def test_the_kernel_kills_a_guardian_that_freezes_within_a_keepalive(
+    bench: Bench, hardware: Hardware, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A later close would postpone the reset beyond `hard`."""
+    monkeypatch.setenv(launcher.FREEZE, str(tmp_path / "freeze"))
+    node = watched(bench, hardware)
+    node.escalate(epoch=1)
+    s = node.open_round()
+    (tmp_path / "freeze").touch()
+    node.say(Extend(node.n + 1, 1, 1, node.round, s))
+    wait_for("reset", lambda: hardware.fired, HARD_MS / 1000 + LATE_S)
+    expect_in_time(bench.process.poll() == -signal.SIGKILL, "the guardian was not killed")
+    expect_in_time(elapsed_hi(hardware.fired, s) < HARD_MS * MS, margin_ms=100)
+
+
+def test_a_standby_that_has_lost_its_watchdog_reports_that_and_adds_no_vip(
+    bench: Bench, hardware: Hardware, tmp_path: Path, stuck: Path
+) -> None:
+    link = tmp_path / "watchdog"
+    link.symlink_to(hardware.path)
+    hardware.path = str(link)
+    node = watched(bench, hardware, gate="none")
+    node.say(CheckReady(1))
+    assert node.hear(ReadyChecked).ok
+    assert not hardware.armed_at
+    link.unlink()
+    node.say(CheckReady(2))
+    assert "is not there" in node.hear(ReadyChecked).reason
+    stuck.touch()  # a VIP would stay
+    node.n += 1
+    node.say(bench.escalate_packet(node, node.open_round()))
+    bench.wait_logged("event=watchdog_failed")
+    assert not bench.has_vip()
 
 
 def test_an_invalid_watchdog_device_is_refused_at_startup(bench: Bench, tmp_path: Path) -> None:

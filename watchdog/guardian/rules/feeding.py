@@ -5,19 +5,24 @@ Linux feeds an armed watchdog once more when its file is closed, also by the dea
 expires. So the device gets a timeout that fits twice, and is written to only while two timeouts are
 left. To give teardown the configured timeout, the close is then used as the last keepalive.
 
-A device whose timeout does not fit twice is closed after each write. A freeze within such a
-keepalive can delay the reset beyond `hard`; with other devices that takes two freezes
+A device whose timeout does not fit twice is closed after each write.
+
+The guardian may freeze between reading the clock and its write or close. So during such a keepalive
+a kernel timer is set to kill it, which closes the file, while more than one timeout is left
 (docs/internals/election.md, "The hardware watchdog"). This module does no I/O.
 """
 
 from enum import Enum
 from typing import Final, NamedTuple
 
+from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import Due, Policy
 from watchdog.timing.instant import MS, SECOND, Instant
 
 EARLY_NS: Final = 100 * MS
 """How long before its last possible moment a keepalive is due, because timers are late."""
+EXIT_NS: Final = 200 * MS
+"""The time allowed for a killed guardian's files to close, if `hard` has room for that."""
 
 
 class Keepalive(Enum):
@@ -45,11 +50,21 @@ class Feeding(NamedTuple):
         """Return how to feed a device that was last fed at `fed`."""
         if self.fits_twice(hard, now):
             return Keepalive.KEEP_OPEN
-        if hard.left_ns(now) < self.longest_ns:
-            return Keepalive.TOO_LATE
+        left_ns = hard.left_ns(now) - self.longest_ns
         if not self.stays_open:
-            return Keepalive.THEN_CLOSE
-        return Keepalive.ONLY_CLOSE if self.fits_twice(hard, fed) else Keepalive.TOO_LATE
+            # A keepalive that began just before the kill timer expires would be fatal.
+            has_time = left_ns >= self._exit_ns(hard) * 3 // 2
+            return Keepalive.THEN_CLOSE if has_time else Keepalive.TOO_LATE
+        may_close = left_ns >= 0 and self.fits_twice(hard, fed)
+        return Keepalive.ONLY_CLOSE if may_close else Keepalive.TOO_LATE
+
+    def kill_ns(self, hard: Due, now: Instant) -> int:
+        """Return the CLOCK_BOOTTIME at which to kill a guardian that is still in a keepalive."""
+        left_ns = hard.left_ns(now) - self.longest_ns - self._exit_ns(hard)
+        return now.boot_ns + left_ns * 11 // 12  # a time daemon can slow the timer
+
+    def _exit_ns(self, hard: Due) -> int:
+        return min(EXIT_NS, max(0, hard.after_ns - self.longest_ns) // 4)
 
     def last_chance(self, fed: Instant) -> Due:
         """Return the moment shortly before the device expires."""
@@ -77,3 +92,10 @@ def feedings(policy: Policy, *, is_softdog: bool) -> list[Feeding]:
         Feeding(s, s * SECOND * 12 // speed, (full_s - s) * SECOND, stays_open=s <= half_s)
         for s in ([half_s, full_s] if may_shorten else [full_s])
     ]
+
+
+def is_activation(action: act.Action) -> bool:
+    """Return True if `action` starts something that the reset may have to stop."""
+    if isinstance(action, act.StartHook):
+        return action.kind is act.HookKind.ESCALATION
+    return isinstance(action, act.AddVips | act.PermitServices)

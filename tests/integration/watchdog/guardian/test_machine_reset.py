@@ -13,6 +13,7 @@ import pytest
 
 from tests.integration.watchdog_device import device
 from tests.kernels.watchdog_contract import policy_for
+from watchdog.child.packets import REASON_SIZE
 from watchdog.guardian import machine_reset as hw
 from watchdog.guardian.machine_reset import (
     HardwareWatchdog,
@@ -23,7 +24,8 @@ from watchdog.guardian.machine_reset import (
 from watchdog.guardian.rules.policy import Due
 from watchdog.timing.instant import Instant
 
-NOW = Instant(0, 0)
+NOW = Instant(1 << 60, 1 << 60)
+"""Far in the future, because the kill timer is real."""
 POLICY = policy_for(2, hard=4400)
 """The timeout fits twice, so it is not shortened."""
 HARD = Due(NOW, POLICY.hard_ns)
@@ -77,8 +79,18 @@ def test_the_device_is_disarmed_by_magic_close_and_can_be_armed_again() -> None:
 def test_only_softdog_gets_a_shorter_timeout_against_clock_slew(identity, timeout_s) -> None:
     with device() as made:
         made.identity = identity
-        dog = HardwareWatchdog(hw.DeviceFile(made.path), policy_for(10), lambda: NOW)
-        assert (dog.pet(HARD), made.timeout_s) == ("", timeout_s)
+        policy = policy_for(10)
+        dog = HardwareWatchdog(hw.DeviceFile(made.path), policy, lambda: NOW)
+        assert (dog.pet(Due(NOW, policy.hard_ns)), made.timeout_s) == ("", timeout_s)
+        dog.close()
+
+
+def test_the_device_has_the_highest_descriptor_so_that_a_kill_closes_it_first() -> None:
+    with device() as made:
+        dog = watchdog_at(made.path)
+        dog.pet(HARD)
+        with device():
+            assert dog._fd == max(int(link.name) for link in Path("/proc/self/fd").iterdir())
         dog.close()
 
 
@@ -191,6 +203,22 @@ def test_an_unsuitable_device_is_refused_without_opening_it(
         fault = start_problem(made.path, made.class_folder(tmp_path, **attributes))
         assert sentence in fault
         assert made.written() == b""
+
+
+@pytest.mark.parametrize(
+    ("attributes", "sentence"),
+    [
+        ({"state": "active"}, "watchdogd and sbd"),
+        ({"nowayout": "1"}, "nowayout=0"),
+        ({"state": "inactive"}, ""),
+        ({}, ""),
+    ],
+)
+def test_a_standby_inspects_the_device_without_arming_it(attributes, sentence, tmp_path) -> None:
+    with device() as made:
+        problem = hw.standby_problem(made.path, 2, made.class_folder(tmp_path, **attributes))
+        assert sentence in problem[:REASON_SIZE] if sentence else not problem
+        assert (made.written(), made.is_open()) == (b"", False)
 
 
 def test_a_start_tries_a_device_that_can_be_disarmed_again(tmp_path: Path) -> None:

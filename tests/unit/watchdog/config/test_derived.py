@@ -3,6 +3,8 @@
 import hashlib
 from pathlib import Path
 
+import pytest
+
 from tests.unit.watchdog.config.samples import GOOD, loaded
 from watchdog.config.derived import (
     cluster_id,
@@ -87,13 +89,34 @@ def test_the_watchdog_timeout_applies_only_if_a_device_is_configured(tmp_path: P
     """The timeout has a default, so it does not show whether there is a device."""
     timed = GOOD.replace("[nodes]", 'timing = "watchdog"\nwatchdog_timeout = "5s"\n[nodes]')
     config = loaded(tmp_path, timed).config
-    assert watchdog_ms(config.cluster) == 0
+    assert watchdog_ms(config.cluster, timing_of(config.cluster, config.hooks, config.timing)) == 0
     device = timed.replace("[nodes]", 'watchdog_device = "/dev/watchdog1"\n[nodes]')
     config = loaded(tmp_path, device).config
-    assert watchdog_ms(config.cluster) == 5000
+    assert (
+        watchdog_ms(config.cluster, timing_of(config.cluster, config.hooks, config.timing)) == 5000
+    )
     assert in_ms(timing_of(config.cluster, config.hooks, config.timing))["hard"] == 5400
 
 
 def test_socket_has_the_name_that_clients_expect(tmp_path: Path) -> None:
     """It is the name of pgpool's socket, so that its clients find it."""
     assert socket_path(loaded(tmp_path).config.cluster) == "/run/quorumdog/.s.PGPOOLWD_CMD.9000"
+
+
+@pytest.mark.parametrize(
+    ("profile", "option", "timeout", "hard", "promise"),
+    [
+        ("relaxed", "", 8000, 9230, 9450),
+        ("relaxed", 'watchdog_timeout = "20s"', 20_000, 20_700, 21_150),
+        ("wan", "", 10_000, 11_910, 12_200),
+    ],
+)
+def test_a_watchdog_changes_only_hard_and_promise_of_a_slow_profile(
+    profile, option, timeout, hard, promise, tmp_path
+) -> None:
+    lines = f'timing = "{profile}"\nwatchdog_device = "/dev/watchdog1"\n{option}\n[nodes]'
+    config = loaded(tmp_path, GOOD.replace("[nodes]", lines)).config
+    timing = timing_of(config.cluster, config.hooks, config.timing)
+    plain = in_ms(timing_for(profile, hook=False))
+    assert in_ms(timing) == plain | {"hard": hard, "promise": promise}
+    assert watchdog_ms(config.cluster, timing) == timeout

@@ -148,3 +148,9 @@ def test_digest_has_sixteen_hexadecimal_digits(tmp_path: Path) -> None:
     """Eight bytes are enough to notice accidental differences."""
     digests = table_digests(loaded(tmp_path).config)
     assert all(len(bytes.fromhex(digest)) == 8 for digest in digests.values())
+
+
+def test_plan_has_the_watchdog_timeout_that_the_profile_derives(tmp_path: Path) -> None:
+    lines = 'timing = "relaxed"\nwatchdog_device = "/dev/watchdog1"\n[nodes]'
+    plan = resolve(loaded(tmp_path, GOOD.replace("[nodes]", lines)), "alpha")
+    assert plan["watchdog"]["timeout_ms"] == 8000

@@ -69,17 +69,27 @@ def test_a_disk_is_accepted_with_fencing_or_if_it_is_not_shared(text, tmp_path) 
     assert not errors(tmp_path, text)
 
 
-@pytest.mark.parametrize(("timeout_s", "hard_ms"), [(1, 4200), (2, 7500), (60, 198_900)])
-def test_a_watchdog_that_can_be_late_for_a_disk_is_a_warning(timeout_s, hard_ms, tmp_path) -> None:
+@pytest.mark.parametrize(("timeout_s", "soft_ms", "hard_ms"), [(1, 900, 2390), (3, 1500, 4570)])
+def test_a_watchdog_that_cannot_stay_open_for_a_disk_is_a_warning(
+    timeout_s, soft_ms, hard_ms, tmp_path
+) -> None:
     text = in_cluster(f'{WATCHDOG}watchdog_timeout = "{timeout_s}s"') + DISK
-    for timing in ("", f'[timing]\nhard = "{hard_ms - 1}ms"'):
+    text += f'[timing]\nsoft = "{soft_ms}ms"\n'
+    for timing in ("", f'hard = "{hard_ms - 1}ms"'):
         assert f'hard = "{hard_ms}ms"' in warnings(tmp_path, text + timing)
-    assert not warnings(tmp_path, f'{text}[timing]\nhard = "{hard_ms}ms"')
+    assert not warnings(tmp_path, f'{text}hard = "{hard_ms}ms"')
+
+
+@pytest.mark.parametrize("profile", ["watchdog", "relaxed", "wan"])
+def test_the_default_watchdog_timeout_suits_a_disk(profile, tmp_path) -> None:
+    cluster = f'watchdog_device = "/dev/watchdog"\ntiming = "{profile}"'
+    assert not warnings(tmp_path, in_cluster(cluster) + DISK)
 
 
 def test_a_late_watchdog_does_not_endanger_a_fenced_or_local_disk(tmp_path) -> None:
-    assert not warnings(tmp_path, in_cluster(f'{WATCHDOG}fence = ["/f"]') + DISK)
-    assert not warnings(tmp_path, in_cluster(WATCHDOG) + DISK + "shared_storage = false")
+    late = f'{WATCHDOG}watchdog_timeout = "1s"\n'
+    assert not warnings(tmp_path, in_cluster(f'{late}fence = ["/f"]') + DISK)
+    assert not warnings(tmp_path, in_cluster(late) + DISK + "shared_storage = false")
 
 
 def test_services_start_in_the_order_of_the_file_unless_it_says_otherwise(tmp_path) -> None:

@@ -189,8 +189,8 @@ def test_profile_watchdog_follows_the_timeout_of_the_device(
 
 
 @pytest.mark.parametrize("profile", [name for name in timing.PROFILES if name != "watchdog"])
-def test_the_watchdog_timeout_affects_only_the_watchdog_profile(profile: str) -> None:
-    """The option has a default, but only one profile is made for devices."""
+def test_without_a_device_the_timeout_affects_only_the_watchdog_profile(profile: str) -> None:
+    """The option has a default, but only one profile assumes a device."""
     plain = timing.timing_for(profile, hook=False)
     assert timing.timing_for(profile, hook=False, watchdog_ms=60_000) == plain
 

@@ -1,34 +1,62 @@
 """The feeding of the hardware watchdog, against the simulated device and a simulated clock."""
 
 import sys
-from itertools import count, product
+from itertools import combinations, product
 
 import pytest
 
-from tests.kernels.watchdog_contract import CASES, expect_reset_by, keep_running, lead, policy_for
-from tests.simulation.watchdog_core import SimulatedWatchdog
-from watchdog.config.timing import latest_reset_ms
+from tests.kernels.watchdog_contract import (
+    CASES,
+    expect_reset_by,
+    freeze_before_calls,
+    keep_running,
+    lead,
+    policy_for,
+)
+from tests.simulation.watchdog_core import OwnerKilledError, SimulatedWatchdog
+from watchdog.config.timing import kept_open_ms
 from watchdog.guardian import machine_reset as hw
+from watchdog.guardian.rules import actions as act
+from watchdog.guardian.rules.feeding import is_activation
 from watchdog.guardian.rules.policy import Due
 from watchdog.timing.instant import MS, Instant
 
+EXIT_MS = 49
 WAN = {"beacon": 1000, "soft": 5000, "rtt_max": 300, "ticket": 2500}
 
 
 class SimulatedRig:
-    """With `is_slewed`, the device's clock is 1/12 slow."""
+    """With `is_slewed`, the clock of the device and the kill timer is 1/12 slow."""
 
     def __init__(self, *, is_slewed: bool = False, **driver) -> None:
         self._ns = 0
         self._speed = 11 if is_slewed else 12
         self.device = SimulatedWatchdog(lambda: self._ns * self._speed // 12, **driver)
         self.kill_owner = self.device.owner_died
+        self.device.kill_owner_at = self._kill_owner_at
 
     def now(self) -> Instant:
         return Instant(self._ns, self._ns)
 
     def wait(self, ms: int) -> None:
-        self._ns += ms * MS
+        end_ns = self._ns + ms * MS
+        if self.device.kill_ns and self._killed_ns <= end_ns:
+            self._ns = self._killed_ns + EXIT_MS * MS
+            raise OwnerKilledError
+        self._ns = end_ns
+
+    def _kill_owner_at(self, boot_ns: int) -> None:
+        self.device.kill_ns = boot_ns
+        self._killed_ns = self._ns + (boot_ns - self._ns) * 12 // self._speed
+
+    def run_owner(self, work) -> bool:
+        try:
+            work()
+        except OwnerKilledError:
+            return True
+        finally:
+            self.kill_owner()
+        return False
 
     def expired_ns(self) -> int | None:
         found = self.device.expired_ns
@@ -131,32 +159,22 @@ def test_leftovers_do_not_defer_the_test_of_a_disarmed_device() -> None:
     assert "cannot do a timeout of 2 s" in dog.self_test(has_leftovers=True)
 
 
-def freeze_before_calls(rig: SimulatedRig, freezes_ms: dict[int, int]) -> None:
-    """Delay the system calls that have these numbers, counted from now."""
-    numbers = count()
-
-    def delayed(call):
-        def run(*arguments):
-            rig.wait(freezes_ms.get(next(numbers), 0))
-            return call(*arguments)
-
-        return run
-
-    for name in ("open", "write", "ioctl", "close"):
-        setattr(rig.device, name, delayed(getattr(rig.device, name)))
-
-
-def expect_reset_despite(freezes_ms, policy, late_ms, *, is_softdog) -> None:
+def expect_reset_despite(freezes_ms, policy, late_ms, *, is_softdog, least_s=1) -> None:
     """The last renewal arrives `late_ms` late."""
-    rig = SimulatedRig(identity=hw.SOFTDOG if is_softdog else b"", is_slewed=is_softdog)
+    rig = SimulatedRig(
+        identity=hw.SOFTDOG if is_softdog else b"", is_slewed=is_softdog, least_s=least_s
+    )
     dog, _ = lead(rig, policy)
     rig.wait(200)
     hard = Due(rig.now(), policy.hard_ns)
     keep_running(rig, dog, late_ms)
-    freeze_before_calls(rig, freezes_ms)
-    assert dog.pet(hard) == ""
-    keep_running(rig, dog, policy.watchdog_ns // MS)
-    rig.kill_owner()
+    freeze_before_calls(rig.device, rig.wait, freezes_ms)
+
+    def guardian() -> None:
+        assert dog.pet(hard) == ""
+        keep_running(rig, dog, policy.watchdog_ns // MS)
+
+    rig.run_owner(guardian)
     expect_reset_by(rig, hard)
 
 
@@ -168,6 +186,75 @@ def test_one_freeze_before_any_system_call_leaves_the_reset_in_time(timeout_s, i
         expect_reset_despite({call: ms}, policy, late_ms, is_softdog=is_softdog)
 
 
+@pytest.mark.parametrize("is_softdog", [False, True])
+@pytest.mark.parametrize(("timeout_s", "least_s"), [(1, 1), (2, 1), (2, 2), (5, 1)])
+def test_repeated_freezes_leave_the_reset_in_time(timeout_s, least_s, is_softdog) -> None:
+    policy = policy_for(timeout_s)
+    durations = product((100, 750, 950, 1750), repeat=2)
+    for calls, ms, late_ms in product(combinations(range(5), 2), durations, (0, 130)):
+        freezes_ms = dict(zip(calls, ms, strict=True))
+        expect_reset_despite(freezes_ms, policy, late_ms, is_softdog=is_softdog, least_s=least_s)
+
+
+@pytest.mark.parametrize("identity", [hw.SOFTDOG, b""])
+@pytest.mark.parametrize(
+    ("profile", "timeout_s", "beacon_ms", "stall_ms"),
+    [("watchdog", 2, 200, 600), ("relaxed", 8, 500, 3400), ("wan", 10, 1000, 3900)],
+)
+def test_the_published_stall_neither_kills_nor_resets_wherever_it_begins(
+    profile, timeout_s, beacon_ms, stall_ms, identity
+) -> None:
+    policy = policy_for(timeout_s, profile)
+    for call in range(-1, 4):
+        rig = SimulatedRig(identity=identity)
+        dog, _ = lead(rig, policy)
+        keep_running(rig, dog, beacon_ms)
+        assert rig.complaints() == 0
+        rig.wait(stall_ms if call < 0 else 0)
+        freeze_before_calls(rig.device, rig.wait, {call: stall_ms})
+        for _ in range(5):
+            assert dog.pet(Due(rig.now(), policy.hard_ns)) == ""
+            keep_running(rig, dog, beacon_ms)
+        assert rig.expired_ns() is None
+
+
+def test_a_late_renewal_is_skipped_rather_than_racing_the_kill_timer() -> None:
+    for late_ms in range(0, 500, 10):
+        rig = SimulatedRig()
+        dog, hard = lead(rig, policy_for(1))
+        rig.wait(late_ms)
+        freeze_before_calls(rig.device, rig.wait, {0: 40})
+        assert dog.pet(hard) == ""
+        assert rig.complaints() == (3 if late_ms <= 250 else 2)
+
+
+@pytest.mark.parametrize(("frozen_ms", "is_late"), [(1400, False), (1401, True)])
+def test_a_device_that_is_armed_too_late_permits_no_activation(frozen_ms, is_late) -> None:
+    rig, policy = SimulatedRig(), policy_for(2)
+    dog = hw.HardwareWatchdog(rig.device, policy, rig.now)
+    freeze_before_calls(rig.device, rig.wait, {0: frozen_ms})
+    problem = dog.pet(Due(rig.now(), policy.hard_ns))
+    assert ("too late" in problem) == dog.has_failed_to_arm == is_late
+    assert (dog.close(), rig.device.attribute("state")) == ("", "inactive")
+
+
+def test_teardown_is_no_activation() -> None:
+    on, off = (
+        act.StartHook(kind, 1, MS, "")
+        for kind in (act.HookKind.ESCALATION, act.HookKind.DE_ESCALATION)
+    )
+    assert all(map(is_activation, (on, act.AddVips(3), act.PermitServices(1))))
+    assert not any(map(is_activation, (off, act.RemoveVips(), act.CloseWatchdog())))
+
+
+@pytest.mark.parametrize(("timeout_s", "soft_ms"), [(1, 900), (2, 1500), (8, 5000), (11, 11_000)])
+def test_the_hard_that_check_advises_keeps_the_device_open(timeout_s, soft_ms) -> None:
+    hard_ms = kept_open_ms({"soft": soft_ms, "beacon": 200}, 1000 * timeout_s)
+    rig = SimulatedRig(identity=hw.SOFTDOG)
+    lead(rig, policy_for(timeout_s, soft=soft_ms, hard=hard_ms))
+    assert rig.complaints() == 0
+
+
 def test_a_hard_with_room_for_three_timeouts_covers_repeated_freezes() -> None:
     policy = policy_for(2, hard=7500)
     for first_ms, second_ms, late_ms in product((0, 2150), (0, 2150), (0, 890)):
@@ -175,14 +262,17 @@ def test_a_hard_with_room_for_three_timeouts_covers_repeated_freezes() -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [1, 2, 3, 10])
-def test_the_advised_hard_covers_the_latest_renewal_write_and_close(timeout_s) -> None:
-    policy = policy_for(timeout_s, hard=latest_reset_ms(900, 1000 * timeout_s))
+def test_a_long_hard_covers_the_latest_renewal_write_and_close_without_a_kill(timeout_s) -> None:
+    policy = policy_for(timeout_s, hard=900 + 3300 * timeout_s)
     rig = SimulatedRig(identity=hw.SOFTDOG, is_slewed=True)
     dog, hard = lead(rig, policy)
     rig.wait(policy.soft_ns // MS - 1)
     assert dog.pet(hard) == ""
-    freeze_before_calls(rig, dict.fromkeys(range(9), dog.feeding.longest_ns // MS - 1))
+    rig.device.kill_owner_at = lambda _: None
+    frozen_ms = dog.feeding.longest_ns // MS - 1
+    freeze_before_calls(rig.device, rig.wait, {0: frozen_ms})
     assert dog.pet(hard) == ""
+    rig.wait(frozen_ms)
     rig.kill_owner()
     assert rig.expired_ns() is None
     expect_reset_by(rig, hard)
