@@ -23,7 +23,6 @@ from watchdog.guardian.machine_reset import HardwareWatchdog
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import TEARING_DOWN, ClaimPhase
 from watchdog.guardian.rules.deadline import Deadline
-from watchdog.guardian.rules.feeding import is_activation
 from watchdog.guardian.rules.policy import Due, Policy
 from watchdog.system import slot_format
 from watchdog.timing.instant import MS, Instant
@@ -298,8 +297,6 @@ class GuardianProcess:
     # --- actions
 
     def _perform(self, action: act.Action, packet: packets.ToGuardian | None) -> None:
-        if self._policy.watchdog_ns and self._hardware.has_failed_to_arm and is_activation(action):
-            return
         machine, context = self.machine, self.context
         if context.log is not None:
             context.log(machine.name, "guardian ->", repr(action))
@@ -358,8 +355,8 @@ class GuardianProcess:
             case act.Fence():
                 context.watch.tell(context.watch.went_off, machine)
                 machine.lose_power()
-            case act.PetWatchdog(hard):
-                self._pet_watchdog(hard)
+            case act.PetWatchdog(hard, n):
+                self._pet_watchdog(hard, n)
             case act.CloseWatchdog():
                 self._watchdog_used(self._hardware.close() or self._hardware.run_deferred_test())
             case act.RaiseAlarm(name, _):
@@ -367,12 +364,13 @@ class GuardianProcess:
             case _:
                 self._change(action)
 
-    def _pet_watchdog(self, hard: Due) -> None:
-        if problem := self._hardware.pet(hard):
-            assert "armed too late" in problem, problem
-            self.context.heap.after(0, self.post, act.WatchdogFailed(problem))
-        self.machine.reset_by = None if self._hardware.has_failed_to_arm else hard
-        self._watchdog_used("")
+    def _pet_watchdog(self, hard: Due, n: int = 0) -> None:
+        problem = self._hardware.pet(hard)
+        is_bound = self._hardware.resets_by(hard) if n else bool(self.machine.reset_by)
+        self.machine.reset_by = hard if is_bound else None
+        self._watchdog_used(problem)
+        if n:
+            self.context.heap.after(0, self.post, act.WatchdogArmed(n, is_bound))
 
     def _watchdog_used(self, problem: str) -> None:
         assert not problem, problem

@@ -170,8 +170,7 @@ WATCHDOG_FAILED: Final = Condition(
     Severity.PROBLEM,
     Impact.NONE,
     blocks_switchover=False,
-    meaning="The hardware watchdog refused a keepalive, or was not armed in time. The daemon "
-    "releases the VIPs and exits.",
+    meaning="The hardware watchdog refused a keepalive. The daemon releases the VIPs and exits.",
     confirm="Look for the driver of `watchdog_device` in `dmesg`.",
     cause=OWN_MESSAGE,
     remedy=SEE_LOG,

@@ -43,9 +43,9 @@ CANNOT_ESCALATE: Final = Condition(
     blocks_switchover=True,
     meaning="A standby's self-test shows that it could not run a hook, add a VIP, arm its hardware "
     "watchdog or record a takeover on disk. Other nodes are preferred.",
-    confirm="Run `quorumdog check` on that node.",
+    confirm="Run `quorumdog status` on that node. `quorumdog check` does not test the watchdog.",
     cause="{node} cannot take over{detail:?}",
-    remedy="fix that on {node}, and verify it with `quorumdog check`",
+    remedy="fix that on {node}; it repeats the self-test every 5 s",
     explains=(Code.HOOK_FAILED, Code.VIP_FAILED, Code.LEDGER_FAILED),
     traits=Trait.OWN_REMEDY,
 )

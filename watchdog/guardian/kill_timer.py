@@ -45,8 +45,7 @@ class KillTimer:
         """Create the timer. Return why this process cannot have one, or ""."""
         if self._timer is not None:
             return ""
-        if os.getpid() == 1:
-            return "process 1 ignores its own SIGKILL; start the container with --init"
+        assert os.getpid() != 1, "process 1 ignores its own SIGKILL"
         try:
             self._timer = libc.timer_create(signal.SIGKILL)
         except OSError as error:

@@ -72,7 +72,6 @@ from watchdog.guardian.resources.workloads import (
 )
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.deadline import Deadline
-from watchdog.guardian.rules.feeding import is_activation
 from watchdog.guardian.rules.policy import Due, needs_restart, policy_of
 from watchdog.guardian.rules.supervisors import START_FAILED
 from watchdog.guardian.sentinel import ExitReleaseSender, Sentinel
@@ -292,8 +291,6 @@ class Machine:
             self._send(Warned("port_not_gated", text))
 
     def perform(self, action: act.Action) -> None:
-        if self.hardware.has_failed_to_arm and is_activation(action):
-            return  # WatchdogFailed is queued, and ends this lease
         match action:
             # The frequent cases come first, because each one that is tried costs CPU time.
             case act.CheckMachine():
@@ -340,8 +337,8 @@ class Machine:
                 self._gate.close_lease()
             case act.UnwatchClaim():
                 self._sentinel.unwatch()
-            case act.PetWatchdog(hard):
-                self._pet_watchdog(hard)
+            case act.PetWatchdog(hard, n):
+                self._pet_watchdog(hard, n)
             case act.CloseWatchdog():
                 self._warn_if("watchdog_not_closed", self.hardware.close())
                 self._on_watchdog_used(self.hardware.run_deferred_test())
@@ -626,11 +623,14 @@ class Machine:
         node = self._plan.node
         if not node.watchdog_device or self.hardware.is_armed:
             return ""
-        return machine_reset.standby_problem(node.watchdog_device, node.watchdog_timeout_ms // 1000)
+        return machine_reset.standby_problem(node.watchdog_device, policy_of(self._plan))
 
-    def _pet_watchdog(self, hard: Due) -> None:
+    def _pet_watchdog(self, hard: Due, n: int) -> None:
         was_armed = self.hardware.is_armed
-        self._on_watchdog_used(self.hardware.pet(hard))
+        problem = self.hardware.pet(hard)
+        self._on_watchdog_used(problem)
+        if n and not problem:
+            self._feed(act.WatchdogArmed(n, self.hardware.resets_by(hard)))
         if self.hardware.feeding and not was_armed:
             why = machine_reset.closing_warning(self.hardware.feeding, policy_of(self._plan))
             self._warn_if("watchdog_not_kept_open", why)

@@ -110,8 +110,6 @@ class HardwareWatchdog:
         """None unless this process has armed the device. An armed device may be closed."""
         self.dues: list[Due] = []
         """When `poll` must be called."""
-        self.has_failed_to_arm = False
-        """True if the reset is not certain for the latest lease, so nothing may be activated."""
 
     @property
     def is_armed(self) -> bool:
@@ -146,9 +144,11 @@ class HardwareWatchdog:
         if self._hard:
             self._hard = hard
             return self._feed(hard)
-        problem = self._arm() or self._feed_first(hard)
-        self.has_failed_to_arm = bool(problem)
-        return problem
+        return self._arm() or self._feed_first(hard)
+
+    def resets_by(self, hard: Due) -> bool:
+        """Return True if the device is armed, and was last fed early enough to meet `hard`."""
+        return self.feeding is not None and hard.left_ns(self._fed) >= self.feeding.longest_ns
 
     def poll(self) -> str:
         """Feed the device if a renewal is overdue, or retry what could not open it."""
@@ -185,13 +185,10 @@ class HardwareWatchdog:
         return problem
 
     def _feed_first(self, hard: Due) -> str:
-        """Nothing is active yet, so a check afterwards can replace the kill timer."""
-        assert self.feeding, "feeding a device that is not armed"
+        """Nothing is active yet, so asking `resets_by` afterwards replaces the kill timer."""
         self._hard = hard
         problem = self._write_keepalive()
         self._end_keepalive(hard)
-        if hard.left_ns(self._fed) < self.feeding.longest_ns:
-            return problem or f"{self._device.path} was armed too late, because the daemon stalled"
         return problem
 
     def _feed(self, hard: Due) -> str:
@@ -335,22 +332,17 @@ def closing_warning(feeding: Feeding, policy: Policy) -> str:
     )
 
 
-def watchdog_problem(path: str, timeout_s: int, classes: str = CLASSES) -> str:
+def watchdog_problem(path: str, policy: Policy, classes: str = CLASSES) -> str:
     """Return why the watchdog device cannot be used, or "". The device is not opened."""
-    problem = _file_problem(path) or _sysfs_problem(path, timeout_s, classes)
+    problem = _file_problem(path) or _sysfs_problem(path, policy, classes)
     return problem and f"{path} {problem}"
 
 
-def standby_problem(path: str, timeout_s: int, classes: str = CLASSES) -> str:
+def standby_problem(path: str, policy: Policy, classes: str = CLASSES) -> str:
     """Like `watchdog_problem`, for a running guardian that has not armed the device."""
     if _attribute(path, "state", classes) == "active":
         return f"{path} is in use: {_IN_USE}"
-    return watchdog_problem(path, timeout_s, classes)
-
-
-def has_own_clock(path: str, classes: str = CLASSES) -> bool:
-    """Return True if the watchdog is known not to be `softdog`, which a time daemon can slow."""
-    return _attribute(path, "identity", classes) not in ("", SOFTDOG.decode())
+    return watchdog_problem(path, policy, classes)
 
 
 def _file_problem(path: str) -> str:
@@ -368,17 +360,21 @@ def _file_problem(path: str) -> str:
     return ""
 
 
-def _sysfs_problem(path: str, timeout_s: int, classes: str) -> str:
+def _sysfs_problem(path: str, policy: Policy, classes: str) -> str:
     if _attribute(path, "nowayout", classes) == "1":
         return (
             "has nowayout: once armed it cannot be disarmed, so every clean de-escalation would "
             "reset this machine; load its driver with nowayout=0"
         )
     least, most = (_attribute(path, name, classes) for name in ("min_timeout", "max_timeout"))
-    if least.isdecimal() and int(least) > timeout_s:
-        return _wrong_timeout(timeout_s, int(least))
-    if most.isdecimal() and 0 < int(most) < timeout_s:
-        return _wrong_timeout(timeout_s, int(most))
+    is_softdog = _attribute(path, "identity", classes) == SOFTDOG.decode()
+    choices_s = [choice.timeout_s for choice in feedings(policy, is_softdog=is_softdog)]
+    least_s = int(least) if least.isdecimal() else 0
+    shortest_s = min((s for s in choices_s if s >= least_s), default=None)
+    if shortest_s is None:
+        return _wrong_timeout(choices_s[-1], least_s)
+    if most.isdecimal() and 0 < int(most) < shortest_s:
+        return _wrong_timeout(shortest_s, int(most))
     return ""
 
 
@@ -409,9 +405,11 @@ def _read(path: str) -> str:
 
 
 def _wrong_timeout(wanted_s: int, found_s: int) -> str:
+    # The other profiles refuse a short timeout.
+    timing = ' with timing = "watchdog"' if found_s < wanted_s else ""
     return (
         f"cannot do a timeout of {wanted_s} s, it has {found_s} s; write cluster.watchdog_timeout "
-        f'= "{found_s}s" on all nodes (`hard` follows), or use another device'
+        f'= "{found_s}s" on all nodes{timing} (`hard` follows), or use another device'
     )
 
 

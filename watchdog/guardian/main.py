@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 
 from watchdog import authkey
 from watchdog.guardian import (
+    container_init,
     directories,
     ledger,
     machine_reset,
@@ -42,7 +43,6 @@ from watchdog.log.history_sink import HistorySink
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
 from watchdog.system import libc, procfs
 from watchdog.timing import clock
-from watchdog.timing.instant import SECOND
 
 EXIT_FAILURE: Final = 1
 STEPS_MAX: Final = 10_000
@@ -149,6 +149,9 @@ def run(
         return EXIT_REFUSED
     libc.set_process_name("quorumdog")
     plan = parse_plan(os.pread(plan_fd, PLAN_SIZE_MAX, 0))
+    processes.set_oom_score("self", OOM_SCORE)
+    if plan.node.watchdog_device and os.getpid() == 1:
+        container_init.continue_as_child()
     history = HistoryProcess()
     log = GuardianLog(
         sys.stderr.fileno(),
@@ -193,7 +196,6 @@ def _run(
     os.chdir("/")
     os.umask(0o077)
     _keep_descriptors()
-    processes.set_oom_score("self", OOM_SCORE)
     account, warning = children.account_for(plan.node.user)
     if warning:
         log.warning("privileges_kept", why=warning)
@@ -242,8 +244,6 @@ def _run(
     policy = replace(
         policy_of(plan), has_gate=kernel_gate is not None, has_sentinel=sentinel_process is not None
     )
-    if machine_reset.has_own_clock(plan.node.watchdog_device):
-        policy = replace(policy, watchdog_slew_ns=0)
     prepared = StartupState(
         command=commands.node,
         handles=children.InheritedDescriptors(
@@ -365,8 +365,7 @@ def _check_backstops(plan: Plan) -> None:
     if policy.has_services:
         why = why or service_groups.provide()
     if policy.watchdog_ns:
-        seconds = policy.watchdog_ns // SECOND
-        why = why or machine_reset.watchdog_problem(plan.node.watchdog_device, seconds)
+        why = why or machine_reset.watchdog_problem(plan.node.watchdog_device, policy)
     if why:
         raise GuardianStartError(why)
 

@@ -259,15 +259,15 @@ class Bench:
         file.write_text(json.dumps(self.plan(**changes)))
         return file
 
-    def start(self, **changes: Any) -> None:
-        """Start the guardian."""
+    def start(self, *wrapper: str, **changes: Any) -> None:
+        """Start the guardian, through the command `wrapper` if one is given."""
         file = self.write_plan(**changes)
         # `ip netns exec` mounts a /sys without cgroups; nsenter keeps that of the machine.
         into = ["nsenter", f"--net=/run/netns/{self.inside}"]
         into = ["ip", "netns", "exec", self.inside] if self.hides_cgroups else into
         into += ["setpriv", "--bounding-set=-all"] if self.unprivileged else []
         words = [
-            *into, sys.executable, "-I", str(HERE / "launcher.py"),
+            *into, *wrapper, sys.executable, "-I", str(HERE / "launcher.py"),
             str(file), str(HERE / "relay.py"), str(self.folder / "relay"),
             json.dumps(self.helpers),
         ]  # fmt: skip

@@ -185,6 +185,34 @@ def test_the_kernel_kills_a_guardian_that_freezes_within_a_keepalive(
     expect_in_time(elapsed_hi(hardware.fired, s) < HARD_MS * MS, margin_ms=100)
 
 
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_a_guardian_that_starts_as_process_1_obeys_sigterm_and_the_kill_timer(
+    bench: Bench,
+    hardware: Hardware,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    is_frozen: bool,
+) -> None:
+    monkeypatch.setenv(launcher.FREEZE, str(tmp_path / "freeze"))
+    container = "unshare", "--pid", "--fork", "--kill-child", "--mount-proc"
+    bench.start(*container, watchdog={"device": hardware.path, "timeout_ms": TIMEOUT_S * 1000})
+    node = bench.node()
+    node.greet()
+    node.escalate(epoch=1)
+    if is_frozen:
+        s = node.open_round()
+        (tmp_path / "freeze").touch()
+        node.say(Extend(node.n + 1, 1, 1, node.round, s))
+        wait_for("reset", lambda: hardware.fired, HARD_MS / 1000 + LATE_S)
+        expect_in_time(bench.process.poll() == 128 + signal.SIGKILL, "the guardian was not killed")
+        expect_in_time(elapsed_hi(hardware.fired, s) < HARD_MS * MS, margin_ms=100)
+    else:
+        pid = bench.process.pid
+        os.kill(int(Path(f"/proc/{pid}/task/{pid}/children").read_text()), signal.SIGTERM)
+        assert bench.process.wait(START_S) == 0
+        wait_for("disarmed", lambda: hardware.disarmed)
+
+
 def test_a_standby_that_has_lost_its_watchdog_reports_that_and_adds_no_vip(
     bench: Bench, hardware: Hardware, tmp_path: Path, stuck: Path
 ) -> None:

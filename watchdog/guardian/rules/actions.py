@@ -261,6 +261,14 @@ class SentinelLost(NamedTuple):
     why: str
 
 
+class WatchdogArmed(NamedTuple):
+    """The hardware watchdog is armed for the claim of command `n`."""
+
+    n: int
+    is_in_time: bool
+    """False if its reset could come after `hard`."""
+
+
 class WatchdogFailed(NamedTuple):
     why: str
 
@@ -355,6 +363,7 @@ Input = (
     | AddressRemoved
     | InterfaceChanged
     | SentinelLost
+    | WatchdogArmed
     | WatchdogFailed
     | VipClaimed
     | CacheTested
@@ -424,6 +433,8 @@ class PetWatchdog(NamedTuple):
     """Postpone the hardware watchdog's reset, at most until `hard`. The first one arms it."""
 
     hard: Due
+    n: int = 0
+    """If not 0, the claim of this command waits for WatchdogArmed or WatchdogFailed."""
 
 
 class CloseWatchdog(NamedTuple):

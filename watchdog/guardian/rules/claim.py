@@ -132,14 +132,14 @@ BY_TIME: Final = ("lease_ended", "gate_shut")
 class ClaimPhase(Enum):
     """The guardian's progress in acquiring or releasing the VIPs.
 
-    OFF -> SAVING -> ARMING -> ADDING -> ON -> GOING_OFF -> OFF. A claim that is refused in SAVING
-    or ARMING returns directly to OFF, because nothing is active yet. From ADDING onwards, a VIP may
-    be present.
+    OFF -> SAVING -> WATCHDOG -> ARMING -> ADDING -> ON -> GOING_OFF -> OFF. A claim that is refused
+    before ADDING returns directly to OFF, because nothing is active yet.
     """
 
     OFF = "off"
     SAVING = "saving"
     """The new leadership epoch is being written to disk, before any VIP is added."""
+    WATCHDOG = "arming the watchdog"
     ARMING = "arming"
     """The gate is being opened to VIP traffic, before any VIP is added."""
     ADDING = "adding"
@@ -157,8 +157,9 @@ class VipHold(Enum):
     PROMOTION = "keeper"
 
 
-WAITING: Final = (ClaimPhase.SAVING, ClaimPhase.ARMING)
+WAITING: Final = (ClaimPhase.SAVING, ClaimPhase.WATCHDOG, ClaimPhase.ARMING)
 ACTIVE: Final = (ClaimPhase.ADDING, ClaimPhase.ON)
+GATE_OPEN: Final = (ClaimPhase.ARMING, *ACTIVE)
 CLAIMED: Final = (*WAITING, *ACTIVE)
 TEARING_DOWN: Final = (ClaimPhase.GOING_OFF, ClaimPhase.OFF_FAILED)
 
@@ -311,7 +312,8 @@ class ClaimState:
         if elapsed_lo(packet.s, claim.s) > 0:
             self._claim = newer
             if self.phase is not ClaimPhase.SAVING:
-                self.out += self.backstops.arm(newer, self._now)
+                self.out += self.backstops.arm(newer)
+            if self.phase in GATE_OPEN:
                 self.out += self.gating.arm(newer)
         self.out += self._reconciler.refresh(self._now, claim.lifetime_s)
         return True
@@ -330,7 +332,7 @@ class ClaimState:
         """Validate the request to acquire the VIPs and begin to do so, or reply with a refusal."""
         if self.phase in TEARING_DOWN:
             return  # Off is sent after the teardown, with this command's number
-        if self.phase in (ClaimPhase.ARMING, *ACTIVE):
+        if self.phase in (ClaimPhase.WATCHDOG, *GATE_OPEN):
             self.relinquish("escalate_while_on")
             return
         policy = self.policy
@@ -370,7 +372,9 @@ class ClaimState:
 
     def _refuse(self, why: str) -> None:
         """Drop a claim for which nothing is active yet, so that no teardown is needed."""
-        if self.phase is ClaimPhase.ARMING:
+        if self.phase is ClaimPhase.WATCHDOG:
+            self.out += self.backstops.disarm()
+        elif self.phase is ClaimPhase.ARMING:
             self.out += [*self.backstops.disarm(), act.CloseGate()]
             self.gating.close()
         self._claim, self.phase = None, ClaimPhase.OFF
@@ -456,7 +460,7 @@ class ClaimState:
         """
         if self._teardown:
             return bool(self._teardown.server)
-        return self.phase in (ClaimPhase.ARMING, *ACTIVE) and bool(self._server)
+        return self.phase in GATE_OPEN and bool(self._server)
 
     def on_server_killed(self, server: str) -> None:
         if self._server == server:
@@ -492,7 +496,7 @@ class ClaimState:
         """Handle the result of renewing the lease in nftables. Retry a failed renewal once."""
         self.gating.on_answered(self._now, ok=ok)
         claim = self._claim
-        if not claim or self.phase is ClaimPhase.SAVING or no != claim.no:
+        if not claim or self.phase not in GATE_OPEN or no != claim.no:
             return
         # A newer lease renewal may have superseded this one.
         is_current = number == claim.round
@@ -553,14 +557,26 @@ class ClaimState:
     def _activate(self) -> None:
         """Arm the safeguards and open the gate, now that the claim's epoch is on disk."""
         assert self._claim, "escalating without a claim"
-        problem = self.backstops.problem(self._claim, self._now)
-        if problem:
-            self._refuse(problem)
+        if self.backstops.lost:
+            self._refuse(self.backstops.lost)
             return
-        self.out += self.backstops.arm(self._claim, self._now)
+        self.out += self.backstops.arm(self._claim, is_first=True)
+        if self.policy.watchdog_ns:
+            self.phase = ClaimPhase.WATCHDOG
+        else:
+            self._open_gate(self._claim)
+
+    def on_watchdog_armed(self, armed: act.WatchdogArmed) -> None:
+        if self._claim and self.phase is ClaimPhase.WATCHDOG and armed.n == self._claim.n:
+            if armed.is_in_time:
+                self._open_gate(self._claim)
+            else:
+                self._refuse("too late for the hardware watchdog")
+
+    def _open_gate(self, claim: Claim) -> None:
         if self.policy.has_gate:
             self.phase = ClaimPhase.ARMING
-            self.out += self.gating.arm(self._claim)
+            self.out += self.gating.arm(claim)
         else:
             self._add()
 

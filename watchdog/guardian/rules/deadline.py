@@ -402,6 +402,8 @@ class Deadline:
                 self._claims.on_address_removed()
             case act.InterfaceChanged(how, was_down):
                 self._claims.on_interface_changed(how, was_down=was_down)
+            case act.WatchdogArmed():
+                self._claims.on_watchdog_armed(event)
             case act.WatchdogFailed(why):
                 self._out.append(act.RaiseAlarm("watchdog_failed", why))
                 self._on_backstop_lost("the hardware watchdog refuses the keepalive")

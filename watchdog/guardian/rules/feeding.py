@@ -15,7 +15,6 @@ a kernel timer is set to kill it, which closes the file, while more than one tim
 from enum import Enum
 from typing import Final, NamedTuple
 
-from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import Due, Policy
 from watchdog.timing.instant import MS, SECOND, Instant
 
@@ -23,6 +22,10 @@ EARLY_NS: Final = 100 * MS
 """How long before its last possible moment a keepalive is due, because timers are late."""
 EXIT_NS: Final = 200 * MS
 """The time allowed for a killed guardian's files to close, if `hard` has room for that."""
+EXIT_LEAST_NS: Final = 50 * MS
+"""A late renewal shortens that time, but not below this."""
+KEEPALIVE_NS: Final = 10 * MS
+"""The least time between the start of a keepalive and the kill."""
 
 
 class Keepalive(Enum):
@@ -52,18 +55,25 @@ class Feeding(NamedTuple):
             return Keepalive.KEEP_OPEN
         left_ns = hard.left_ns(now) - self.longest_ns
         if not self.stays_open:
-            # A keepalive that began just before the kill timer expires would be fatal.
-            has_time = left_ns >= self._exit_ns(hard) * 3 // 2
+            # A stall just before the kill timer expires is fatal. That risk is taken only if
+            # waiting for a timely renewal would risk a reset too.
+            has_time = left_ns >= self._full_exit_ns(hard) * 3 // 2
+            if Due(fed, self.timeout_s * SECOND // 2).is_past(now):
+                has_time |= left_ns >= self._exit_ns(hard, now) + KEEPALIVE_NS
             return Keepalive.THEN_CLOSE if has_time else Keepalive.TOO_LATE
         may_close = left_ns >= 0 and self.fits_twice(hard, fed)
         return Keepalive.ONLY_CLOSE if may_close else Keepalive.TOO_LATE
 
     def kill_ns(self, hard: Due, now: Instant) -> int:
         """Return the CLOCK_BOOTTIME at which to kill a guardian that is still in a keepalive."""
-        left_ns = hard.left_ns(now) - self.longest_ns - self._exit_ns(hard)
+        left_ns = hard.left_ns(now) - self.longest_ns - self._exit_ns(hard, now)
         return now.boot_ns + left_ns * 11 // 12  # a time daemon can slow the timer
 
-    def _exit_ns(self, hard: Due) -> int:
+    def _exit_ns(self, hard: Due, now: Instant) -> int:
+        left_ns = hard.left_ns(now) - self.longest_ns
+        return min(self._full_exit_ns(hard), max(EXIT_LEAST_NS, left_ns * 2 // 3))
+
+    def _full_exit_ns(self, hard: Due) -> int:
         return min(EXIT_NS, max(0, hard.after_ns - self.longest_ns) // 4)
 
     def last_chance(self, fed: Instant) -> Due:
@@ -92,10 +102,3 @@ def feedings(policy: Policy, *, is_softdog: bool) -> list[Feeding]:
         Feeding(s, s * SECOND * 12 // speed, (full_s - s) * SECOND, stays_open=s <= half_s)
         for s in ([half_s, full_s] if may_shorten else [full_s])
     ]
-
-
-def is_activation(action: act.Action) -> bool:
-    """Return True if `action` starts something that the reset may have to stop."""
-    if isinstance(action, act.StartHook):
-        return action.kind is act.HookKind.ESCALATION
-    return isinstance(action, act.AddVips | act.PermitServices)

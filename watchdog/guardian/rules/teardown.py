@@ -19,7 +19,7 @@ from typing import Final
 
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import Claim, Due, Policy
-from watchdog.timing.instant import MS, Instant, elapsed_hi
+from watchdog.timing.instant import MS, Instant
 
 RETRY_NS: Final = 50 * MS
 AT_START: Final = "start"
@@ -219,33 +219,23 @@ class Teardown:
 class Backstops:
     def __init__(self, policy: Policy) -> None:
         self._policy = policy
-        self._lost = ""
+        self.lost = ""
 
     def lose(self, what: str) -> None:
         """Record why the sentinel or watchdog failed; this guardian then refuses the VIPs."""
-        self._lost = what
+        self.lost = what
 
-    def problem(self, claim: Claim, now: Instant) -> str:
-        """Return why the sentinel or watchdog cannot enforce the lease `claim`, or ""."""
-        if self._lost:
-            return self._lost
-        if self._policy.watchdog_ns and self._is_past_petting(claim, now):
-            return "too late for the hardware watchdog"
-        return ""
+    def arm(self, claim: Claim, *, is_first: bool = False) -> list[act.Action]:
+        """Return the actions that extend the sentinel's and the watchdog's deadline for `claim`.
 
-    def arm(self, claim: Claim, now: Instant) -> list[act.Action]:
-        """Return the actions that extend the sentinel's and the watchdog's deadline for `claim`."""
+        Whether that is too late for the watchdog depends on the device, so `feeding` decides it.
+        """
         actions: list[act.Action] = []
         if self._policy.has_sentinel:
             actions.append(act.WatchClaim(claim.s, claim.hard_ns))
-        if self._policy.watchdog_ns and not self._is_past_petting(claim, now):
-            actions.append(act.PetWatchdog(Due(claim.s, claim.hard_ns)))
+        if self._policy.watchdog_ns:
+            actions.append(act.PetWatchdog(Due(claim.s, claim.hard_ns), claim.n if is_first else 0))
         return actions
-
-    def _is_past_petting(self, claim: Claim, now: Instant) -> bool:
-        # A reset after the `hard` deadline is too late: another node may hold the VIPs by then.
-        reset_ns = self._policy.watchdog_ns + self._policy.watchdog_slew_ns
-        return elapsed_hi(now, claim.s) + reset_ns > claim.hard_ns
 
     def disarm(self, *, is_hook_failed: bool = False) -> list[act.Action]:
         """Disarm the sentinel and watchdog once local VIPs and resources are released."""

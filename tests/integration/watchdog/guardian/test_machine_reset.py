@@ -37,7 +37,7 @@ def watchdog_at(path: str, classes: str = hw.CLASSES) -> HardwareWatchdog:
 
 def start_problem(path: str, classes: str) -> str:
     dog = watchdog_at(path, classes)
-    return watchdog_problem(path, 2, classes) or dog.self_test(has_leftovers=False)
+    return watchdog_problem(path, POLICY, classes) or dog.self_test(has_leftovers=False)
 
 
 def test_nothing_is_opened_before_the_first_pet() -> None:
@@ -172,11 +172,23 @@ def test_the_error_of_a_failed_pet_warns_of_the_reset() -> None:
         assert dog.is_armed
 
 
-@pytest.mark.parametrize("identity", ["iTCO_wdt", "Software Watchdog", ""])
-def test_only_known_hardware_needs_no_margin_for_clock_slew(identity, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("least", "most", "advice"),
+    [
+        ("1", "4", ""),
+        ("5", "8", ""),
+        ("1", "3", '"3s" on all nodes with timing = "watchdog"'),
+        ("5", "7", '"7s" on all nodes with timing = "watchdog"'),
+        ("9", "60", '"9s" on all nodes (`hard` follows)'),
+    ],
+)
+def test_a_device_needs_to_support_half_or_all_of_the_timeout(
+    least, most, advice, tmp_path
+) -> None:
     with device() as made:
-        sysfs = made.class_folder(tmp_path, identity=identity)
-        assert hw.has_own_clock(made.path, sysfs) == (identity == "iTCO_wdt")
+        sysfs = made.class_folder(tmp_path, min_timeout=least, max_timeout=most)
+        problem = watchdog_problem(made.path, policy_for(8, "relaxed"), sysfs)
+        assert advice in problem if advice else not problem
 
 
 def test_a_device_that_stays_armed_after_its_close_is_reported(tmp_path: Path) -> None:
@@ -216,7 +228,7 @@ def test_an_unsuitable_device_is_refused_without_opening_it(
 )
 def test_a_standby_inspects_the_device_without_arming_it(attributes, sentence, tmp_path) -> None:
     with device() as made:
-        problem = hw.standby_problem(made.path, 2, made.class_folder(tmp_path, **attributes))
+        problem = hw.standby_problem(made.path, POLICY, made.class_folder(tmp_path, **attributes))
         assert sentence in problem[:REASON_SIZE] if sentence else not problem
         assert (made.written(), made.is_open()) == (b"", False)
 
@@ -245,9 +257,9 @@ def test_a_start_does_not_open_a_device_that_may_stay_armed(
 
 def test_a_start_refuses_a_path_that_is_no_device(tmp_path: Path) -> None:
     """A wrong path, or a file of another kind."""
-    assert "is not there (No such file" in watchdog_problem(str(tmp_path / "watchdgo"), 2)
+    assert "is not there (No such file" in watchdog_problem(str(tmp_path / "watchdgo"), POLICY)
     (tmp_path / "file").touch()
-    assert "is not a device" in watchdog_problem(str(tmp_path / "file"), 2)
+    assert "is not a device" in watchdog_problem(str(tmp_path / "file"), POLICY)
 
 
 def test_sysrq_asks_for_the_reset_and_for_nothing_else(tmp_path: Path) -> None:

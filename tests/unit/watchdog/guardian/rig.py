@@ -107,6 +107,8 @@ class Rig:
                 return [act.TicketOpened(no, number, True, "")]
             case act.ArmGate(no, number):
                 return [act.GateArmed(no, number, not self.gate_fault, self.gate_fault)]
+            case act.PetWatchdog(_, n) if n:
+                return [act.WatchdogArmed(n, True)]
             case act.CheckMachine():
                 return [act.MachineChecked(self.vips_here, 1 - self.vips_here)]
             case _:

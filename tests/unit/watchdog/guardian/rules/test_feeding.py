@@ -1,6 +1,7 @@
 """The feeding of the hardware watchdog, against the simulated device and a simulated clock."""
 
 import sys
+from functools import partial
 from itertools import combinations, product
 
 import pytest
@@ -16,8 +17,6 @@ from tests.kernels.watchdog_contract import (
 from tests.simulation.watchdog_core import OwnerKilledError, SimulatedWatchdog
 from watchdog.config.timing import kept_open_ms
 from watchdog.guardian import machine_reset as hw
-from watchdog.guardian.rules import actions as act
-from watchdog.guardian.rules.feeding import is_activation
 from watchdog.guardian.rules.policy import Due
 from watchdog.timing.instant import MS, Instant
 
@@ -233,18 +232,53 @@ def test_a_device_that_is_armed_too_late_permits_no_activation(frozen_ms, is_lat
     rig, policy = SimulatedRig(), policy_for(2)
     dog = hw.HardwareWatchdog(rig.device, policy, rig.now)
     freeze_before_calls(rig.device, rig.wait, {0: frozen_ms})
-    problem = dog.pet(Due(rig.now(), policy.hard_ns))
-    assert ("too late" in problem) == dog.has_failed_to_arm == is_late
+    hard = Due(rig.now(), policy.hard_ns)
+    assert (dog.pet(hard), dog.resets_by(hard)) == ("", not is_late)
     assert (dog.close(), rig.device.attribute("state")) == ("", "inactive")
 
 
-def test_teardown_is_no_activation() -> None:
-    on, off = (
-        act.StartHook(kind, 1, MS, "")
-        for kind in (act.HookKind.ESCALATION, act.HookKind.DE_ESCALATION)
-    )
-    assert all(map(is_activation, (on, act.AddVips(3), act.PermitServices(1))))
-    assert not any(map(is_activation, (off, act.RemoveVips(), act.CloseWatchdog())))
+@pytest.mark.parametrize(
+    ("profile", "timeout_s", "beacon_ms", "is_softdog", "most_ms"),
+    [
+        ("watchdog", 1, 200, False, 340),
+        ("watchdog", 1, 200, True, 249),
+        ("watchdog", 2, 200, True, 690),
+        ("relaxed", 8, 500, False, 3400),
+        ("relaxed", 8, 500, True, 3400),
+        ("wan", 10, 1000, True, 3900),
+    ],
+)
+def test_renewals_that_are_always_late_cause_no_reset(
+    profile, timeout_s, beacon_ms, is_softdog, most_ms
+) -> None:
+    policy = policy_for(timeout_s, profile)
+    for late_ms in range(most_ms, 0, -most_ms // 8):
+        rig = SimulatedRig(identity=hw.SOFTDOG if is_softdog else b"")
+        dog, hard = lead(rig, policy)
+        keep_running(rig, dog, late_ms)
+        for _ in range(20):
+            rig.wait(beacon_ms)
+            sent_ns = rig.now().boot_ns - late_ms * MS
+            hard = Due(Instant(sent_ns, sent_ns), policy.hard_ns)
+            assert dog.pet(hard) == ""
+        assert rig.expired_ns() is None
+        rig.kill_owner()
+        expect_reset_by(rig, hard)
+
+
+@pytest.mark.parametrize("is_softdog", [False, True])
+@pytest.mark.parametrize("timeout_s", [1, 2])
+def test_a_late_renewal_never_postpones_the_reset_beyond_hard(timeout_s, is_softdog) -> None:
+    policy = policy_for(timeout_s)
+    for call, late_ms in product(range(5), (200, 249, 300, 340, 390, 410, 690)):
+        rig = SimulatedRig(identity=hw.SOFTDOG if is_softdog else b"", is_slewed=is_softdog)
+        dog, _ = lead(rig, policy)
+        rig.wait(300)
+        hard = Due(rig.now(), policy.hard_ns)
+        keep_running(rig, dog, late_ms)
+        freeze_before_calls(rig.device, rig.wait, {call: 300, call + 1: 950})
+        rig.run_owner(partial(dog.pet, hard))
+        expect_reset_by(rig, hard)
 
 
 @pytest.mark.parametrize(("timeout_s", "soft_ms"), [(1, 900), (2, 1500), (8, 5000), (11, 11_000)])

@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
+from tests.support import at
 from tests.unit.watchdog.guardian.rig import (
+    BARE,
     HARD_MS,
     SOFT_MS,
     VIP_ONLY,
@@ -18,7 +20,7 @@ from tests.unit.watchdog.guardian.rig import (
     policy,
     sent,
 )
-from watchdog.child.packets import Off, OffFailed
+from watchdog.child.packets import Escalated, Off, OffFailed, RoundOpened
 from watchdog.config.timing import PROFILES, WATCHDOG_MARGIN_MS, timing_for
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import ClaimPhase
@@ -64,17 +66,14 @@ def test_a_lost_sentinel_causes_teardown_and_the_guardian_exits() -> None:
     assert only(act.ExitGuardian, ended)[0] == act.ExitGuardian(1, "the sentinel is gone")
 
 
-def test_the_watchdog_is_petted_only_if_its_reset_would_precede_the_hard_deadline() -> None:
-    """A later reset would be too late (I5)."""
+def test_every_accepted_renewal_reaches_the_watchdog() -> None:
+    """Only the timeout that the device has accepted shows whether it is too late (I5)."""
     rig = Rig(policy(**VIP_ONLY, watchdog_ns=T_HW_MS * MS)).start().on()
-    rig.open()
-    first = rig.round
-    assert "PetWatchdog" in names(rig.extend())
     rig.open()
     late_ms = HARD_MS - T_HW_MS + 10
     rig.wait(late_ms)
-    assert "PetWatchdog" not in names(rig.extend(age_ms=late_ms))
-    assert rig.round == first + 1
+    (pet,) = only(act.PetWatchdog, rig.extend(age_ms=late_ms))
+    assert (pet.hard.left_ns(at(rig.ms)), pet.n) == ((HARD_MS - late_ms) * MS, 0)
 
 
 def test_a_failing_hardware_watchdog_causes_teardown_and_the_guardian_exits() -> None:
@@ -103,22 +102,41 @@ def test_softdog_resets_the_machine_by_hard_on_a_slewed_clock(profile, timeout_s
     assert timeout_ns + slew_ns + 2 * timing.rtt_max_ns <= timing.hard_ns
 
 
-def test_the_watchdog_is_not_petted_if_clock_slew_could_delay_its_reset_beyond_hard() -> None:
-    rig = Rig(policy(**VIP_ONLY, watchdog_ns=T_HW_MS * MS, watchdog_slew_ns=20 * MS)).start().on()
-    rig.open()
-    late_ms = HARD_MS - T_HW_MS - 10
-    rig.wait(late_ms)
-    assert "PetWatchdog" not in names(rig.extend(age_ms=late_ms))
+GATED = {"has_gate": True, "ticket_ns": 200 * MS}
+CLAIMS = [{}, BARE, GATED, {"has_vips": False}, {"has_services": True}, {"has_server": True}]
 
 
-def test_a_claim_too_old_for_the_hardware_watchdog_is_refused() -> None:
-    """It would begin without the configured protection."""
-    rig = Rig(policy(**VIP_ONLY, watchdog_ns=(HARD_MS - 100) * MS)).start()
+def arming(features: dict[str, Any]) -> Rig:
+    """A guardian whose renewed claim waits for the hardware watchdog."""
+    rig = Rig(policy(**features, watchdog_ns=T_HW_MS * MS)).start()
+    rig.silent = {act.PetWatchdog}
+    rig.feed(act.ServerRegistered("server"))
     rig.open()
-    rig.wait(150)
-    refused = rig.escalate(age_ms=150)
-    assert sent(refused) == [Off(1)]
-    assert "PetWatchdog" not in names(refused)
+    rig.seen.clear()
+    rig.escalate()
+    rig.open()
+    rig.extend()
+    return rig
+
+
+@pytest.mark.parametrize("features", CLAIMS)
+@pytest.mark.parametrize("result", [act.WatchdogArmed(1, False), act.WatchdogFailed("busy")])
+def test_a_claim_whose_watchdog_is_late_or_fails_activates_nothing(features, result) -> None:
+    rig = arming(features)
+    deadline = rig.deadline
+    assert (deadline.is_on, deadline.lease, deadline.is_server_bound(5)) == (False, None, False)
+    rig.feed(result)
+    assert sent(rig.seen) == [RoundOpened(1, 2), Off(2)]
+    assert set(names(rig.seen)) == {"SaveLedger", "PetWatchdog", "CloseWatchdog"}
+    assert not only(act.PermitServices, rig.seen)
+    assert deadline.is_stopping == isinstance(result, act.WatchdogFailed)
+
+
+@pytest.mark.parametrize("features", CLAIMS)
+def test_a_claim_continues_once_the_watchdog_is_armed_for_it(features) -> None:
+    rig = arming(features)
+    assert rig.feed(act.WatchdogArmed(7, True)) == []
+    assert Escalated(1) in sent(rig.feed(act.WatchdogArmed(1, True)))
 
 
 def test_the_hardware_watchdog_is_disarmed_after_teardown() -> None:
