@@ -119,13 +119,10 @@ class PromotionChoice(NamedTuple):
 
     @property
     def is_sole_holder(self) -> bool:
-        """True if the record names no other node with the current data, and none is expected."""
+        """True if the record proves that no other node has the current data."""
         record = self.record
-        states = {one.row.state for one in self.instances.values()}
-        is_starting = not states.isdisjoint(("unknown", "stopped", "starting"))
-        if record.is_shortened and (self._expected or (is_starting and self.age_ms < ABSENT_MS)):
-            return False
-        is_alone = record.primary == self.me and not (record.replicas or record.is_inferred)
+        has_others = record.replicas or record.is_inferred or record.is_shortened
+        is_alone = record.primary == self.me and not has_others
         return is_alone and self.certainty is Certainty.CERTAIN and self.me in self.admitted
 
     def objection(self, node: str) -> Blocker | None:

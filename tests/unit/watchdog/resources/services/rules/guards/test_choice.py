@@ -294,14 +294,14 @@ def test_a_record_that_may_be_shortened_waits_for_the_gtid_of_a_starting_server(
     record = ServiceRecord(G, 1, G, "a")
     found = choice(restarted(), restarted(state=state), record=record, age_ms=ABSENT_MS - 1)
     assert not found.is_sole_holder
-    assert found._replace(age_ms=ABSENT_MS).is_sole_holder
+    assert not found._replace(age_ms=ABSENT_MS).is_sole_holder
     assert found._replace(record=record._replace(is_alone=True)).is_sole_holder
 
 
 def test_only_a_certain_record_without_replicas_spares_the_comparison_of_gtids():
     alone = ServiceRecord(G, 1, G, "a", is_alone=True)
     assert choice(live(), record=alone).is_sole_holder
-    assert choice(live(), record=alone._replace(is_alone=False)).is_sole_holder
+    assert not choice(live(), record=alone._replace(is_alone=False)).is_sole_holder
     for change in ({"primary": "b"}, {"replicas": ("b",)}, {"serial": 0}):
         assert not choice(live(), record=alone._replace(**change)).is_sole_holder
     for change in ({"certainty": Certainty.UNRECORDED}, {"admitted": ""}):
