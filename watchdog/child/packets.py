@@ -415,11 +415,6 @@ class ServerFound(NamedTuple):
     """The server's cgroup contains no processes other than the server's own."""
 
 
-ADOPT_RUNNING: Final = "adopt-running"
-"""The `adopt` job for a running server. If that has stopped meanwhile, the job writes no
-`standby.signal`, because a pause may allow a restart. Guardians before 0.6.0 refuse this name."""
-
-
 class ServerWanted(NamedTuple):
     """Asks the guardian to run a privileged PostgreSQL job. The reply may take hours."""
 

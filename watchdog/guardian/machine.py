@@ -248,7 +248,7 @@ class Machine:
         self._warn_if("watchdog_not_closed", self.hardware.finish_disarming(clock.pause))
         self.reloads.stop()
         self._helpers.close()
-        self._admin.close()
+        self._admin.close(self._prepared.supervisor.stopping)
         self._services.close()
         self._restarts.close()
         self._hooks.close()

@@ -417,6 +417,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (controller, "Path", SimulatedPath),
     (os, "kill", _kill),  # for every module: a simulated pid must never get a real signal
     (postmaster, "has_recorded_options", lambda _: True),
+    (postmaster, "is_up", lambda _: local_machine().postgres.accepts_connections),
     (registration, "StartLock", SimulatedStartLock),
     (registration, "has_own_cgroup", lambda _: True),
     (keeper, "clock", SimpleNamespace(now_ms=_now_ms)),

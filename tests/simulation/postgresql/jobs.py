@@ -1,6 +1,7 @@
 """Stands in for `watchdog.resources.postgresql.admin`: starts, stops and rewinds the server.
 
-A job outlives the keeper and the guardian that asked for it. Only a power loss interrupts it.
+A job outlives the keeper and the guardian that asked for it. Only a power loss interrupts it, as if
+it were too slow to notice the loss of its permit.
 """
 
 import asyncio
@@ -12,6 +13,7 @@ from tests.simulation.postgresql.checkers import RESTORE_KEPT
 from tests.simulation.postgresql.event_loop import local_machine
 from tests.simulation.postgresql.server import PostgresServer
 from tests.simulation.postgresql.wal import DataDirectory
+from watchdog.resources.postgresql.controller import while_wanted
 from watchdog.timing.instant import MS, SECOND
 
 WAIT_NS: Final = 60 * SECOND
@@ -33,7 +35,9 @@ class ServerJobs:
         self._job: Job | None = None
         self._is_half_rewound = False
 
-    async def run(self, work: str, node: str = "") -> None:
+    async def run(
+        self, work: str, node: str = "", *, is_wanted: Any = None, binding: Any = None
+    ) -> None:
         """Run a job and wait for it. Raises OSError."""
         await local_machine().guardian.round_trip()
         if self._job is not None:
@@ -43,6 +47,13 @@ class ServerJobs:
         self._heap.after(self._rng.randrange(50 * MS, 500 * MS), self._step, self._job, result)
         if error := await result:
             raise OSError(error)
+        if binding is not None:
+            try:
+                await while_wanted(binding(), lambda: self._server.instance and is_wanted())
+            except OSError:
+                self._server.kill()
+                self._adopt("")
+                raise
 
     def lose_power(self) -> None:
         """Interrupt the job."""

@@ -1,8 +1,23 @@
 """A job that outlives its daemon or its keeper discards no newer data, and leaves no primary."""
 
+import fcntl
+import os
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+
+from tests.system.operator_actions import quorumdog
+from tests.system.postgresql.servers import PATIENCE_S, wait
 from tests.system.postgresql.test_admin import ROWS, diverged
+from tests.system.postgresql.test_cluster import site, wait_for_insert
+from watchdog.guardian.directories import GUARDIAN_LOCK
 from watchdog.resources.postgresql import postmaster
-from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
+from watchdog.resources.postgresql.admin import clone
+from watchdog.resources.postgresql.admin.installation import ADOPTION_FILE, AdoptionFile
+from watchdog.resources.postgresql.admin.permit import LockByte, PermitIssuer
+from watchdog.resources.postgresql.admin.rejoin import finish_interrupted
+from watchdog.resources.postgresql.markers import STANDBY_SIGNAL, is_being_restored
+from watchdog.system.slot_format import KEEPER_STATE
 
 AFTER = """
 import os, subprocess
@@ -18,6 +33,34 @@ def interrupted(*args, original={0}):
 """Runs a statement in the job when a function has returned."""
 EXIT = "guardian.communicate()"
 AT_ONCE = AFTER.format("installation.AdoptionFile.open", EXIT)
+
+
+STUCK_REWIND = """
+from watchdog.resources.postgresql.admin import commands
+def stuck(*argv, original=commands.run_while_progressing, **options):
+    if argv[0].endswith("pg_rewind") and "--dry-run" not in argv:
+        argv = "sh", "-c", ": >PG_VERSION; : >global/pg_control; exec sleep 20"
+    original(*argv, **options)
+commands.run_while_progressing = stuck
+"""
+"""Stands for a `pg_rewind` that has emptied some files, and waits for their contents."""
+
+
+@contextmanager
+def guardian(servers):
+    """Like one of version 0.5.0, it does not pass its pid."""
+    with (servers.folder / GUARDIAN_LOCK).open("w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield
+
+
+@contextmanager
+def keeper(servers):
+    with guardian(servers), (servers.folder / KEEPER_STATE).open("w+") as file:
+        permits = PermitIssuer(file.fileno())
+        permits.hold(LockByte.KEEPER)
+        permits.hold(LockByte.PERMIT)
+        yield permits
 
 
 def demotion(servers):
@@ -43,8 +86,9 @@ def test_the_adoption_of_a_running_server_leaves_a_later_stop_to_the_keeper(make
     servers = make_servers()
     assert servers.work("adopt", "a") == ""
     servers.stop("a", "immediate")
-    prelude = "import os; os.environ['SERVER_WAS_RUNNING'] = '1'"
-    assert servers.work("adopt", "a", prelude=prelude) == ""
+    with keeper(servers) as permits:
+        permits.revoke()
+        assert servers.work("adopt", "a") == ""
     assert not (servers.data("a") / STANDBY_SIGNAL).exists()
 
 
@@ -85,3 +129,80 @@ def test_a_cancelled_job_leaves_a_standby_running(make_servers):
     demoted = AFTER.format("local_wal.require_matching_archive", demotion(servers))
     assert "no longer the primary" in servers.work("start", "a", "b", prelude=demoted)
     assert postmaster.find(servers.data("a")).pid == server.pid
+
+
+def test_a_rewind_ends_with_an_older_guardian_and_hides_no_restore(make_servers):
+    servers = make_servers("", "-k")
+    diverged(servers)
+    data = servers.data("a")
+    with ThreadPoolExecutor() as pool, guardian(servers):
+        job = pool.submit(servers.work, "rejoin", "a", "b", prelude=STUCK_REWIND)
+        wait("the rewind", lambda: not (data / "global/pg_control").stat().st_size)
+    assert "cancelled" in job.result()
+    assert not clone.node_files_backup(data).exists()
+    (data / STANDBY_SIGNAL).rename(data / "recovery.signal")
+    assert is_being_restored(data)
+    (data / "recovery.signal").rename(data / STANDBY_SIGNAL)
+    with guardian(servers):
+        assert servers.work("rejoin", "a", "b") == ""
+    servers.wait("a", ROWS, "1 3")
+
+
+def test_a_declared_primary_is_guarded_by_its_job_until_it_is_bound(make_servers):
+    servers = make_servers()
+    data, started = servers.data("a"), servers.folder / "a/started"
+    prelude = AFTER.format("lifecycle.start", f"open('{started}', 'w').close()")
+    servers.stop("a")
+    for is_bound in (False, True):
+        with ThreadPoolExecutor() as pool, keeper(servers) as permits:
+            job = pool.submit(servers.work, "declare", "a", prelude=prelude)
+            wait("the start", started.exists)
+            if is_bound:
+                permits.hold(LockByte.BOUND)
+                assert job.result() == ""
+        assert postmaster.is_up(data) == is_bound
+        started.unlink()
+
+
+def test_what_a_killed_rewind_has_left_does_not_change_a_restored_backup(tmp_path):
+    data = tmp_path / "pg"
+    (data / "global").mkdir(parents=True)
+    (data / "global/pg_control").touch()
+    (data / "backup_label").write_text("START WAL LOCATION: 0/28 (file)\nBACKUP METHOD: streamed\n")
+    clone.node_files_backup(data).mkdir(parents=True)
+    assert is_being_restored(data)
+    finish_interrupted(data, None)
+    assert not (data / STANDBY_SIGNAL).exists()
+
+
+def test_a_rejoin_that_is_cancelled_still_stops_the_old_primary(make_servers):
+    servers = make_servers()
+    prelude = AFTER.format("source.login_settings", EXIT)
+    assert servers.work("rejoin", "a", "b", prelude=prelude)
+    assert postmaster.find(servers.data("a")) is None
+    assert (servers.data("a") / STANDBY_SIGNAL).exists()
+
+
+def test_a_pause_cancels_a_copy_which_is_repeated_afterwards():
+    with site("auto", witness="gamma") as (cluster, databases):
+        first, second = databases.names
+        wait_for_insert(cluster, databases, 1)
+        wait("the adoption", lambda: "=server_work_ended" in cluster.log(second))
+        primary, data = databases.address(first), databases.data(second)
+        backend = "select pid from pg_stat_activity where {}"
+        checkpointer = databases.ask(primary, backend.format("backend_type = 'checkpointer'"))
+        copy = backend.format("backend_type = 'walsender' and wait_event like 'Checkpoint%'")
+        os.kill(int(checkpointer), signal.SIGSTOP)
+        try:
+            file = next(cluster.home(second).rglob(ADOPTION_FILE))
+            with closing(AdoptionFile.open(str(file), PATIENCE_S)) as state:
+                databases.instance(second).stop("immediate")
+                state.update(half_done="planted")
+            wait("the copy", lambda: databases.ask(primary, copy))
+            assert quorumdog(cluster, first, "pause", "--for", "10m").returncode == 0
+            wait("its end", lambda: not (data / clone.STAGE).exists(), seconds=15)
+        finally:
+            os.kill(int(checkpointer), signal.SIGCONT)
+        assert postmaster.find(data) is None
+        assert quorumdog(cluster, first, "resume").returncode == 0
+        wait("the standby", lambda: postmaster.is_up(data))

@@ -23,7 +23,6 @@ from collections.abc import Callable
 from typing import Final, assert_never
 
 from watchdog.child.packets import (
-    ADOPT_RUNNING,
     PacketError,
     PromotionWanted,
     RequestEnded,
@@ -270,7 +269,7 @@ the program exits."""
 DURING_SHUTDOWN: Final = ("--property=DefaultDependencies=no", "--property=Before=shutdown.target")
 """Unit options that let `standby.signal` be written while systemd is shutting the host down."""
 CLOSE_NS: Final = 4 * SECOND
-"""How long the exit waits for the last job. It must fit into `systemd_notify.SPARE_NS`."""
+"""How long the exit waits for each job."""
 CLOSE_POLLS_MAX: Final = 1000
 CLOSE_PAUSE_S: Final = 0.005
 
@@ -316,20 +315,22 @@ class AdminLauncher:
         """Send no result for the running admin command, because the keeper has exited."""
         self._answer = None
 
-    def close(self) -> None:
+    def close(self, extend_stop: Callable[[int], None]) -> None:
         """At shutdown, configure PostgreSQL to start only as a standby, and wait for that.
 
-        A job that outlasts this process leaves a stopped server's data to its operator.
+        The keeper's exit has cancelled its job, which must exit first. A job that outlasts this
+        process leaves a stopped server's data to its operator. `extend_stop` asks for more time.
         """
-        until = Due(clock.now(), CLOSE_NS)
-        self._wait_for(ADOPT_RUNNING, until)
-        if self._is_used and not self._is_busy():
-            self._start("adopt", "")
-        self._wait_for("adopt", until)
-
-    def _wait_for(self, work: str, until: Due) -> None:
-        if self._running != work:
+        if not self._is_used:
             return
+        extend_stop(2 * CLOSE_NS)
+        self._wait_for_job()
+        if not self._is_busy():
+            self._start("adopt", "")
+        self._wait_for_job()
+
+    def _wait_for_job(self) -> None:
+        until = Due(clock.now(), CLOSE_NS)
         for _ in range(CLOSE_POLLS_MAX):
             self._reaper.reap()
             if not self._is_busy() or until.is_past(clock.now()):
@@ -340,7 +341,7 @@ class AdminLauncher:
         return self._running != ""
 
     def _problem(self, wanted: ServerWanted) -> str:
-        if not self._is_used or _command(wanted.work) not in ADMIN_COMMANDS:
+        if not self._is_used or wanted.work not in ADMIN_COMMANDS:
             return "the configuration does not allow it"
         if wanted.node and wanted.node not in self._addresses():
             return f"no other node with a server is called {wanted.node}"
@@ -353,15 +354,13 @@ class AdminLauncher:
 
     def _start(self, work: str, node: str) -> str:
         try:
-            pid = children.spawn(
-                self._argv(work, node), {}, children.ENVIRONMENT | _variables(work)
-            )
+            pid = children.spawn(self._argv(work, node), {}, children.ENVIRONMENT | _variables())
         except OSError as error:
             return error.strerror or str(error)
         scheduling.apply_to_hook(pid, self._plan.node.scheduling)
         self._reaper.expect(pid, self._on_exited)
         self._running = work
-        self._log.info("server_work_started", work=_command(work), node=node, pid=pid)
+        self._log.info("server_work_started", work=work, node=node, pid=pid)
         return ""
 
     def _argv(self, work: str, node: str) -> list[str]:
@@ -374,30 +373,25 @@ class AdminLauncher:
             "state": os.path.join(own.data_dir, STATE),
             "report": os.path.join(own.run_dir, REPORT),
         }
-        argv = [*ADMIN_PROGRAM, _command(work), *(f"--{key}={text}" for key, text in parts.items())]
+        argv = [*ADMIN_PROGRAM, work, *(f"--{key}={text}" for key, text in parts.items())]
         if is_under_systemd():
             unit = f"--unit=quorumdog-server-work-{self._tag}"
-            options = DURING_SHUTDOWN if _command(work) == "adopt" else ()
-            variables = (f"--setenv={name}={value}" for name, value in _variables(work).items())
+            options = DURING_SHUTDOWN if work == "adopt" else ()
+            variables = (f"--setenv={name}={value}" for name, value in _variables().items())
             return [*SYSTEMD_RUN, *options, *variables, unit, "--", *argv]
         return in_group(self._group, processes.KEPT_OOM_SCORE, argv)
 
     def _on_exited(self, code: int) -> None:
         work, self._running = self._running, ""
-        self._log.info("server_work_ended", work=_command(work), code=code)
+        self._log.info("server_work_ended", work=work, code=code)
         answer, self._answer = self._answer, None
         if answer:
             answer(RequestEnded(0, ok=code == 0, detail="" if code == 0 else f"exit code {code}"))
 
 
-def _command(work: str) -> str:
-    return "adopt" if work == ADOPT_RUNNING else work
-
-
-def _variables(work: str) -> dict[str, str]:
+def _variables() -> dict[str, str]:
     """These are not options, because the program would refuse those after a downgrade."""
-    more = {"SERVER_WAS_RUNNING": "1"} if work == ADOPT_RUNNING else {}
-    return {"GUARDIAN_PID": str(os.getpid())} | more
+    return {"GUARDIAN_PID": str(os.getpid())}
 
 
 def is_under_systemd() -> bool:

@@ -11,6 +11,7 @@ from watchdog.child.startup import die_with_the_guardian
 from watchdog.log.writer import LogWriter
 from watchdog.plan.model import Plan
 from watchdog.resources.postgresql import markers
+from watchdog.resources.postgresql.admin.permit import PermitIssuer
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.files import DivergedWalLog
 from watchdog.resources.postgresql.keeper import BackgroundTask, Keeper, KeeperStateFile
@@ -60,7 +61,8 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
     background: list[BackgroundTask] = []
     if node.postgresql.takes_over:
         saved_wal = DivergedWalLog(Path(data), log)
-        admin = AdminRequests(guard, node.run_dir, servers.for_guardian, saved_wal.update)
+        permits = PermitIssuer(state_fd)
+        admin = AdminRequests(guard, node.run_dir, permits, servers.for_guardian, saved_wal.update)
         registration = PostmasterRegistration(
             Path(data),
             guard,

@@ -314,6 +314,9 @@ SQL_ACTION_S: Final = 10.0
 PROMOTE_S: Final = 25.0
 """The time limit of a promotion. It is shorter than the election's own limit."""
 LEASE_POLL_MAX_S: Final = 0.05
+BIND_POLL_S: Final = 0.1
+BIND_S: Final = 120.0
+"""How long a confirmed primary may wait for the guardian's lease, which may follow a fencing."""
 RESTART_POLL_S: Final = 0.05
 TEST_COMMIT: Final = """
 SELECT set_config('synchronous_commit', 'on', true), pg_logical_emit_message(true, 'quorumdog', '')
@@ -349,6 +352,7 @@ class ServerController:
         self.is_list_unproven = False
         self.begins_in_fallback = False
         self._progress = ""
+        self._confirmed_epoch = 0
         self._registered_pid = 0
         """The pid of the postmaster that the guardian process expects to be promoted."""
 
@@ -369,6 +373,7 @@ class ServerController:
 
     async def allow_vips(self, epoch: int) -> None:
         """Let the guardian process add the VIPs, which it withholds during a promotion."""
+        self._confirmed_epoch = epoch
         await self._registration.allow_vips(epoch)
 
     async def execute(self, action: Action, is_wanted: Callable[[], bool]) -> DetachResult | None:
@@ -392,15 +397,11 @@ class ServerController:
             case actions.RestartPrimary():
                 await self._admin.run("start")
             case actions.StartPrimary(epoch):
-                await self._admin.run("declare")
-                await self.poll()  # registers and locks the server
-                if epoch and not is_wanted():
-                    await stop_immediately(self._data)
-                    raise InterruptedError("the lease ended during the start, so it was stopped")
+                await self._start_primary(epoch, is_wanted)
             case actions.StartStandby(node):
-                await self._admin.run("start", node)
+                await self._admin.run("start", node, is_wanted=is_wanted)
             case actions.Rejoin(node):
-                await self._admin.run("rejoin", node)
+                await self._admin.run("rejoin", node, is_wanted=is_wanted)
             case actions.ReleaseServer():
                 await self._registration.leave((await self._running()).pid)
             case actions.RegisterPromotion(epoch):
@@ -429,6 +430,42 @@ class ServerController:
             _, written = await session.ask(TEST_COMMIT)
             (confirmed,) = await session.ask(CONFIRMED)
             return position_of(confirmed or "0/0") < position_of(written or "")
+
+    async def _start_primary(self, epoch: int, has_lead: Callable[[], bool]) -> None:
+        """Epoch 0 is the first start, which precedes every lease."""
+
+        def is_wanted() -> bool:
+            return not epoch or has_lead() or self._is_recovering()
+
+        binding = partial(self._await_binding, epoch) if epoch else None
+        await self._admin.run("declare", is_wanted=is_wanted, binding=binding)
+        await self.poll()  # registers and locks the server
+        if epoch and not has_lead():
+            await stop_immediately(self._data)
+            raise InterruptedError("the lease ended during the start, so it was stopped")
+
+    def _is_recovering(self) -> bool:
+        """Crash recovery accepts no client, and may outlast several elections."""
+        with suppress(OSError):
+            return postmaster.find(self._data) is not None and not postmaster.is_up(self._data)
+        return False
+
+    async def _await_binding(self, epoch: int) -> None:
+        """Wait until the new primary would be killed even if the guardian died. Raises OSError.
+
+        The guardian gets the lease only after a quorum has confirmed the primary. The election
+        limits the wait for that.
+        """
+        while True:
+            await asyncio.sleep(BIND_POLL_S)
+            if self._confirmed_epoch >= epoch and await in_thread(postmaster.is_up, self._data):
+                break
+        async with asyncio.timeout(BIND_S):
+            await self._registration.register((await self._running()).pid, is_primary=True)
+            while True:
+                if await self.has_lease(self._confirmed_epoch):
+                    return
+                await asyncio.sleep(BIND_POLL_S)
 
     async def _restart(self, action: actions.Restart, is_wanted: Callable[[], bool]) -> None:
         server, drain_s = await self._running(), action.drain_ms / 1000

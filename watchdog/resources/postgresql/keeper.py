@@ -512,6 +512,10 @@ class Keeper:
             if isinstance(action, actions.Restart):
                 return restart.blocker(self.machine, action) is None
             now = self.machine.view
+            if isinstance(action, actions.StartStandby | actions.Rejoin):
+                return before.cluster.paused or not now.cluster.paused  # a restore may follow
+            if isinstance(action, actions.StartPrimary):
+                return now.leads
             is_cancelled = isinstance(action, actions.ShutDown) and now.handover_request is None
             return now.epoch == before.epoch and not is_cancelled
 

@@ -242,11 +242,18 @@ def _stopped(data: Path) -> tuple[WalExtent, bool]:
     return WalExtent(found.system, *replayed_up_to(found)), found.was_primary
 
 
+def is_restored_backup(data: Path) -> bool:
+    """Return True for a base backup without `standby.signal`, which no rewind leaves behind."""
+    return _backup_start(data, files.BACKUP_LABEL) > 0 and not (data / STANDBY_SIGNAL).exists()
+
+
 def _is_standby(data: Path) -> bool:
     """Return True if the data has `standby.signal`, or a rewind has removed it for a while.
 
     The rewind is checked twice, because it may begin or end during this call.
     """
+    if is_restored_backup(data):
+        return False
     rewind = files.workspace(data) / files.NODE_FILES
     return rewind.exists() or (data / STANDBY_SIGNAL).exists() or rewind.exists()
 

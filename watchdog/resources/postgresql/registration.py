@@ -16,7 +16,7 @@ lifted when the server begins to stop, once a quorum knows that, and if the guar
 import asyncio
 import os
 import stat
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -25,6 +25,7 @@ from typing import Final
 from watchdog.child.packets import PromotionWanted, ServerFound, ServerWanted, VipsWanted
 from watchdog.conditions import postgresql as conditions
 from watchdog.resources.postgresql import markers, postmaster
+from watchdog.resources.postgresql.admin.permit import LockByte, PermitIssuer
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.machine.restore import UNFINISHED
 from watchdog.resources.process import GuardianClient
@@ -33,6 +34,7 @@ from watchdog.system import procfs
 REPORT: Final = "server.report"
 """The file in the run directory to which an admin job writes its progress or error."""
 REPORT_SIZE_MAX: Final = 4096
+PERMIT_POLL_S: Final = 0.05
 
 
 class AdminRequests:
@@ -42,23 +44,63 @@ class AdminRequests:
         self,
         guard: GuardianClient,
         run_dir: str,
+        permits: PermitIssuer,
         guardian_name: Callable[[str], str] = str,
         after_each: Callable[[], None] = lambda: None,
     ) -> None:
         """`guardian_name` returns the name or address by which the guardian knows a node."""
+        permits.hold(LockByte.KEEPER)
+        self._permits = permits
         self._after_each = after_each
         self._guardian_name = guardian_name
         self._guard = guard
         self._report = Path(run_dir) / REPORT
         self._lock = asyncio.Lock()
 
-    async def run(self, work: str, node: str = "") -> None:
-        """Run the admin job `work` and wait for it. Raises OSError with the reason if it fails."""
-        async with self._lock:
-            why = await self._guard.ask(ServerWanted(0, work, self._guardian_name(node)))
-            self._after_each()
-            if why:
-                raise OSError(self.progress or why)
+    async def run(
+        self,
+        work: str,
+        node: str = "",
+        *,
+        is_wanted: Callable[[], bool] = lambda: True,
+        binding: Callable[[], Awaitable[None]] | None = None,
+    ) -> bool:
+        """Run the admin job `work` and wait for it. Raises OSError with the reason if it fails.
+
+        The job has a permit until `is_wanted` is false; return True if it has kept it. It guards a
+        declared primary until `binding` returns, and stops it if that raises OSError.
+        """
+        async with self._lock, asyncio.TaskGroup() as group:
+            if is_permitted := is_wanted():
+                self._permits.hold(LockByte.PERMIT)
+            reply = group.create_task(self._ask(ServerWanted(0, work, self._guardian_name(node))))
+            handover = group.create_task(self._hand_over(binding))
+            try:
+                while is_permitted and not reply.done():
+                    await asyncio.wait([reply], timeout=PERMIT_POLL_S)
+                    is_permitted = is_wanted()
+            finally:
+                handover.cancel()
+                self._permits.revoke()
+        self._after_each()
+        if why := reply.result():
+            raise OSError(why)
+        return is_permitted
+
+    async def _ask(self, request: ServerWanted) -> str:
+        try:
+            why = await self._guard.ask(request)
+        except OSError as error:
+            return str(error) or type(error).__name__
+        return why and (self.progress or why)
+
+    async def _hand_over(self, binding: Callable[[], Awaitable[None]] | None) -> None:
+        try:
+            if binding is not None:
+                await binding()
+            self._permits.hold(LockByte.BOUND)
+        except OSError:
+            self._permits.revoke()
 
     @property
     def progress(self) -> str:

@@ -21,6 +21,7 @@ from watchdog.resources.postgresql.admin import (
     lifecycle,
     local_wal,
     maintenance,
+    permit,
     rejoin,
     trigger_file,
 )
@@ -58,8 +59,14 @@ class AdminJob:
         if options.work == "guard":
             adoption.guard(Path(options.data), state, options.node)
             return
-        if options.work in ("start", "rejoin", "declare"):
-            maintenance.require_daemon()
+        granted = permit.JobPermit(Path(options.state).parent)
+        # Even a late adoption must keep the next boot from starting a primary.
+        with permit.enforcing(None if options.work == "adopt" else granted):
+            permit.require()
+            self._work_on_data(granted)
+
+    def _work_on_data(self, granted: permit.JobPermit) -> None:
+        options, state = self._options, self._state
         with adoption.opened(Path(options.data), state) as instance:
             if options.work != "adopt":
                 maintenance.require_unused(instance.data, maintenance.MODIFYING)
@@ -69,7 +76,7 @@ class AdminJob:
             )
             match options.work:
                 case "adopt":
-                    adoption.adopt(instance, state, options.node)
+                    adoption.adopt(instance, state, options.node, granted)
                     completeness.note_damage(instance)
                     trigger_file.disable_while_running(instance, state.changes.unit)
                     local_wal.archive_while_streaming(instance, self.write_report)
@@ -78,7 +85,7 @@ class AdminJob:
                 case "rejoin":
                     starter.rejoin()
                 case "declare":
-                    self._start_declared(instance)
+                    self._start_declared(instance, granted)
                 case "relaunch":
                     self._relaunch(instance)
                 case "resume":
@@ -100,23 +107,32 @@ class AdminJob:
         """Clear the record of an interrupted `pg_rewind` if a healthy server is running again."""
         end = time.monotonic() + HEALTHY_S
         while self._state.changes.half_done and postmaster.find(instance.data):
-            if instance.query(IS_HEALTHY) == "t":
+            answer = instance.query(IS_HEALTHY)
+            # Half-rewound data has `standby.signal`, unlike a point-in-time recovery.
+            if answer == "t" or (answer and markers.is_being_restored(instance.data)):
                 self._state.update(half_done="")
             elif time.monotonic() > end:
                 return
             else:
                 time.sleep(POLL_S)
 
-    def _start_declared(self, instance: Installation) -> None:
-        """Start restored data as a primary. Crash recovery reads no WAL from the archive."""
+    def _start_declared(self, instance: Installation, granted: permit.JobPermit) -> None:
+        """Start restored data as a primary. Crash recovery reads no WAL from the archive.
+
+        Until the guardian has bound the server to its lease, only this job can stop it.
+        """
         self.write_report("the declared primary is being started")
-        if postmaster.find(instance.data) is None:
-            lifecycle.mark_standby(instance.data)  # this lifts the lock on starts
-            (instance.data / markers.STANDBY_SIGNAL).unlink()
+        if postmaster.find(instance.data) is not None:
+            return
+        permit.require()
+        lifecycle.mark_standby(instance.data)  # this lifts the lock on starts
+        (instance.data / markers.STANDBY_SIGNAL).unlink()
+        try:
             self._start_as_primary(instance)
-            if maintenance.has_daemon_exited():  # nothing would kill it before a failover
-                lifecycle.stop(instance.data)
-                raise AdminError("the daemon has exited during the start, so it was stopped")
+            _await_binding(instance.data, granted)
+        except (permit.JobCancelledError, OSError):
+            lifecycle.stop(instance.data)
+            raise
 
     def _relaunch(self, instance: Installation) -> None:
         """Start a primary that has stopped during a pause, as its operator could.
@@ -130,6 +146,7 @@ class AdminJob:
             if time.monotonic() > end:
                 raise AdminError("too few nodes have agreed to its start as the primary")
             time.sleep(lifecycle.START_POLL_S)
+            permit.require()
         if (instance.data / markers.STANDBY_SIGNAL).exists():
             raise AdminError("the pause or the lease has ended, so it will start as a standby")
         self._start_as_primary(instance)
@@ -147,6 +164,22 @@ class AdminJob:
             lifecycle.start(instance, self._state.changes.unit, {})
         finally:  # after a failed start, the next one must not create a primary
             lifecycle.mark_standby(instance.data)
+
+
+def _await_binding(data: Path, granted: permit.JobPermit) -> None:
+    """The keeper limits this wait. One that issues no permits only shows that it has the server."""
+    end = time.monotonic() + HEALTHY_S
+    permit.require()
+    while granted.has_daemon and not granted.is_server_bound():
+        if postmaster.find(data) is None:
+            raise ProcessLookupError("the server exited before it was bound to the lease")
+        if not granted.has_issuer:
+            if markers.is_start_locked(data):
+                return
+            if time.monotonic() > end:
+                raise TimeoutError("the daemon has not registered the server, so it was stopped")
+        time.sleep(lifecycle.START_POLL_S)
+        permit.require()
 
 
 def main() -> int:
@@ -167,7 +200,7 @@ def main() -> int:
     work = AdminJob(options, file)
     try:
         work.execute()
-    except (AdminError, OSError, ValueError) as error:
+    except (AdminError, permit.JobCancelledError, OSError, ValueError) as error:
         work.write_report(str(error))
         sys.stderr.write(f"{error}\n")
         return 1

@@ -34,6 +34,7 @@ from watchdog.resources.postgresql.admin.installation import (
     Installation,
     LastStart,
 )
+from watchdog.resources.postgresql.admin.permit import JobPermit
 from watchdog.resources.postgresql.rules.control_data import CONTROL_FILE
 
 START: Final = "start.conf"
@@ -93,7 +94,7 @@ def pinned_owner(data: Path, state: AdoptionFile) -> DataOwner:
     return owner
 
 
-def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
+def adopt(instance: Installation, state: AdoptionFile, node: str, permit: JobPermit) -> None:
     """Disable the server's automatic starts. Raises AdminError, OSError.
 
     Each change is recorded before it is made. A stopped server that no job has seen running may be
@@ -101,14 +102,12 @@ def adopt(instance: Installation, state: AdoptionFile, node: str) -> None:
     keeper does not wait for the first job, but it stores that record before the server gets the
     VIPs, and before a pause lifts the start lock.
 
-    Once the daemon has exited, an operator may restore the data, and a plain copy shows no sign of
-    that. So a late job leaves the data alone, including the start lock of a former primary.
+    Without a permit, a stopped server's data is left alone, including its start lock.
     """
     found = postmaster.find(instance.data)
     if found is None:
         if not markers.is_being_restored(instance.data) and _claim(instance, state, node):
-            was_running = "SERVER_WAS_RUNNING" in os.environ  # see `packets.ADOPT_RUNNING`
-            if not (was_running or maintenance.has_daemon_exited()):
+            if permit.is_valid():
                 lifecycle.mark_standby(instance.data)
             _guard_boot(instance, state)
         if state.changes.unit and lifecycle.SYSTEMD.exists():

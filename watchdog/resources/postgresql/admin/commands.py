@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from watchdog.observation import UnknownError
+from watchdog.resources.postgresql.admin import permit
 from watchdog.system import access, procfs
 from watchdog.system.postgresql_group import server_group
 
@@ -108,6 +109,7 @@ BEGIN_S: Final = 24 * 3600.0
 KILL_S: Final = 30.0
 TICK_S: Final = 0.5
 POLL_S: Final = 0.02
+PERMIT_POLL_S: Final = 0.05
 TEXT_MAX: Final = 300
 OUTPUT_MAX: Final = 4 << 20
 
@@ -138,6 +140,15 @@ class RunningProgram:
         with suppress(subprocess.TimeoutExpired):
             self.process.wait(within_s)
         return self.process.returncode is not None
+
+    def wait_while_permitted(self, limit_s: float) -> bool:
+        """Like `has_exited`, but raises JobCancelledError."""
+        end = time.monotonic() + limit_s
+        while not self.has_exited(min(PERMIT_POLL_S, end - time.monotonic())):
+            permit.require()
+            if time.monotonic() >= end:
+                return False
+        return True
 
     def result(self) -> str:
         """Return the output of the exited program. Raises ExitStatusError."""
@@ -178,9 +189,17 @@ def spawn(
 
 
 def run(*argv: str, popen_args: Mapping[str, Any] | None = None, limit_s: float = LIMIT_S) -> str:
-    """Run a short program, and return its output. Raises AdminError."""
+    """Run a short program, and return its output. Raises AdminError.
+
+    Root's programs need no permit: they do not touch the data, and a clean-up may need them.
+    """
     with spawn(argv, popen_args) as program:
-        if not program.has_exited(limit_s):
+        if popen_args:
+            has_exited = program.wait_while_permitted(limit_s)
+            permit.require()
+        else:
+            has_exited = program.has_exited(limit_s)
+        if not has_exited:
             raise AdminError(f"{program.name} did not finish within {limit_s:g} s and was killed")
         return program.result()
 
@@ -196,10 +215,11 @@ def run_while_progressing(
     Activity of its children is ignored: the child of `pg_basebackup` streams WAL even while the
     backup hangs. Until `has_begun` is true of its stderr, the program may be idle for BEGIN_S.
     """
+    permit.require()
     with spawn(argv, popen_args) as program:
         last: list[object] = []
         since = time.monotonic()
-        while not program.has_exited(TICK_S):
+        while not program.wait_while_permitted(TICK_S):
             if (activity := _activity(program.process.pid)) != last:
                 last, since = activity, time.monotonic()
             idle_s = time.monotonic() - since

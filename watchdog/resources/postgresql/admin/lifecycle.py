@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql import files, markers, postmaster, volumes
-from watchdog.resources.postgresql.admin import commands, durable
+from watchdog.resources.postgresql.admin import commands, durable, permit
 from watchdog.resources.postgresql.admin.commands import (
     KILL_S,
     POLL_S,
@@ -345,7 +345,8 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
     """Start the server; wait until it accepts connections, or has been recovering for a while.
 
     `unit` is the unit that last ran it, if any. `overrides` are settings for this start only; they
-    are removed as soon as the postmaster has read them. After an exception the server is stopped.
+    are removed as soon as the postmaster has read them. After an error the server is stopped. A
+    cancelled job launches none, but leaves one running that it has already launched.
     """
     _require_no_upgrade(instance)
     if postmaster.find(instance.data) is not None:
@@ -353,6 +354,7 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
     _require_volumes(instance.data)
     unit = _unit_for(instance, unit)
     _wait_for_last_server(instance, unit)
+    permit.require()
     try:
         override_settings(instance, overrides)
         # A setting on the old command line would override the file, so it is repeated there.
@@ -363,6 +365,9 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
             wait_until_up(instance, UP_S)
             if unit and postmaster.is_up(instance.data):
                 launcher.has_exited(EXIT_S)  # so that systemd knows the unit's main process
+    except permit.JobCancelledError:
+        override_settings(instance, {})
+        raise
     except (AdminError, OSError):
         if unit:
             cancel_unit(unit)
@@ -514,6 +519,7 @@ def wait_until_up(instance: Installation, limit_s: float) -> bool:
     """Wait for a consistent state; False after `limit_s`. Raises AdminError if the server exits."""
     end = time.monotonic() + limit_s
     while not postmaster.is_up(instance.data):
+        permit.require()
         if postmaster.find(instance.data) is None:
             raise AdminError(_exited(instance))
         if time.monotonic() > end:

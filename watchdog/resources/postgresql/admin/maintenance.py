@@ -1,8 +1,7 @@
 """Recognizes an operator's program that is working on a stopped server's data directory.
 
 These programs take no lock, or hold it only part of the time. A start, a rewind or even a new
-`standby.signal` would make them fail, or damage the data. A restore with `cp` cannot be recognized
-at all, so a job also checks that its daemon, which an operator stops first, is still running.
+`standby.signal` would make them fail, or damage the data.
 """
 
 import os
@@ -17,17 +16,6 @@ from watchdog.resources.postgresql.admin.commands import AdminError
 CREATING: Final = ("initdb", "pg_upgrade")
 MODIFYING: Final = (*CREATING, "pg_checksums", "pg_resetwal", "pg_rewind", "postgres")
 """`postgres` counts only in single-user mode."""
-
-
-def has_daemon_exited() -> bool:
-    """A guardian of version 0.5.0 or older does not pass its pid."""
-    pid = os.environ.get("GUARDIAN_PID")
-    return pid is not None and not postmaster.is_alive(int(pid))
-
-
-def require_daemon() -> None:
-    if has_daemon_exited():
-        raise AdminError("the job was cancelled, because the daemon that started it has exited")
 
 
 def require_unused(data: Path, programs: Collection[str]) -> None:

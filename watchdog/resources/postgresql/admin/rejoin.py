@@ -9,15 +9,15 @@ same database cluster, and to have all its tablespaces.
 If a job is interrupted, the next job finds enough on disk to finish or undo the interrupted step.
 At no moment can the server be started as a primary, or on half-written data.
 
-A job can outlive its daemon, after which an operator may restore or promote the server. It then
-begins no rewind or copy. One that is under way is finished, so that a restart of the daemon does
-not waste it, but a copy replaces the data only if `pg_control` has not changed meanwhile.
+A job that loses its `permit` kills its rewind or copy. A server may still be used during a copy, so
+that replaces the data only if `pg_control` has not changed.
 """
 
 import json
 import os
 import signal
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -30,7 +30,7 @@ from watchdog.resources.postgresql.admin import (
     kept_files,
     lifecycle,
     local_wal,
-    maintenance,
+    permit,
     source,
     trigger_file,
 )
@@ -78,6 +78,8 @@ def finish_interrupted(data: Path, state: AdoptionFile) -> None:
     if postmaster.find(data) is not None:
         return
     if clone.node_files_backup(data).exists():
+        if markers.is_restored_backup(data):
+            return
         lifecycle.mark_standby(data)
         clone.restore_node_files(data)
     if clone.is_staged(data):
@@ -106,6 +108,18 @@ def _raw_control(data: Path) -> bytes | None:
     with suppress(FileNotFoundError):
         return (data / CONTROL_FILE).read_bytes()
     return None
+
+
+@contextmanager
+def _keeping_identity(data: Path) -> Iterator[None]:
+    """Keep the files that a re-clone needs: `pg_rewind` empties a file before it fetches it."""
+    saved = {file: file.read_bytes() for file in (data / CONTROL_FILE, data / "PG_VERSION")}
+    try:
+        yield
+    finally:
+        for file, content in saved.items():
+            if file.exists() and not file.stat().st_size:
+                durable.write(file, content)
 
 
 class DataRebuild:
@@ -137,7 +151,7 @@ class DataRebuild:
             self._require_clone(obstacle)
         self._on_progress(RejoinStep.STOP.report("the server is being stopped"))
         self._source.require_unreplaced()
-        maintenance.require_daemon()
+        permit.require()
         lifecycle.stop(instance.data)
         # A restarted keeper knows nothing of this job, and may have promoted the server until now.
         self._source.require_unreplaced()
@@ -148,17 +162,25 @@ class DataRebuild:
         if not obstacle:
             return
         control = _raw_control(instance.data)
-        maintenance.require_daemon()
+        permit.require()
         backup = self._require_clone(obstacle)
         self._on_progress(RejoinStep.COPY.report("pg_basebackup copies the data"))
         try:
             with backup.staged(self._report_copy):
                 if _raw_control(instance.data) != control:
                     raise AdminError("the data was used or replaced during the copy, so it is kept")
-                backup.commit({}, {})
+                permit.require()
+                self._commit(backup)
         except AdminError as error:
             raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
         finish_interrupted(instance.data, self._state)
+
+    def _commit(self, backup: clone.BaseBackup) -> None:
+        try:
+            backup.commit({}, {})
+        except permit.JobCancelledError:
+            finish_interrupted(self._instance.data, self._state)  # this allows starts again
+            raise
 
     def _report_copy(self, done: int, total: int) -> None:
         text = f"pg_basebackup copies the data: {100 * done // max(total, 1)}% of {total >> 20} MiB"
@@ -225,9 +247,11 @@ class DataRebuild:
             args += ["--restore-target-wal", f"--config-file={instance.config}"]
         elif wal.restore_command and instance.config.parent == instance.data:
             args += ["--restore-target-wal"]
-        maintenance.require_daemon()
+        permit.require()
         clone.remove_stage(instance.data)
+        permit.require()
         clone.save_node_files(instance)
+        permit.require()
         if wal.control.state != SHUT_DOWN:
             self._recover(wal)
         lifecycle.block_starts(instance.data)  # pg_rewind deletes standby.signal
@@ -240,11 +264,12 @@ class DataRebuild:
         if not completeness.require_complete_source(instance, source):
             raise AdminError("cannot inspect the primary's tablespaces")
         volumes.require_complete(instance.data)
-        maintenance.require_daemon()
+        permit.require()
         kept_files.before_rewind(instance, source, clone.unknown_directories(instance), fork)
         volumes.forget_tablespaces(instance.data)  # pg_rewind might delete a stamp first
+        permit.require()
         self._state.update(half_done=HALF_DONE)
-        with LocalWal(instance).preserving(fork):
+        with LocalWal(instance).preserving(fork), _keeping_identity(instance.data):
             source.transfer("pg_rewind", *args)
         local_wal.forget_inherited_ready_files(instance.data)
         self._state.update(half_done="")
@@ -325,19 +350,8 @@ class StandbyStarter:
         if self._state.changes.half_done:
             self._replace_damaged(self._damage())
             return
-        try:
-            self._source()
-        except AdminError as error:
-            # An old primary must stop even if the new one is unreachable. A server of another
-            # database cluster is not ours to stop.
-            if not isinstance(error, ForeignClusterError) and not self._is_standby():
-                maintenance.require_daemon()
-                lifecycle.stop(instance.data)
-            raise
-        maintenance.require_daemon()
-        self._on_progress(RejoinStep.STOP.report("the server is being stopped"))
-        lifecycle.stop(instance.data)
-        maintenance.require_daemon()
+        self._stop_for_rejoin()
+        permit.require()
         self._forget_recovery_target()
         if why := self._damage():
             self._replace_damaged(why)
@@ -352,6 +366,30 @@ class StandbyStarter:
             text = f"both servers have written on timeline {wal.timeline}"
             cause = RebuildCause(text, wal.control.checkpoint)
         self._follow(source, cause)
+
+    def _stop_for_rejoin(self) -> None:
+        """An old primary stops even if the new one is unreachable, or the job is cancelled now.
+
+        A postmaster that ran while the job had its permit is not part of a later restore.
+        """
+        data = self._instance.data
+        primary = None if self._is_standby() else postmaster.find(data)
+        permit.require()
+        try:
+            with permit.enforcing(None) if primary else nullcontext():
+                self._source()
+            permit.require()
+        except ForeignClusterError:
+            raise  # a server of another database cluster is not ours to stop
+        except (AdminError, permit.JobCancelledError):
+            found = postmaster.find(data)
+            if not (primary and found and found.pid == primary.pid):
+                permit.require()
+            if not self._is_standby():
+                lifecycle.stop(data)
+            raise
+        self._on_progress(RejoinStep.STOP.report("the server is being stopped"))
+        lifecycle.stop(data)
 
     def _forget_recovery_target(self) -> None:
         """Remove what a point-in-time recovery has left, at which a standby would stop replay."""
@@ -384,6 +422,7 @@ class StandbyStarter:
     def _start_stopped(self) -> None:
         if markers.is_being_restored(self._instance.data):
             raise AdminError("its data is incomplete, or is being restored; finish the restore")
+        permit.require()
         lifecycle.mark_standby(self._instance.data)
         wal, source = LocalWal(self._instance), None
         is_backup = (self._instance.data / BACKUP_LABEL).exists()
@@ -393,7 +432,6 @@ class StandbyStarter:
             with suppress(AdminError):  # a failover may need this server's WAL
                 source = self._source()
         if source is None:
-            maintenance.require_daemon()
             self.launch(wal.timeline)
             return
         cause = local_wal.divergence(wal, source)
@@ -454,7 +492,7 @@ class StandbyStarter:
 
     def _stop_standby(self) -> None:
         self._require_standby()
-        maintenance.require_daemon()
+        permit.require()
         self._on_progress(RejoinStep.STOP.report("the server is being restarted"))
         lifecycle.stop(self._instance.data)
 
@@ -463,11 +501,12 @@ class StandbyStarter:
         if not self._state.changes.half_done:
             fork = cause.diverged_at if cause else None
             local_wal.archive_before_start(instance, source, fork, self._on_progress)
-        maintenance.require_daemon()
+        permit.require()
         if cause is not None:
             lifecycle.set_archive_suspended(instance.data, is_suspended=False)
             local_wal.require_matching_archive(LocalWal(instance), source)
             DataRebuild(instance, source, self._state, self._allowed, self._on_progress).run(cause)
+            permit.require()
         wal = LocalWal(instance)
         # The WAL receiver never replaces a history file, and a numeric recovery_target_timeline
         # needs that timeline's file.
@@ -499,6 +538,7 @@ class StandbyStarter:
         Limits such as `max_connections` are raised for this start if the primary's are higher.
         """
         instance = self._instance
+        permit.require()
         self._on_progress(RejoinStep.START.report("the server is being started"))
         lifecycle.mark_standby(instance.data)
         lifecycle.override_settings(instance, {})

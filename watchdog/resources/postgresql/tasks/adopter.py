@@ -1,11 +1,9 @@
 """Ensures that a stopped server starts as a standby, and that only quorumdog starts it."""
 
 import asyncio
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from watchdog.child.packets import ADOPT_RUNNING
 from watchdog.log.writer import LogWriter
 from watchdog.resources.postgresql import files, markers, postmaster
 from watchdog.resources.postgresql.monitor import in_thread
@@ -66,7 +64,7 @@ class ServerAdopter:
                 )
                 is_due = present != adopted and not self._state.is_unprepared
                 if is_due and (pid or not (is_exempt or self._state.is_held)):
-                    if await self._adopt(is_running=pid != 0):
+                    if await (self._adopt_running() if pid else self._adopt_stopped()):
                         adopted, is_guarded = present, True
                 elif is_due and self._state.restart_epoch and not is_guarded:
                     await self._admin.run("guard")
@@ -80,14 +78,26 @@ class ServerAdopter:
                 self._failure = str(error)
             await asyncio.sleep(pause_s)
 
-    async def _adopt(self, *, is_running: bool) -> bool:
-        """Return False if the job has failed and the server is no longer running."""
-        if is_running:
-            with suppress(OSError):  # an older guardian knows only the other job
-                await self._admin.run(ADOPT_RUNNING)
-                return True
+    async def _adopt_running(self) -> bool:
+        """Return False if the job has failed and the server is no longer running.
+
+        The job gets no permit: if the server stops meanwhile, a pause may allow its restart.
+        """
+        try:
+            await self._admin.run("adopt", is_wanted=lambda: False)
+        except OSError:
             found = await in_thread(postmaster.find, self._data)
             if found is None or found.is_stopping:
                 return False
-        await self._admin.run("adopt")
+            raise
         return True
+
+    async def _adopt_stopped(self) -> bool:
+        """Return False if an operator has taken control of the server meanwhile."""
+        state, was_paused = self._state, self._state.is_paused
+
+        def is_wanted() -> bool:
+            is_newly_paused = state.is_paused and not was_paused
+            return not (state.restart_epoch or state.is_held or is_newly_paused)
+
+        return await self._admin.run("adopt", is_wanted=is_wanted)

@@ -154,9 +154,9 @@ def test_the_runner_may_only_release_its_own_hold_on_the_vips():
         handler.handle_runner(pack(FOUND), answers.append)
 
 
-@pytest.mark.parametrize("running", ["", "adopt", "adopt-running"])
+@pytest.mark.parametrize("running", ["", "adopt", "rejoin"])
 def test_the_exit_awaits_the_last_job_which_knows_the_guardian(running, tmp_path, monkeypatch):
-    script = f"sleep 0.1; echo $0 $GUARDIAN_PID $SERVER_WAS_RUNNING >>{tmp_path}/jobs"
+    script = f"sleep 0.1; echo $0 $GUARDIAN_PID >>{tmp_path}/jobs"
     monkeypatch.setattr(workloads, "ADMIN_PROGRAM", ("/bin/sh", "-c", script))
     monkeypatch.setattr(
         workloads, "HookGroup", lambda *_, **__: SimpleNamespace(join_file=os.devnull)
@@ -172,8 +172,10 @@ def test_the_exit_awaits_the_last_job_which_knows_the_guardian(running, tmp_path
     launcher = workloads.AdminLauncher(SimpleNamespace(node=node), Reaper(), log, "test")
     if running:
         launcher.run(ServerWanted(1, running, ""), lambda _: None)
-    launcher.close()
-    earlier = f"adopt {os.getpid()} 1\n" * (running == "adopt-running")
+    extensions = []
+    launcher.close(extensions.append)
+    assert extensions == [2 * workloads.CLOSE_NS]
+    earlier = f"{running} {os.getpid()}\n" * bool(running)
     assert (tmp_path / "jobs").read_text() == f"{earlier}adopt {os.getpid()}\n"
 
 

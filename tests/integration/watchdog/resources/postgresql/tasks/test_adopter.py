@@ -19,7 +19,7 @@ class FakeAdminRequests:
         self.failures = 0
         self.has_worked = asyncio.Event()
 
-    async def run(self, work: str, node: str = "") -> None:
+    async def run(self, work: str, node: str = "", is_wanted=None) -> bool:
         """Do nothing."""
         assert node == ""
         if self.failures:
@@ -27,6 +27,8 @@ class FakeAdminRequests:
             raise OSError("no rights")
         self.ordered.append(work)
         self.has_worked.set()
+        self.is_wanted = is_wanted
+        return True
 
 
 class FakeLog:
@@ -49,26 +51,26 @@ async def run_for(work: ServerAdopter, admin: FakeAdminRequests, seconds: float)
         running.cancel()
 
 
-@pytest.mark.parametrize(
-    ("refusals", "job"), [(0, "adopt-running"), (1, "adopt")], ids=["current", "older guardian"]
-)
-def test_a_running_server_is_adopted_once(tmp_path: Path, refusals, job) -> None:
+@pytest.mark.parametrize("refusals", [0, 1])
+def test_a_running_server_is_adopted_once_and_without_a_permit(tmp_path, refusals, monkeypatch):
     """Even if its settings cannot be read."""
+    monkeypatch.setattr(adopter, "RETRY_S", 0.01)
 
     async def story(_: FakeServer) -> None:
         admin = FakeAdminRequests()
         admin.failures = refusals
         work = ServerAdopter(str(tmp_path), Replication("a", {}), admin, FakeLog())
         await run_for(work, admin, 0.4)
-        assert admin.ordered == [job]
+        assert admin.ordered == ["adopt"]
+        assert not admin.is_wanted()
 
     play(tmp_path, story)
 
 
 def test_a_job_that_fails_as_the_server_stops_in_a_pause_is_not_repeated(tmp_path):
     class Interrupted(FakeAdminRequests):
-        async def run(self, work, node=""):
-            if work == "adopt-running":
+        async def run(self, work, node="", **_):
+            if work == "adopt":
                 (tmp_path / "postmaster.pid").unlink()
                 raise OSError("no such process")
             await super().run(work, node)
@@ -80,6 +82,15 @@ def test_a_job_that_fails_as_the_server_stops_in_a_pause_is_not_repeated(tmp_pat
         assert (admin.ordered, log.lines) == (["guard"], [])
 
     play(tmp_path, story)
+
+
+@pytest.mark.parametrize("fact", ["is_paused", "is_held", "restart_epoch"])
+def test_the_adoption_of_a_stopped_server_yields_to_its_operator(tmp_path, fact):
+    admin, replication = FakeAdminRequests(), Replication("a", {})
+    asyncio.run(run_for(ServerAdopter(str(tmp_path), replication, admin, FakeLog()), admin, 0))
+    assert admin.is_wanted()
+    setattr(replication.state, fact, 1)
+    assert not admin.is_wanted()
 
 
 def test_a_failure_is_logged_once_and_tried_again(
